@@ -11,7 +11,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.retain(|path| path.extension().is_some_and(|extension| extension == "proto"));
     files.sort();
     let descriptors = protox::compile(&files, ["proto"])?;
-    // Ordered maps: the same message has the same bytes, which are hashed and compared.
+    // Ordered maps make the encoding deterministic, which matters because encoded messages are hashed and compared.
     tonic_prost_build::configure().bytes(".").btree_map(".").compile_fds(descriptors)?;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Where the cluster is, and connections to it.
+//! Resolves the cluster's addresses, and connects to the leading JobManager and the stream store.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -18,42 +18,42 @@ use crate::args::Global;
 use crate::cluster::file::ClusterFile;
 use crate::login::{self, Login};
 
-/// How long a server may take to say what it is.
+/// The timeout for probing which kind of server listens at an address.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a silent connection is tried, and how long the answer may take.
+/// The interval and timeout of keepalive pings.
 const KEEPALIVE: Duration = Duration::from_secs(20);
-/// How long to look for a JobManager that leads, and how often.
+/// The timeout and retry interval of leader discovery.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a command that ends by itself waits for a store that has gone away.
+/// The time that a command waits for an unavailable store, unless it runs indefinitely.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
-/// How long a store may take to answer at all.
+/// The timeout for a store's first response.
 const STORE_PATIENCE: Duration = Duration::from_secs(5);
-/// So much of an HTTP answer is read, in bytes.
+/// The maximum number of bytes read from an HTTP response.
 const HTTP_ANSWER_MAX: u64 = 4096;
 /// The JobManager's default address, as in Flink.
 const JOBMANAGER_DEFAULT: &str = "127.0.0.1:6123";
 /// The store's default address.
 const STORE_DEFAULT: &str = "127.0.0.1:6124";
-/// Catalogue listings of large clusters are longer than tonic's 4 MiB.
+/// The maximum reply size. Catalogue listings of large clusters exceed tonic's default of 4 MiB.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// The JobManager's API.
+/// A client of the JobManager's API.
 pub(crate) type JobManager = ClientClient<Channel>;
 
-/// Says whom this process trusts, and who it is: see [`login`].
+/// Installs the process-wide CA and token that [`login`] selects.
 ///
 /// # Errors
-/// If the file of the CA or of the token cannot be read.
+/// Fails if the CA file or the token file cannot be read.
 pub(crate) fn install(global: &Global) -> Result<()> {
     let Login { ca, token } = login::find(global)?;
     install_with(ca.as_deref(), token.as_ref())
 }
 
-/// The same with these.
+/// Installs the given CA and token for this process.
 ///
 /// # Errors
-/// If the CA's file cannot be read, or the token cannot be one.
+/// Fails if the CA file cannot be read or the token is malformed.
 pub(crate) fn install_with(ca: Option<&Path>, token: Option<&Secret>) -> Result<()> {
     let credentials = ca.map_or(Ok(Credentials::NONE), Credentials::trusting)?;
     match token {
@@ -63,12 +63,12 @@ pub(crate) fn install_with(ca: Option<&Path>, token: Option<&Secret>) -> Result<
     Ok(())
 }
 
-/// Address of the JobManager: flag or environment, else the local cluster's, else the default.
+/// Returns the JobManager's address from the flag or environment, else from the local cluster, else the default.
 pub(crate) fn jobmanager_address(global: &Global) -> Result<String> {
     address(global, global.jobmanager.as_ref(), |file| file.jobmanager.clone(), JOBMANAGER_DEFAULT)
 }
 
-/// Address of the stream store, found in the same way.
+/// Returns the stream store's address, with the same precedence as for the JobManager.
 pub(crate) fn store_address(global: &Global) -> Result<String> {
     address(global, global.store.as_ref(), |file| file.store.clone(), STORE_DEFAULT)
 }
@@ -85,19 +85,20 @@ fn address(
     }
 }
 
-/// Connects to the JobManager.
+/// Connects to the leading JobManager.
 ///
 /// # Errors
-/// `UNAVAILABLE` with a hint on how to start or name one.
+/// `UNAVAILABLE`, with a hint on how to start or specify a cluster.
 pub(crate) async fn jobmanager(global: &Global) -> Result<JobManager> {
     let address = jobmanager_address(global)?;
     jobmanager_at(&address).await
 }
 
-/// Connects to the JobManager that leads, of those at `addresses`, which commas separate. Any one of a cluster's will do.
+/// Discovers the leader through the comma-separated `addresses`, and connects to it. The address of any one member is
+/// sufficient.
 ///
 /// # Errors
-/// `UNAVAILABLE` with a hint on how to start or name one; `NOT_LEADER` if none leads for long.
+/// `UNAVAILABLE`, with a hint on how to start or specify a cluster; `NOT_LEADER` if no leader is found in time.
 pub(crate) async fn jobmanager_at(addresses: &str) -> Result<JobManager> {
     let mut known: VecDeque<String> = addresses.split(',').map(|address| host_port(address).to_owned()).collect();
     let one = known.len() == 1;
@@ -113,7 +114,7 @@ pub(crate) async fn jobmanager_at(addresses: &str) -> Result<JobManager> {
             Err(error) => return Err(error),
         };
         match error.detail.clone().filter(|_| error.code == Code::NotLeader) {
-            // Each is asked in turn anyway; the one that is said to lead comes first.
+            // Addresses are tried in turn, but the reported leader goes first.
             Some(leader) if leader != address => {
                 known.retain(|other| *other != leader);
                 known.push_front(leader);
@@ -128,11 +129,12 @@ pub(crate) async fn jobmanager_at(addresses: &str) -> Result<JobManager> {
     }
 }
 
-/// Connects to the JobManager at `address`, if it leads. Where there are `others`, one that does not respond is skipped.
+/// Connects to the JobManager at `address` if it is the leader. If there are `others` to try, fails quickly when it
+/// does not respond.
 async fn leader_at(address: &str, others: bool) -> Result<JobManager> {
     let dial = Dial::new(Whom::JobManagers, address)
         .map_err(|_| Error::invalid(format!("{address:?} is not an address")).with_hint("Write HOST:PORT."))?
-        // While something is awaited: its machine may have been switched off.
+        // Detect a server whose machine goes down while a response is pending.
         .keepalive(KEEPALIVE, KEEPALIVE);
     let dial = if others { dial.timeout(PROBE_TIMEOUT) } else { dial };
     let channel = match dial.connect().await {
@@ -165,15 +167,15 @@ async fn leader_at(address: &str, others: bool) -> Result<JobManager> {
                 ));
         }
     }
-    // A JobManager that cannot answer now says why when it is asked for something.
+    // If the probe failed for another reason, the actual request will report it.
     Ok(jobmanager)
 }
 
-/// Asks the JobManager that leads, and the one after it, or itself when it is back, if it goes meanwhile. What is asked bears
-/// a request id, or changes nothing, or says how things shall be, so that it may be asked twice.
+/// Sends a request to the leader, and retries it if the leader changes or restarts. The request must be idempotent: it
+/// must carry a request id, be read-only, or set a desired state.
 ///
 /// # Errors
-/// What the leader answers; `UNAVAILABLE` or `NOT_LEADER` if none answers for long.
+/// The leader's error; `UNAVAILABLE` or `NOT_LEADER` if no leader responds in time.
 pub(crate) async fn ask<R, T, F>(global: &Global, request: R, call: impl FnMut(JobManager, R) -> F) -> Result<T>
 where
     R: Clone,
@@ -182,10 +184,10 @@ where
     exchange(global, false, request, call).await.map_err(|unanswered| unanswered.error)
 }
 
-/// The same for one that was there a moment ago: it is waited for.
+/// Like [`ask`], but also retries the initial connection, for a JobManager that was recently reachable.
 ///
 /// # Errors
-/// As [`ask`].
+/// See [`ask`].
 pub(crate) async fn ask_again<R, T, F>(global: &Global, request: R, call: impl FnMut(JobManager, R) -> F) -> Result<T>
 where
     R: Clone,
@@ -194,11 +196,11 @@ where
     exchange(global, true, request, call).await.map_err(|unanswered| unanswered.error)
 }
 
-/// The same for a command that does something anew each time that it is given. If nobody knows whether it was carried out, the
-/// error says how to repeat it.
+/// Like [`ask`], for a command that is not idempotent across invocations. If the outcome is unknown, the error explains
+/// how to repeat the command safely.
 ///
 /// # Errors
-/// As [`ask`]; `IO` instead of what may be retried, if that would do it again.
+/// As for [`ask`], but a retryable error becomes `IO` if rerunning the command could execute it twice.
 pub(crate) async fn ask_once<R, T, F>(
     global: &Global,
     once: &Once,
@@ -222,30 +224,30 @@ where
     })
 }
 
-/// The request id of a command that does something anew each time that it is given.
+/// The request id that deduplicates a non-idempotent command.
 #[derive(Clone, Debug)]
 pub(crate) struct Once {
     pub(crate) id: String,
-    /// Whether it comes from the user: then the command bears it again when it is repeated.
+    /// Whether the user supplied the id, in which case a rerun of the command has the same id.
     is_users: bool,
 }
 
 impl Once {
-    /// That of `--request-id`, or a new one.
+    /// Uses the id from `--request-id`, or generates one.
     pub(crate) fn new(given: Option<String>) -> Self {
         Self { is_users: given.is_some(), id: given.unwrap_or_else(request_id) }
     }
 
-    /// The id of a further request of the same command.
+    /// Derives the id of an additional request of the same command.
     pub(crate) fn numbered(&self, number: u32) -> Self {
         Self { id: format!("{}-{number}", self.id), is_users: self.is_users }
     }
 }
 
-/// Why there is no answer.
+/// The failure of a request.
 struct Unanswered {
     error: Error,
-    /// Whether a JobManager may have taken the request before it went.
+    /// Whether a JobManager may have received the request before the connection was lost.
     was_sent: bool,
 }
 
@@ -265,19 +267,20 @@ where
     loop {
         let asked = Instant::now();
         let error = match jobmanager_at(&addresses).await {
-            // Boxed, as each command has its calls within its own future.
+            // Box the call, which would otherwise be embedded in the future of every command.
             Ok(jobmanager) => match Box::pin(call(jobmanager, request.clone())).await {
                 Ok(reply) => return Ok(reply.into_inner()),
                 Err(status) => {
                     let error = from_status(&status);
-                    // Without details it was no JobManager that answered: the connection broke.
+                    // A status without details comes from a broken connection, not from a JobManager.
                     let is_lost = status.details().is_empty() && error.code == Code::Unavailable;
                     if !is_lost && error.code != Code::NotLeader {
                         return Err(Unanswered { error, was_sent: false });
                     }
                     was_sent |= is_lost;
                     is_waited_for = true;
-                    // What takes long may be interrupted after any time.
+                    // A long-running request can outlast the deadline before it is interrupted, so start a new
+                    // deadline.
                     if asked.elapsed() > LEADER_TIMEOUT {
                         deadline = Instant::now() + LEADER_TIMEOUT;
                     }
@@ -294,7 +297,7 @@ where
     }
 }
 
-/// What kind of server it is that answers otherwise than a JobManager; none, if it may be one after all.
+/// Identifies a server that does not respond like a JobManager. Returns `None` if it may still be one.
 async fn who_answers(address: &str) -> Option<String> {
     if let Some(answer) = http_get(address, "/health").await {
         return Some(format!("an HTTP server ({})", answer.lines().next().unwrap_or_default().trim()));
@@ -307,7 +310,8 @@ async fn who_answers(address: &str) -> Option<String> {
     }
 }
 
-/// What a server answers to an HTTP/1.1 request, head and body, or the beginning of it; none, if it does not.
+/// Sends an HTTP/1.1 GET request and returns the head and body of the response, possibly truncated. Returns `None` if
+/// there is no HTTP response.
 pub(crate) async fn http_get(address: &str, path: &str) -> Option<String> {
     let address = host_port(address);
     let exchange = async {
@@ -315,7 +319,7 @@ pub(crate) async fn http_get(address: &str, path: &str) -> Option<String> {
         let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.ok()?;
         let mut answer = Vec::new();
-        // Whatever a gRPC server answers to this is short; other servers may send as much as they like.
+        // Limit the read, because an unknown server may send any amount of data.
         stream.take(HTTP_ANSWER_MAX).read_to_end(&mut answer).await.ok()?;
         Some(String::from_utf8_lossy(&answer).into_owned())
     };
@@ -323,7 +327,7 @@ pub(crate) async fn http_get(address: &str, path: &str) -> Option<String> {
     answer.starts_with("HTTP/1").then_some(answer)
 }
 
-/// `HOST:PORT` of an address that may have been copied as a URL.
+/// Returns the `HOST:PORT` part of an address that may be written as a URL.
 pub(crate) fn host_port(address: &str) -> &str {
     let address = address.trim();
     address.strip_prefix("http://").unwrap_or(address).trim_end_matches('/')
@@ -332,7 +336,7 @@ pub(crate) fn host_port(address: &str) -> &str {
 /// Connects to the stream store.
 ///
 /// # Errors
-/// `UNAVAILABLE` with a hint on how to start or name one.
+/// `UNAVAILABLE`, with a hint on how to start or specify a store.
 pub(crate) async fn store(global: &Global) -> Result<StoreClient> {
     let address = store_address(global)?;
     let store = StoreClient::connect(&address)?;
@@ -341,7 +345,7 @@ pub(crate) async fn store(global: &Global) -> Result<StoreClient> {
             .with_detail(why)
             .with_hint("Start a local cluster with `weir cluster start`, or specify another with --store HOST:PORT.")
     };
-    // One that has just been started answers late; where nobody listens, there is nothing to wait for.
+    // Wait for a store that is still starting, but fail immediately if nothing listens on the port.
     let listens = tokio::time::timeout(STORE_PATIENCE, weir_net::connect_plain(host_port(&address))).await;
     if let Ok(Err(error)) = listens {
         return Err(silent(error.to_string()));
@@ -354,12 +358,12 @@ pub(crate) async fn store(global: &Global) -> Result<StoreClient> {
     Ok(store)
 }
 
-/// A new request id: a retry within this command bears the same one.
+/// Generates a request id. Retries within one command reuse the id.
 pub(crate) fn request_id() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }
 
-/// A duration flag as the API takes it.
+/// Converts a duration flag to milliseconds for the API.
 pub(crate) fn timeout_ms(span: Option<TimeSpan>) -> Option<u64> {
     span.map(|span| u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX))
 }

@@ -1,8 +1,10 @@
-//! Who asks, and in which namespace: the one place where the command line finds that out.
+//! Resolves the owner and namespace for all CLI commands.
 //!
-//! Each is taken from its flag, else from the environment (`WEIR_OWNER`, `WEIR_NAMESPACE`), else from the configuration file:
-//! that of `--config` or `WEIR_CONFIG`, else `weir/config.toml` in `$XDG_CONFIG_HOME` or `~/.config`, if it is there. What
-//! none of them says is left to the JobManager.
+//! Each is taken from its flag, else from the environment (`WEIR_OWNER`, `WEIR_NAMESPACE`), else from the configuration
+//! file. If none of these sets it, the JobManager decides.
+//!
+//! The configuration file is the one given by `--config` or `WEIR_CONFIG`, else `weir/config.toml` in
+//! `$XDG_CONFIG_HOME` or `~/.config` if it exists.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -16,45 +18,45 @@ use weir_types::{Error, Result};
 
 use crate::args::Global;
 
-/// Who asks.
+/// The option that selects the owner.
 #[derive(Clone, Debug, Default, ClapArgs)]
 pub(crate) struct OwnerArgs {
-    /// Who asks: owns what is made and stands in the records; default: the configuration file's
+    /// Name to record as the requester and as the owner of new jobs and snapshots; default: from the configuration file
     #[arg(long, env = "WEIR_OWNER", value_name = "NAME")]
     pub owner: Option<String>,
 }
 
-/// Where something is.
+/// The option that selects a namespace.
 #[derive(Clone, Debug, Default, ClapArgs)]
 pub(crate) struct NamespaceArgs {
-    /// Namespace that the job or snapshot is in; default: the configuration file's
+    /// Namespace of the job or snapshot; default: from the configuration file
     #[arg(long, env = "WEIR_NAMESPACE", value_name = "NAME")]
     pub namespace: Option<String>,
 }
 
-/// What a user calls a snapshot, and where that is looked for.
+/// A user's reference to a snapshot, and the namespace to search.
 #[derive(Clone, Debug)]
 pub(crate) struct Named {
     /// Id, name, or absolute directory.
     pub text: String,
-    /// Where names are looked for; none: everywhere.
+    /// The namespace in which a name is resolved, or `None` for all namespaces.
     pub namespace: Option<String>,
 }
 
 impl Named {
-    /// The request for it.
+    /// Builds the request that refers to this snapshot.
     pub(crate) fn request(self) -> pb::SnapshotRequest {
         pb::SnapshotRequest { request_id: String::new(), snapshot: self.text, namespace: self.namespace }
     }
 }
 
-/// What is listed.
+/// The options that select the namespaces to list.
 #[derive(Clone, Debug, Default, ClapArgs)]
 pub(crate) struct ScopeArgs {
-    /// Of this namespace only; default: the configuration file's, else all
+    /// List only this namespace; default: from the configuration file, else all namespaces
     #[arg(long, env = "WEIR_NAMESPACE", value_name = "NAME")]
     pub namespace: Option<String>,
-    /// Of all namespaces, whatever the environment and the configuration file say
+    /// List all namespaces, overriding the environment and the configuration file
     #[arg(short = 'A', long)]
     pub all_namespaces: bool,
 }
@@ -63,15 +65,15 @@ pub(crate) struct ScopeArgs {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct File {
-    /// Who asks.
+    /// The default owner.
     owner: Option<String>,
-    /// Where jobs are made, looked for and listed.
+    /// The default namespace for creating, finding and listing jobs.
     namespace: Option<String>,
 }
 
 impl Config for File {}
 
-/// What the configuration file says about who asks.
+/// The default owner and namespace from the configuration file.
 #[derive(Debug, Default)]
 pub(crate) struct Identity(File);
 
@@ -79,8 +81,8 @@ impl Identity {
     /// Reads the configuration file.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` that names file and line, or for a name that is none; `NOT_FOUND` if a file that was named is not
-    /// there; `IO`.
+    /// `INVALID_ARGUMENT` for a syntax error, with its file and line, or for an invalid name; `NOT_FOUND` if an
+    /// explicitly specified file does not exist; `IO`.
     pub(crate) fn load(global: &Global) -> Result<Self> {
         let home = |variable: &str| std::env::var_os(variable);
         let file = match (&global.config, default_file(home)) {
@@ -91,30 +93,31 @@ impl Identity {
         Ok(Self(file))
     }
 
-    /// Who asks; empty: nobody in particular.
+    /// Returns the owner, or an empty string if none is set.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if that cannot be an owner.
+    /// `INVALID_ARGUMENT` if the name is invalid.
     pub(crate) fn owner(&self, args: &OwnerArgs) -> Result<String> {
         let owner = given(&args.owner).or(self.0.owner.as_ref());
         owner.map_or(Ok(()), |owner| check_owner(owner))?;
         Ok(owner.cloned().unwrap_or_default())
     }
 
-    /// The namespace to work in; none: the JobManager's default one to make jobs in, and any to find them in.
+    /// Returns the current namespace. With `None`, the JobManager creates jobs in its default namespace and looks them
+    /// up in all namespaces.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if that cannot be a namespace.
+    /// `INVALID_ARGUMENT` if the name is invalid.
     pub(crate) fn namespace(&self, args: &NamespaceArgs) -> Result<Option<String>> {
         let namespace = given(&args.namespace).or(self.0.namespace.as_ref());
         namespace.map_or(Ok(()), |namespace| check_namespace(namespace))?;
         Ok(namespace.cloned())
     }
 
-    /// The namespace to list; none: all.
+    /// Returns the namespace to list, or `None` for all namespaces.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if that cannot be a namespace.
+    /// `INVALID_ARGUMENT` if the name is invalid.
     pub(crate) fn scope(&self, args: &ScopeArgs) -> Result<Option<String>> {
         if args.all_namespaces {
             return Ok(None);
@@ -122,21 +125,21 @@ impl Identity {
         self.namespace(&NamespaceArgs { namespace: args.namespace.clone() })
     }
 
-    /// The quota level or policy that is meant: `job:NAME` is a job of the namespace to work in.
+    /// Parses a quota or policy level. `job:NAME` refers to a job in the current namespace.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if it is no level.
+    /// `INVALID_ARGUMENT` if `text` is not a valid level.
     pub(crate) fn level(&self, args: &NamespaceArgs, text: &str) -> Result<QuotaLevel> {
         QuotaLevel::parse_in(self.namespace(args)?.as_deref(), text)
     }
 }
 
-/// An empty flag or variable says nothing.
+/// Treats an empty flag or environment variable as unset.
 fn given(name: &Option<String>) -> Option<&String> {
     name.as_ref().filter(|name| !name.is_empty())
 }
 
-/// Where the configuration file is, if nobody names one.
+/// Returns the default path of the configuration file.
 pub(crate) fn default_file(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let directory = set("XDG_CONFIG_HOME").or_else(|| set("HOME").map(|home| home.join(".config")))?;

@@ -1,4 +1,5 @@
-//! `weir`: jobs, snapshots, streams and groups of a cluster, and a local cluster to try them on.
+//! The `weir` command-line client, which manages a cluster's jobs, snapshots, streams and reader groups, and can run a
+//! local cluster.
 
 mod args;
 mod cluster;
@@ -21,7 +22,7 @@ use clap::{CommandFactory, Parser};
 use weir_service::report;
 use weir_types::Error;
 
-/// The whole program, with the arguments of this process.
+/// Runs the CLI with the arguments of this process.
 pub fn main() -> ExitCode {
     let args = match args::Args::try_parse() {
         Ok(args) => args,
@@ -32,15 +33,16 @@ pub fn main() -> ExitCode {
     if as_json { report::exit_in_json(result) } else { report::exit(result) }
 }
 
-/// All of its commands and options, for manual pages and the like.
+/// Returns the definition of all commands and options, for example to generate manual pages.
 pub fn command() -> clap::Command {
     args::Args::command()
 }
 
-/// What is wrong with the command line, or its help. A value that does not parse says why and how, as people write it.
+/// Prints a usage error or the requested help. For an invalid value, prints the reason and a hint on the expected
+/// syntax.
 fn usage(error: &clap::Error) -> ExitCode {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<Error>());
-    // It is what could not be read that says how to show it.
+    // Parsing failed, so look for `--json` in the raw arguments.
     if error.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
         let rendered = error.render().to_string();
         let (message, detail) = rendered.trim().split_once("\n").unwrap_or((rendered.trim(), ""));
@@ -67,7 +69,8 @@ fn usage(error: &clap::Error) -> ExitCode {
     ExitCode::from(2)
 }
 
-/// The help of a command that lacks a subcommand. Clap shows it by itself, but not where an environment variable stands for an option.
+/// Prints the help of a command that was given no subcommand. Clap does this itself, except when an environment
+/// variable sets an option.
 fn help() -> ExitCode {
     let mut command = args::Args::command();
     command.build();

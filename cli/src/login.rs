@@ -1,7 +1,13 @@
-//! Which CA a command trusts, which token it proves its user with, and where `weir login` keeps them.
+//! Selects the CA and token for a command, and stores the credentials of `weir login`.
 //!
-//! The token is that of `WEIR_TOKEN`, else that in the file of `--token-file`, else the one that was given to `weir login` for this cluster,
-//! else the admin's in the directory of a local cluster. Invariant: the last two go to no cluster but their own.
+//! The token comes from the first available source:
+//!
+//! 1. `WEIR_TOKEN`.
+//! 2. The file given by `--token-file`.
+//! 3. The token that `weir login` saved for this cluster.
+//! 4. The admin token in the directory of a local cluster.
+//!
+//! Invariant: the last two are sent only to the cluster that they belong to.
 
 use std::fs::DirBuilder;
 use std::io::{Read, Write};
@@ -16,35 +22,35 @@ use crate::args::Global;
 use crate::cluster::file::ClusterFile;
 use crate::{connect, identity};
 
-/// A file of tokens is not longer.
+/// The maximum number of bytes read from a token file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// What `weir login` was given for a cluster.
+/// The credentials that `weir login` saved for a cluster.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Saved {
-    /// Its JobManagers' addresses, with commas.
+    /// The comma-separated addresses of the JobManagers.
     pub jobmanager: String,
-    /// Its store's.
+    /// The address of the stream store.
     pub store: String,
-    /// The file of its CA.
+    /// The path of the CA file.
     pub ca: Option<PathBuf>,
     pub token: String,
 }
 
-/// Whom a command trusts, and what it proves its user with.
+/// The CA that a command trusts, and the token that authenticates its user.
 pub(crate) struct Login {
-    /// The file of the cluster's CA; none: no TLS.
+    /// The path of the cluster's CA file, or `None` to connect without TLS.
     pub ca: Option<PathBuf>,
     pub token: Option<Secret>,
 }
 
-/// That for the cluster which a command is about.
+/// Finds the credentials for the cluster that the command addresses.
 ///
 /// # Errors
-/// `FAILED_PRECONDITION` for a file that others can read; `IO`.
+/// `FAILED_PRECONDITION` if other users can read a token file; `IO`.
 pub(crate) fn find(global: &Global) -> Result<Login> {
     let is_local = global.jobmanager.is_none() && global.store.is_none();
-    // If the file cannot be read, whoever needs the addresses in it says so.
+    // Ignore an unreadable cluster file here, because address resolution reports it.
     let is_secured = || ClusterFile::read(&global.dir).ok().flatten().is_some_and(|file| file.secured);
     let local =
         Some(ClusterFile::security(&global.dir)).filter(|local| is_local && is_secured() && local.ca().exists());
@@ -59,16 +65,17 @@ pub(crate) fn find(global: &Global) -> Result<Login> {
             (Some(token), ..) => Some(token),
             (None, Some(file), _) => Some(read_private(file)?),
             (None, None, Some(saved)) => Some(saved.token),
-            // Other users of the machine cannot read it.
+            // Ignore read errors, because only the user who started the cluster can read the admin token.
             (None, None, None) => local.and_then(|local| read_private(&local.admin_token()).ok()),
         };
     Ok(Login { ca, token: token.map(|token| Secret::new(token.trim())) })
 }
 
-/// Keeps the login for a cluster in place of the one before, or forgets that; says in which file, if that has changed.
+/// Replaces the saved login for a cluster, or removes it if `login` is `None`. Returns the token file's path if the
+/// file was written.
 ///
 /// # Errors
-/// As [`find`].
+/// See [`find`].
 pub(crate) fn keep(jobmanager: &str, login: Option<Saved>) -> Result<Option<PathBuf>> {
     let file =
         file().ok_or_else(|| Error::invalid("cannot store the token: neither HOME nor XDG_CONFIG_HOME is set"))?;
@@ -78,7 +85,7 @@ pub(crate) fn keep(jobmanager: &str, login: Option<Saved>) -> Result<Option<Path
     if login.is_none() && all.len() == count {
         return Ok(None);
     }
-    // First: several clusters may call their stores alike.
+    // Put the new login first, because several clusters may have the same store address.
     let all: Vec<Saved> = login.into_iter().chain(all).collect();
     write_private(&file, &format!("{:#}\n", serde_json::json!(all)))
         .map_err(|error| Error::io(format!("could not write {}", file.display()), &error))?;
@@ -97,7 +104,7 @@ fn saved() -> Result<Vec<Saved>> {
     })
 }
 
-/// Whether two lists of addresses have one in common.
+/// Returns whether two comma-separated lists have an address in common.
 fn overlap(these: &str, those: &str) -> bool {
     these.split(',').any(|this| those.split(',').any(|that| connect::host_port(this) == connect::host_port(that)))
 }
@@ -120,7 +127,7 @@ fn read_private(path: &Path) -> Result<String> {
     Ok(text)
 }
 
-/// Replaces a file with one that nobody else could read at any moment.
+/// Atomically replaces a file with one that is never readable by other users.
 fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
     let directory = path.parent().unwrap_or(path);
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;

@@ -1,4 +1,4 @@
-//! Output: aligned tables for people, JSON for programs, colours and progress only on a terminal.
+//! Output helpers for aligned tables and JSON. Colours and progress are shown only on a terminal.
 
 use std::io::{IsTerminal, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -10,7 +10,7 @@ use tokio::net::unix::pipe::Sender;
 use weir_service::report;
 use weir_types::{Error, Result};
 
-/// A table without borders whose columns are aligned; `numeric` columns to the right.
+/// Formats a borderless table. The columns listed in `numeric` are right-aligned.
 pub(crate) fn table(header: &[&str], numeric: &[usize], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
@@ -37,10 +37,10 @@ pub(crate) fn print(text: &str) -> Result<()> {
     print_bytes(text.as_bytes())
 }
 
-/// The same for what need not be text.
+/// Like [`print`], for arbitrary bytes.
 ///
 /// # Errors
-/// As [`print`].
+/// See [`print`].
 pub(crate) fn print_bytes(bytes: &[u8]) -> Result<()> {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
@@ -50,7 +50,8 @@ pub(crate) fn print_bytes(bytes: &[u8]) -> Result<()> {
     }
 }
 
-/// Returns once nobody reads stdout any more (`weir … | head -1`): who waits for something to print would hear of it only then.
+/// Waits until the reader of stdout has closed the pipe (`weir … | head -1`). An idle command would otherwise not
+/// notice until its next write.
 pub(crate) async fn closed() {
     let stdout = std::io::stdout().as_fd().try_clone_to_owned();
     match stdout {
@@ -59,9 +60,9 @@ pub(crate) async fn closed() {
     }
 }
 
-/// Returns once nobody reads a pipe any more; never for anything else that does not break.
+/// Waits until the read end of `pipe` is closed. Never returns for a descriptor that cannot break in this way.
 async fn hung_up(pipe: OwnedFd) {
-    // Nothing is written through this one: unlike others of its kind, it may block.
+    // Nothing is written through this `Sender`, so the descriptor can stay in blocking mode.
     if let Ok(pipe) = Sender::from_owned_fd_unchecked(pipe)
         && pipe.ready(Interest::ERROR).await.is_ok_and(|ready| ready.is_error())
     {
@@ -78,14 +79,14 @@ pub(crate) fn print_json(value: &Value) -> Result<()> {
     print(&format!("{value:#}\n"))
 }
 
-/// What there is to say about something that was done, on stderr.
+/// Prints warnings to stderr.
 pub(crate) fn warn(warnings: &[String]) {
     for warning in warnings {
         report::say(&format!("warning: {warning}\n"));
     }
 }
 
-/// A line on stderr that says what is going on; rewritten in place on a terminal, absent otherwise.
+/// A progress line that is updated in place on stderr. It is hidden unless stderr is a terminal.
 #[derive(Debug)]
 pub(crate) struct Progress {
     terminal: bool,
@@ -93,7 +94,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// A line that shows nothing yet.
+    /// Creates an empty progress line.
     pub(crate) fn new() -> Self {
         Self { terminal: std::io::stderr().is_terminal(), shown: 0 }
     }
@@ -122,7 +123,7 @@ impl Drop for Progress {
     }
 }
 
-/// A number of bytes for people: `1.5 MiB`.
+/// Formats a byte count with a binary unit: `1.5 MiB`.
 pub(crate) fn bytes(count: u64) -> String {
     let mut value = count as f64;
     let mut unit = "B";
@@ -136,7 +137,7 @@ pub(crate) fn bytes(count: u64) -> String {
     if unit == "B" { format!("{count} B") } else { format!("{value:.1} {unit}") }
 }
 
-/// A number with thousands set apart: `1,234,567`.
+/// Formats a number with thousands separators: `1,234,567`.
 pub(crate) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut grouped = String::with_capacity(digits.len() + digits.len() / 3);

@@ -1,4 +1,4 @@
-//! Rows of a query on standard output: aligned, without holding all of them.
+//! Prints query results to stdout as an aligned table, without buffering all rows.
 
 use std::io::{self, Write};
 
@@ -10,7 +10,7 @@ use weir_types::{Error, Result};
 
 use crate::output;
 
-/// Rows that columns are aligned over; later ones may widen them.
+/// The number of rows that are buffered to compute column widths. Later rows may widen the columns.
 const ALIGNED_ROWS: usize = 1_000;
 
 /// Standard output; a closed pipe (`weir … | head`) ends the program quietly.
@@ -42,7 +42,7 @@ pub(crate) struct Aligned {
     numeric: Vec<bool>,
     widths: Vec<usize>,
     waiting: Vec<Vec<String>>,
-    /// Wider rows are printed with a line for each column.
+    /// The maximum table width. Wider rows are printed with one line per column.
     width_max: Option<usize>,
     recorded: u64,
 }
@@ -61,12 +61,12 @@ impl Aligned {
         }
     }
 
-    /// The same for a terminal that has so many columns.
+    /// Sets the maximum table width, which is that of the terminal.
     pub(crate) fn within(self, width_max: Option<usize>) -> Self {
         Self { width_max, ..self }
     }
 
-    /// Takes rows, and prints those that are enough for a page.
+    /// Buffers rows, and prints them whenever the buffer is full.
     pub(crate) fn add(&mut self, batch: &RecordBatch) -> Result<()> {
         let failed = |error: arrow::error::ArrowError| {
             Error::internal("a value could not be shown").with_detail(error.to_string())
@@ -85,17 +85,17 @@ impl Aligned {
         Ok(())
     }
 
-    /// Whether there is something to print.
+    /// Returns whether any rows are buffered.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Prints what there is, as nothing follows for a while.
+    /// Prints the buffered rows, if any. Called when the input pauses.
     pub(crate) fn flush(&mut self) -> Result<()> {
         if self.is_waiting() { self.print() } else { Ok(()) }
     }
 
-    /// Prints what is left.
+    /// Prints the remaining rows.
     pub(crate) fn finish(mut self) -> Result<()> {
         self.print()
     }
@@ -104,7 +104,7 @@ impl Aligned {
         output::print(&self.text())
     }
 
-    /// What there is, as it is printed.
+    /// Drains the buffered rows and formats them.
     pub(crate) fn text(&mut self) -> String {
         let rows = std::mem::take(&mut self.waiting);
         for row in std::iter::once(&self.names).chain(&rows) {
@@ -129,7 +129,7 @@ impl Aligned {
         text
     }
 
-    /// Rows that are wider than the terminal: a line for each column.
+    /// Formats rows that are too wide for the terminal, with one line per column.
     fn records(&mut self, rows: &[Vec<String>]) -> String {
         let width = self.names.iter().map(|name| name.chars().count()).max().unwrap_or_default();
         let mut text = String::new();
@@ -144,10 +144,10 @@ impl Aligned {
     }
 }
 
-/// What stands between columns.
+/// The column separator.
 const GAP: &str = "  ";
 
-/// State is anybody's data: what would break lines or move the cursor is escaped.
+/// Escapes control characters, so that untrusted data cannot break lines or move the cursor.
 fn one_line(text: &str) -> String {
     if text.chars().any(char::is_control) { text.escape_debug().to_string() } else { text.to_owned() }
 }

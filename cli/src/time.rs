@@ -1,10 +1,10 @@
-//! Points and spans of time for people.
+//! Formats and parses timestamps and durations.
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, SecondsFormat, Utc};
 use weir_service::units::TimeSpan;
 use weir_types::{Error, Result};
 
-/// A moment in ms since the epoch as RFC 3339 in UTC; zero is `-`.
+/// Formats milliseconds since the epoch as RFC 3339 in UTC, and zero as `-`.
 pub(crate) fn moment(ms: u64) -> String {
     if ms == 0 {
         return "-".to_owned();
@@ -13,7 +13,7 @@ pub(crate) fn moment(ms: u64) -> String {
     moment.map_or_else(|| ms.to_string(), |moment| moment.to_rfc3339_opts(SecondsFormat::Millis, true))
 }
 
-/// A watermark in ms since the epoch: none yet, a moment, or the end of a bounded input.
+/// Formats a watermark as a timestamp, as `-` if there is none yet, or as `end` at the end of a bounded input.
 pub(crate) fn watermark(ms: i64) -> String {
     match ms {
         i64::MIN => "-".to_owned(),
@@ -23,8 +23,8 @@ pub(crate) fn watermark(ms: i64) -> String {
     }
 }
 
-/// A moment that was written as a time in UTC (`2026-01-31`, `2026-01-31T12:00`, with seconds, or RFC 3339 with a zone), or
-/// as how long ago it was (`36h`); in ms since the epoch.
+/// Parses a point in time into milliseconds since the epoch. Accepts a UTC time (`2026-01-31`, or `2026-01-31T12:00`
+/// with optional seconds), RFC 3339 with a zone, or a duration before now (`36h`).
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`.
@@ -42,7 +42,7 @@ pub(crate) fn parse(text: &str, now_ms: u64) -> Result<u64> {
         })
         .or_else(|| Some(text.parse::<NaiveDate>().ok()?.and_hms_opt(0, 0, 0)?.and_utc()));
     at.and_then(|at| u64::try_from(at.timestamp_millis()).ok()).ok_or_else(|| {
-        // Times have a dash or a colon; what has a number and something else was to be a duration.
+        // Input that starts with a digit and has no dash or colon was meant as a duration, so report that parse error.
         if text.starts_with(|c: char| c.is_ascii_digit()) && !text.contains(['-', ':']) {
             return ago;
         }
@@ -51,12 +51,12 @@ pub(crate) fn parse(text: &str, now_ms: u64) -> Result<u64> {
     })
 }
 
-/// Now, in ms since the epoch.
+/// Returns the current time in milliseconds since the epoch.
 pub(crate) fn now_ms() -> u64 {
     u64::try_from(Utc::now().timestamp_millis()).unwrap_or_default()
 }
 
-/// A span between two moments in ms: `1.250 s`; `-` while the later is zero.
+/// Formats the time between two timestamps, such as `1.250 s`. Returns `-` if either is zero.
 pub(crate) fn span(from_ms: u64, to_ms: u64) -> String {
     if from_ms == 0 || to_ms == 0 {
         return "-".to_owned();
@@ -64,7 +64,7 @@ pub(crate) fn span(from_ms: u64, to_ms: u64) -> String {
     duration(to_ms.saturating_sub(from_ms))
 }
 
-/// A duration in ms: `1.250 s`, `2 min 5 s`.
+/// Formats a duration given in milliseconds, such as `1.250 s` or `2 min 5 s`.
 pub(crate) fn duration(ms: u64) -> String {
     if ms < 60_000 {
         format!("{}.{:03} s", ms / 1000, ms % 1000)
@@ -73,7 +73,7 @@ pub(crate) fn duration(ms: u64) -> String {
     }
 }
 
-/// Microseconds: `12.345 ms`.
+/// Formats a duration given in microseconds, such as `12.345 ms`.
 pub(crate) fn micros(us: u64) -> String {
     format!("{}.{:03} ms", us / 1000, us % 1000)
 }

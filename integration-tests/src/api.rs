@@ -1,4 +1,5 @@
-//! A client of the JobManagers' API that finds the leader by itself and asks again when it is lost, as every client should.
+//! A test client for the JobManager API. Like a well-behaved client, it finds the leader and retries when the leader is
+//! lost.
 
 use std::collections::BTreeMap;
 use std::future::Future;

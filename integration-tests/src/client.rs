@@ -1,5 +1,5 @@
-//! A client that asks for one thing after the other, as users' programs do. Now and then it goes away before it has its answer,
-//! and asks again under the same request id, as after a lost connection.
+//! A test client that sends requests sequentially. It occasionally disconnects before the response and retries with the
+//! same request id, to simulate a lost connection.
 
 use std::future::Future;
 use std::time::{Duration, Instant};

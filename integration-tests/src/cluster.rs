@@ -1,4 +1,4 @@
-//! The fixture: one store, one JobManager or several, some TaskManagers, each its own process.
+//! The cluster fixture: a store, one or more JobManagers and several TaskManagers, each in its own process.
 
 use std::collections::BTreeMap;
 use std::fs::File;

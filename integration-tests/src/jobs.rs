@@ -1,4 +1,4 @@
-//! Waiting for jobs through the JobManager's pushed updates.
+//! Helpers that wait for jobs by watching the updates that the JobManager pushes.
 
 use std::time::Duration;
 

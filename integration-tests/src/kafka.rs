@@ -1,4 +1,5 @@
-//! A real Kafka beside a cluster: its topics as tables, written to, and read as committed readers see them.
+//! Helpers for tests with a real Kafka cluster. They declare topics as tables, produce records, and read them with
+//! committed isolation.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

@@ -1,5 +1,7 @@
-//! A cluster of real processes for tests: started on random ports, killed, restarted, asked through the command line and
-//! the API. Waiting is always on something that is pushed, with a deadline; a failing test prints every process's log.
+//! A test harness that runs a cluster of real processes on random ports. Tests can kill and restart the processes, and
+//! use them through the CLI and the API.
+//!
+//! Every wait is for a pushed event and has a deadline. A failing test prints the logs of all processes.
 
 #![expect(
     clippy::expect_used,

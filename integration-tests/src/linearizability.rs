@@ -1,9 +1,9 @@
-//! Whether what concurrent clients were answered fits one order of events: each operation takes effect at one moment between
-//! its call and its answer, and every answer is right for what came before (linearizability, by Herlihy and Wing).
+//! Checks the histories of concurrent clients for linearizability (Herlihy and Wing): each operation must take effect
+//! at one instant between its call and its response, and each response must be consistent with the earlier operations.
 //!
-//! Clients decide on single values: a limit, the job of a request, a snapshot's label. Each has a history of its own. The check
-//! goes through calls and answers in order of time and keeps all states that are possible, as Gavin Lowe's just-in-time
-//! linearization does: an operation takes effect only when an answer leaves no other choice.
+//! Clients operate on independent values, such as a limit, the job of a request, or a snapshot's label, and each value
+//! has its own history. The checker processes calls and responses in time order and tracks all possible states. As in
+//! Gavin Lowe's just-in-time linearization, it applies an operation only when a response requires it.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Arc, Mutex};

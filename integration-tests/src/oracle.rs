@@ -1,4 +1,4 @@
-//! Oracles that share no code with the engine: small programs over JSON.
+//! Test oracles: small programs that compute expected results from JSON and share no code with the engine.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A way to a process that a test can cut, while the process and whoever talks to it live on.
+//! A proxy whose connections a test can cut while the processes on both sides keep running.
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;

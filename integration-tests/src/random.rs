@@ -1,4 +1,4 @@
-//! Seeded choices, so that a failing run can be repeated.
+//! Seeded random choices, so that a failing run can be reproduced.
 
 /// A seeded sequence (SplitMix64, by Guy Steele, Doug Lea and Christine Flood).
 #[derive(Clone, Debug)]

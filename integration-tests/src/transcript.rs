@@ -1,18 +1,19 @@
-//! Transcripts: files with commands and exactly what they print, replayed against a cluster.
+//! Replays transcripts against a cluster. A transcript is a file of commands and their exact expected output.
 //!
-//! A line that begins with `$ ` is a command, one that begins with `# ` a remark; what follows a command is its output, with
-//! lines of standard error behind `! ` and, unless it is 0, the exit code as `exit N`. `UPDATE_TRANSCRIPTS=1` rewrites the
-//! outputs from what the commands print.
+//! A line that begins with `$ ` is a command, and one that begins with `# ` is a comment. The lines after a command are
+//! its output. Lines of standard error have the prefix `! `, and a non-zero exit code appears as `exit N`.
+//! `UPDATE_TRANSCRIPTS=1` replaces the expected output with the actual output.
 //!
-//! What differs from run to run is replaced before it is compared, and nothing else is:
+//! Only output that varies between runs is normalised before the comparison:
 //!
-//! - the directory of a cluster by `DIR`, or by another name that a test has given it;
-//! - ids of jobs and clusters by `ID1`, `ID2` in the order of their appearance, within snapshots' ids too (`sp-ID1-2`). A
-//!   command may name them so;
-//! - moments by `TIME` (but not those of the input, which lie on 2026-01-01), spans by `TOOK`, sizes other than `0 B` by
-//!   `SIZE`, hashes of plans by `HASH`. Numbers of bytes, moments and spans in JSON likewise, by their keys;
-//! - blanks between the columns of a table, whose widths depend on all this, by two;
-//! - the order of the lines of a timeline, where nodes may speak at the same moment: they are sorted.
+//! - A cluster's directory becomes `DIR`, or another name that the test has chosen.
+//! - Job and cluster ids become `ID1`, `ID2` and so on in order of appearance, also within snapshot ids (`sp-ID1-2`).
+//!   Commands can use these placeholders.
+//! - Timestamps become `TIME` (except those of the input, which are on 2026-01-01), durations become `TOOK`, sizes
+//!   other than `0 B` become `SIZE`, and plan hashes become `HASH`. In JSON, sizes, timestamps and durations are
+//!   recognised by their keys.
+//! - The padding between table columns, which depends on these values, becomes two spaces.
+//! - The lines of a timeline are sorted, because several nodes can log at the same instant.
 
 use std::fmt::Write;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Input, scripts and arithmetic that several suites use.
+//! Input data, scripts and calculations that several test suites share.
 
 use std::fmt::Write;
 

@@ -17,11 +17,11 @@ use weir_types::{Error, Result, location};
 
 pub use access::{AccessConfig, OidcConfig};
 
-/// Where the JobManager listens for clients and TaskManagers.
+/// The gRPC listener for clients and TaskManagers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RpcConfig {
-    /// `host:port`; port 0 takes any that is free.
+    /// The `host:port` to listen on. Port 0 selects a free port.
     pub address: String,
 }
 
@@ -31,15 +31,15 @@ impl Default for RpcConfig {
     }
 }
 
-/// Where the JobManager listens for HTTP.
+/// The HTTP listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpConfig {
-    /// `host:port`; port 0 takes any that is free.
+    /// The `host:port` to listen on. Port 0 selects a free port.
     pub address: String,
-    /// Names that it is called by, beside addresses, `localhost` and the name of its machine.
+    /// The host names accepted in requests, in addition to IP addresses, `localhost` and the machine's own name.
     pub hosts: Vec<String>,
-    /// A file with a token that is good for metrics, and for nothing else.
+    /// A file with a token that grants access to metrics only.
     pub metrics_token_file: Option<PathBuf>,
 }
 
@@ -55,26 +55,26 @@ impl Default for HttpConfig {
     }
 }
 
-/// The JobManagers of a cluster, which form a raft group: one, three or five. Alone by default.
+/// The Raft group of one, three or five JobManagers. The default is a single JobManager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterConfig {
-    /// This JobManager's number, which no other of the cluster has or ever had.
+    /// This JobManager's member number, which must be unique in the cluster and must never be reused.
     pub member: u64,
-    /// All JobManagers that found the cluster, this one among them, the same on each: `1=host:port`. Only a new data
-    /// directory looks at who they are; afterwards members are added and removed by `weir cluster members`.
+    /// All founding JobManagers, including this one, as `1=host:port`. The list must be the same on each. It determines
+    /// the membership only for a new data directory; afterwards, use `weir cluster members` to add and remove members.
     pub members: Vec<String>,
-    /// Found nothing: wait to be added to a cluster that exists.
+    /// Whether to wait to be added to an existing cluster instead of founding one.
     pub join: bool,
-    /// Where other JobManagers, clients and TaskManagers reach this one; by default its entry in `members`, else the address
-    /// that it listens on.
+    /// The address that is advertised to other JobManagers, clients and TaskManagers. Defaults to this JobManager's
+    /// entry in `members`, or else to the listen address.
     pub address: Option<String>,
-    /// After how long without a word of the leader another JobManager stands for election, at the earliest, in milliseconds: twice
-    /// as late at most. The same on each.
+    /// The minimum time without a message from the leader before a JobManager starts an election, in milliseconds. The
+    /// maximum is twice as long. The value must be the same on each JobManager.
     pub election_timeout_ms: u64,
 }
 
-/// Election timeouts with which a group finds a leader, and finds it soon, in milliseconds.
+/// The permitted election timeouts in milliseconds, with which a group elects a leader reliably and quickly.
 const ELECTION_TIMEOUTS_MS: RangeInclusive<u64> = 300..=10_000;
 
 impl Default for ClusterConfig {
@@ -84,10 +84,10 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// The addresses in `members`.
+    /// Parses the addresses in `members`.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for what is no `ID=HOST:PORT`, or comes twice.
+    /// `INVALID_ARGUMENT` if an entry is not `ID=HOST:PORT` or an id is repeated.
     pub fn addresses(&self) -> Result<BTreeMap<u64, String>> {
         let mut addresses = BTreeMap::new();
         for member in &self.members {
@@ -106,11 +106,11 @@ impl ClusterConfig {
         Ok(addresses)
     }
 
-    /// Where others reach this JobManager, given what it listens on.
+    /// Returns the address to advertise, given the `bound` listen address.
     ///
     /// # Errors
-    /// As [`ClusterConfig::addresses`]; `INVALID_ARGUMENT` if others would be told an address that stands for all of a
-    /// machine's: each would reach itself by it.
+    /// Those of [`ClusterConfig::addresses`]; `INVALID_ARGUMENT` if other members would be given a wildcard address,
+    /// with which each would connect to itself.
     pub fn advertise(&self, bound: SocketAddr) -> Result<String> {
         let listed = self.addresses()?;
         let named = self.address.clone().or_else(|| listed.get(&self.member).cloned());
@@ -125,13 +125,13 @@ impl ClusterConfig {
     }
 }
 
-/// How TaskManagers are watched.
+/// The settings for detecting TaskManager failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HeartbeatConfig {
     /// How often both sides send heartbeats, in milliseconds.
     pub interval_ms: u64,
-    /// After how many milliseconds of silence the other side is given up.
+    /// The time without messages after which the peer is considered lost, in milliseconds.
     pub timeout_ms: u64,
     /// How long cancelled subtasks may take to end, in milliseconds.
     pub cancel_timeout_ms: u64,
@@ -143,14 +143,14 @@ impl Default for HeartbeatConfig {
     }
 }
 
-/// How jobs that lack slots are treated.
+/// The settings for scheduling jobs when slots are scarce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SchedulingConfig {
     /// How long a job with a minimum parallelism waits for missing slots before it begins with fewer subtasks, in
     /// milliseconds.
     pub resource_wait_ms: u64,
-    /// How long slots must have been there before such a job is restarted to use them, in milliseconds.
+    /// How long additional slots must be available before such a job is restarted to use them, in milliseconds.
     pub resource_stabilization_ms: u64,
 }
 
@@ -160,20 +160,21 @@ impl Default for SchedulingConfig {
     }
 }
 
-/// Where snapshots go, and what becomes of those that fail.
+/// The settings for snapshot directories, the cleanup of failed snapshots, and idle jobs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SnapshotConfig {
-    /// Checkpoints go to `<dir>/<job>/<snapshot>`; TaskManagers must reach it under the same name. By default
-    /// `checkpoints` in the data directory.
+    /// The checkpoint root. Checkpoints are stored in `<dir>/<job>/<snapshot>`, and all TaskManagers must see the
+    /// directory at the same path. Defaults to `checkpoints` in the data directory.
     pub checkpoint_dir: Option<PathBuf>,
-    /// Savepoints go here unless the user names a directory; by default `savepoints` beside the checkpoints.
+    /// The directory for savepoints whose request does not specify one. Defaults to `savepoints` next to the checkpoint
+    /// root.
     pub savepoint_dir: Option<PathBuf>,
-    /// How long TaskManagers may take to let go of a snapshot that has failed, in milliseconds; then its files are removed
-    /// whatever they say.
+    /// How long to wait for TaskManagers to stop writing a failed snapshot, in milliseconds. Its files are then deleted
+    /// even without their confirmation.
     pub writers_timeout_ms: u64,
-    /// A job to which nothing has happened for a minute, or for this long if that is less, takes its periodic checkpoints only so many
-    /// milliseconds apart; 0: at its own interval all the same.
+    /// The periodic checkpoint interval of idle jobs, in milliseconds. A job is idle after one minute without activity,
+    /// or after this interval if that is shorter. With 0, jobs always use their own interval.
     pub idle_interval_ms: u64,
 }
 
@@ -183,19 +184,20 @@ impl Default for SnapshotConfig {
     }
 }
 
-/// Limits on snapshots; none: no limit. Sizes and times are written with their units: `10GiB`, `30d`.
+/// Limits on snapshots. An unset value means no limit. Sizes and durations are written with units, such as `10GiB` and
+/// `30d`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsConfig {
-    /// Savepoints that may be kept.
+    /// The maximum number of savepoints.
     pub savepoints: Option<u64>,
-    /// Completed checkpoints that may be kept.
+    /// The maximum number of retained completed checkpoints.
     pub retained_checkpoints: Option<u64>,
-    /// Bytes of all snapshots.
+    /// The maximum total size of all snapshots.
     pub bytes: Option<ByteSize>,
-    /// Snapshots that may be under way at the same time; more wait for their turn.
+    /// The maximum number of snapshots in flight. Further snapshots are queued.
     pub in_flight: Option<u64>,
-    /// Least time from one savepoint to the next.
+    /// The minimum time between savepoints.
     pub minimum_interval: Option<TimeSpan>,
     /// While a savepoint is older than this, no new one is taken.
     pub age: Option<TimeSpan>,
@@ -215,47 +217,47 @@ impl From<LimitsConfig> for QuotaLimits {
     }
 }
 
-/// Quotas that apply where `weir quota set` has set none. Limits of all levels apply together.
+/// The default quotas, which `weir quota set` overrides. The limits of all levels apply together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct QuotaConfig {
-    /// Of the whole cluster.
+    /// The limits for the whole cluster.
     pub cluster: LimitsConfig,
-    /// Of each namespace.
+    /// The limits for each namespace.
     pub namespace: LimitsConfig,
-    /// Of each owner.
+    /// The limits for each owner.
     pub owner: LimitsConfig,
-    /// Of each job.
+    /// The limits for each job.
     pub job: LimitsConfig,
 }
 
-/// Everything that can be configured.
+/// The complete configuration of a JobManager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where the metadata lies.
+    /// The directory in which the metadata is stored.
     pub data_dir: PathBuf,
     /// gRPC, for clients, TaskManagers and other JobManagers.
     pub rpc: RpcConfig,
-    /// The other JobManagers.
+    /// The JobManager group.
     pub cluster: ClusterConfig,
     /// HTTP: health, metrics, REST.
     pub http: HttpConfig,
     /// The stream store, `host:port`.
     pub store_address: String,
-    /// How TaskManagers are watched.
+    /// TaskManager failure detection.
     pub heartbeat: HeartbeatConfig,
-    /// Slots.
+    /// Scheduling when slots are scarce.
     pub scheduling: SchedulingConfig,
-    /// Snapshots.
+    /// Snapshot directories and timing.
     pub snapshots: SnapshotConfig,
-    /// Limits on snapshots, where none are set.
+    /// The default snapshot quotas.
     pub quotas: QuotaConfig,
-    /// Certificates.
+    /// TLS certificates.
     pub security: Security,
     /// Logins, paths and secrets.
     pub access: AccessConfig,
-    /// The process's own log.
+    /// Logging.
     pub log: LogConfig,
 }
 
@@ -318,16 +320,17 @@ impl weir_service::config::Config for Config {
 }
 
 impl Config {
-    /// The limits that apply where none are set.
+    /// Returns the default quota limits.
     pub fn quota_defaults(&self) -> QuotaDefaults {
         let QuotaConfig { cluster, namespace, owner, job } = self.quotas;
         QuotaDefaults { cluster: cluster.into(), namespace: namespace.into(), owner: owner.into(), job: job.into() }
     }
 
-    /// The directories of checkpoints and savepoints, absolute, so that other processes understand them.
+    /// Returns the checkpoint and savepoint roots as absolute paths, so that other processes can use them.
     ///
     /// # Errors
-    /// `UNSUPPORTED` for other places than directories; `IO` if the working directory is gone.
+    /// `UNSUPPORTED` for a location that is not a file system directory; `IO` if the working directory no longer
+    /// exists.
     pub fn snapshot_roots(&self) -> Result<(String, String)> {
         let checkpoints = self.snapshots.checkpoint_dir.clone().unwrap_or_else(|| self.data_dir.join("checkpoints"));
         let checkpoints = absolute(&checkpoints)?;
@@ -339,7 +342,8 @@ impl Config {
     }
 }
 
-/// An absolute path, also of a `file://` URL: taken for a path, that would name a directory below this process's own.
+/// Converts a path or `file://` URL to an absolute path. A URL must be parsed first, or it would be treated as a
+/// relative path.
 fn absolute(path: &Path) -> Result<PathBuf> {
     let path = path.to_str().map_or(Ok(path), |text| location::path(text).map(Path::new))?;
     std::path::absolute(path).map_err(|error| Error::io(format!("could not resolve {}", path.display()), &error))

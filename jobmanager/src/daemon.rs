@@ -1,4 +1,4 @@
-//! The `weir-jobmanager` process: its command line, and what runs in it.
+//! The `weir-jobmanager` process: its command line, startup and leadership loop.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,19 +22,20 @@ use crate::leader::Leader;
 use crate::planning::Planner;
 use crate::{http, rpc};
 
-/// The program as configuration and logs know it.
+/// The program's name and environment prefix, for configuration and logging.
 pub const PROGRAM: Program = Program { name: "weir-jobmanager", env_prefix: "WEIR_JOBMANAGER_" };
 
-/// What everybody can do to a JobManager without certificates.
+/// A description of what anyone can do to a JobManager that runs without certificates.
 pub(crate) const UNSECURED: &str =
     "run SQL that reads and writes its cluster's files, stop every job, delete every snapshot, and join as a node";
 
-/// Threads for calls and for the leader's loop; planning and files have threads of their own.
+/// The number of worker threads for RPCs and the leader's event loop. Planning and file I/O use separate threads.
 const WORKERS: usize = 2;
 
-/// How long file work may go on when the process ends: storage that does not answer keeps nobody alive.
+/// How long shutdown waits for file I/O, so that unresponsive storage cannot keep the process alive.
 const FILES_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a leader whose log refuses it may take to learn that it is deposed; otherwise its log has failed.
+/// How long a leader waits to learn that it was deposed after the log has rejected it. After that, the error counts as
+/// a failure of the log.
 const DEPOSED_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Weir's JobManager: jobs, snapshots and TaskManagers
@@ -53,25 +54,25 @@ pub struct Args {
     /// The stream store's address
     #[arg(long, value_name = "HOST:PORT")]
     pub store: Option<String>,
-    /// Keep checkpoints below this directory, which every TaskManager must reach
+    /// Store checkpoints under this directory, which every TaskManager must be able to access
     #[arg(long, value_name = "DIR")]
     pub checkpoint_root: Option<PathBuf>,
-    /// Keep savepoints below this directory unless their users name another
+    /// Store savepoints under this directory unless a request specifies another
     #[arg(long, value_name = "DIR")]
     pub savepoint_root: Option<PathBuf>,
-    /// The number of this JobManager among those of its cluster
+    /// This JobManager's member number in the cluster
     #[arg(long, value_name = "N")]
     pub member: Option<u64>,
-    /// A JobManager that founds the cluster, with its number; repeated for each, this one included
+    /// The number and address of a founding JobManager; repeat for each founder, including this one
     #[arg(long = "cluster-member", value_name = "N=HOST:PORT")]
     pub members: Vec<String>,
-    /// Found no cluster, but wait to be added to one by `weir cluster members add`
+    /// Wait to be added to an existing cluster by `weir cluster members add` instead of founding one
     #[arg(long)]
     pub join: bool,
     /// Write the log to a file in this directory instead of to stderr
     #[arg(long, value_name = "DIR")]
     pub log_dir: Option<PathBuf>,
-    /// What every Weir server takes.
+    /// The options that all Weir servers share.
     #[command(flatten)]
     pub service: ServiceArgs,
 }
@@ -94,10 +95,10 @@ impl Args {
     }
 }
 
-/// Runs the process until it is asked to end.
+/// Runs the process until shutdown is requested.
 ///
 /// # Errors
-/// Whatever keeps it from starting, or from going on.
+/// Any startup error or fatal runtime error.
 pub fn start(args: &Args) -> Result<()> {
     weir_service::runtime::allow_huge_pages(false);
     let runtime = weir_service::runtime::build("jobmanager", WORKERS)?;
@@ -156,9 +157,10 @@ pub async fn run(
             refused = founders.refused(|| node.status().borrow().is_new()) => Err(refused),
         };
         shutdown.request();
-        // Nobody waits for a leader here any more.
+        // Release the requests that are waiting for a leader.
         drop(leadership);
-        // Another member leads by the time this returns, if there is one; its messages still come in meanwhile.
+        // Hands leadership to another member, if there is one. The gRPC server still receives that member's messages
+        // during the handover.
         node.stop().await;
         ended.and(joined(server.await, "the gRPC server failed"))
     }
@@ -195,7 +197,7 @@ fn join_group(rpc: &Listener, config: &Config) -> Result<(Node<Machine>, Address
     Ok((node, book))
 }
 
-/// Leads whenever this member of the group is to, and says who does otherwise.
+/// Runs the leader while this member is the Raft leader, and publishes the current leader's address otherwise.
 struct LeadershipLoop {
     config: Config,
     node: Node<Machine>,
@@ -227,14 +229,14 @@ impl LeadershipLoop {
             }
             tokio::select! {
                 biased;
-                // What it was about to do, the next one does.
+                // The next leader completes any unfinished work.
                 () = shutdown.requested() => return Ok(()),
                 _ = status.wait_for(|status| !same(&now, status)) => {}
             }
         }
     }
 
-    /// Leads in `term`, as long as this member does and `shutdown` is not requested.
+    /// Runs the leader for `term` until this member is deposed or `shutdown` is requested.
     async fn lead_while_possible(&self, term: Term, shutdown: &Shutdown) -> Result<()> {
         let leadership = shutdown.child();
         let mut status = self.node.status();
@@ -246,12 +248,12 @@ impl LeadershipLoop {
         };
         leadership.request();
         self.notice.nobody();
-        // They are for whoever leads now to count.
+        // Reset the gauges, which the new leader now reports.
         metrics::gauge!("weir_task_managers").set(0.0);
         metrics::gauge!("weir_jobs_live").set(0.0);
         metrics::gauge!("weir_jobs_unhealthy").set(0.0);
         weir_service::metrics::set_transient_gauges(Vec::new());
-        // A leader that is deposed hears of that from its log first.
+        // A deposed leader first sees an error from the log, so wait for the status to confirm the cause.
         if led.is_err() && tokio::time::timeout(DEPOSED_TIMEOUT, deposed(&mut status, term)).await.is_err() {
             return led;
         }
@@ -272,7 +274,7 @@ impl LeadershipLoop {
         let cleaning = leadership.clone();
         tokio::spawn(async move {
             tokio::select! {
-                // They may wait for a store that does not answer; nothing they do needs to be finished.
+                // These tasks can block on an unresponsive store, and are safe to cancel at any point.
                 () = cleaning.requested() => {}
                 ((), ()) = async { tokio::join!(collector.run(cleaning.clone()), pin_watch.run(cleaning.clone())) } => {}
             }
@@ -283,7 +285,7 @@ impl LeadershipLoop {
     }
 }
 
-/// Whether nothing has changed that decides what this JobManager does.
+/// Returns whether two statuses agree in every field that the leadership loop acts on.
 fn same(before: &Status, now: &Status) -> bool {
     let serving = |status: &Status| status.serving.then_some(status.term);
     before.stopped == now.stopped
@@ -292,7 +294,7 @@ fn same(before: &Status, now: &Status) -> bool {
         && before.leader == now.leader
 }
 
-/// Returns when this member does not lead in `term` any more.
+/// Waits until this member is no longer the leader in `term`.
 async fn deposed(status: &mut watch::Receiver<Status>, term: Term) {
     let _ended = status.wait_for(|status| !status.serving || status.term != term).await;
 }

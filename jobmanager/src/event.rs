@@ -1,4 +1,4 @@
-//! Everything that can happen to the leader, in one closed enum; see [`crate::leader`] for what follows from it.
+//! The events that the leader's event loop processes, as a single enum. [`crate::leader`] handles them.
 
 use std::net::IpAddr;
 
@@ -16,31 +16,31 @@ use weir_types::ids::{JobId, RequestId, SnapshotId};
 use crate::access::AccessScope;
 use crate::snapshots::import::Examined;
 
-/// Events that may wait for the leader; beyond this, whoever brings one waits.
+/// The capacity of the leader's event queue. Senders wait when it is full.
 pub(crate) const QUEUE_MAX: usize = 4096;
-/// Messages that may wait for a TaskManager; one that takes no more is lost.
+/// The capacity of a TaskManager's outbound queue. A TaskManager whose queue is full is considered lost.
 pub(crate) const SESSION_QUEUE_MAX: usize = 1024;
 
-/// How a request is answered.
+/// The channel for the response to a request.
 pub(crate) type Answer<T> = oneshot::Sender<Result<T>>;
 
-/// What happens.
+/// An input to the leader's event loop.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// Something that the core decides about.
+    /// An event for the leader's pure state machine.
     Core(leader::Event),
-    /// A TaskManager registers, from a machine that this process knows by this address.
+    /// A TaskManager registers. `from` is the peer address of its connection.
     SessionOpened {
         registration: Registration,
         from: Option<IpAddr>,
         outbound: mpsc::Sender<ToTaskManager>,
         accepted: Answer<SessionId>,
     },
-    /// A client wants something.
+    /// A client request.
     Request(Request),
-    /// A script was planned and its sources were looked at.
+    /// Planning and source discovery for a script have finished.
     Planned { request: RequestId, answer: Answer<pb::SubmitReply>, planned: Result<(Box<NewJob>, Vec<String>)> },
-    /// A restore was planned that is only shown.
+    /// Planning of a dry-run restore has finished.
     RestorePlanned {
         snapshot: Option<SnapshotId>,
         planned: Result<pb::PlanRestoreReply, Unprepared>,
@@ -48,28 +48,28 @@ pub(crate) enum Event {
     },
     /// A restore cannot be planned.
     Unrestorable { snapshot: Option<SnapshotId>, why: Unprepared, refused: RefusedRestore },
-    /// A snapshot's directory was looked at before it is marked for deletion.
+    /// A snapshot's directory has been checked, before the snapshot is marked for deletion.
     Deletable { snapshot: SnapshotId, command: Result<Box<Command>>, to: Answer<pb::DeleteSnapshotReply> },
-    /// The manifest of a snapshot whose files are all durable, or why there is none.
+    /// Drafting the manifest of a snapshot whose files are all durable has succeeded or failed.
     Drafted { job: JobId, snapshot: SnapshotId, draft: Result<(Draft, Box<Manifest>)> },
-    /// A savepoint that is to be imported was read, or is none.
+    /// Reading and validating a savepoint for import has succeeded or failed.
     Examined { request: RequestId, wanted: Box<pb::ImportSnapshotRequest>, examined: Result<Box<Examined>> },
     /// A request has waited too long for the output of its savepoint to be committed.
     CommitOverdue { job: JobId, snapshot: SnapshotId },
-    /// Every byte of a snapshot was read, or there is no manifest to compare it with.
+    /// A snapshot's verification has finished. The result is an error if there is no manifest to verify against.
     Verified { snapshot: SnapshotId, report: Result<Box<Report>> },
 }
 
-/// Who is told that a snapshot cannot be restored.
+/// The request that must be told that a snapshot cannot be restored.
 #[derive(Debug)]
 pub(crate) enum RefusedRestore {
-    /// Who wanted to see the plan.
+    /// A request for a restore plan.
     Plan(Answer<pb::PlanRestoreReply>),
-    /// Who submitted a job.
+    /// A job submission.
     Submission(RequestId, Answer<pb::SubmitReply>),
 }
 
-/// What clients want.
+/// A client request, with the channel for its response.
 #[derive(Debug)]
 pub(crate) enum Request {
     Status(Answer<pb::ClusterStatusReply>),
@@ -77,13 +77,13 @@ pub(crate) enum Request {
     PlanRestore(Box<pb::SubmitRequest>, AccessScope, Answer<pb::PlanRestoreReply>),
     Jobs(pb::ListJobsRequest, Answer<pb::ListJobsReply>),
     Job(pb::JobRequest, Answer<pb::JobDetail>),
-    /// Subscribes to changes of a job; the number only says that something has changed.
+    /// Subscribes to the changes of a job. The watched number only signals that a change has occurred.
     Watch(pb::JobRequest, Answer<(JobId, watch::Receiver<u64>)>),
     Cancel(pb::JobRequest, Answer<pb::JobDetail>),
     Trigger(pb::TriggerSnapshotRequest, Answer<pb::Snapshot>),
     Stop(pb::StopJobRequest, Answer<pb::Snapshot>),
     Rescale(pb::RescaleJobRequest, Answer<pb::RescaleJobReply>),
-    /// Of the namespaces that these rights let see.
+    /// Lists the snapshots in the namespaces that are visible with the given rights.
     Snapshots(pb::ListSnapshotsRequest, Rights, Answer<pb::ListSnapshotsReply>),
     Snapshot(pb::SnapshotRequest, Answer<pb::Snapshot>),
     CancelSnapshot(pb::SnapshotRequest, Answer<pb::Snapshot>),

@@ -1,4 +1,4 @@
-//! Where requests find the leader: here, if this JobManager leads, else nowhere, with a hint at who does.
+//! Routes requests to the leader. If this JobManager is not the leader, requests fail with the leader's address.
 
 use std::time::Duration;
 
@@ -9,56 +9,58 @@ use weir_types::{Code, Error, Result};
 use crate::cluster::metadata::Machine;
 use crate::event::Event;
 
-/// How long a request waits for a leader: as long as elections and recoveries take, and then some.
+/// How long a request waits for a leader. This covers an election and the recovery, with a margin.
 const ELECTED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Who leads.
+/// This JobManager's view of the current leader.
 #[derive(Clone)]
 enum Leads {
-    /// Nobody yet: a leader is being elected, or takes over.
+    /// There is no leader yet, because an election or a takeover is in progress.
     Nobody,
-    /// Another JobManager; its address, if that is known.
+    /// Another JobManager is the leader. Contains its address, if known.
     Other(Option<String>),
-    /// This one: where its events go, and the log by which it knows that it still leads.
+    /// This JobManager is the leader. Contains its event queue, and the Raft node with which it confirms its
+    /// leadership.
     This(mpsc::Sender<Event>, Node<Machine>),
 }
 
-/// The way to the leader; clones lead to the same one.
+/// A cloneable handle for reaching the current leader.
 #[derive(Clone)]
 pub(crate) struct LeaderHandle(watch::Receiver<Leads>);
 
-/// Says who leads.
+/// Publishes the current leader to all handles.
 pub(crate) struct LeaderNotice(watch::Sender<Leads>);
 
-/// A handle to nobody yet.
+/// Creates a publisher and a handle, initially without a leader.
 pub(crate) fn leader_handle() -> (LeaderNotice, LeaderHandle) {
     let (notice, handle) = watch::channel(Leads::Nobody);
     (LeaderNotice(notice), LeaderHandle(handle))
 }
 
 impl LeaderNotice {
-    /// Nobody leads: requests wait.
+    /// Announces that there is no leader, so requests wait.
     pub(crate) fn nobody(&self) {
         self.0.send_replace(Leads::Nobody);
     }
 
-    /// Requests are sent to another JobManager.
+    /// Announces that another JobManager is the leader, so requests are redirected.
     pub(crate) fn other(&self, leader: Option<String>) {
         self.0.send_replace(Leads::Other(leader));
     }
 
-    /// Requests go to the leader that takes these events.
+    /// Announces that this JobManager is the leader, so requests go to `events`.
     pub(crate) fn this(&self, events: mpsc::Sender<Event>, node: Node<Machine>) {
         self.0.send_replace(Leads::This(events, node));
     }
 }
 
 impl LeaderHandle {
-    /// The leader's events, as soon as there is one. A majority has just confirmed that it leads, and its state holds all
-    /// that was committed before: what it answers is not old.
+    /// Waits for a leader and returns its event queue. On return, a majority has just confirmed the leadership, and the
+    /// state includes all earlier commits, so reads are not stale.
     ///
     /// # Errors
-    /// `NOT_LEADER` if another JobManager leads, or none for long, or if this one is ending.
+    /// `NOT_LEADER` if another JobManager is the leader, no leader is elected in time, or this JobManager is shutting
+    /// down.
     pub(crate) async fn events(&self) -> Result<mpsc::Sender<Event>> {
         let mut leads = self.0.clone();
         let decided = leads.wait_for(|leads| !matches!(leads, Leads::Nobody));
@@ -77,12 +79,12 @@ impl LeaderHandle {
         }
     }
 
-    /// Whether this JobManager leads, as far as it knows without asking.
+    /// Returns whether this JobManager considers itself the leader, without confirmation from a majority.
     pub(crate) fn leads_here(&self) -> bool {
         matches!(*self.0.borrow(), Leads::This(..))
     }
 
-    /// Whether the leader that takes these events still leads, as a majority confirms.
+    /// Returns whether a majority confirms that the owner of the event queue `leader` is still the leader.
     pub(crate) async fn still_leads(&self, leader: &mpsc::Sender<Event>) -> bool {
         let leads = self.0.borrow().clone();
         match leads {
@@ -92,7 +94,7 @@ impl LeaderHandle {
     }
 }
 
-/// The error that says who leads.
+/// Returns a `NOT_LEADER` error with the leader's address, if it is known.
 pub(crate) fn not_leader(leader: Option<String>) -> Error {
     let error = Error::new(Code::NotLeader, "this JobManager is not the leader");
     match leader {
@@ -103,7 +105,7 @@ pub(crate) fn not_leader(leader: Option<String>) -> Error {
     }
 }
 
-/// The error of requests that a leader did not live to answer.
+/// Returns the error for a request whose leader was deposed or shut down before it could respond.
 pub(crate) fn gone() -> Error {
     Error::new(Code::NotLeader, "this JobManager is no longer the leader, or is shutting down")
         .with_hint("Try again in a moment, with the same request id.")

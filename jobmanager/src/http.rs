@@ -1,4 +1,4 @@
-//! REST for programs that do not speak gRPC: the same answers as JSON.
+//! The REST API for clients that do not use gRPC. It returns the same information as JSON.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::rpc::ask;
 
 type Reply = Result<axum::Json<Value>, HttpError>;
 
-/// Every route, and the call of the gRPC service that it is one of: the same people may make it.
+/// Builds the routes. Each route corresponds to a gRPC call and requires the same permissions.
 pub(crate) fn router(authorizer: Authorizer, leader: LeaderHandle, request_check: RequestCheck) -> Router {
     let api = Arc::new(Api { authorizer, leader, request_check });
     let as_call =
@@ -49,7 +49,7 @@ struct Api {
     request_check: RequestCheck,
 }
 
-/// Gives a request its [`CallContext`], before its body is read.
+/// Authenticates a request and attaches its [`CallContext`] before the body is read.
 async fn admit(
     State((api, name)): State<(Arc<Api>, &'static str)>,
     request: axum::extract::Request,
@@ -115,11 +115,11 @@ async fn job(
     Ok(axum::Json(value))
 }
 
-/// What a savepoint is taken with; a body without a member means its default.
+/// The body of a savepoint request. Omitted fields take their defaults.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Savepoint {
-    /// Given again, it finds what the first request has started.
+    /// The idempotency key. A retry with the same id returns the savepoint that the first request started.
     request_id: String,
     directory: Option<String>,
     timeout_ms: Option<u64>,
@@ -222,7 +222,7 @@ async fn explanation(
     Ok(axum::Json(explanation_json(&explanation)))
 }
 
-/// A snapshot of any of the caller's namespaces.
+/// Builds a request that resolves `snapshot` in all namespaces visible to the caller.
 fn named(snapshot: String) -> pb::SnapshotRequest {
     pb::SnapshotRequest { snapshot, ..pb::SnapshotRequest::default() }
 }

@@ -1,8 +1,10 @@
-//! The JobManager: clients' requests, scheduling, the coordination of snapshots, and the metadata behind them.
+//! The JobManager, which handles client requests, schedules jobs, coordinates snapshots and stores the cluster's
+//! metadata.
 //!
-//! Everything that decides is in `weir-coordination`, pure. Here is the shell: one loop ([`leader`]) turns whatever
-//! happens into events, carries out the actions that come back, and reports how they went as further events. Handlers of
-//! RPCs only turn requests into events. What must survive is committed through the metadata log before it shows.
+//! All decisions are made by the pure state machines in `weir-coordination`, and this crate performs their I/O. One
+//! loop ([`leader`]) passes events to them, executes the resulting effects, and reports the outcomes as further events.
+//! RPC handlers only convert requests into events. Durable state is committed to the replicated log before it becomes
+//! visible.
 
 pub mod config;
 pub mod daemon;

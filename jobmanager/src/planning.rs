@@ -1,6 +1,7 @@
-//! From a script to a job: planning on a thread of its own, splits, reader groups, and what a restore allows.
+//! Turns a script into a job: plans it on a separate thread, enumerates its splits, checks its reader groups, and
+//! validates a restore.
 //!
-//! Invariant: whatever can be known to be wrong with a job is an error here, before anything starts.
+//! Invariant: every problem that can be detected in advance is reported here, before the job starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,22 +30,22 @@ use crate::snapshots::roots::Roots;
 use crate::snapshots::{fit, restore};
 use crate::tables::{output, sources};
 
-/// Longest script that is planned.
+/// The maximum size of a script.
 const SCRIPT_BYTES_MAX: usize = 1 << 20;
-/// Characters of a query that its job is called by.
+/// The number of leading characters of a query that form its job's name.
 const TITLE_CHARACTERS: usize = 40;
-/// How long a new job waits for the store with its streams: one that is being restarted is back by then.
+/// How long a submission that uses streams waits for the store. This is long enough for a restart of the store.
 const STORE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Plans scripts, a few at a time.
+/// Plans scripts with bounded concurrency.
 #[derive(Clone)]
 pub(crate) struct Planner {
     turns: PlanningQueue,
-    /// It knows what is declared for all scripts.
+    /// The Raft node, whose state has the persistent declarations.
     node: Node<Machine>,
-    /// It says how large streams are.
+    /// The store client, which provides the sizes of streams.
     store: StoreClient,
-    /// What was planned to see what it is, and is about to be submitted, by its request.
+    /// The plans that were made to classify a statement and are cached for its submission, by request id.
     ahead: Arc<Mutex<BTreeMap<String, Planned>>>,
 }
 
@@ -53,12 +54,12 @@ impl Planner {
         Self { turns: PlanningQueue::new(), node, store, ahead: Arc::default() }
     }
 
-    /// The log that it knows.
+    /// Returns the planner's Raft node.
     pub(crate) fn node(&self) -> Node<Machine> {
         self.node.clone()
     }
 
-    /// Keeps a plan for the submission that follows; it is let go of with what is returned.
+    /// Caches a plan for the submission that follows. Dropping the returned guard discards it.
     pub(crate) fn keep(&self, request_id: &str, planned: Planned) -> Ahead {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner).insert(request_id.to_owned(), planned);
         Ahead { planner: self.clone(), request_id: request_id.to_owned() }
@@ -68,7 +69,7 @@ impl Planner {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner).remove(request_id)
     }
 
-    /// Plans a script with the options of a request; a second time if the sizes of tables have a say.
+    /// Plans a request's script. If table sizes affect the join order, fetches them and plans the script again.
     pub(crate) async fn plan(&self, request: &pb::SubmitRequest, reach: &AccessScope) -> Result<Planned> {
         if let Some(planned) = self.take(&request.request_id) {
             return Ok(planned);
@@ -82,7 +83,8 @@ impl Planner {
         }
     }
 
-    /// The plan of a request's script that a snapshot fits best, of which that of a new job is one.
+    /// Returns the plan of the script that best matches the snapshot. `anew`, the plan for a new job, is one of the
+    /// candidates.
     async fn fitted(
         &self,
         held: &restore::OpenedSnapshot,
@@ -163,7 +165,8 @@ impl Planner {
         };
         let mut planned = self.turns.run(&request.owner, move || weir_sql::plan(&sql, &context)).await?;
         if let Some(graph) = planned.graph.as_mut().filter(|_| planned.is_query) {
-            // Its client has seen rows that nothing could take back: it never begins anew, and needs no snapshots for that.
+            // Rows that the client has received cannot be retracted, so a query never restarts and needs no
+            // checkpoints.
             graph.name = title(&weir_sql::without_secrets(&request.sql));
             graph.options.restart = RestartStrategy::None;
             graph.options.checkpoint_interval_ms = None;
@@ -172,13 +175,14 @@ impl Planner {
     }
 }
 
-/// A statement of the prompt with what its session alone has declared: together they say what the job does.
+/// Prepends a session's temporary declarations to an interactive statement, so that the stored script describes the
+/// whole job.
 fn with_declarations(statement: String, session: Option<pb::Session>) -> String {
     let declared = session.into_iter().flat_map(|session| session.temporary).map(|declared| declared.text);
     declared.chain([statement]).collect::<Vec<_>>().join("\n")
 }
 
-/// What the job of a query is called: how that begins.
+/// Returns the job name for a query, which is the beginning of its text.
 fn title(query: &str) -> String {
     let words = query.split_whitespace().collect::<Vec<_>>().join(" ");
     match words.char_indices().nth(TITLE_CHARACTERS) {
@@ -187,7 +191,7 @@ fn title(query: &str) -> String {
     }
 }
 
-/// A plan that waits to be submitted.
+/// A guard for a cached plan that awaits submission. Dropping it discards the plan.
 pub(crate) struct Ahead {
     planner: Planner,
     request_id: String,
@@ -199,8 +203,8 @@ impl Drop for Ahead {
     }
 }
 
-/// Plans a job and looks at everything that it will need, and says what there is to tell the user. Of jobs that have
-/// `ended` it may take over what they held.
+/// Plans a job, checks the resources that it needs, and returns it with warnings for the user. The job may take over
+/// resources of the `ended` jobs.
 pub(crate) async fn new_job(
     planner: &Planner,
     store: &StoreClient,
@@ -229,7 +233,7 @@ pub(crate) async fn new_job(
     for warning in &planned.warnings {
         tracing::warn!(request = %request_id, warning, "planner warning");
     }
-    // From here on only this store is asked, and so it is for as long as the job lives.
+    // Bind the job to this store for its whole lifetime.
     let home = if graph.has_streams() { store.identity().await? } else { None };
     let store = &store.only(home.as_ref())?;
     let snapshot = restoring.as_ref().map(|(_, held)| held.manifest.operators.as_slice());
@@ -259,7 +263,7 @@ pub(crate) async fn new_job(
         request: Some(request_id),
         id,
         name: graph.name.clone(),
-        // For people alone.
+        // The stored script is for display, so its secrets are masked.
         sql: weir_sql::without_secrets(&with_declarations(request.sql, request.session)),
         owner: request.owner,
         namespace: request.namespace,
@@ -273,7 +277,7 @@ pub(crate) async fn new_job(
     Ok((job, planned.warnings))
 }
 
-/// Plans a restore, and changes nothing.
+/// Plans a restore without side effects.
 pub(crate) async fn plan_restore(
     planner: &Planner,
     store: &StoreClient,
@@ -296,7 +300,7 @@ pub(crate) async fn plan_restore(
     Ok(restore::planned(store, &restoring, held, &graph, sources).await?.plan)
 }
 
-/// A restore with what speaks against it, now that it is known into which job.
+/// Checks a restore against the planned job, and adds any reasons for rejecting it.
 async fn judged(
     node: &Node<Machine>,
     restoring: Restoring,
@@ -322,7 +326,7 @@ async fn judged(
     })
 }
 
-/// The job that a script asks for, under a new id.
+/// Plans and validates the script's job, and generates its id.
 async fn script(
     planner: &Planner,
     request: &pb::SubmitRequest,

@@ -1,6 +1,7 @@
-//! Whose script is planned when. Planning cannot be broken off, so a slow script keeps its thread, but not its turn.
+//! A fair queue for planning scripts. Planning cannot be cancelled, so a slow script keeps its thread but yields its
+//! turn to the next script.
 //!
-//! Invariant: no owner has all threads, and whoever waits, waits in a bounded queue for a bounded time.
+//! Invariant: no owner can occupy all threads, and both the queue length and the waiting time are bounded.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -9,20 +10,20 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use weir_types::{Code, Error, Result};
 
-/// Scripts that have their turn at the same time; each takes a thread and memory.
+/// The number of scripts that can have a turn concurrently. Each uses a thread and memory.
 const AT_ONCE: usize = 2;
-/// After so long a script is a slow one, and the next has its turn beside it.
+/// The length of a turn. A script that takes longer keeps running, and the next one starts alongside it.
 const TURN: Duration = Duration::from_millis(500);
-/// Scripts that are being planned, slow ones included; and of those, one owner's.
+/// The maximum number of scripts being planned, including slow ones. `OWNER_THREADS_MAX` is the limit per owner.
 const THREADS_MAX: usize = 8;
 const OWNER_THREADS_MAX: usize = 4;
-/// Scripts that wait or are being planned; and of those, one owner's.
+/// The maximum number of scripts that are queued or being planned. `OWNER_SCRIPTS_MAX` is the limit per owner.
 const SCRIPTS_MAX: usize = 256;
 const OWNER_SCRIPTS_MAX: usize = 64;
-/// How long a script may wait and be planned.
+/// The total timeout for queueing and planning a script.
 const PATIENCE: Duration = Duration::from_mins(2);
 
-/// The turns of a JobManager; clones share them.
+/// A JobManager's planning queue. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct PlanningQueue {
     turns: Arc<Semaphore>,
@@ -31,7 +32,7 @@ pub(crate) struct PlanningQueue {
     patience: Duration,
 }
 
-/// What an owner may have, or all of them.
+/// The queue and thread permits of one owner, or of all owners together.
 struct Share {
     scripts: Arc<Semaphore>,
     threads: Arc<Semaphore>,
@@ -50,10 +51,10 @@ impl PlanningQueue {
         Self { turns, all, owners: Arc::default(), patience: PATIENCE }
     }
 
-    /// Runs `plan` on a thread of its own, when it is the turn of this script of `owner`.
+    /// Waits for a turn for `owner`, and then runs `plan` on a new thread.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED` if too many wait, `TIMEOUT`, or what `plan` returns.
+    /// `RESOURCE_EXHAUSTED` if the queue is full; `TIMEOUT`; or the error of `plan`.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         owner: &str,
@@ -71,7 +72,7 @@ impl PlanningQueue {
             let threads = (own.threads.clone().acquire_owned().await, self.all.threads.clone().acquire_owned().await);
             let turn = self.turns.acquire().await;
             let (answer, mut planned) = oneshot::channel();
-            // They are the thread's, which goes on when nobody waits for it any more.
+            // Move the permits into the thread, which keeps running even if the caller stops waiting.
             let held = (own, own_place, place, threads);
             let thread = std::thread::Builder::new().name("planning".to_owned()).spawn(move || {
                 let planned = plan();

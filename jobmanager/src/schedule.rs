@@ -1,7 +1,7 @@
-//! When scheduled savepoints are due. Cron expressions are evaluated in UTC, here and not in the replicated state: what is
-//! replicated is only when the last savepoint was attempted.
+//! Computes when scheduled savepoints are due. Cron expressions are evaluated in UTC, outside the replicated state
+//! machine. Only the time of the last savepoint attempt is replicated.
 //!
-//! However many times have passed since then, one savepoint makes up for all of them.
+//! If several scheduled times have passed since that attempt, a single savepoint is taken.
 
 use chrono::{DateTime, Utc};
 use croner::Cron;
@@ -10,18 +10,18 @@ use weir_types::retention::{INTERVAL_MS_MIN, Schedule};
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
-/// Whether a schedule can be evaluated.
+/// Validates a schedule.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a cron expression that is none, or that never comes true.
+/// `INVALID_ARGUMENT` if the cron expression is malformed or never matches.
 pub(crate) fn check(schedule: &Schedule, now: Millis) -> Result<()> {
     next_after(schedule, now).map(drop)
 }
 
-/// The first moment after `since` that a schedule names.
+/// Returns the first scheduled time after `since`.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a cron expression that is none, or that never comes true again.
+/// `INVALID_ARGUMENT` if the cron expression is malformed or never matches again.
 pub(crate) fn next_after(schedule: &Schedule, since: Millis) -> Result<Millis> {
     match schedule {
         Schedule::EveryMs(ms) => Ok(since.plus((*ms).max(INTERVAL_MS_MIN))),

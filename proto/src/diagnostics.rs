@@ -1,4 +1,4 @@
-//! Both ends of the question that every process answers: what do you remember of this snapshot?
+//! Client and server of the diagnostics service, through which every process returns its log events about a snapshot.
 
 use std::time::Duration;
 
@@ -14,17 +14,18 @@ use crate::pb::diagnostics::v1::diagnostics_client::DiagnosticsClient;
 use crate::pb::diagnostics::v1::diagnostics_server::{Diagnostics, DiagnosticsServer};
 use crate::{from_status, to_status};
 
-/// The largest answer that is taken.
+/// The maximum size of a reply.
 const REPLY_BYTES_MAX: usize = 32 << 20;
 
-/// Looks up what a process remembers; it may read files, so it runs on a thread for that.
+/// A function that looks up the process's log events about a snapshot. It may read files, so it runs on a blocking
+/// thread.
 pub type Recall = fn(&SnapshotId) -> Recollection;
 
-/// Answers with what `recall` finds.
+/// The diagnostics service, which replies with the events that its `Recall` function finds.
 #[derive(Clone, Copy, Debug)]
 pub struct Witness(Recall);
 
-/// The service, for a process's gRPC server; it answers JobManagers.
+/// Returns the service to add to a process's gRPC server. Only JobManagers may call it.
 pub fn server(recall: Recall) -> Only<DiagnosticsServer<Witness>> {
     only(Whom::JobManagers, DiagnosticsServer::new(Witness(recall)).max_encoding_message_size(REPLY_BYTES_MAX))
 }
@@ -46,10 +47,10 @@ impl Diagnostics for Witness {
     }
 }
 
-/// Asks the process at `address` what it remembers.
+/// Fetches the log events about `snapshot` from the process at `address`.
 ///
 /// # Errors
-/// `UNAVAILABLE` if nobody answers there, `TIMEOUT` if the answer takes too long.
+/// `UNAVAILABLE` if the process is unreachable, or `TIMEOUT` if it does not respond in time.
 pub async fn ask(address: &str, snapshot: &SnapshotId, timeout: Duration) -> Result<Recollection> {
     let dial = Dial::new(Whom::Nodes, address)?;
     let asked = async {

@@ -1,6 +1,6 @@
-//! Wire types of Weir: generated protobuf code and its conversions to domain types, in both directions.
+//! Weir's wire types: generated protobuf code, and conversions to and from the domain types.
 //!
-//! Nothing but the edges of processes uses [`pb`]; everything behind them works on `weir-types`.
+//! [`pb`] is used only at process boundaries. All other code works with `weir-types`.
 
 pub mod convert;
 pub mod diagnostics;

@@ -1,15 +1,15 @@
-//! Lists that may be longer than a message: cut into replies that anybody takes, and put together again.
+//! Splits long lists into replies that fit any client's message size limit, and joins them again.
 
 use prost::Message;
 
 use crate::pb::store::v1 as pb;
 
-/// As large as a part becomes. Clients refuse messages beyond 4 MiB unless they are told otherwise.
+/// The target maximum size of a part. By default, clients reject messages larger than 4 MiB.
 const PART_BYTES: usize = 1 << 20;
 
 /// A reply that is a list, or a part of one.
 pub trait List: Message + Default {
-    /// Goes on with the next part.
+    /// Appends the entries of the next part.
     fn extend(&mut self, next: Self);
 }
 
@@ -31,8 +31,8 @@ lists! {
     ListBrokenPinsReply { pins },
 }
 
-/// The parts of a list whose entries come as a reply each. There is one at least; one that is larger than parts should be has
-/// a single entry.
+/// Merges single-entry replies into parts. Always returns at least one part. A part exceeds the size limit only if it
+/// has a single entry.
 pub fn parts<L: List>(entries: impl IntoIterator<Item = L>) -> Vec<L> {
     let mut parts = vec![L::default()];
     let mut bytes = 0;

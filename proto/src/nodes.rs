@@ -1,4 +1,4 @@
-//! Services that are for nodes of the cluster only.
+//! Restricts gRPC services to the nodes of the cluster.
 
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
@@ -7,14 +7,14 @@ use weir_net::{Peer, Whom};
 
 use crate::to_status;
 
-/// A service that refuses others than [`Whom`], before it reads anything of their calls.
+/// A service that rejects callers that do not match [`Whom`], before it reads the request body.
 pub type Only<S> = InterceptedService<S, Callers>;
 
-/// Who may call.
+/// The interceptor that checks the caller's identity.
 #[derive(Clone, Debug)]
 pub struct Callers(Whom);
 
-/// Keeps a service for `whom`.
+/// Restricts a service to the callers that match `whom`.
 pub fn only<S>(whom: Whom, service: S) -> Only<S> {
     InterceptedService::new(service, Callers(whom))
 }

@@ -1,4 +1,5 @@
-//! Messages of the client API as JSON: what the command line prints with `--json` and what the JobManager answers over HTTP have one shape.
+//! JSON representations of client API messages, shared by the CLI's `--json` output and the JobManager's HTTP
+//! responses.
 
 use serde_json::{Value, json};
 use weir_types::Error;
@@ -6,7 +7,7 @@ use weir_types::Error;
 use crate::pb::client::v1 as pb;
 use crate::pb::common::v1 as common;
 
-/// A job for programs.
+/// Returns a job as JSON.
 pub fn job(job: &pb::JobSummary) -> Value {
     json!({
         "id": job.id, "name": job.name, "state": job.state().as_str_name(), "parallelism": job.parallelism,
@@ -38,12 +39,12 @@ pub fn source_warnings(job: &pb::JobDetail) -> Vec<String> {
     by_message.into_values().map(sentence).collect()
 }
 
-/// What broke, for programs.
+/// Returns an error as JSON, or `null` if there is none.
 pub fn error(error: Option<&common::Error>) -> Value {
     error.map_or(Value::Null, |error| json!(Error::from(error.clone())))
 }
 
-/// A failure of a job.
+/// Returns a job failure as JSON.
 pub fn job_failure(failure: &pb::JobFailure) -> Value {
     json!({
         "at_ms": failure.at_ms, "attempt": failure.attempt, "chain": failure.chain, "chain_name": failure.chain_name,
@@ -54,7 +55,7 @@ pub fn job_failure(failure: &pb::JobFailure) -> Value {
     })
 }
 
-/// A snapshot for programs.
+/// Returns a snapshot as JSON.
 pub fn snapshot(snapshot: &pb::Snapshot) -> Value {
     let timings: Vec<_> = snapshot
         .timings
@@ -116,7 +117,7 @@ fn origin(origin: Option<&pb::SnapshotOrigin>) -> Value {
     })
 }
 
-/// A snapshot that was deleted, for programs.
+/// Returns a deleted snapshot as JSON.
 pub fn deleted(snapshot: &pb::DeletedSnapshot) -> Value {
     json!({
         "id": snapshot.id, "kind": kind(snapshot.savepoint), "name": snapshot.name, "job": snapshot.job,
@@ -130,7 +131,7 @@ fn kind(savepoint: bool) -> &'static str {
     if savepoint { "savepoint" } else { "checkpoint" }
 }
 
-/// A chain of a job, with its subtasks.
+/// Returns an operator chain and its subtasks as JSON.
 pub fn chain(chain: &pb::Chain) -> Value {
     let split = |split: &crate::pb::common::v1::SplitProgress| json!({"split": split.split, "lag": split.lag, "watermark_ms": split.watermark_ms, "silent_ms": split.silent_ms});
     let subtask = |subtask: &pb::Subtask| {

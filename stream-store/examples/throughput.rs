@@ -1,4 +1,5 @@
-//! Prints how fast the store appends (fsynced) and reads, beside what the disk itself writes sequentially.
+//! Measures the store's append (with fsync) and read throughput, and the disk's sequential write throughput for
+//! comparison.
 //!
 //! ```text
 //! cargo run --release -p weir-stream-store --example throughput -- --dir /path/on/the/disk

@@ -1,13 +1,13 @@
-//! Time from outside: the store asks a clock that it was given, so that tests decide what time it is.
+//! The store's clock, which is injected so that tests can control time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use weir_types::time::Millis;
 
-/// Where the store gets the time from.
+/// A source of wall-clock time.
 pub trait Clock: Send + Sync {
-    /// Milliseconds since the epoch, now.
+    /// Returns the current time in milliseconds since the Unix epoch.
     fn now(&self) -> Millis;
 }
 
@@ -22,17 +22,17 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that stands still until it is moved.
+/// A clock that advances only when told to.
 #[derive(Debug, Default)]
 pub struct ManualClock(AtomicU64);
 
 impl ManualClock {
-    /// A clock that shows `now`.
+    /// Creates a clock that is set to `now`.
     pub fn new(now: Millis) -> Self {
         Self(AtomicU64::new(now.0))
     }
 
-    /// Moves it on.
+    /// Advances the clock by `ms` milliseconds.
     pub fn advance(&self, ms: u64) {
         self.0.fetch_add(ms, Ordering::SeqCst);
     }

@@ -1,4 +1,4 @@
-//! Settings of the store: one documented struct, checked before anything is opened.
+//! The store's settings, which are validated before any file is opened.
 
 use std::path::PathBuf;
 
@@ -7,27 +7,28 @@ use weir_types::{Error, Result};
 
 use weir_store_client::block::MAX_BLOCK_BYTES;
 
-/// How the log and its background work behave. The clock and the disk are arguments of `Store::open_with`, not settings.
+/// Settings of the log and its background tasks. The clock and the disk are passed to `Store::open_with` separately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreConfig {
-    /// Where everything lies. One store at a time: the directory is locked.
+    /// The directory for all data. It is locked, so only one store can use it at a time.
     pub data_dir: PathBuf,
-    /// A segment file is closed and a new one begun when it has grown to this many bytes; earlier where retention asks for it.
+    /// The size in bytes at which a segment is rolled. Retention limits can cause an earlier roll.
     pub segment_bytes: u64,
-    /// One entry of the sparse index for so many bytes of a segment.
+    /// The number of segment bytes per entry of the sparse index.
     pub index_interval_bytes: u64,
-    /// Bytes of appends that may wait to be written; further ones wait for room.
+    /// The maximum bytes of appends that are queued for writing. Further appends wait until there is capacity.
     pub append_queue_bytes: usize,
-    /// Threads that write and fsync. Partitions are spread over them; while one waits for the disk, others write.
+    /// The number of threads that write and fsync. Partitions are distributed over them, so that others can write while
+    /// one waits for the disk.
     pub committers: usize,
-    /// Most bytes that one write and fsync takes together.
+    /// The maximum number of bytes that are grouped into one write and fsync.
     pub commit_bytes: usize,
-    /// How often retention, lease expiry of closed readers and background syncs are looked at, in milliseconds.
+    /// The interval in milliseconds at which retention, expiry of reader leases and background syncs run.
     pub maintenance_interval_ms: u64,
-    /// Bytes that one read of a segment file asks for.
+    /// The number of bytes per read of a segment file.
     pub read_chunk_bytes: usize,
-    /// Producers remembered per partition; the longest silent one is forgotten first.
+    /// The maximum number of producers tracked per partition. The least recently active one is evicted first.
     pub max_producers_per_partition: usize,
 }
 
@@ -48,15 +49,15 @@ impl Default for StoreConfig {
 }
 
 impl StoreConfig {
-    /// The defaults with another data directory.
+    /// Returns the default settings with the given data directory.
     pub fn at(data_dir: impl Into<PathBuf>) -> Self {
         Self { data_dir: data_dir.into(), ..Self::default() }
     }
 
-    /// Refuses settings that cannot work.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` naming the setting.
+    /// `INVALID_ARGUMENT`, naming the invalid setting.
     pub fn validate(&self) -> Result<()> {
         let least = |name: &str, value: u64, least: u64| {
             if value < least {

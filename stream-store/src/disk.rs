@@ -1,7 +1,8 @@
-//! What the store asks of the file system: positioned writes, syncs, atomic replacement of small files, the lock.
+//! The store's file system operations: positioned writes, syncs, atomic replacement of small files, and the directory
+//! lock.
 //!
-//! Durability order of a replacement: write a temporary file, fsync it, rename it, fsync the directory. Creation of a
-//! file or directory counts only once its directory is fsynced.
+//! A replacement writes a temporary file, fsyncs it, renames it, and fsyncs the directory, in that order. A new file or
+//! directory is durable only after its parent directory is fsynced.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, Read};
@@ -12,26 +13,27 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use weir_types::{Code, Error, Result};
 
-/// Writing and syncing of segment files; an argument of the store, so that tests can fill the disk or fail an fsync.
+/// Writes and syncs segment files. It is injected into the store so that tests can simulate a full disk or a failed
+/// fsync.
 pub trait Disk: Send + Sync {
     /// Writes all of `slices` at `position`.
     ///
     /// # Errors
-    /// Whatever the operating system says; part of the bytes may have been written then.
+    /// Any operating system error. Some of the bytes may already have been written.
     fn write_all_at(&self, file: &File, slices: &mut [IoSlice<'_>], position: u64) -> io::Result<()>;
 
-    /// Makes what was written durable.
+    /// Makes the previous writes to `file` durable.
     ///
     /// # Errors
-    /// Whatever the operating system says; nothing may be assumed about earlier writes then.
+    /// Any operating system error. The state of the previous writes is then unknown.
     fn sync(&self, file: &File) -> io::Result<()>;
 }
 
-/// The operating system's.
+/// The implementation that calls the operating system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
 
-/// Linux takes at most this many slices at once.
+/// The maximum number of slices that Linux accepts in one call.
 const MAX_SLICES: usize = 1024;
 
 impl Disk for RealDisk {
@@ -55,7 +57,8 @@ impl Disk for RealDisk {
     }
 }
 
-/// As [`Error::io`]; but that too many files are open passes: whoever gets `UNAVAILABLE` may try the same again.
+/// Converts an I/O error like [`Error::io`], except that "too many open files" is transient and becomes the retryable
+/// `UNAVAILABLE`.
 pub(crate) fn io_error(message: impl Into<String>, error: &io::Error) -> Error {
     match Errno::from_io_error(error) {
         Some(Errno::MFILE | Errno::NFILE) => Error::unavailable(message)
@@ -86,13 +89,13 @@ pub(crate) fn sync_dir(dir: &Path) -> Result<()> {
         .map_err(|error| io_error(format!("directory {} could not be synced", dir.display()), &error))
 }
 
-/// Replaces `path` by `bytes` so that a crash leaves the old file or the new one, whole.
+/// Replaces the file at `path` atomically: a crash leaves either the complete old file or the complete new one.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> Result<()> {
     weir_durable::replace_file(path, bytes)
         .map_err(|error| io_error(format!("{} could not be written", path.display()), &error))
 }
 
-/// The whole file, or `None` if there is none.
+/// Reads the whole file, or returns `None` if it does not exist.
 pub(crate) fn read_file(path: &Path) -> Result<Option<Vec<u8>>> {
     let read = || -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
@@ -106,33 +109,33 @@ pub(crate) fn read_file(path: &Path) -> Result<Option<Vec<u8>>> {
     }
 }
 
-/// The error for damaged bytes: it names the file and the place.
+/// Returns a `CORRUPT` error that names the file and the byte position.
 pub(crate) fn corrupt(path: &Path, position: u64, what: &str) -> Error {
     Error::new(Code::Corrupt, format!("{} is damaged at byte {position}", path.display()))
         .with_detail(what.to_owned())
         .with_hint("Restore the file from a copy, or delete the stream; nothing after the damage is skipped.")
 }
 
-/// What a small file of metadata holds.
+/// Encodes a value as the JSON contents of a small metadata file.
 pub(crate) fn to_json(value: &impl Serialize) -> Result<Vec<u8>> {
     serde_json::to_vec_pretty(value)
         .map_err(|error| Error::internal("metadata could not be encoded").with_detail(error.to_string()))
 }
 
-/// What [`to_json`] has made of a value; `CORRUPT` for anything else.
+/// Decodes a value that [`to_json`] encoded. Fails with `CORRUPT` for invalid input.
 pub(crate) fn from_json<T: for<'de> Deserialize<'de>>(path: &Path, bytes: &[u8]) -> Result<T> {
     serde_json::from_slice(bytes).map_err(|error| {
         Error::new(Code::Corrupt, format!("{} is damaged", path.display())).with_detail(error.to_string())
     })
 }
 
-/// Creates `dir` and its parents, each of them durable in its own parent.
+/// Creates `dir` and its missing parents, and makes each new directory entry durable.
 pub(crate) fn create_dir(dir: &Path) -> Result<()> {
     weir_durable::create_directories(dir)
         .map_err(|error| io_error(format!("directory {} could not be created", dir.display()), &error))
 }
 
-/// Removes a file or a directory tree; gone already is fine.
+/// Removes a file or a directory tree. Succeeds if it does not exist.
 pub(crate) fn remove(path: &Path) -> Result<()> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {

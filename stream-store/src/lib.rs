@@ -1,8 +1,8 @@
-//! Weir's stream store: partitioned, durable streams and the reader groups that read them.
+//! Weir's stream store: partitioned, durable streams and their reader groups.
 //!
-//! As a library it is embedded ([`Store`]); [`server`] puts it behind gRPC. The [`client`] that talks to that is a crate of
-//! its own, `weir-store-client`, and so are the formats that both know: [`block`], [`frame`] and [`arrow_block`]. Nothing that
-//! was acknowledged is lost, and nothing is ever skipped silently.
+//! [`Store`] embeds the store as a library, and [`server`] exposes it over gRPC. The gRPC [`client`] is in a separate
+//! crate, `weir-store-client`, together with the formats that both sides share: [`block`], [`frame`] and
+//! [`arrow_block`]. Acknowledged records are not lost, and records are never skipped silently.
 
 pub mod clock;
 pub mod config;

@@ -1,4 +1,4 @@
-//! Reader groups over a real socket: pushed views, durability across restarts, refusals.
+//! Tests of reader groups over a real socket: pushed views, durability across restarts, and rejected commands.
 
 #![expect(clippy::unwrap_used, reason = "test helpers panic like tests; clippy exempts only test functions")]
 

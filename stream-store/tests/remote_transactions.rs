@@ -1,5 +1,5 @@
-//! Transactions over a real socket: readers are told of decisions, resume across what was aborted, and a restart of the
-//! store interrupts nobody.
+//! Tests of transactions over a real socket: readers are notified of decisions and resume across aborted records, and a
+//! restart of the store interrupts neither readers nor writers.
 
 #![expect(clippy::unwrap_used, reason = "test helpers panic like tests; clippy exempts only test functions")]
 

@@ -1,4 +1,4 @@
-//! Server and client over a real socket: appends, tailing, bounded reads, restarts.
+//! Tests of the server and client over a real socket: appends, tailing, bounded reads and restarts.
 
 #![expect(clippy::unwrap_used, reason = "test helpers panic like tests; clippy exempts only test functions")]
 

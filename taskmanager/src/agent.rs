@@ -26,62 +26,64 @@ use crate::session::{self, Patience, Session};
 use crate::tasks::Tasks;
 use crate::telemetry::Telemetry;
 
-/// Acknowledgements and states kept for the next session; beyond it the oldest go, and their snapshots expire.
+/// The maximum number of acknowledgements and status updates buffered for the next session. Beyond it, the oldest are
+/// dropped and their snapshots expire.
 const UNSENT_MAX: usize = 4096;
-/// How often counters are published while there is no session to say so.
+/// The interval at which metrics are published while no session sets the heartbeat interval.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Heartbeats outside of these bounds make no sense.
+/// The bounds to which the JobManager's heartbeat interval is clamped.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(10);
 const HEARTBEAT_MAX: Duration = Duration::from_secs(60);
-/// How long JobManagers may take at first to say whether they lead; it doubles with each failure.
+/// The initial timeout for asking JobManagers whether they are the leader. It doubles with each failure.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the JobManager may take to hear what was said last, and to end the session: without that, subtasks that have finished would
-/// count as lost.
+/// How long to wait at shutdown for the JobManager to receive the last messages and close the session. Without this
+/// wait, finished subtasks could be considered lost.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Who this TaskManager is.
+/// The identity with which this TaskManager registers.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
-    /// Its name.
+    /// The TaskManager's name.
     pub(crate) id: TaskManagerId,
-    /// Where others reach its exchanges.
+    /// The address to which peers connect for exchanges.
     pub(crate) data_address: String,
-    /// Where its metrics are.
+    /// The address of the metrics endpoint.
     pub(crate) http_address: String,
-    /// How many slots it has.
+    /// The number of slots.
     pub(crate) slots: u32,
 }
 
-/// Everything the control loop owns.
+/// The state of the control loop.
 pub(crate) struct Agent {
     pub(crate) identity: Identity,
-    /// The cluster; learnt from the first JobManager if it was not configured.
+    /// The cluster id. If it is not configured, it is adopted from the first JobManager.
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) config: JobManagerConfig,
     pub(crate) stop_timeout: Duration,
     pub(crate) tasks: Tasks,
-    /// What snapshots may write here.
+    /// The grants that limit how many bytes snapshots may write from this TaskManager.
     pub(crate) grants: Arc<SnapshotGrants>,
     pub(crate) events: mpsc::Receiver<TaskEvent>,
     pub(crate) reports: mpsc::Receiver<SubtaskEvent>,
     pub(crate) readiness: Readiness,
     pub(crate) telemetry: Telemetry,
-    /// Told the address of each JobManager that this one registers with.
+    /// Publishes the JobManager's address after each registration.
     pub(crate) leader: watch::Sender<String>,
     pub(crate) unsent: VecDeque<FromTaskManager>,
-    /// The JobManager that was refused last: others are asked before it.
+    /// The address of the JobManager that this TaskManager last rejected. The next attempt skips it if there are
+    /// others.
     pub(crate) refused: Option<String>,
 }
 
 /// The connection to the JobManager.
 enum Link {
-    /// Being opened; after so many failures.
+    /// A session is being opened, after `failures` consecutive failures.
     Opening { attempt: BoxFuture<'static, Result<Session>>, failures: u32 },
-    /// Open, and heard from.
+    /// The session is open. `heard` is when the last message arrived.
     Open { session: Box<Session>, heard: Instant, silence_max: Duration },
 }
 
-/// What the control loop woke up for.
+/// The event that woke the control loop.
 enum Wake {
     Opened(Result<Session>),
     Command(Result<ToTaskManager>),
@@ -112,7 +114,7 @@ impl Agent {
                     tracing::warn!(%error, failures, hint = error.hint.as_deref().unwrap_or(""), "no session with a JobManager");
                 }
                 self.readiness.set_waiting(error.to_string());
-                // One that does not lead knows who does.
+                // A follower's error carries the leader's address.
                 let leader = error.detail.filter(|_| error.code == Code::NotLeader);
                 link = self.reopen(failures + 1, leader);
                 tick = interval(IDLE_INTERVAL);
@@ -145,7 +147,7 @@ impl Agent {
                 self.say(messages);
             }
             Wake::Event(event) => self.on_event(event),
-            // What is to be said is looked at below.
+            // Pending grant messages are sent below.
             Wake::Grants => {}
             Wake::Tick => {
                 self.telemetry.publish(&self.tasks);
@@ -165,7 +167,7 @@ impl Agent {
                 session.send(&self.tasks.renamed(message))?;
             }
             if self.tasks.has_ended() {
-                // Their last rows count.
+                // Publish the final row counts of the ended subtasks before removing them.
                 self.telemetry.publish(&self.tasks);
                 self.tasks.forget_ended();
             }
@@ -174,7 +176,7 @@ impl Agent {
     }
 
     fn on_event(&mut self, event: TaskEvent) {
-        // A subtask reports before it ends, and what it reported counts before its end.
+        // A subtask sends its reports before it ends, so process them before the event of its end.
         while let Ok(report) = self.reports.try_recv() {
             let messages = self.tasks.on_report(report);
             self.say(messages);
@@ -183,7 +185,7 @@ impl Agent {
         self.say(messages);
     }
 
-    /// Queues messages; counters are not worth keeping.
+    /// Queues messages for the JobManager. If the queue overflows, heartbeats are dropped first.
     fn say(&mut self, messages: Vec<FromTaskManager>) {
         self.unsent.extend(messages);
         if self.unsent.len() > UNSENT_MAX {
@@ -195,7 +197,7 @@ impl Agent {
         }
     }
 
-    /// Checks that the JobManager which answered is the one to follow.
+    /// Accepts a new session if the JobManager belongs to the right cluster and its term is not stale.
     fn welcome(&mut self, session: Session) -> Result<Session> {
         let Session { address, registered, .. } = &session;
         match &self.cluster {
@@ -218,7 +220,8 @@ impl Agent {
         Ok(session)
     }
 
-    /// Opens a session with whichever JobManager leads, `leader` if that is not among those known, not before its time.
+    /// Starts opening a session with the leader after a backoff delay. `leader` is an address to try in addition to the
+    /// configured ones.
     fn reopen(&mut self, failures: u32, leader: Option<String>) -> Link {
         let JobManagerConfig { addresses, connect_timeout, retry_delay, retry_delay_max } = &self.config;
         let mut asked = addresses.clone();
@@ -251,7 +254,7 @@ impl Agent {
         Link::Opening { attempt: Box::pin(attempt), failures }
     }
 
-    /// Cancels everything, waits for it to stop, and says goodbye.
+    /// Cancels all subtasks, waits for them to stop, and closes the session.
     async fn stop(mut self, mut link: Link) {
         self.readiness.set_waiting("shutting down");
         self.tasks.cancel_all();
@@ -280,7 +283,7 @@ impl Agent {
 }
 
 impl Link {
-    /// The next thing that comes from the JobManager. Cancel safe.
+    /// Waits for the next event of the connection to the JobManager. Cancel safe.
     async fn wake(&mut self) -> Wake {
         match self {
             Self::Opening { attempt, .. } => Wake::Opened(attempt.await),

@@ -1,4 +1,4 @@
-//! What a TaskManager can be told, by file, environment and flags.
+//! The TaskManager's configuration, from its file, environment variables and flags.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -21,45 +21,48 @@ use weir_types::{Error, Result};
 
 use crate::exchange;
 
-/// The program as configuration and logs know it.
+/// The program's name and environment prefix, for configuration and logging.
 pub const PROGRAM: Program = Program { name: "weir-taskmanager", env_prefix: "WEIR_TASKMANAGER_" };
 
-/// For temporary files that may be large.
+/// The directory for temporary files that may be large.
 const LASTING_TMP: &str = "/var/tmp";
-/// More slots than any machine has cores for; each is a thread.
+/// The maximum number of slots. Each slot is a thread, and this exceeds any realistic number of cores.
 const SLOTS_MAX: u32 = 1024;
-/// A channel that sends further ahead than this wastes memory.
+/// The maximum credit window of a channel. A larger one would only waste memory.
 const WINDOW_MAX: ByteSize = ByteSize::mib(64);
 
-/// Everything that can be configured.
+/// The complete configuration of a TaskManager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Name of this TaskManager, which no other of the cluster may have; by default that in its certificate, or one that it makes up.
+    /// The name of this TaskManager, which must be unique in the cluster. Defaults to the name in its certificate, or
+    /// to a random name.
     pub id: Option<String>,
-    /// The cluster to join; by default whatever cluster the JobManager belongs to.
+    /// The cluster to join. Defaults to the JobManager's cluster.
     pub cluster_id: Option<String>,
-    /// How many subtasks of one operator chain may run here side by side; each slot has a compute thread.
+    /// The number of subtasks of one operator chain that can run here in parallel. Each slot has a compute thread.
     pub slots: u32,
-    /// What state and channels may hold. State beyond it goes to the disk; a subtask that needs more all the same fails with an
-    /// error that names the operator. Snapshots may use the rest of it while they are written, and 64 MiB in any case; one that needs
-    /// more is declined, and the job keeps running.
+    /// The memory limit for state and channels. State beyond it spills to disk. A subtask that still needs more fails
+    /// with an error that names the operator.
+    ///
+    /// While snapshots are written, they may use the remaining budget, and always at least 64 MiB. A snapshot that
+    /// needs more is declined, and the job keeps running.
     pub memory_budget: ByteSize,
     /// How long running subtasks may take to stop when the process is asked to end.
     pub stop_timeout: TimeSpan,
-    /// The JobManager.
+    /// The connection to the JobManager.
     pub jobmanager: JobManagerConfig,
     /// Exchanges with other TaskManagers.
     pub exchange: ExchangeConfig,
-    /// State beyond memory.
+    /// The spilling of state to disk.
     pub state: StateConfig,
     /// Copies of checkpoints on this machine.
     pub local_copies: LocalCopiesConfig,
-    /// Health and metrics.
+    /// The HTTP listener for health and metrics.
     pub http: HttpConfig,
-    /// Certificates.
+    /// The TLS certificates.
     pub security: Security,
-    /// The process's own log.
+    /// The logging settings.
     pub log: LogConfig,
 }
 
@@ -82,17 +85,18 @@ impl Default for Config {
     }
 }
 
-/// Where the JobManager is.
+/// Settings of the connection to the JobManager.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct JobManagerConfig {
-    /// `host:port` of JobManagers: of all, or of some that know the others. All are asked which of them leads.
+    /// The `host:port` addresses of the JobManagers, which are all asked for the leader. A subset suffices, because
+    /// they know each other.
     pub addresses: Vec<String>,
     /// How long connecting and registering may take.
     pub connect_timeout: TimeSpan,
-    /// Waiting time after the first failure to connect; it doubles from then on …
+    /// The delay after the first failure to connect. It doubles with each further failure.
     pub retry_delay: TimeSpan,
-    /// … up to this.
+    /// The maximum delay between connection attempts.
     pub retry_delay_max: TimeSpan,
 }
 
@@ -111,19 +115,19 @@ impl Default for JobManagerConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ExchangeConfig {
-    /// `host:port` to listen on for other TaskManagers; port 0 takes any that is free.
+    /// The `host:port` on which to listen for other TaskManagers. Port 0 selects a free port.
     pub address: String,
-    /// What other TaskManagers connect to, if that differs from `address`: a host behind a translated network. Port 0
-    /// stands for the port listened on.
+    /// The address to which other TaskManagers connect if it differs from `address`, for example behind NAT. Port 0
+    /// means the listening port.
     pub advertised_address: Option<String>,
-    /// What a channel between two subtasks may hold; a batch may begin while any of it is left.
+    /// The capacity of a channel between two subtasks. A batch is accepted as long as any capacity remains.
     pub channel_bytes: ByteSize,
-    /// What a channel to another TaskManager may send ahead of its receiver.
+    /// The credit window: the bytes that a channel to another TaskManager may send ahead of its receiver.
     pub window: ByteSize,
     /// Buffer debloating: the time in which the rows that are buffered between two subtasks should be consumed. Under backpressure,
     /// batches and buffers shrink to meet it. Zero disables debloating.
     pub debloat_target: TimeSpan,
-    /// How long a channel that arrives waits for its subtask to be deployed here.
+    /// How long an incoming channel waits for its receiving subtask to be deployed here.
     pub deploy_timeout: TimeSpan,
     /// How long connecting to another TaskManager may take.
     pub connect_timeout: TimeSpan,
@@ -144,7 +148,7 @@ impl Default for ExchangeConfig {
 }
 
 impl ExchangeConfig {
-    /// The bounds of the data plane.
+    /// Returns the settings of the data plane.
     pub fn settings(&self) -> exchange::Settings {
         let Self { window, deploy_timeout, connect_timeout, .. } = self;
         exchange::Settings {
@@ -155,8 +159,9 @@ impl ExchangeConfig {
         }
     }
 
-    /// Where others reach this machine, which has this address towards the JobManager: that is listened on instead of an address that
-    /// nobody else can connect to.
+    /// Makes the exchange reachable from other machines, given `own`, this machine's address on the route to the
+    /// JobManager. A loopback listen address is replaced by `own`, and for a wildcard address `own` is advertised. Does
+    /// nothing if an advertised address is set or `own` is a loopback address.
     pub fn reachable_at(&mut self, own: IpAddr) {
         let Some((host, port)) = self.address.rsplit_once(':').filter(|_| !own.is_loopback()) else { return };
         let host = host.trim_matches(['[', ']']);
@@ -173,10 +178,10 @@ impl ExchangeConfig {
         }
     }
 
-    /// What other TaskManagers are told to connect to, given what is listened on.
+    /// Returns the address to advertise to other TaskManagers, given the `bound` listen address.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if that would be an address that stands for all of this machine's.
+    /// `INVALID_ARGUMENT` if that would be a wildcard listen address, or if `advertised_address` has no port.
     pub fn advertise(&self, bound: std::net::SocketAddr) -> Result<String> {
         match &self.advertised_address {
             None if bound.ip().is_unspecified() => {
@@ -195,8 +200,8 @@ impl ExchangeConfig {
     }
 }
 
-/// The address that this machine has towards the first of some others that it knows a way to, itself only if there is none else. Nothing is
-/// sent there.
+/// Returns this machine's local address on the route to the first routable address in `others`. Returns a loopback
+/// address only if there is no other. No packets are sent.
 pub(crate) fn address_towards(others: &[String]) -> Option<IpAddr> {
     let found = others.iter().filter_map(|other| other.to_socket_addrs().ok()).flatten();
     let own = found.filter_map(|other| {
@@ -208,7 +213,8 @@ pub(crate) fn address_towards(others: &[String]) -> Option<IpAddr> {
     that_others_reach(own)
 }
 
-/// A JobManager on this machine may be known here by a local address, as is a machine's own name on Debian: the others of its cluster say more.
+/// Returns the first non-loopback address, or else a loopback one. A JobManager on this machine may resolve to
+/// loopback, as a machine's own name does on Debian, so the routes to the other JobManagers are more useful.
 fn that_others_reach(own: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
     let mut local = None;
     for address in own {
@@ -220,26 +226,28 @@ fn that_others_reach(own: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
     local
 }
 
-/// State beyond memory.
+/// Settings for spilling state to disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StateConfig {
-    /// What state by key may hold in memory; the rest lies in `directory`. By default, and at most, seven eighths of `memory_budget`.
+    /// The memory limit for keyed state. The rest spills to `directory`. The default and maximum is seven eighths of
+    /// `memory_budget`.
     pub memory: Option<ByteSize>,
-    /// On a disk of this machine; TaskManagers may share it, and nothing there outlives them. By default `$TMPDIR`, `/var/tmp` or `/tmp`.
+    /// A directory on a local disk for spilled state. TaskManagers may share it, and their files do not outlive them.
+    /// Defaults to `$TMPDIR`, `/var/tmp` or `/tmp`.
     pub directory: Option<PathBuf>,
-    /// What may lie there; a subtask that needs more fails. By default as much as the disk has room for.
+    /// The disk limit for spilled state. A subtask that needs more fails. By default, only the free space limits it.
     pub disk_budget: Option<ByteSize>,
 }
 
 impl StateConfig {
-    /// Where state goes that memory has no room for; the disk is worked on by the blocking threads of `threads`.
+    /// Opens the space for spilled state. Its disk I/O runs on the blocking threads of `threads`.
     ///
     /// # Errors
-    /// `IO` if a directory was named, and cannot be used.
+    /// `IO` if a directory is configured and cannot be used.
     pub fn open(&self, threads: Handle) -> Result<SpillSpace> {
         let usual = || match std::env::var_os("TMPDIR") {
-            // `/tmp` is memory on many systems.
+            // `/tmp` is backed by memory on many systems.
             None if Path::new(LASTING_TMP).is_dir() => LASTING_TMP.into(),
             _ => std::env::temp_dir(),
         };
@@ -258,10 +266,10 @@ impl StateConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LocalCopiesConfig {
-    /// Where the files of the newest checkpoint are kept as well that were written here: subtasks that restart here read them
-    /// from there. TaskManagers may share it. By default none are kept.
+    /// The directory for copies of the files that this TaskManager wrote for the latest checkpoint. Subtasks that
+    /// restart here read those copies. TaskManagers may share it. By default, no copies are kept.
     pub directory: Option<PathBuf>,
-    /// While they take as much as this, no further file is copied.
+    /// The total size of the copies at which no further files are copied.
     pub bytes_max: ByteSize,
 }
 
@@ -272,7 +280,7 @@ impl Default for LocalCopiesConfig {
 }
 
 impl LocalCopiesConfig {
-    /// Begins with none.
+    /// Opens an initially empty set of local copies.
     ///
     /// # Errors
     /// `IO` if the directory cannot be used.
@@ -282,15 +290,15 @@ impl LocalCopiesConfig {
     }
 }
 
-/// Health and metrics.
+/// Settings of the HTTP listener for health and metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpConfig {
-    /// `host:port`; port 0 takes any that is free.
+    /// The listen address as `host:port`. Port 0 selects a free port.
     pub address: String,
-    /// Names that it is called by, beside addresses, `localhost` and the name of its machine.
+    /// Host names that requests may use in addition to IP addresses, `localhost` and the machine's name.
     pub hosts: Vec<String>,
-    /// A file with a token that is good for metrics, and for nothing else.
+    /// A file containing a token that grants access to metrics only.
     pub metrics_token_file: Option<PathBuf>,
 }
 
@@ -347,19 +355,19 @@ pub struct Args {
     /// Number of slots
     #[arg(long, value_name = "N")]
     pub slots: Option<u32>,
-    /// Name of this TaskManager; no other of the cluster may have it
+    /// Name of this TaskManager; must be unique in the cluster
     #[arg(long, value_name = "NAME")]
     pub id: Option<String>,
     /// Write the log to a file in this directory instead of to stderr
     #[arg(long, value_name = "DIR")]
     pub log_dir: Option<PathBuf>,
-    /// What every Weir server takes.
+    /// Options common to all Weir servers.
     #[command(flatten)]
     pub service: ServiceArgs,
 }
 
 impl Args {
-    /// What the flags set.
+    /// Returns the configuration overrides from the flags.
     pub fn overrides(&self) -> Overrides {
         let addresses = (!self.jobmanager.is_empty()).then(|| format!("{:?}", self.jobmanager));
         let log_file = self.log_dir.as_ref().and(self.id.as_ref()).map(|id| format!("{id}.log"));

@@ -25,32 +25,32 @@ use crate::tasks::Tasks;
 use crate::telemetry::Telemetry;
 use crate::writers::SnapshotWriters;
 
-/// What everybody can do to a TaskManager without certificates.
+/// Describes what anyone can do to a TaskManager that runs without certificates.
 const UNSECURED: &str = "inject rows into its jobs";
 
-/// Threads for control and network: never more, so that computing keeps the cores.
+/// The number of threads for control and networking. It is fixed to leave the cores to the compute threads.
 const CONTROL_WORKERS: usize = 1;
-/// Events and reports of subtasks that may wait for the control loop.
+/// The capacity of each queue of subtask events and reports to the control loop.
 const EVENTS_MAX: usize = 1024;
-/// How often a way to a JobManager is looked for before anything is listened on, and with which pauses.
+/// The number of attempts to find a route to a JobManager before binding the listeners, and the delay between them.
 const ADDRESS_TRIES: u32 = 10;
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// How long other TaskManagers may take for what was sent to them, when this one ends.
+/// How long to wait at shutdown for other TaskManagers to receive the data in flight to them.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a TaskManager listens on.
+/// The listeners of a TaskManager.
 #[derive(Debug)]
 pub struct Listeners {
-    /// For other TaskManagers.
+    /// The listener for exchanges with other TaskManagers.
     pub exchange: Listener,
-    /// For health and metrics.
+    /// The listener for health and metrics.
     pub http: Listener,
 }
 
-/// Runs the process until it is asked to end.
+/// Runs the process until shutdown is requested.
 ///
 /// # Errors
-/// Whatever keeps it from starting.
+/// If the TaskManager cannot start.
 pub fn start(args: &Args) -> Result<()> {
     weir_service::runtime::allow_huge_pages(false);
     let control = weir_service::runtime::build("control", CONTROL_WORKERS)?;
@@ -81,13 +81,14 @@ pub fn start(args: &Args) -> Result<()> {
         let listeners = Listeners { exchange, http };
         run(listeners, config, Arc::new(Connectors), spill.handle().clone(), shutdown).await
     });
-    // What still reads or writes a file is of no use any more: nobody waits for it.
+    // Do not wait for file I/O that is still running. Its results are no longer needed.
     spill.shutdown_background();
     control.shutdown_background();
     result
 }
 
-/// Finds out where others reach this machine, if it knows a way to any JobManager. Names may mean nothing yet while machines start.
+/// Sets the exchange address from the route to a JobManager, and returns whether a route was found. Retries because
+/// host names may not resolve while machines are starting.
 fn find_own_address(config: &mut Config) -> bool {
     let own = (0..ADDRESS_TRIES).find_map(|tried| {
         if tried > 0 {
@@ -101,8 +102,8 @@ fn find_own_address(config: &mut Config) -> bool {
     own.is_some()
 }
 
-/// Registers with the JobManager and runs what it deploys, until `shutdown` is requested. The blocking threads of `spill` write and
-/// read state that memory has no room for.
+/// Registers with the JobManager and runs the subtasks that it deploys, until `shutdown` is requested. The blocking
+/// threads of `spill` write and read spilled state.
 ///
 /// # Errors
 /// If threads cannot be started, or a listener fails.
@@ -130,7 +131,7 @@ pub async fn run(
     let copies = config.local_copies.open()?;
     let telemetry = Telemetry::new(memory.clone(), copies.clone(), config.slots);
     let readiness = Readiness::new();
-    // Exchanges and metrics outlive the control loop, which stops subtasks in order.
+    // The exchange and metrics servers outlive the control loop, so that it can stop the subtasks gracefully.
     let servers = Shutdown::new();
     let request_check = config.http.request_check();
     let http = weir_service::http::serve(
@@ -185,14 +186,14 @@ pub async fn run(
     };
     let control = async {
         agent.run(stop).await;
-        // Subtasks that have finished may have last rows on their way to others.
+        // The last rows of finished subtasks may still be in flight to peers.
         let _late = tokio::time::timeout(SETTLE_TIMEOUT, sending.drained()).await;
     };
     let failed = supervise(control, exchanges, http, &stopping, &servers).await;
     failed.map_or(Ok(()), Err)
 }
 
-/// Runs the control loop; a listener that fails ends it by `stop`. Returns what failed first.
+/// Runs the control loop, and ends it through `stop` if a listener fails. Returns the first failure, if any.
 async fn supervise(
     control: impl Future<Output = ()>,
     mut exchanges: tokio::task::JoinHandle<Result<()>>,
@@ -223,7 +224,7 @@ async fn supervise(
         failed = failed.or(http.await.map_or_else(|error| failure("http", Err(error)), Result::err));
     }
     if !exchanges_ended {
-        // Peers may hold their connections open: they are not waited for.
+        // Do not wait for peers, which may keep their connections open.
         exchanges.abort();
     }
     failed

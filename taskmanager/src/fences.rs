@@ -5,10 +5,11 @@ use std::collections::{HashMap, VecDeque};
 use weir_types::ids::{Attempt, JobId};
 use weir_types::{Error, Result};
 
-/// Jobs remembered; the one seen first is forgotten first. Far more than a TaskManager runs within a restart's time.
+/// The maximum number of jobs tracked. The job that was seen first is evicted first. This is far more than a
+/// TaskManager runs in the time that a restart takes.
 const JOBS_MAX: usize = 16_384;
 
-/// The highest attempt seen of each job. It only grows.
+/// The highest attempt seen for each job, which never decreases.
 #[derive(Debug, Default)]
 pub(crate) struct Fences {
     highest: HashMap<JobId, Attempt>,
@@ -16,7 +17,7 @@ pub(crate) struct Fences {
 }
 
 impl Fences {
-    /// Refuses what is older than the newest attempt seen.
+    /// Rejects an attempt that is older than the latest one seen.
     pub(crate) fn check(&self, job: &JobId, attempt: Attempt) -> Result<()> {
         match self.highest.get(job) {
             Some(highest) if attempt < *highest => {
@@ -27,7 +28,7 @@ impl Fences {
         }
     }
 
-    /// As [`Fences::raise`], for an attempt that must be higher than any before.
+    /// Raises the fence like [`Fences::raise`], but requires `attempt` to be higher than any seen before.
     pub(crate) fn raise_to_new(&mut self, job: &JobId, attempt: Attempt) -> Result<()> {
         match self.highest.get(job) {
             Some(highest) if attempt == *highest => {
@@ -38,7 +39,7 @@ impl Fences {
         }
     }
 
-    /// From now on, everything of an attempt lower than this is refused.
+    /// Fences all attempts of the job below `attempt`.
     pub(crate) fn raise(&mut self, job: &JobId, attempt: Attempt) -> Result<()> {
         self.check(job, attempt)?;
         if self.highest.insert(job.clone(), attempt).is_none() {

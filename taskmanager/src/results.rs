@@ -26,13 +26,13 @@ use weir_proto::pb::results::v1::results_client::ResultsClient;
 use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
 
-/// Batches that may be on their way to the JobManager.
+/// The maximum number of batches that are queued for the JobManager.
 const QUEUE_MAX: usize = 2;
 
-/// All connectors, this sink included.
+/// A connector factory that adds the result sink to the other connectors.
 pub(crate) struct WithResults {
     pub(crate) others: Arc<dyn ConnectorFactory>,
-    /// The address of the JobManager that deploys.
+    /// The address of the JobManager with which this TaskManager is registered.
     pub(crate) jobmanager: watch::Receiver<String>,
 }
 
@@ -57,7 +57,7 @@ struct Results {
     query: String,
     parallelism: u32,
     waiting: VecDeque<pb::Delivery>,
-    /// None: nothing follows.
+    /// The queue to the delivery task, or `None` after the last delivery.
     queue: Option<mpsc::Sender<pb::Delivery>>,
     call: JoinHandle<Result<()>>,
 }
@@ -69,7 +69,7 @@ impl Results {
         let query = context.spec.connector.options.get(client::QUERY).cloned().unwrap_or_default();
         let parallelism = context.parallelism;
         let mut sink = Self { query, parallelism, waiting: VecDeque::new(), queue: Some(queue), call };
-        // The client learns the columns, also if no row comes.
+        // Send an empty batch, so that the client gets the schema even if there are no rows.
         sink.add(&RecordBatch::new_empty(Arc::clone(&context.schema)), None)?;
         Ok(sink)
     }
@@ -90,7 +90,7 @@ impl Results {
         pb::Delivery { query: self.query.clone(), parallelism: self.parallelism, ..pb::Delivery::default() }
     }
 
-    /// Why the call is over, though more is to be said.
+    /// Waits for the call to end prematurely, and returns the error.
     async fn broken(&mut self) -> Error {
         match (&mut self.call).await {
             Ok(Err(error)) => error,
@@ -145,7 +145,7 @@ impl Sink for Results {
     }
 }
 
-/// Brings rows to the JobManager until there are no more.
+/// Streams rows to the JobManager until the queue is closed.
 async fn deliver(jobmanager: String, deliveries: mpsc::Receiver<pb::Delivery>) -> Result<()> {
     let unreachable = |error| Error {
         message: format!("could not deliver the query's rows to the JobManager at {jobmanager}"),

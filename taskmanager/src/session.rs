@@ -18,9 +18,10 @@ use weir_proto::pb::control::v1::coordinator_client::CoordinatorClient;
 use weir_types::control::{FromTaskManager, Registered, Registration, ToTaskManager};
 use weir_types::{Code, Error, Result};
 
-/// Messages that may wait to be sent.
+/// The maximum number of messages that are queued for sending.
 const OUTBOX_MAX: usize = 4096;
-/// Frames hold a whole message or a part of one; a JobManager of an earlier release sends any message whole.
+/// The maximum frame size. It is well above the size of a part, because JobManagers of earlier releases do not split
+/// large messages.
 const FRAME_BYTES_MAX: usize = 16 * PART_BYTES;
 
 /// An open session.
@@ -28,26 +29,27 @@ const FRAME_BYTES_MAX: usize = 16 * PART_BYTES;
 pub(crate) struct Session {
     /// The JobManager's `host:port`.
     pub(crate) address: String,
-    /// What it answered to the registration.
+    /// The JobManager's response to the registration.
     pub(crate) registered: Registered,
     outbox: mpsc::Sender<pb::TaskManagerMessage>,
     inbox: Incoming<pb::JobManagerMessage>,
 }
 
-/// How long a session may take to open.
+/// The timeouts for opening a session.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
-    /// Until a JobManager has said whether it leads.
+    /// The timeout for a JobManager to report whether it is the leader.
     pub(crate) answer: Duration,
-    /// Until the one that leads has taken the registration.
+    /// The timeout for the leader to accept the registration.
     pub(crate) register: Duration,
 }
 
-/// Asks all of these JobManagers at once which one leads, and registers with it.
+/// Queries the given JobManagers concurrently to find the leader, and registers with it.
 ///
 /// # Errors
-/// `UNAVAILABLE` or `TIMEOUT` if nobody answers, `NOT_LEADER` with who leads if that is none of them, else what the leader
-/// answered.
+/// - `UNAVAILABLE` or `TIMEOUT` if no JobManager responds.
+/// - `NOT_LEADER`, with the leader's address if known, if none of them is the leader.
+/// - Any error with which the leader rejects the registration.
 pub(crate) async fn open(addresses: Vec<String>, registration: Registration, patience: Patience) -> Result<Session> {
     let (address, transport) = find_leader(addresses, patience.answer).await?;
     let registered = register(&address, transport, registration);
@@ -68,7 +70,7 @@ async fn find_leader(addresses: Vec<String>, timeout: Duration) -> Result<(Strin
     while let Some(answer) = asked.next().await {
         match answer {
             Ok(leader) => return Ok(leader),
-            // Whoever knows a leader says more than whoever knows none, or does not answer.
+            // Prefer an error that names the leader.
             Err(error) if refusal.is_none() || (error.code == Code::NotLeader && error.detail.is_some()) => {
                 refusal = Some(error);
             }
@@ -80,7 +82,7 @@ async fn find_leader(addresses: Vec<String>, timeout: Duration) -> Result<(Strin
     }))
 }
 
-/// Connects to a JobManager that leads.
+/// Connects to a JobManager and checks that it is the leader.
 async fn leads(address: &str, timeout: Duration) -> Result<Channel> {
     let unreachable = |error| Error { message: format!("could not reach the JobManager at {address}"), ..error };
     let transport = Dial::new(Whom::JobManagers, address)?.timeout(timeout).connect().await.map_err(unreachable)?;
@@ -92,7 +94,7 @@ async fn leads(address: &str, timeout: Duration) -> Result<Channel> {
                 let hint = "Check that weir-jobmanager is running there; this TaskManager keeps retrying.";
                 Err(unreachable(error.clone().with_detail(error.message).with_hint(hint)))
             }
-            // Whatever else is wrong there, it says so to the registration.
+            // Any other problem will be reported in response to the registration.
             _ => Ok(transport),
         },
     }
@@ -128,18 +130,18 @@ async fn next(inbox: &mut Incoming<pb::JobManagerMessage>, address: &str) -> Res
 }
 
 impl Session {
-    /// The next command. Cancel safe.
+    /// Returns the next command. Cancel safe.
     ///
     /// # Errors
-    /// If the session is over.
+    /// If the session has ended.
     pub(crate) async fn command(&mut self) -> Result<ToTaskManager> {
         next(&mut self.inbox, &self.address).await
     }
 
-    /// Sends a message.
+    /// Queues a message for sending.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if the session is over.
+    /// `UNAVAILABLE` if the session has ended or its queue is full.
     pub(crate) fn send(&self, message: &FromTaskManager) -> Result<()> {
         self.outbox.try_send(message.into()).map_err(|error| {
             let why = match error {
@@ -150,7 +152,7 @@ impl Session {
         })
     }
 
-    /// Ends the session once everything sent has been taken, or at the deadline.
+    /// Closes the session, and waits up to `timeout` for the JobManager to receive the remaining messages.
     pub(crate) async fn close(mut self, timeout: Duration) {
         drop(self.outbox);
         let drained = async { while let Ok(Some(_)) = self.inbox.message().await {} };

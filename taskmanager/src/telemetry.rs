@@ -21,7 +21,7 @@ use weir_types::ids::SubtaskId;
 
 use crate::tasks::{Task, Tasks};
 
-/// So much memory is read faster in huge pages than what they waste is worth.
+/// The memory usage from which the faster access of huge pages outweighs the memory that they waste.
 const HUGE_PAGES_FROM: u64 = 64 << 20;
 
 /// One subtask, as `/subtasks` shows it.
@@ -53,15 +53,15 @@ struct Watched {
     metrics: Arc<SubtaskMetrics>,
 }
 
-/// Publishes counters.
+/// The publisher of process metrics and subtask counters.
 pub(crate) struct Telemetry {
     subtasks: watch::Sender<Vec<Watched>>,
     memory: Arc<MemoryBudget>,
     copies: Arc<LocalCopies>,
     slots: u32,
-    /// What of each subtask has been added to the process's counters.
+    /// The counter values of each subtask that have already been added to the process metrics.
     counted: HashMap<SubtaskId, [u64; 6]>,
-    /// Whether the process may have huge pages; not from its start.
+    /// Whether huge pages are enabled. They are disabled at startup.
     huge_pages: bool,
 }
 
@@ -71,14 +71,14 @@ impl Telemetry {
         Self { subtasks, memory, copies, slots, counted: HashMap::new(), huge_pages: false }
     }
 
-    /// The HTTP routes beside those that every process has.
+    /// Returns the HTTP routes that are specific to the TaskManager.
     pub(crate) fn routes(&self) -> Router {
         let subtasks = self.subtasks.subscribe();
         let view = || async move { Json(subtasks.borrow().iter().map(Watched::view).collect::<Vec<_>>()) };
         Router::new().route("/subtasks", get(view))
     }
 
-    /// Brings everything up to date.
+    /// Updates the process metrics and the list at `/subtasks`.
     pub(crate) fn publish(&mut self, tasks: &Tasks) {
         let mut running = 0_u32;
         let mut state_bytes = 0;

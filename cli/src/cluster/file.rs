@@ -1,4 +1,4 @@
-//! `cluster.json`: which processes make up the local cluster of a directory, and where they listen.
+//! The `cluster.json` file, which records the processes of a local cluster and their addresses.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
@@ -12,13 +12,13 @@ use crate::cluster::process::ProcessId;
 /// The processes of a local cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClusterFile {
-    /// Address of the JobManager's API.
+    /// Comma-separated API addresses of the JobManagers.
     pub jobmanager: String,
-    /// Address of the JobManager's HTTP pages.
+    /// HTTP address of the first JobManager.
     pub jobmanager_http: String,
     /// Address of the stream store.
     pub store: String,
-    /// Whether its processes have certificates; those that earlier releases have started have none.
+    /// Whether the processes have certificates. Clusters started by earlier releases have none.
     #[serde(default)]
     pub secured: bool,
     /// All processes, in the order in which they were started.
@@ -28,29 +28,30 @@ pub(crate) struct ClusterFile {
 /// One process of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Process {
-    /// `store`, `jobmanager`, `tm-1` …
+    /// The name within the cluster, such as `store`, `jobmanager` or `tm-1`.
     pub name: String,
-    /// Which process it is.
+    /// The process id and start time.
     pub id: ProcessId,
-    /// Where its pages are.
+    /// The HTTP address.
     pub http: String,
 }
 
 impl ClusterFile {
-    /// Where the file lies.
+    /// Returns the path of the cluster file in `dir`.
     pub(crate) fn path(dir: &Path) -> PathBuf {
         dir.join("cluster.json")
     }
 
-    /// Where the cluster of `dir` has its CA, certificates and admin's token.
+    /// Returns the locations of the CA, certificates and admin token of the cluster in `dir`.
     pub(crate) fn security(dir: &Path) -> Layout {
         Layout(dir.join("security"))
     }
 
-    /// Locks `dir` for whoever starts a cluster there: until this is dropped, nobody else writes or removes its file.
+    /// Locks `dir` while a cluster starts, so that no other start writes or removes the cluster file. Dropping the
+    /// returned file releases the lock.
     ///
     /// # Errors
-    /// `ALREADY_EXISTS` if another command is starting one there; `IO`.
+    /// `ALREADY_EXISTS` if another command is starting a cluster in `dir`; `IO`.
     pub(crate) fn lock(dir: &Path) -> Result<File> {
         let path = dir.join("cluster.lock");
         let failed = |error: &std::io::Error| Error::io(format!("could not lock {}", path.display()), error);
@@ -66,7 +67,7 @@ impl ClusterFile {
         }
     }
 
-    /// Reads the file of `dir`; none if there is no cluster.
+    /// Reads the cluster file in `dir`. Returns `None` if there is no cluster.
     ///
     /// # Errors
     /// `IO` or `CORRUPT`, naming the file.
@@ -84,7 +85,7 @@ impl ClusterFile {
         })
     }
 
-    /// Writes the file of `dir` in one step.
+    /// Atomically writes the cluster file in `dir`.
     ///
     /// # Errors
     /// `IO`, naming the file.
@@ -97,7 +98,7 @@ impl ClusterFile {
             .map_err(|error| Error::io(format!("could not write {}", path.display()), &error))
     }
 
-    /// Removes the file of `dir`.
+    /// Removes the cluster file from `dir`.
     ///
     /// # Errors
     /// `IO`, naming the file.

@@ -1,7 +1,8 @@
-//! A local cluster of separate processes: one stream store, one JobManager, some TaskManagers, all in one directory.
+//! Manages a local cluster: a stream store, JobManagers and TaskManagers that run as separate processes and share one
+//! directory.
 //!
-//! Invariant: a process is signalled only after it was recognised as the one that was started (same id and same start
-//! time), so a reused process id never hits a stranger.
+//! Invariant: a process is signalled only if both its id and its start time match the recorded ones, so an unrelated
+//! process that reuses the id is never signalled.
 
 pub(crate) mod file;
 pub(crate) mod process;

@@ -1,4 +1,4 @@
-//! Starting, recognising, signalling and awaiting the cluster's processes.
+//! Starts, identifies, signals and waits for the processes of a local cluster.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::process::CommandExt;
@@ -11,25 +11,25 @@ use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
 use weir_types::{Code, Error, Result};
 
-/// How often to look whether a process has ended or has written its addresses.
+/// The interval for polling whether a process has exited or has written its address file.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-/// Room on the disk for what a process prints: one that ends because there is no more can say so.
+/// Disk space preallocated for a process's output, so that the process can still report that the disk is full.
 const LAST_WORDS_BYTES: u64 = 64 << 10;
 
-/// A process, told apart from a later one that reuses its number.
+/// A process identity that stays unique when the process id is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessId {
     /// The process id.
     pub pid: u32,
-    /// When it was started, in clock ticks since boot (field 22 of `/proc/PID/stat`).
+    /// The start time, in clock ticks since boot (field 22 of `/proc/PID/stat`).
     pub started: u64,
 }
 
 impl ProcessId {
-    /// The running process with this number; none if there is none, or only its remains (a zombie).
+    /// Returns the identity of the process `pid`, or `None` if it does not exist or is a zombie.
     pub(crate) fn of(pid: u32) -> Option<Self> {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // The command's name, in parentheses, may hold anything; the fields after it are numbers.
+        // The parenthesised command name may contain any character, so parse from the last closing parenthesis.
         let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
         if matches!(fields.next()?, "Z" | "X") {
             return None;
@@ -38,22 +38,22 @@ impl ProcessId {
         Some(Self { pid, started })
     }
 
-    /// Whether it still runs.
+    /// Returns whether the process is still running.
     pub(crate) fn is_running(self) -> bool {
         Self::of(self.pid) == Some(self)
     }
 
-    /// Sends a signal, unless it has ended.
+    /// Sends a signal, unless the process has exited.
     pub(crate) fn signal(self, signal: Signal) {
         if self.is_running()
             && let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw)
         {
-            // It may have ended since; that is what was wanted.
+            // The process may have exited since the check, which is the desired outcome.
             let _ended = kill_process(pid, signal);
         }
     }
 
-    /// Resident memory in bytes; none if it has ended.
+    /// Returns the resident memory in bytes, or `None` if the process has exited.
     pub(crate) fn resident_bytes(self) -> Option<u64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).ok()?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -61,7 +61,7 @@ impl ProcessId {
         Some(kib * 1024)
     }
 
-    /// Waits until it has ended; false if it has not by the deadline.
+    /// Waits for the process to exit. Returns `false` if it is still running at the deadline.
     pub(crate) async fn ended(self, deadline: Instant) -> bool {
         while self.is_running() {
             if Instant::now() >= deadline {
@@ -73,25 +73,25 @@ impl ProcessId {
     }
 }
 
-/// What to start.
+/// The specification of a process to start.
 #[derive(Debug)]
 pub(crate) struct Launch<'a> {
     /// The name within the cluster: `tm-1`.
     pub name: &'a str,
     /// The binary's name: `weir-taskmanager`.
     pub binary: &'a str,
-    /// Its arguments.
+    /// The command-line arguments.
     pub arguments: Vec<String>,
-    /// Where its logs go.
+    /// The log directory.
     pub log_dir: &'a Path,
-    /// Ends with this process, even when that is killed.
+    /// Whether the child exits together with this process, even if this process is killed.
     pub exit_with_parent: bool,
 }
 
-/// A process that was started by this one.
+/// A running child process.
 #[derive(Debug)]
 pub(crate) struct Started {
-    /// Which process it is.
+    /// The process id and start time.
     pub id: ProcessId,
     child: Child,
     output: PathBuf,
@@ -99,10 +99,10 @@ pub(crate) struct Started {
 }
 
 impl Launch<'_> {
-    /// Starts it, in a process group of its own, so that Ctrl-C in the terminal does not hit it.
+    /// Starts the process in its own process group, so that it does not receive the terminal's Ctrl-C.
     ///
     /// # Errors
-    /// `NOT_FOUND` if the binary is missing, `IO` if it cannot be started.
+    /// `NOT_FOUND` if the binary is missing; `IO` if it cannot be started.
     pub(crate) fn start(self) -> Result<Started> {
         let binary = find_binary(self.binary)?;
         let output = self.log_dir.join(format!("{}.out", self.name));
@@ -129,10 +129,10 @@ impl Launch<'_> {
 }
 
 impl Started {
-    /// Waits until the process listens and has said where.
+    /// Waits until the process is listening and has written its address file.
     ///
     /// # Errors
-    /// With what the process printed last if it ended instead; `TIMEOUT` at the deadline.
+    /// `FAILED_PRECONDITION` with the last lines of its output if the process exits; `TIMEOUT` at the deadline.
     pub(crate) async fn addresses(&mut self, deadline: Instant) -> Result<weir_service::net::AddressFile> {
         loop {
             if let Some(file) = weir_service::net::AddressFile::read(&self.addresses)?
@@ -149,10 +149,10 @@ impl Started {
         }
     }
 
-    /// Checks that the process has not ended.
+    /// Checks that the process is still running.
     ///
     /// # Errors
-    /// With what it printed last.
+    /// `FAILED_PRECONDITION` with the last lines of its output if the process has exited.
     pub(crate) fn check_alive(&mut self) -> Result<()> {
         let status = match self.child.try_wait() {
             Ok(None) => return Ok(()),
@@ -167,7 +167,7 @@ impl Started {
     }
 }
 
-/// Waits until this command is asked to end, by Ctrl-C or SIGTERM; the error that it ends with.
+/// Waits for Ctrl-C or SIGTERM, and returns the error that the command should exit with.
 pub(crate) async fn interrupted() -> Error {
     let mut terminate = match signal(SignalKind::terminate()) {
         Ok(terminate) => terminate,
@@ -180,7 +180,7 @@ pub(crate) async fn interrupted() -> Error {
     Error::new(Code::Cancelled, "interrupted")
 }
 
-/// Keeps room on the disk behind the end of a file, where the system can do that.
+/// Preallocates disk space after the end of a file, on systems that support it.
 fn reserve(file: &File, bytes: u64) {
     #[cfg(target_os = "linux")]
     if let Ok(found) = file.metadata() {
@@ -190,7 +190,7 @@ fn reserve(file: &File, bytes: u64) {
     let _ = (file, bytes);
 }
 
-/// The binary beside this one, else on the PATH.
+/// Finds a binary in the directory of the current executable, or else on the `PATH`.
 fn find_binary(name: &str) -> Result<PathBuf> {
     let own = std::env::current_exe().ok().and_then(|path| path.parent().map(|dir| dir.join(name)));
     let path = std::env::var_os("PATH").unwrap_or_default();

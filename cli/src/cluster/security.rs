@@ -1,4 +1,5 @@
-//! What secures the processes of a local cluster: a CA in its directory, and a new certificate for each whenever it starts.
+//! TLS setup for a local cluster. The CA is stored in the cluster's directory, and each process gets a new certificate
+//! whenever it starts.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +9,7 @@ use weir_types::Result;
 
 use crate::cluster::file::ClusterFile;
 
-/// The configuration keys that give a node its files.
+/// Returns the settings that point a node to its security files.
 pub(crate) fn settings(layout: &Layout, node: &NodeName) -> Vec<(&'static str, PathBuf)> {
     let mut settings = vec![("security.ca", layout.ca_of(node)), ("security.certificate", layout.certificate(node))];
     settings.extend(layout.admin_token_of(node).map(|token| ("access.admin_token_file", token)));
@@ -22,10 +23,11 @@ pub(crate) struct Certificates {
 }
 
 impl Certificates {
-    /// Opens or makes that of the cluster in `dir`, if it is to be `secured`. This process trusts it from now on, and no other.
+    /// Opens or creates the CA of the cluster in `dir`, and makes it the only CA that this process trusts. Returns
+    /// `None` unless `secured` is set.
     ///
     /// # Errors
-    /// As [`Authority::open`].
+    /// See [`Authority::open`].
     pub(crate) fn open(dir: &Path, secured: bool) -> Result<Option<Self>> {
         if !secured {
             Credentials::NONE.install();
@@ -37,7 +39,7 @@ impl Certificates {
         Ok(Some(Self { layout, authority }))
     }
 
-    /// Issues a node's certificate; the arguments that give it to its process.
+    /// Issues a certificate for `node`, and returns the command-line arguments that configure the node to use it.
     ///
     /// # Errors
     /// `IO`.

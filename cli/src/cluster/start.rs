@@ -1,5 +1,8 @@
-//! `weir cluster start`: store, JobManager, TaskManagers, until every TaskManager has registered. Of a cluster that runs in part, as
-//! after its disk was full, what has ended is started again where it was.
+//! `weir cluster start`: starts the store, the JobManagers and the TaskManagers, and waits until every TaskManager has
+//! registered.
+//!
+//! If the cluster is partly running, for example after its disk filled up, only the processes that exited are
+//! restarted. The store and the JobManagers keep their addresses.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
@@ -17,20 +20,25 @@ use crate::cluster::security::Certificates;
 use crate::cluster::stop;
 use crate::connect;
 
-/// How long a cluster may take to come up: a moment, but on a machine that is starting other things too.
+/// The start-up timeout. Start-up is normally quick, but the machine may be heavily loaded.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// How often to ask whether the TaskManagers have registered.
+/// The interval for polling whether the TaskManagers have registered.
 const ASK_INTERVAL: Duration = Duration::from_millis(10);
-/// JobManagers of a local cluster.
+/// The maximum number of JobManagers in a local cluster.
 const JOBMANAGERS_MAX: u32 = 5;
 
-/// Starts a cluster in `dir`, or what has ended of the one there, and returns once it is ready.
+/// Starts a cluster in `dir`, or restarts the exited processes of an existing one, and returns once it is ready.
 ///
 /// # Errors
-/// `ALREADY_EXISTS` if all of one runs there, or one is being started; `FAILED_PRECONDITION` if it has more JobManagers than are wanted;
-/// `CANCELLED` if this is interrupted; else what kept a process from starting. Nothing that was started is left running then.
+/// - `ALREADY_EXISTS` if a cluster in `dir` is fully running or is being started.
+/// - `FAILED_PRECONDITION` if `dir` has more JobManagers than requested.
+/// - `CANCELLED` if the command is interrupted.
+/// - Any error that prevents a process from starting.
+///
+/// On error, all processes that this call started are stopped.
 pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
-    // What the ports keep from other users of the machine, they are not to read in a new cluster's files.
+    // A secured cluster gets a private directory, so that other local users cannot bypass access control by reading its
+    // files.
     let mut directories = std::fs::DirBuilder::new();
     let parents = dir.parent().map_or(Ok(()), std::fs::create_dir_all);
     parents
@@ -47,7 +55,7 @@ pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
     }
     let jobmanagers = jobmanagers(&dir, args.jobmanagers)?;
     let deadline = Instant::now() + START_TIMEOUT;
-    // What has ended of a cluster comes back as the rest is.
+    // Restarted processes use the same security mode as those that are still running.
     let certificates = Certificates::open(&dir, left.as_ref().map_or(!args.unsecured, |left| left.secured))?;
     let mut cluster = Starting { dir: &dir, args, certificates, jobmanagers, deadline, started: Vec::new() };
     let is_new = left.is_none();
@@ -58,7 +66,7 @@ pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
         }
     };
     let ran = tokio::select! {
-        // Signals are awaited before there is a process that they would leave behind.
+        // Install the signal handlers before spawning anything, so that a signal cannot orphan a process.
         biased;
         interruption = process::interrupted() => Err(interruption),
         ran = run => ran,
@@ -73,10 +81,11 @@ pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
     ran
 }
 
-/// How many JobManagers to start: all that the directory has, as fewer may be no majority of their group.
+/// Returns the number of JobManagers to start. This includes all that exist in `dir`, because fewer may not form a
+/// quorum.
 fn jobmanagers(dir: &Path, wanted: Option<u32>) -> Result<u32> {
     let is_there = |number: &u32| dir.join(jobmanager_name(*number)).is_dir();
-    // One that was removed from the group may have left a gap.
+    // A JobManager that was removed from the group may have left a gap in the numbering.
     let present = (1..=JOBMANAGERS_MAX).rev().find(is_there).unwrap_or(1);
     if present > 1 && !is_there(&1) {
         let what = format!(
@@ -98,17 +107,18 @@ fn jobmanagers(dir: &Path, wanted: Option<u32>) -> Result<u32> {
     }
 }
 
-/// What a JobManager is called, and its data directory.
+/// Returns the name of a JobManager, which is also the name of its data directory.
 fn jobmanager_name(number: u32) -> String {
     if number == 1 { "jobmanager".to_owned() } else { format!("jobmanager-{number}") }
 }
 
-/// The port of an address; 0, which is any, if it has none.
+/// Returns the port of `address`, or 0 (any free port) if it has none.
 fn port_of(address: &str) -> u16 {
     address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(0)
 }
 
-/// Adds a JobManager that waits for that; a leader may be lost meanwhile, and adding again changes nothing.
+/// Adds a JobManager that is waiting to join the group. The request is idempotent, and is retried if the leader
+/// changes.
 async fn add_member(jobmanagers: &str, id: u64, address: &str, deadline: Instant) -> Result<()> {
     loop {
         let request = AddMemberRequest { id, address: address.to_owned() };
@@ -153,7 +163,7 @@ impl Starting<'_> {
         Ok(file)
     }
 
-    /// Starts what has ended of a cluster, at the addresses that the others know.
+    /// Restarts the exited processes of a cluster at the addresses that the running ones know.
     async fn revive(&mut self, mut file: ClusterFile) -> Result<ClusterFile> {
         let jobmanagers: Vec<String> = file.jobmanager.split(',').map(str::to_owned).collect();
         for index in 0..file.processes.len() {
@@ -177,14 +187,15 @@ impl Starting<'_> {
                 self.launch(&name, &NodeName::Store, arguments, port_of(&file.store), port_of(&http)).await?;
             }
             file.processes[index] = self.started[launched].0.clone();
-            // Whatever becomes of the others: this one is to be found.
+            // Record this process now, in case a later one fails to start.
             file.write(self.dir)?;
         }
         self.await_registrations(&file).await?;
         Ok(file)
     }
 
-    /// Starts the JobManagers and makes one group of them; their addresses, with commas, and that of the first one's pages.
+    /// Starts the JobManagers and joins them into one group. Returns their comma-separated API addresses and the HTTP
+    /// address of the first.
     async fn launch_jobmanagers(&mut self, store: &str) -> Result<(String, String)> {
         let name = jobmanager_name(1);
         let arguments = self.jobmanager_arguments(1, store, std::iter::empty());
@@ -196,10 +207,10 @@ impl Starting<'_> {
             let arguments = self.jobmanager_arguments(number, store, (1..).zip(&addresses));
             addresses.push(self.launch(&name, &NodeName::JobManager(number.into()), arguments, 0, 0).await?.0);
         }
-        // A group that has run before has no leader until most of it runs again: nobody is added before that.
+        // Start all members before adding any, because an existing group has no leader until a majority is running.
         let all = addresses.join(",");
         if addresses.len() > 1 {
-            // The first one, too: it may have been removed.
+            // Include the first member, which may have been removed from the group.
             for (number, address) in (1..).zip(&addresses) {
                 add_member(&all, number, address, self.deadline).await?;
             }
@@ -207,7 +218,8 @@ impl Starting<'_> {
         Ok((all, pages))
     }
 
-    /// What a JobManager is started with, beside the `others` that run already.
+    /// Returns the command-line arguments of a JobManager. `others` lists the numbers and addresses of its running
+    /// peers.
     fn jobmanager_arguments<'a>(
         &self,
         number: u32,
@@ -225,7 +237,7 @@ impl Starting<'_> {
             arguments.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
         if number > 1 {
             arguments.extend(["--member".to_owned(), number.to_string(), "--join".to_owned()]);
-            // After a restart the others may be elsewhere than they were.
+            // The peers' addresses may have changed after a restart.
             for (member, address) in others {
                 arguments.extend(["--cluster-member".to_owned(), format!("{member}={address}")]);
             }
@@ -238,12 +250,12 @@ impl Starting<'_> {
         self.dir.join(name).display().to_string()
     }
 
-    /// The port `n` places after the first one; 0 stays 0.
+    /// Returns the base port plus `n`, or 0 if the base port is 0.
     fn port(&self, n: u16) -> u16 {
         if self.args.port == 0 { 0 } else { self.args.port.saturating_add(n) }
     }
 
-    /// Starts a server and waits for its addresses: API, HTTP.
+    /// Starts a server, waits until it listens, and returns its API and HTTP addresses.
     async fn launch(
         &mut self,
         name: &str,
@@ -278,7 +290,7 @@ impl Starting<'_> {
         self.spawn(&name, &NodeName::TaskManager(name.clone()), arguments)
     }
 
-    /// Starts a process. From here on it is one to stop, whatever happens while it comes up.
+    /// Spawns a process and records it immediately, so that it is stopped if start-up fails.
     fn spawn(&mut self, name: &str, node: &NodeName, mut arguments: Vec<String>) -> Result<()> {
         let binary = match node {
             NodeName::Store => "weir-store",
@@ -306,7 +318,7 @@ impl Starting<'_> {
                     if error.code != Code::NotLeader || Instant::now() >= self.deadline {
                         return Err(error);
                     }
-                    // Members of a group that has just begun may choose another one.
+                    // A newly started group may elect another leader.
                     jobmanager = connect::jobmanager_at(&file.jobmanager).await?;
                     continue;
                 }

@@ -1,4 +1,4 @@
-//! `weir cluster stop`: TaskManagers first, the store last; politely, then by force.
+//! `weir cluster stop`: stops the TaskManagers first and the store last, with SIGTERM and then, if necessary, SIGKILL.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,19 +11,19 @@ use crate::cluster::file::{ClusterFile, Process};
 /// How long a process may take to shut down before it is killed.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// What became of a process.
+/// The outcome of stopping a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stopped {
-    /// It had ended before.
+    /// The process had already exited.
     NotRunning,
-    /// It shut down.
+    /// The process shut down within the grace period.
     Gracefully,
-    /// It had to be killed.
+    /// The process had to be killed.
     Killed,
 }
 
 impl Stopped {
-    /// For people.
+    /// Returns a human-readable description.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Stopped::NotRunning => "was not running",
@@ -33,7 +33,7 @@ impl Stopped {
     }
 }
 
-/// Stops the cluster of `dir`; returns what became of each process.
+/// Stops the cluster in `dir`, and returns the outcome for each process.
 ///
 /// # Errors
 /// `NOT_FOUND` if there is no cluster.
@@ -47,7 +47,8 @@ pub(crate) async fn stop(dir: &Path) -> Result<Vec<(String, Stopped)>> {
     Ok(stopped)
 }
 
-/// Stops processes in the reverse order of their start: all TaskManagers together, then the JobManager, then the store.
+/// Stops processes in reverse start order: all TaskManagers and additional JobManagers together, then the first
+/// JobManager, then the store.
 pub(crate) async fn stop_processes(processes: &[Process]) -> Vec<(String, Stopped)> {
     let mut outcome = Vec::with_capacity(processes.len());
     let (servers, task_managers) = processes.split_at(processes.len().min(2));

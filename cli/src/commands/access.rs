@@ -17,10 +17,10 @@ use crate::args::access::{AuditArgs, TokenCommand};
 use crate::connect::{self, JobManager};
 use crate::{login, output, time};
 
-/// No token is longer: it has to fit into a header.
+/// The maximum length of a token, which must fit into a request header.
 const TOKEN_BYTES_MAX: u64 = 64 << 10;
 
-/// `weir login`: keeps a token, if the cluster takes it.
+/// Runs `weir login`, which saves a token if the cluster accepts it.
 pub(crate) async fn login(global: &Global) -> Result<()> {
     let token = typed_token()?;
     let ca = login::find(global)?.ca.map(|ca| std::path::absolute(&ca).unwrap_or(ca));
@@ -83,7 +83,7 @@ fn show(global: &Global, identity: &pb::Identity) -> Result<()> {
     output::print(&format!("{user}: {roles} ({login}{until})\n"))
 }
 
-/// A token from standard input: as an argument, everybody on the machine would see it.
+/// Reads a token from standard input. A command-line argument would be visible to every user of the machine.
 fn typed_token() -> Result<Secret> {
     let mut input = std::io::stdin().lock();
     let line = if input.is_terminal() {
@@ -144,7 +144,7 @@ pub(crate) async fn token(global: &Global, command: TokenCommand) -> Result<()> 
             output::print(&output::table(&header, &[], tokens.into_iter().map(row)))
         }
         TokenCommand::Revoke { id } => {
-            // Who has found a token where it should not be has nothing else of it.
+            // Accept the token itself in place of its id, because a user who finds a leaked token does not know the id.
             let id = if tokens::is_one(&id) { tokens::hash(&Secret::new(id)).id().to_owned() } else { id };
             let revoke = |mut jobmanager: JobManager, request| async move { jobmanager.revoke_token(request).await };
             let token = warned(connect::ask(global, pb::RevokeTokenRequest { id }, revoke).await?);
@@ -184,7 +184,7 @@ fn token_json(token: &pb::Token) -> Value {
     })
 }
 
-/// `weir audit`; its JSON is a line for each record, as in the servers' files.
+/// Runs `weir audit`. The JSON output has one line per record, like the servers' audit files.
 pub(crate) async fn audit(global: &Global, args: AuditArgs) -> Result<()> {
     let AuditArgs { user, namespace, since, refused, limit } = args;
     let since_ms = since.map(|since| time::parse(&since, time::now_ms())).transpose()?;

@@ -1,4 +1,4 @@
-//! `weir certificates`: a CA, and for each node a directory with what it needs to be secured.
+//! `weir certificates`: creates a CA and, for each node, a directory with the node's security files.
 
 use std::path::PathBuf;
 
@@ -14,24 +14,25 @@ use crate::output;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CertificatesArgs {
-    /// Where the CA lies, or is made
+    /// Directory of the CA; a new CA is created if there is none
     #[arg(value_name = "DIR", value_hint = ValueHint::DirPath)]
     directory: PathBuf,
-    /// Who gets a new certificate: store, jobmanager/N, taskmanager/ID
+    /// Nodes to issue certificates for: store, jobmanager/N, taskmanager/ID
     #[arg(value_name = "NODE", default_values = ["store", "jobmanager/1", "taskmanager/tm-1"])]
     nodes: Vec<NodeName>,
-    /// A name or address under which curl, browsers and monitoring reach these nodes; Weir itself needs none; may be repeated
+    /// Host name or address that curl, browsers and monitoring use to reach these nodes (not needed by Weir itself);
+    /// may be repeated
     #[arg(long = "host", value_name = "HOST")]
     hosts: Vec<String>,
-    /// How long the certificates hold
+    /// Validity period of the certificates, in days
     #[arg(long, default_value_t = DAYS_DEFAULT, value_parser = clap::value_parser!(u32).range(1..=i64::from(DAYS_MAX)))]
     days: u32,
-    /// Leave the certificates that are there as they are
+    /// Keep existing certificates
     #[arg(long)]
     keep: bool,
 }
 
-/// Makes the files, and prints each node's settings.
+/// Creates the files and prints each node's settings.
 pub(crate) fn run(global: &Global, args: &CertificatesArgs) -> Result<()> {
     let directory = std::path::absolute(&args.directory)
         .map_err(|error| Error::io(format!("could not open {}", args.directory.display()), &error))?;

@@ -87,14 +87,14 @@ async fn members(global: &Global, command: MembersCommand) -> Result<()> {
 }
 
 async fn status(global: &Global) -> Result<()> {
-    // The processes of a cluster that is not the one that is asked would only mislead.
+    // Show local processes only if they belong to the cluster being queried.
     let asked = connect::jobmanager_address(global)?;
     let local = ClusterFile::read(&global.dir)?.filter(|file| file.jobmanager == asked);
     let ask = |mut jobmanager: JobManager, request| async move { jobmanager.cluster_status(request).await };
     let reply = match connect::ask(global, ClusterStatusRequest {}, ask).await {
         Ok(reply) => reply,
         Err(error) => {
-            // Which process has ended is what somebody who looks at a broken cluster wants to know.
+            // Show which processes have exited, to help diagnose a broken cluster.
             if let Some(file) = local.as_ref().filter(|_| !global.json) {
                 output::print(&processes_table(file))?;
             }

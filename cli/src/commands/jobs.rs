@@ -12,7 +12,7 @@ use crate::connect::JobManager;
 use crate::identity::{Identity, NamespaceArgs, ScopeArgs};
 use crate::{connect, output};
 
-/// `weir list`: the jobs that have not ended; `-r`, `-s` and `-a` as in Flink.
+/// Runs `weir list`, which by default lists the jobs that have not ended. `-r`, `-s` and `-a` work as in Flink.
 pub(crate) async fn list(global: &Global, running: bool, scheduled: bool, all: bool, scope: &ScopeArgs) -> Result<()> {
     let unfiltered = !running && !scheduled;
     let request = pb::ListJobsRequest {
@@ -59,7 +59,7 @@ pub(crate) async fn cancel(global: &Global, job: String, namespace: &NamespaceAr
     loop {
         match tokio::time::timeout(SINKS_WAIT, follow_to_end(global, &mut summary)).await {
             Ok(followed) => break followed?,
-            // Subtasks that do not end are given up by the JobManager.
+            // Keep waiting: the JobManager eventually abandons subtasks that do not stop.
             Err(_) if summary.waiting_for.is_empty() => {}
             Err(_) => return Err(still_waiting(&summary)),
         }
@@ -78,7 +78,7 @@ pub(crate) async fn cancel(global: &Global, job: String, namespace: &NamespaceAr
 /// Updates `summary` until the job has ended.
 async fn follow_to_end(global: &Global, summary: &mut pb::JobSummary) -> Result<()> {
     while !show::has_ended(summary.state()) {
-        // Another JobManager may lead meanwhile.
+        // Reconnect each time, because the leader may have changed.
         let request = pb::JobRequest { job: summary.id.clone(), ..Default::default() };
         let watch = |mut jobmanager: JobManager, request| async move { jobmanager.watch_job(request).await };
         let mut updates = connect::ask(global, request, watch).await?;

@@ -1,4 +1,5 @@
-//! One module per command; each asks a server and prints what it says.
+//! The implementations of the CLI commands, one module each. A command sends requests to a server and prints the
+//! responses.
 
 mod access;
 pub(crate) mod certificates;
@@ -26,10 +27,10 @@ use crate::{connect, output, quickstart, sql};
 /// Runs one command.
 ///
 /// # Errors
-/// Whatever keeps the command from being done; it becomes the exit code.
+/// Any error of the command. The error determines the exit code.
 pub(crate) async fn run(args: Args) -> Result<()> {
     let global = &args.global;
-    // These make what the others trust, or ask what needs no trust.
+    // These commands either create the credentials or do not need them.
     if !matches!(args.command, Command::Certificates(_) | Command::Ready { .. } | Command::Completions { .. }) {
         connect::install(global)?;
     }

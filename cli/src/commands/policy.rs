@@ -1,4 +1,4 @@
-//! `weir policy …`: what is kept of savepoints, and when they are taken by themselves.
+//! `weir policy …`: manages savepoint retention and schedules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,7 +61,7 @@ async fn set(global: &Global, args: SetArgs) -> Result<()> {
     output::print(&policies_table(std::slice::from_ref(&policy)))
 }
 
-/// What a policy that is not set would delete.
+/// Formats the result of a dry run: the savepoints that the policy would delete.
 fn trial_text(would_delete: &[pb::Snapshot]) -> String {
     if would_delete.is_empty() {
         return "Nothing was changed. The policy would delete nothing now.\n".to_owned();
@@ -120,7 +120,7 @@ fn policy_json(policy: &pb::Policy) -> Value {
     })
 }
 
-/// Policies for people; the next savepoint is the earliest of all jobs.
+/// Formats policies as a table. The `next` column is the earliest scheduled savepoint of any job under the policy.
 fn policies_table(policies: &[pb::Policy]) -> String {
     let rows = policies.iter().map(|policy| {
         let next_ms = policy.scheduled.iter().map(|job| job.next_ms).min().unwrap_or_default();
@@ -154,7 +154,7 @@ fn policy_text(policy: &pb::Policy) -> String {
     text
 }
 
-/// Labels as `a=b,c=d`.
+/// Formats labels as `a=b,c=d`.
 fn joined(labels: &BTreeMap<String, String>) -> String {
     labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }

@@ -1,4 +1,4 @@
-//! `weir quota`: limits on snapshots, how much of them is used, and by what.
+//! `weir quota`: sets snapshot quotas, and shows their usage and the snapshots that consume them.
 
 use std::io::IsTerminal;
 
@@ -13,7 +13,7 @@ use crate::args::quota::{QuotaCommand, SetArgs};
 use crate::identity::Identity;
 use crate::{connect, output};
 
-/// Blocks of a full usage bar.
+/// The width of a usage bar, in characters.
 const BAR_BLOCKS: u64 = 20;
 
 /// `weir quota …`.
@@ -102,7 +102,7 @@ async fn list(global: &Global, namespace: Option<String>) -> Result<()> {
     output::print(&limits_table(&reply.quotas, false))
 }
 
-/// One line per level and dimension: all dimensions, or those that are used or limited.
+/// Formats one row per level and dimension. Unless `all` is set, omits dimensions that have neither usage nor a limit.
 fn limits_table(quotas: &[pb::Quota], all: bool) -> String {
     let bars = std::io::stdout().is_terminal();
     let mut rows = Vec::new();
@@ -151,13 +151,13 @@ fn used(quota: &pb::Quota, dimension: QuotaDimension) -> Option<u64> {
     }
 }
 
-/// How long ago something was, in whole seconds; other amounts as they are.
+/// Rounds durations of a second or more down to whole seconds. Returns other amounts unchanged.
 fn rounded(dimension: QuotaDimension, used: u64) -> u64 {
     let is_span = matches!(dimension, QuotaDimension::MinimumInterval | QuotaDimension::Age);
     if is_span && used >= 1_000 { used - used % 1_000 } else { used }
 }
 
-/// An amount in the dimension's unit.
+/// Formats an amount in the dimension's unit.
 fn amount(dimension: QuotaDimension, amount: Option<u64>) -> String {
     match (amount, dimension) {
         (None, _) => "-".to_owned(),

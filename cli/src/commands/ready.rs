@@ -1,4 +1,4 @@
-//! `weir ready`: whether servers can do their work. It is all that a container without a shell needs for its health check.
+//! `weir ready`: checks the readiness of servers. It can serve as the health check of a container that has no shell.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,13 @@ use crate::args::Global;
 use crate::connect::http_get;
 use crate::output;
 
-/// How often servers that are not ready are asked again.
+/// The interval for polling a server that is not ready.
 const ASK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Asks each server in turn.
+/// Checks each server in turn.
 ///
 /// # Errors
-/// `UNAVAILABLE` that names the first one that does not become ready within `wait`, with its reason.
+/// `UNAVAILABLE`, with the address and reason of the first server that does not become ready within `wait`.
 pub(crate) async fn run(global: &Global, addresses: &[String], wait: TimeSpan) -> Result<()> {
     let deadline = Instant::now() + wait.0;
     for address in addresses {

@@ -1,4 +1,4 @@
-//! `weir rescale`: a running job goes on at another parallelism.
+//! `weir rescale`: changes the parallelism of a running job.
 
 use serde_json::json;
 use weir_proto::pb::client::v1 as pb;
@@ -27,7 +27,7 @@ pub(crate) async fn rescale(
         };
     }
     let next = if from == to { *attempt } else { attempt + 1 };
-    // A retry does not know whether the attempt has begun already.
+    // After a retried request, it is unknown whether the new attempt has already started, so accept any attempt.
     let least = if *from == 0 { 0 } else { next };
     let runs = |detail: &pb::JobDetail| {
         let summary = detail.summary.as_ref();

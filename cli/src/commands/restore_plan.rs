@@ -1,4 +1,4 @@
-//! `weir run -s SNAPSHOT --plan`: what a restore would do, for people.
+//! `weir run -s SNAPSHOT --plan`: prints a restore plan in human-readable form.
 
 use std::fmt::Write as _;
 
@@ -7,7 +7,7 @@ use weir_types::restore::{ColumnChange, OperatorStart, RestorePlan, SplitFate};
 use crate::output::{self, bytes, count};
 use crate::time;
 
-/// The plan as text.
+/// Formats the plan as text.
 pub(crate) fn text(plan: &RestorePlan) -> String {
     let mut text = head(plan);
     let sections = [operators(plan), dropped(plan), changes(plan), sources(plan), quota(plan)];

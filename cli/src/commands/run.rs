@@ -1,4 +1,4 @@
-//! `weir run` and `weir explain`: a script becomes one job, or with `table.dml-sync` several that run one after the other.
+//! `weir run` and `weir explain`. A script runs as one job or, with `table.dml-sync`, as a sequence of jobs.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -17,7 +17,7 @@ use crate::connect::{self, JobManager, Once};
 use crate::identity::Identity;
 use crate::output::{self, Progress, count};
 
-/// The setting that makes a statement wait until the job of the INSERT before it has finished.
+/// The setting that makes each statement wait for the job of the preceding INSERT to finish.
 pub(crate) const DML_SYNC: &str = "table.dml-sync";
 
 /// `weir run`.
@@ -73,9 +73,9 @@ pub(crate) async fn run(global: &Global, args: RunArgs) -> Result<()> {
     Ok(())
 }
 
-/// How many jobs a script is submitted as, at least one.
+/// Returns the number of jobs that the script runs as, which is at least one.
 async fn count_jobs(global: &Global, request: &pb::SubmitRequest) -> Result<u32> {
-    // Other scripts are not planned twice.
+    // Avoid planning the script twice when it cannot be using `table.dml-sync`.
     if !request.sql.contains(DML_SYNC) && !request.options.contains_key(DML_SYNC) {
         return Ok(1);
     }
@@ -115,7 +115,7 @@ fn report_end(global: &Global, job: &pb::SubmitReply, ended: &pb::JobDetail) -> 
         output::print_json(&ended)?;
     }
     match summary.state() {
-        // Whatever comes next in a script must not take its output for whole.
+        // Fail, so that a calling script does not treat the job's output as complete.
         pb::JobState::Cancelled => {
             Err(Error::new(Code::Cancelled, format!("job {} ({}) was cancelled", summary.id, summary.name)))
         }
@@ -137,7 +137,7 @@ pub(crate) fn check_finished(ended: &pb::JobDetail) -> Result<()> {
         .with_detail("The statements after its INSERT were not run."))
 }
 
-/// Shows what a restore would do, and fails as it would.
+/// Prints the restore plan, and fails if the restore would be rejected.
 async fn plan_restore(global: &Global, request: pb::SubmitRequest) -> Result<()> {
     let reply =
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.plan_restore(request).await })
@@ -154,8 +154,8 @@ async fn plan_restore(global: &Global, request: pb::SubmitRequest) -> Result<()>
     plan.check()
 }
 
-/// Follows a job to its end, or until that is enough, from one leader to the next; unless it is to be quiet, it shows state changes
-/// and progress.
+/// Follows a job across leader changes until it ends or `enough` returns `true`. Prints state changes and progress
+/// unless `quiet` is set.
 pub(crate) async fn follow(
     global: &Global,
     job: &str,
@@ -172,7 +172,7 @@ pub(crate) async fn follow(
     }
 }
 
-/// Follows a job as long as one JobManager leads; none: it does no longer.
+/// Follows a job on the current leader. Returns `None` if the leadership or the connection is lost.
 async fn follow_while_led(
     mut updates: Streaming<pb::JobDetail>,
     quiet: bool,
@@ -187,7 +187,7 @@ async fn follow_while_led(
         let detail = match updates.message().await {
             Ok(Some(detail)) => detail,
             Ok(None) => break,
-            // Without details it was no JobManager that answered: the connection broke.
+            // A status without details comes from a broken connection, not from a JobManager.
             Err(status) if status.details().is_empty() => break,
             Err(status) => {
                 let error = from_status(&status);
@@ -236,7 +236,8 @@ async fn follow_while_led(
     Ok(None)
 }
 
-/// The job was there, and whoever runs its script again has two: this is nothing to try again.
+/// Makes an error that occurred while following a job non-retryable. The job already exists, so rerunning the script
+/// would submit a duplicate.
 fn lost(job: &str, error: Error) -> Error {
     if !error.code.is_retryable() {
         return error;
@@ -256,7 +257,7 @@ pub(crate) async fn explain(global: &Global, script: &Path, plan: &PlanArgs) -> 
         return output::print(&format!("{}\n", reply.text.trim_end()));
     }
     match serde_json::from_str(&reply.json) {
-        // The plan of a script; several EXPLAIN statements give an array.
+        // A script's plan is a JSON object, whereas multiple EXPLAIN statements produce an array.
         Ok(Value::Object(mut plan)) => {
             plan.insert("warnings".to_owned(), json!(reply.warnings));
             output::print(&format!("{}\n", Value::Object(plan)))
@@ -268,7 +269,7 @@ pub(crate) async fn explain(global: &Global, script: &Path, plan: &PlanArgs) -> 
     }
 }
 
-/// A submission of the script at `path`.
+/// Builds the submit request for the script at `path`.
 fn request(global: &Global, path: &Path, plan: &PlanArgs) -> Result<pb::SubmitRequest> {
     let identity = Identity::load(global)?;
     let sql = read_script(path)?;
@@ -294,10 +295,10 @@ fn request(global: &Global, path: &Path, plan: &PlanArgs) -> Result<pb::SubmitRe
     })
 }
 
-/// The options that `--set KEY=VALUE` gives.
+/// Parses the `--set KEY=VALUE` arguments.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for what has no `=`.
+/// `INVALID_ARGUMENT` if an argument has no `=`.
 pub(crate) fn settings(set: &[String]) -> Result<BTreeMap<String, String>> {
     let setting = |setting: &String| {
         let (key, value) = setting.split_once('=').ok_or_else(|| {
@@ -308,10 +309,10 @@ pub(crate) fn settings(set: &[String]) -> Result<BTreeMap<String, String>> {
     set.iter().map(setting).collect()
 }
 
-/// Reads a script; `-` is standard input.
+/// Reads a script. The path `-` means standard input.
 ///
 /// # Errors
-/// `NOT_FOUND`, `IO`; `INVALID_SQL` if it is no text.
+/// `NOT_FOUND` or `IO`; `INVALID_SQL` if the script is neither UTF-8 nor UTF-16.
 pub(crate) fn read_script(path: &Path) -> Result<String> {
     let read = if path == Path::new("-") {
         let mut bytes = Vec::new();
@@ -333,8 +334,11 @@ pub(crate) fn read_script(path: &Path) -> Result<String> {
     })
 }
 
-/// The text of a script: UTF-8, or UTF-16 as some editors and PowerShell save it. A script begins with a character of ASCII,
-/// whose other byte is zero there. The error is the line that is neither.
+/// Decodes a script as UTF-8 or as UTF-16, which PowerShell and some editors write. On failure, returns the number of
+/// the invalid line.
+///
+/// A script starts with an ASCII character, so UTF-16 without a byte order mark is detected by a zero byte in the first
+/// code unit.
 fn script_text(bytes: Vec<u8>) -> Result<String, usize> {
     let unit = match bytes[..] {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => u16::from_le_bytes,

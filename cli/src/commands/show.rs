@@ -1,4 +1,4 @@
-//! Jobs as tables, text and JSON.
+//! Formats jobs as tables, text and JSON.
 
 use std::cmp::Reverse;
 
@@ -11,17 +11,17 @@ use crate::commands::snapshots::view::snapshots_table;
 use crate::output::{self, bytes, count};
 use crate::time;
 
-/// The state's name as users know it.
+/// Returns the user-facing name of the job's state.
 pub(crate) fn job_state(summary: &pb::JobSummary) -> &'static str {
     summary.state().as_str_name()
 }
 
-/// Whether nothing follows.
+/// Returns whether `state` is a final state.
 pub(crate) fn has_ended(state: pb::JobState) -> bool {
     matches!(state, pb::JobState::Finished | pb::JobState::Stopped | pb::JobState::Cancelled | pb::JobState::Failed)
 }
 
-/// What it has, and what it lacks of what it is to have.
+/// Formats the job's parallelism, followed by the desired parallelism if that differs.
 fn parallelism(job: &pb::JobSummary) -> String {
     match job.parallelism_wanted {
         wanted if wanted == 0 || wanted == job.parallelism => job.parallelism.to_string(),
@@ -29,7 +29,7 @@ fn parallelism(job: &pb::JobSummary) -> String {
     }
 }
 
-/// The state, with what a job waits for that does not run, and why it is unhealthy.
+/// Formats the job's state, with the reason if the job is waiting or unhealthy.
 fn standing(job: &pb::JobSummary) -> String {
     let mut text = job_state(job).to_owned();
     if let Some(reason) = job.waiting_for.first() {
@@ -72,7 +72,7 @@ fn health_text(job: &pb::JobDetail) -> String {
     text
 }
 
-/// Jobs for people.
+/// Formats jobs as a table.
 pub(crate) fn jobs_table(jobs: &[pb::JobSummary]) -> String {
     let now = time::now_ms();
     let rows = jobs.iter().map(|job| {
@@ -90,7 +90,7 @@ pub(crate) fn jobs_table(jobs: &[pb::JobSummary]) -> String {
     output::table(&["job", "name", "state", "parallelism", "attempt", "submitted", "duration"], &[3, 4, 6], rows)
 }
 
-/// A job with all its parts, for programs.
+/// Returns a job's details as JSON.
 pub(crate) fn job_detail_json(job: &pb::JobDetail) -> Value {
     let chains: Vec<_> = job.chains.iter().map(shapes::chain).collect();
     let snapshots: Vec<_> = job.recent_snapshots.iter().map(shapes::snapshot).collect();
@@ -103,7 +103,7 @@ pub(crate) fn job_detail_json(job: &pb::JobDetail) -> Value {
     })
 }
 
-/// The newest failures, for people: one line of a table for each, and the whole of the newest one below.
+/// Formats the recent failures as a table, followed by the detail and hint of the latest one.
 fn failures_text(job: &pb::JobDetail) -> String {
     let Some(newest) = job.failures.first() else { return String::new() };
     let rows = job.failures.iter().map(|failure| {
@@ -138,10 +138,10 @@ fn fallback_json(fallback: &pb::Fallback) -> Value {
     json!({"at_ms": fallback.at_ms, "attempt": fallback.attempt, "to": fallback.to, "passed_over": passed})
 }
 
-/// Characters that a table has for the name of a chain.
+/// The length in characters above which a chain's name is abbreviated in tables.
 const CHAIN_WIDTH: usize = 60;
 
-/// A chain's name for a table: of many operators, the first and the last.
+/// Abbreviates a long chain name to its first and last operators.
 fn chain_name(name: &str) -> String {
     if name.chars().count() <= CHAIN_WIDTH {
         return name.to_owned();
@@ -172,13 +172,14 @@ fn warnings_text(chains: &[pb::Chain]) -> String {
     text
 }
 
-/// Rows that the table of splits has at most.
+/// The maximum number of rows in the table of splits.
 const SPLITS_MAX: usize = 20;
 
-/// The splits for which event time waits in vain, then those that are furthest behind.
+/// Formats the table of splits. Silent splits, which hold back the watermark, come first, followed by those with the
+/// highest lag.
 fn splits_text(chains: &[pb::Chain]) -> String {
     let subtasks = chains.iter().flat_map(|chain| chain.subtasks.iter().map(move |subtask| (chain, subtask)));
-    // What a subtask has said last is not so any more when it has ended.
+    // The last report of a subtask that has ended is stale.
     let running = subtasks.filter(|(_, subtask)| subtask.state == "RUNNING");
     let mut splits: Vec<_> =
         running.flat_map(|(chain, subtask)| subtask.splits.iter().map(move |split| (chain, subtask, split))).collect();
@@ -206,7 +207,7 @@ fn splits_text(chains: &[pb::Chain]) -> String {
     text
 }
 
-/// A job with all its parts, for people.
+/// Formats a job's details as text.
 pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     let mut text = jobs_table(job.summary.as_slice());
     text += &health_text(job);
@@ -260,7 +261,7 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     text
 }
 
-/// What subtasks have on disk, if any has had some.
+/// Formats the spill statistics of the subtasks. Returns an empty string if none has spilled.
 fn spill_text(chains: &[pb::Chain]) -> String {
     let subtasks = chains.iter().flat_map(|chain| chain.subtasks.iter().map(move |subtask| (chain, subtask)));
     let row = |(chain, subtask): (&pb::Chain, &pb::Subtask)| {

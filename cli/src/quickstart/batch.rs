@@ -1,7 +1,9 @@
-//! A user's script computed in batch: the job graph's operators over the whole input at once, aggregates by DataFusion.
+//! Computes the expected result of a user's script in batch mode, by applying the job graph's operators to the whole
+//! input. DataFusion computes the aggregates.
 //!
-//! It shares the planner and the scalar functions with the engine, so it is a consistency check of the streaming part
-//! (partitions, exchanges, watermarks, snapshots, rescaling), not an independent proof of the query's meaning.
+//! The planner and the scalar functions are shared with the engine. This therefore checks the streaming runtime
+//! (partitions, exchanges, watermarks, snapshots and rescaling), but is not an independent check of the query's
+//! semantics.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::Cursor;
@@ -22,16 +24,16 @@ use weir_types::graph::{
 use weir_types::ids::OperatorId;
 use weir_types::{Code, Error, Result};
 
-/// The stream that receives late rows, if the script names one.
+/// Returns the name and schema of the stream that receives late rows, if the script has one.
 pub(crate) fn late_stream(graph: &JobGraph) -> Option<(String, SchemaRef)> {
     let edge = graph.edges.iter().find(|edge| edge.output == Output::Late)?;
     sink_below(graph, edge.to).and_then(stream_of)
 }
 
-/// The stream that the script's results go to.
+/// Returns the name of the stream that receives the script's results.
 ///
 /// # Errors
-/// `UNSUPPORTED` unless there is exactly one.
+/// `UNSUPPORTED` unless there is exactly one such stream.
 pub(crate) fn result_stream(graph: &JobGraph) -> Result<String> {
     let late = late_stream(graph).map(|(stream, _)| stream);
     let mut streams = graph.operators.iter().filter_map(stream_of).map(|(stream, _)| stream);
@@ -42,10 +44,10 @@ pub(crate) fn result_stream(graph: &JobGraph) -> Result<String> {
         .ok_or_else(|| unsupported("the script must write exactly one stream, not counting late rows"))
 }
 
-/// Computes the script's result over `input` (JSON lines), less the `late` rows (JSON lines as the job wrote them).
+/// Computes the script's result over `input`, excluding the `late` rows that the job wrote. Both are JSON lines.
 ///
 /// # Errors
-/// `UNSUPPORTED` for graphs that this check cannot compute; evaluation errors.
+/// `UNSUPPORTED` if this check cannot compute the graph; evaluation errors.
 pub(crate) async fn compute(graph: &JobGraph, input: &[String], late: &[String]) -> Result<RecordBatch> {
     let mut results: BTreeMap<OperatorId, RecordBatch> = BTreeMap::new();
     let mut late_found = 0;
@@ -98,10 +100,10 @@ pub(crate) async fn compute(graph: &JobGraph, input: &[String], late: &[String])
     output.ok_or_else(|| unsupported("the script writes no stream"))
 }
 
-/// One text per row, equal for equal rows.
+/// Formats each row as a string. Equal rows produce equal strings.
 ///
 /// # Errors
-/// `INTERNAL` for a type that cannot be shown.
+/// `INTERNAL` if a type cannot be formatted.
 pub(crate) fn texts(rows: &RecordBatch) -> Result<Vec<String>> {
     let options = FormatOptions::default().with_null("NULL");
     let columns = rows.columns().iter().map(|column| ArrayFormatter::try_new(column, &options));
@@ -134,7 +136,7 @@ fn sink_below(graph: &JobGraph, id: OperatorId) -> Option<&Operator> {
     graph.outputs(id).find_map(|edge| sink_below(graph, edge.to))
 }
 
-/// The stream that a sink writes, and what it writes there.
+/// Returns the stream name and schema if `operator` is a stream store sink.
 fn stream_of(operator: &Operator) -> Option<(String, SchemaRef)> {
     match &operator.spec {
         OperatorSpec::Sink(sink) if sink.connector.kind == stream_store::KIND => {
@@ -177,7 +179,7 @@ fn concat(first: &RecordBatch, all: &[&RecordBatch]) -> Result<RecordBatch> {
     concat_batches(first.schema_ref(), all.iter().copied()).map_err(internal)
 }
 
-/// `all` less the rows of `removed`, compared by the columns that both have.
+/// Returns `all` minus the rows of `removed`, comparing only their common columns.
 fn without(all: &RecordBatch, removed: &RecordBatch) -> Result<RecordBatch> {
     let shared: Vec<String> = removed
         .schema_ref()
@@ -207,7 +209,7 @@ fn without(all: &RecordBatch, removed: &RecordBatch) -> Result<RecordBatch> {
     filter_record_batch(all, &keep).map_err(internal)
 }
 
-/// Name of the column with a window's first millisecond; no SQL identifier of a script clashes with it.
+/// The name of the window start column, chosen so that it cannot clash with a SQL identifier.
 const WINDOW_START: &str = "window start\u{0}";
 
 async fn aggregate(spec: &WindowAggregateSpec, schema: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
@@ -237,7 +239,8 @@ async fn aggregate(spec: &WindowAggregateSpec, schema: &SchemaRef, rows: &Record
     output_columns(spec, schema, &grouped)
 }
 
-/// One row per row and window that it falls into, the window's start in milliseconds as last column.
+/// Repeats each row once for every window that contains it, and appends the window's start in milliseconds as the last
+/// column.
 fn with_windows(spec: &WindowAggregateSpec, rows: &RecordBatch) -> Result<RecordBatch> {
     let by_clock = || unsupported("the script has processing-time windows");
     let time = rows.column(spec.time_column.ok_or_else(by_clock)?);
@@ -299,7 +302,7 @@ fn call_expr(call: &AggregateSpec, names: &[String]) -> Result<Expr> {
     }
 }
 
-/// Keys, aggregates and window columns in the operator's order and types.
+/// Arranges the keys, aggregates and window columns in the order and types of the operator's output.
 fn output_columns(spec: &WindowAggregateSpec, schema: &SchemaRef, grouped: &RecordBatch) -> Result<RecordBatch> {
     let keys = spec.keys.len();
     let starts: &Int64Array =

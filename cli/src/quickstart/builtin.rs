@@ -1,26 +1,26 @@
-//! The built-in input and query of the quickstart, and the query's result computed without the engine.
+//! The quickstart's built-in input and query, and a reference implementation of the query that does not use the engine.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use weir_types::{Code, Error, Result};
 
-/// The job: page views and spending per page and ten seconds, late views kept apart.
+/// The script, which aggregates views and spending per page in ten-second windows and writes late views separately.
 pub(crate) const SCRIPT: &str = include_str!("pages.sql");
-/// What picks a view's partition.
+/// The field by which page views are partitioned.
 pub(crate) const KEY: &str = "visitor";
 
 /// 2026-01-01T00:00:00Z.
 const BASE_MS: i64 = 1_767_225_600_000;
-/// Event time between two views.
+/// The event-time interval between consecutive views.
 const STEP_MS: i64 = 5;
-/// A window of the query.
+/// The window size of the query.
 const WINDOW_MS: i64 = 10_000;
-/// Pages, the first ones more popular.
+/// The pages, in descending order of popularity.
 const PAGES: [&str; 8] = ["/", "/search", "/docs", "/pricing", "/blog", "/cart", "/login", "/about"];
 
-/// View number `i` as a JSON line: a pure function of `i`. Views are up to four seconds out of order; one in two thousand
-/// comes a minute late, behind the watermark.
+/// Generates page view `i` deterministically, as a JSON line. Views are up to four seconds out of order, except that
+/// one in 2,000 is delayed by a minute and arrives after the watermark has passed it.
 pub(crate) fn line(i: u64) -> String {
     let random = mix(i);
     let page = PAGES[((random & 7).min((random >> 3) & 7)) as usize];
@@ -41,7 +41,7 @@ fn mix(i: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// The query's result over `lines`, one canonical text per row: what a batch program of a few lines makes of the input.
+/// Computes the query's expected result over `lines`, as one canonical string per row.
 ///
 /// # Errors
 /// `MALFORMED_RECORD` if a line is not a page view.
@@ -73,10 +73,10 @@ pub(crate) fn batch<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<Vec<
     Ok(rows.collect())
 }
 
-/// A row that the job wrote, in the same canonical text.
+/// Converts an output record of the job to its canonical string.
 ///
 /// # Errors
-/// `MALFORMED_RECORD` if it has other columns than the query's.
+/// `MALFORMED_RECORD` if the record does not have the query's columns.
 pub(crate) fn canonical(record: &str) -> Result<String> {
     let value: Value = serde_json::from_str(record).map_err(|_| malformed(record))?;
     let text = |name: &str| value[name].as_str().map(str::to_owned).ok_or_else(|| malformed(record));
@@ -96,7 +96,8 @@ fn parse(line: &str) -> Result<(String, String, i64, i64)> {
     Ok((text("page")?, text("visitor")?, value["cents"].as_i64().ok_or_else(|| malformed(line))?, at))
 }
 
-/// Milliseconds since the epoch of a timestamp in RFC 3339, as the input has it, or in SQL's notation, as jobs write it.
+/// Parses a timestamp into milliseconds since the epoch. Accepts RFC 3339 (the input's format) and SQL notation (the
+/// job's output format).
 fn moment(text: &str) -> Option<i64> {
     let utc = chrono::DateTime::parse_from_rfc3339(text).map(|at| at.timestamp_millis());
     utc.ok().or_else(|| {
@@ -105,10 +106,10 @@ fn moment(text: &str) -> Option<i64> {
     })
 }
 
-/// An input line or late row in a text that is equal for equal views.
+/// Converts an input line or a late row to a string that is equal for equal page views.
 ///
 /// # Errors
-/// `MALFORMED_RECORD` if it is not a page view.
+/// `MALFORMED_RECORD` if the line is not a page view.
 pub(crate) fn view_key(line: &str) -> Result<String> {
     let (page, visitor, cents, at_ms) = parse(line)?;
     Ok(format!("{page} {visitor} {cents} {at_ms}"))

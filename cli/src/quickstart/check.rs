@@ -1,4 +1,4 @@
-//! The verdict: what the job wrote against what a batch computation says.
+//! Verifies the quickstart job's output against a batch computation.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use weir_types::{Error, Result};
 use crate::quickstart::input::Input;
 use crate::quickstart::{batch, builtin};
 
-/// Where the script writes, found by planning it.
+/// The script's output streams, as determined by planning it.
 #[derive(Debug)]
 pub(crate) struct Outputs {
     /// The planned job.
@@ -25,9 +25,9 @@ impl Outputs {
     /// Plans the script.
     ///
     /// # Errors
-    /// What is wrong with the script; `UNSUPPORTED` if it writes no stream.
+    /// Planning errors; `UNSUPPORTED` unless the script writes exactly one result stream.
     pub(crate) fn of(script: &str) -> Result<Self> {
-        // The batch computation knows of whole aggregates only.
+        // The batch computation does not support two-phase aggregation.
         let overrides = [("table.optimizer.agg-phase-strategy".to_owned(), "ONE_PHASE".to_owned())].into();
         let graph = weir_sql::plan(script, &PlanContext { overrides, ..PlanContext::default() })?.graph;
         let graph = graph.ok_or_else(|| Error::invalid("the script has no INSERT"))?;
@@ -37,10 +37,10 @@ impl Outputs {
     }
 }
 
-/// Compares and says so.
+/// Compares the job's output with the expected result, and returns a JSON summary.
 ///
 /// # Errors
-/// `INTERNAL` with the first differences if the results differ.
+/// `INTERNAL`, listing the first differences, if the results differ.
 pub(crate) async fn check(input: &Input, outputs: &Outputs, written: &[String], late: &[String]) -> Result<Value> {
     let (expected, actual, kind) = if input.own_script {
         let expected = batch::compute(&outputs.graph, &input.lines, late).await?;
@@ -64,7 +64,7 @@ pub(crate) async fn check(input: &Input, outputs: &Outputs, written: &[String], 
     }))
 }
 
-/// The input lines that are not among the late ones.
+/// Returns the input lines minus the late rows.
 fn less<'a>(lines: &'a [String], late: &[String]) -> Result<Vec<&'a str>> {
     let mut left: BTreeMap<String, usize> = BTreeMap::new();
     for line in late {
@@ -83,7 +83,7 @@ fn less<'a>(lines: &'a [String], late: &[String]) -> Result<Vec<&'a str>> {
     }
 }
 
-/// Rows that are missing (`-`) or surplus (`+`), as multisets.
+/// Compares two multisets of rows, and returns the missing (`-`) and unexpected (`+`) rows.
 fn differences(expected: &[String], actual: &[String]) -> Vec<String> {
     let mut balance: BTreeMap<&str, i64> = BTreeMap::new();
     for row in expected {

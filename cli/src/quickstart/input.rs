@@ -12,16 +12,17 @@ use crate::quickstart::builtin;
 /// The stream that the script reads.
 pub(crate) const INPUT_STREAM: &str = "quickstart/input";
 
-/// What to run on what.
+/// A script and its input data.
 #[derive(Debug)]
 pub(crate) struct Input {
     /// The script.
     pub script: String,
     /// JSON lines, in the order in which they are appended.
     pub lines: Vec<String>,
-    /// Field that picks the partition.
+    /// The field by which records are partitioned.
     pub key: Option<String>,
-    /// The user's own: checked for consistency with DataFusion instead of against a program of our own.
+    /// Whether the user supplied the script. Its result is then checked with DataFusion instead of the built-in
+    /// reference implementation.
     pub own_script: bool,
 }
 

@@ -1,8 +1,8 @@
-//! `weir quickstart`: one job's life on a local cluster of separate processes, with its result verified.
+//! `weir quickstart`: runs a job through its lifecycle on a local multi-process cluster, and verifies the result.
 //!
-//! The job starts on the first half of the input, is stopped with a savepoint, and is resumed at another parallelism on
-//! the rest. Then its output must equal a batch computation over the input less the late rows. Whatever happens, nothing
-//! is left running: the processes end with this one even when it is killed.
+//! The job processes the first half of the input, stops with a savepoint, and resumes on the rest at a different
+//! parallelism. Its output must equal a batch computation over the input minus the late rows. The cluster's processes
+//! always exit with this process, even if it is killed.
 
 mod batch;
 mod builtin;
@@ -22,15 +22,15 @@ use crate::output;
 use input::Input;
 use story::Story;
 
-/// TaskManagers of the cluster.
+/// The number of TaskManagers.
 const TASK_MANAGERS: u32 = 2;
-/// Slots of each.
+/// The number of slots per TaskManager.
 const SLOTS: u32 = 2;
 
-/// Runs the quickstart.
+/// Runs the quickstart, and stops the cluster whether or not it succeeds.
 ///
 /// # Errors
-/// Whatever went wrong, a result that differs from the batch computation included; the cluster is stopped in any case.
+/// Fails if any step fails, or if the result differs from the batch computation.
 pub(crate) async fn run(global: &Global, args: QuickstartArgs) -> Result<()> {
     let input = Input::open(&args)?;
     let (dir, temporary) = directory(args.keep.as_ref())?;
@@ -47,7 +47,7 @@ pub(crate) async fn run(global: &Global, args: QuickstartArgs) -> Result<()> {
         Ok(cluster) => cluster,
         Err(error) => {
             if let Some(temporary) = temporary {
-                // The error may name them.
+                // Keep the logs, because the error may refer to them.
                 let logs = temporary.keep().join("log");
                 say(&format!("The cluster did not start; its logs are in {}", logs.display()))?;
             }
@@ -87,7 +87,7 @@ fn directory(keep: Option<&PathBuf>) -> Result<(PathBuf, Option<tempfile::TempDi
     Ok((temporary.path().to_owned(), Some(temporary)))
 }
 
-/// Tells the user one step; on stderr, so that `--json` on stdout stays clean.
+/// Reports a step on stderr, which leaves stdout free for `--json` output.
 fn say(text: &str) -> Result<()> {
     report::say(&format!("{text}\n"));
     Ok(())

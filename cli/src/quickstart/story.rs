@@ -1,4 +1,4 @@
-//! The steps of the quickstart, told as they happen.
+//! Runs the steps of the quickstart and reports each to the user.
 
 use std::time::Duration;
 
@@ -20,14 +20,14 @@ use crate::quickstart::check::{self, Outputs};
 use crate::quickstart::input::{INPUT_STREAM, Input};
 use crate::quickstart::say;
 
-/// Partitions of the input stream.
+/// The number of partitions of the input stream.
 const PARTITIONS: u32 = 4;
 /// Parallelism before and after the savepoint.
 const PARALLELISM: [u32; 2] = [2, 3];
 /// How long the job may take to read its input.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// A quickstart under way.
+/// One run of the quickstart.
 #[derive(Debug)]
 pub(crate) struct Story<'a> {
     cluster: &'a ClusterFile,
@@ -35,15 +35,15 @@ pub(crate) struct Story<'a> {
 }
 
 impl<'a> Story<'a> {
-    /// The story of `input` on `cluster`.
+    /// Prepares a run of `input` on `cluster`.
     pub(crate) fn begin(cluster: &'a ClusterFile, input: &'a Input) -> Self {
         Self { cluster, input }
     }
 
-    /// Runs it and returns the verdict.
+    /// Runs all steps and returns the verification summary.
     ///
     /// # Errors
-    /// Whatever went wrong; a result that differs from the batch computation.
+    /// Fails if any step fails, or if the result differs from the batch computation.
     pub(crate) async fn await_told(self) -> Result<Value> {
         let mut jobmanager = connect::jobmanager_at(&self.cluster.jobmanager).await?;
         let store = StoreClient::connect(&self.cluster.store)?;
@@ -116,7 +116,7 @@ impl<'a> Story<'a> {
         Ok(jobmanager.submit(request).await.map_err(|status| from_status(&status))?.into_inner().job_id)
     }
 
-    /// Shows results and checkpoints as they come, until the job has read `rows` rows.
+    /// Shows progress and completed checkpoints until the job has read `rows` rows, then shows the results so far.
     async fn follow(
         &self,
         jobmanager: &mut JobManager,
@@ -164,7 +164,7 @@ impl<'a> Story<'a> {
         self.show_results(store, outputs).await
     }
 
-    /// Shows how many results there are, and the newest.
+    /// Prints the number of results and the last few of them.
     async fn show_results(&self, store: &StoreClient, outputs: &Outputs) -> Result<()> {
         let results = match read_to_end(store, &outputs.results.parse()?).await {
             Err(error) if error.code == Code::NotFound => Vec::new(),

@@ -1,10 +1,10 @@
-//! What may follow at the prompt: keywords, names of tables and columns, options.
+//! Tab completion of keywords, table names, column names and option keys in the SQL shell.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::statements::split;
 
-/// Words that statements are made of.
+/// The SQL keywords, separated by spaces.
 const KEYWORDS: &str = "\
     ALTER AND ARRAY AS ASC BEGIN BETWEEN BIGINT BOOLEAN BY CASE CAST COMMENT CREATE CUMULATE DATABASE DATABASES \
     DATE DECIMAL DESC DESCRIBE DESCRIPTOR DISTINCT DOUBLE DROP ELSE END EXCEPT EXECUTE EXISTS EXIT EXPLAIN FALSE \
@@ -14,15 +14,15 @@ const KEYWORDS: &str = "\
     STRING SYSTEM_TIME TABLE TABLES TEMPORARY THEN TIMESTAMP TIMESTAMP_LTZ TO TRUE TUMBLE UNION UNNEST USE VALUES \
     VARCHAR VIEW VIEWS WATERMARK WHEN WHERE WITH";
 
-/// The same one by one.
+/// Iterates over the keywords.
 pub(super) fn keywords() -> impl Iterator<Item = &'static str> {
     KEYWORDS.split(' ')
 }
 
-/// Most that is offered at once.
+/// The maximum number of completions offered.
 const OFFERED_MAX: usize = 100;
 
-/// What there is to be named.
+/// The names available for completion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Names {
     /// Tables and views with their columns.
@@ -32,7 +32,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// Tables as `DESCRIBE` shows them: a line for each name, with a line for each column below it, set in.
+    /// Parses `DESCRIBE` output, in which each table name is followed by one indented line per column.
     pub(super) fn described(text: &str) -> BTreeMap<String, Vec<String>> {
         let mut tables: Vec<(String, Vec<String>)> = Vec::new();
         for line in text.lines().filter(|line| !line.is_empty()) {
@@ -47,7 +47,7 @@ impl Names {
     }
 }
 
-/// What may stand where the text before it ends, and how many bytes of that it takes the place of.
+/// Returns the length in bytes of the partial word at the end of `text`, and the completions that can replace it.
 pub(super) fn complete(text: &str, names: &Names) -> (usize, Vec<String>) {
     let statement = split(text).pop().filter(|statement| !statement.is_whole).map_or("", |statement| statement.text);
     if let Some(begun) = quoted(statement) {
@@ -56,7 +56,7 @@ pub(super) fn complete(text: &str, names: &Names) -> (usize, Vec<String>) {
     }
     let begun = &text[text.rfind(|letter| !is_part(letter)).map_or(0, |end| end + next_letter(&text[end..]))..];
     if let Some(of) = text[..text.len() - begun.len()].strip_suffix('.') {
-        // Of the table before the dot, or of the one that is called so here.
+        // Complete the columns of the table or alias before the dot.
         let table = &of[of.rfind(|letter| !is_part(letter)).map_or(0, |end| end + next_letter(&of[end..]))..];
         let named = aliased(statement, table);
         let columns = names.tables.get(table).or_else(|| names.tables.get(named?));
@@ -75,7 +75,7 @@ pub(super) fn complete(text: &str, names: &Names) -> (usize, Vec<String>) {
     (begun.len(), own.chain(keywords).take(OFFERED_MAX).collect())
 }
 
-/// Whether names have such letters.
+/// Returns whether `letter` can be part of an identifier.
 pub(super) fn is_part(letter: char) -> bool {
     letter.is_alphanumeric() || matches!(letter, '_' | '$')
 }
@@ -88,7 +88,7 @@ fn starts(name: &str, begun: &str) -> bool {
     name.get(..begun.len()).is_some_and(|first| first.eq_ignore_ascii_case(begun))
 }
 
-/// The text that was begun with a quote and has not ended.
+/// Returns the content of the unterminated string literal at the end of `statement`, if there is one.
 fn quoted(statement: &str) -> Option<&str> {
     let quotes = statement.matches('\'').count();
     let begun = statement.rsplit('\'').next()?;
@@ -99,7 +99,7 @@ fn has_word(text: &str, word: &str) -> bool {
     text.split(|letter: char| !letter.is_alphanumeric() && !matches!(letter, '_' | '$' | '.')).any(|part| part == word)
 }
 
-/// The table that a statement calls otherwise: `FROM orders AS o`.
+/// Resolves an alias to its table, such as `o` to `orders` in `FROM orders AS o`.
 fn aliased<'s>(statement: &'s str, alias: &str) -> Option<&'s str> {
     let words: Vec<&str> = statement.split(|letter: char| letter.is_whitespace() || letter == ',').collect();
     let words: Vec<&str> = words.into_iter().filter(|word| !word.is_empty()).collect();

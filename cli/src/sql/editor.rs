@@ -1,4 +1,5 @@
-//! The line editor of the prompt: statements of several lines, a history that stays, completion with Tab, colours.
+//! The line editor of the SQL shell, with multi-line statements, persistent history, tab completion and syntax
+//! highlighting.
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Stdin, Write};
@@ -15,31 +16,31 @@ use super::complete::{self, Names};
 use super::paint;
 use super::prompt::is_whole;
 
-/// Statements that are remembered.
+/// The maximum number of history entries.
 const HISTORY_MAX: usize = 1000;
 
-/// What the user has typed.
+/// The user's input at the prompt.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Line {
-    /// Whole statements.
+    /// Complete statements.
     Text(String),
-    /// Ctrl-C: nothing of it counts.
+    /// Ctrl-C, which discards the input.
     Dropped,
     /// Ctrl-D.
     End,
 }
 
-/// See the module's documentation.
+/// A line editor that reads complete SQL statements.
 pub(super) struct Editor {
     context: Context,
-    /// These stay from one line to the next: they read ahead, which matters for text that is pasted.
+    /// The key reader. It reads ahead, so it is kept across lines to avoid losing pasted text.
     keys: Keys<Stdin>,
-    /// What is completed.
+    /// The names available for completion.
     pub(super) names: Names,
 }
 
 impl Editor {
-    /// An editor with the history of earlier sessions.
+    /// Creates an editor and loads the history of earlier sessions.
     ///
     /// # Errors
     /// `IO` if the history cannot be read.
@@ -49,7 +50,7 @@ impl Editor {
         let history = &mut context.history;
         history.set_max_buffers_size(HISTORY_MAX);
         history.set_max_file_size(HISTORY_MAX);
-        // As in a container whose files are read-only.
+        // Fall back to an in-memory history, for example in a container with a read-only file system.
         let file = history_file().unwrap_or_else(|error| {
             report::say(&format!("{}: the history is kept for this session only\n", error.message));
             None
@@ -58,7 +59,7 @@ impl Editor {
             let loaded = history.set_file_name_and_load_history(&file);
             loaded.map_err(|error| Error::io(format!("could not read the history {}", file.display()), &error))?;
             if history.len() >= HISTORY_MAX {
-                // The oldest ones go from the file as well.
+                // Drop the oldest entries from the file as well.
                 history.commit_to_file();
             }
             history.inc_append = true;
@@ -66,10 +67,10 @@ impl Editor {
         Ok(Self { context, keys: std::io::stdin().keys(), names })
     }
 
-    /// Reads until all statements are whole.
+    /// Reads lines until all statements are complete.
     ///
     /// # Errors
-    /// `IO` if the terminal is gone.
+    /// `IO` if the terminal cannot be read.
     pub(super) fn read(&mut self) -> Result<Line> {
         let mut text = String::new();
         loop {
@@ -91,19 +92,20 @@ impl Editor {
         }
     }
 
-    /// A statement is one line of the history, unless a comment would take in what follows it.
+    /// Adds the input to the history as a single line, or line by line if a `--` comment would swallow the following
+    /// lines.
     fn remember(&mut self, text: &str) {
         let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         let lines =
             if text.contains("--") { lines.into_iter().map(str::to_owned).collect() } else { vec![lines.join(" ")] };
         for line in lines.into_iter().filter(|line: &String| !line.is_empty()) {
-            // Without room on the disk, less is remembered.
+            // The history is best-effort, so ignore errors such as a full disk.
             let _forgotten = self.context.history.push(Buffer::from(line));
         }
     }
 }
 
-/// One line, or nothing if the terminal is gone.
+/// Reads one line. Returns `None` if the terminal is closed.
 fn read_line(
     context: &mut Context,
     keys: &mut Keys<Stdin>,
@@ -121,7 +123,8 @@ fn read_line(
     Ok(None)
 }
 
-/// The history's file, which nobody else may read: statements may have passwords in them.
+/// Returns the path of the history file, creating the file if necessary. Only its owner can read it, because statements
+/// may contain passwords.
 fn history_file() -> Result<Option<PathBuf>> {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let state = set("XDG_STATE_HOME").or_else(|| Some(set("HOME")?.join(".local/state")));
@@ -134,7 +137,8 @@ fn history_file() -> Result<Option<PathBuf>> {
     Ok(Some(file))
 }
 
-/// Where names and keywords stand: from which character to which. In quotes, keys have dots and hyphens.
+/// Returns the character ranges of the words in `text`. Inside quotes, words include dots and hyphens, as option keys
+/// do.
 fn words(text: &str) -> Vec<(usize, usize)> {
     let mut words: Vec<(usize, usize)> = Vec::new();
     let mut is_quoted = false;
@@ -154,16 +158,16 @@ fn words(text: &str) -> Vec<(usize, usize)> {
 /// Completes the word before the cursor.
 struct SqlCompleter<'n> {
     names: &'n Names,
-    /// The lines before this one.
+    /// The previous lines of the input.
     before: &'n str,
-    /// This one, up to the cursor.
+    /// The current line, up to the cursor.
     typed: String,
 }
 
 impl Completer for SqlCompleter<'_> {
     fn completions(&mut self, start: &str) -> Vec<String> {
         let (begun, found) = complete::complete(&format!("{}{}", self.before, self.typed), self.names);
-        // The editor puts a completion in place of the last word, which may be less than what was completed.
+        // The editor replaces only the last word, which may be shorter than the completed prefix.
         let Some(earlier) = begun.checked_sub(start.len()) else { return Vec::new() };
         found.iter().filter_map(|name| name.get(earlier..)).map(str::to_owned).collect()
     }

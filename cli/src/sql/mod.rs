@@ -1,4 +1,4 @@
-//! `weir sql`: statements are carried out one after the other, and their results shown here.
+//! `weir sql`: executes SQL statements in sequence and displays their results.
 
 mod complete;
 mod editor;
@@ -50,7 +50,7 @@ pub(crate) async fn run(global: &Global, args: SqlArgs) -> Result<()> {
     run_scripts(session, &scripts).await
 }
 
-/// Carries out statement by statement, until one fails.
+/// Executes the scripts statement by statement, stopping at the first failure.
 async fn run_scripts(mut session: Session, scripts: &[String]) -> Result<()> {
     for statement in scripts.iter().flat_map(|script| statements::split(script)) {
         if session.execute(&statement).await? == Next::Stop {

@@ -1,18 +1,18 @@
-//! What the parts of a text are, for colours as it is typed.
+//! Syntax highlighting for the SQL shell.
 
 use super::complete::keywords;
 
-/// What a part is.
+/// The highlighting class of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TokenClass {
     Keyword,
-    /// In quotes, also while they are open.
+    /// A quoted string or identifier, possibly unterminated.
     Text,
     Comment,
     Other,
 }
 
-/// A text with its colours.
+/// Returns `text` with ANSI colour codes.
 pub(super) fn painted(text: &str) -> String {
     let paint = |(part, text): (TokenClass, &str)| match part {
         TokenClass::Keyword => format!("\x1b[1;34m{text}\x1b[0m"),
@@ -23,7 +23,7 @@ pub(super) fn painted(text: &str) -> String {
     parts(text).into_iter().map(paint).collect()
 }
 
-/// All of a text, in parts.
+/// Splits `text` into tokens that cover all of it.
 fn parts(text: &str) -> Vec<(TokenClass, &str)> {
     let is_letter = |letter: char| letter.is_alphanumeric() || letter == '_';
     let mut parts = Vec::new();

@@ -1,5 +1,5 @@
-//! The interactive prompt: statements are read until their semicolon, and carried out one by one. Errors end a statement, and Ctrl-C a
-//! query; neither ends the prompt.
+//! The interactive SQL prompt, which reads semicolon-terminated statements and executes them in order. An error aborts
+//! a statement and Ctrl-C cancels a query, but neither exits the prompt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -23,10 +23,10 @@ const HELP: &str = "A statement ends with a semicolon and may span several lines
   HELP, QUIT                        also EXIT, or Ctrl-D
 ";
 
-/// Most tables whose columns are completed.
+/// The maximum number of tables whose columns are loaded for completion.
 const DESCRIBED_MAX: usize = 200;
 
-/// What `SET` is asked for most.
+/// The most common `SET` keys, for completion.
 const SETTINGS: [&str; 5] = [
     "execution.checkpointing.interval",
     "parallelism.default",
@@ -35,13 +35,13 @@ const SETTINGS: [&str; 5] = [
     "table.exec.state.ttl",
 ];
 
-/// Carries out what is typed until the user has had enough.
+/// Reads and executes statements until the user quits.
 pub(super) async fn run(mut session: Session) -> Result<()> {
     let mut editor = Editor::open(Names { options: options(), ..Names::default() })?;
     output::print("Statements end with a semicolon. Type HELP; for help, QUIT; to exit. Tab completes names.\n")?;
     editor.names.tables = tables(&session).await;
     loop {
-        // Nothing else is to be done meanwhile.
+        // Blocking is fine, because nothing else needs to run during input.
         let text = match editor.read()? {
             Line::Text(text) => text,
             Line::Dropped => continue,
@@ -61,7 +61,7 @@ fn changes_names(statement: &str) -> bool {
     first.first().is_some_and(|first| ["CREATE", "DROP", "ALTER", "USE"].contains(&first.as_str()))
 }
 
-/// Which tables there are, with their columns. Without them, less is completed, no more.
+/// Fetches the tables and their columns. Errors are ignored, because they only reduce the available completions.
 async fn tables(session: &Session) -> BTreeMap<String, Vec<String>> {
     let names = session.ask("SHOW TABLES").await.unwrap_or_default();
     let describe = |table: &str| format!("DESCRIBE `{}`;", table.replace('`', "``"));
@@ -70,7 +70,7 @@ async fn tables(session: &Session) -> BTreeMap<String, Vec<String>> {
     Names::described(&described)
 }
 
-/// Keys of `WITH (…)` and of `SET`.
+/// Returns the option keys of `WITH (…)` and `SET` that can be completed.
 fn options() -> BTreeSet<String> {
     let of_tables = weir_connector_kinds::nameable().flat_map(|kind| kind.descriptor().options);
     let of_formats = weir_connector_kinds::formats::ALL.iter().flat_map(|format| format.options);
@@ -79,12 +79,12 @@ fn options() -> BTreeSet<String> {
     keys.filter(|key| !key.contains('#')).map(str::to_owned).collect()
 }
 
-/// Whether nothing is missing: every statement has its semicolon, or needs none.
+/// Returns whether the input is complete: every statement ends with a semicolon or is a shell command.
 pub(super) fn is_whole(text: &str) -> bool {
     split(text).iter().all(|statement| statement.is_whole || command(statement.text).is_some())
 }
 
-/// Carries out statements up to the first that fails; whether the user wants to go.
+/// Executes statements until one fails. Returns `Next::Stop` if the user quits.
 async fn carry_out(session: &mut Session, text: &str) -> Result<Next> {
     for statement in split(text) {
         match command(statement.text) {
@@ -117,7 +117,7 @@ async fn carry_out(session: &mut Session, text: &str) -> Result<Next> {
     Ok(Next::On)
 }
 
-/// What the prompt does by itself.
+/// A command that the shell handles locally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Command {
     Quit,

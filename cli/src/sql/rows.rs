@@ -1,4 +1,4 @@
-//! Rows of a query as they come: decoded, and shown in one of several ways.
+//! Decodes the rows of a query as they arrive, and displays them as rows, a changelog or a materialised table.
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use crate::args::sql::Format;
 use crate::output;
 use crate::rows::{Aligned, Stdout};
 
-/// How changes are written, by their numbers.
+/// The symbols of the change kinds, indexed by their numeric codes.
 pub(super) const CHANGES: [&str; 4] = ["+I", "-U", "+U", "-D"];
 
-/// Rows, and the change that each of them is; none: all are inserts.
+/// A batch of rows with the change kind of each. `changes` is `None` if all rows are inserts.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
     pub(super) rows: RecordBatch,
@@ -27,7 +27,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Rows as they have come.
+    /// Decodes a batch from its wire format.
     pub(super) fn decode(rows: pb::ResultRows) -> Result<Self> {
         let unreadable = |why: String| Error::internal("could not decode the result rows").with_detail(why);
         let mut stream =
@@ -42,12 +42,12 @@ impl Batch {
         Ok(Self { rows: batch, changes })
     }
 
-    /// The number of a row's change.
+    /// Returns the numeric code of a row's change kind.
     pub(super) fn change(&self, row: usize) -> u8 {
         self.changes.as_ref().map_or(0, |changes| changes[row])
     }
 
-    /// The rows with their changes before them.
+    /// Returns the rows with the change kind as their first column.
     fn with_changes(&self) -> Result<RecordBatch> {
         let name = |row: usize| CHANGES[usize::from(self.change(row)).min(CHANGES.len() - 1)];
         let changes: ArrayRef = Arc::new(StringArray::from_iter_values((0..self.rows.num_rows()).map(name)));
@@ -68,31 +68,31 @@ fn changelog_schema(schema: &SchemaRef) -> SchemaRef {
     Arc::new(Schema::new(std::iter::once(change).chain(schema.fields().iter().cloned()).collect::<Vec<_>>()))
 }
 
-/// What of a query's rows is shown.
+/// The display mode of a query's result.
 pub(super) enum View {
-    /// Rows as they come: none of them is taken back.
+    /// Append-only rows, printed as they arrive.
     Rows,
-    /// Every change, as it comes.
+    /// The changelog, printed as it arrives.
     Changes,
-    /// What is there at the end.
+    /// The materialised result, printed when the query ends.
     Final(Box<FinalTable>),
-    /// What is there by now, over and over in the same place of the terminal.
+    /// The materialised result so far, redrawn in place on the terminal.
     Live(Box<FinalTable>),
 }
 
-/// Shows rows until there are no more, or enough.
+/// A printer that displays rows until the query ends or the row limit is reached.
 pub(super) struct Shown {
     view: View,
     format: Format,
     out: Option<Out>,
-    /// How many trailing columns only sort or identify rows.
+    /// The number of trailing columns that are hidden because they only sort or identify rows.
     hidden_columns: usize,
-    /// How many more may be shown; none: all.
+    /// The number of rows left before the limit, or `None` if there is no limit.
     left: Option<usize>,
-    /// How many were.
+    /// The number of rows shown.
     pub(super) count: u64,
     screen: Option<(usize, usize)>,
-    /// Lines that stand on the terminal, and whether they are out of date.
+    /// The number of lines of the live table on the terminal. `is_old` is set when they need redrawing.
     drawn: usize,
     is_old: bool,
 }
@@ -103,13 +103,13 @@ enum Out {
 }
 
 impl Shown {
-    /// For a terminal of so many columns and lines, if it is one.
+    /// Creates a printer. `screen` is the terminal's width and height, if stdout is a terminal.
     pub(super) fn new(view: View, format: Format, limit: Option<u64>, screen: Option<(usize, usize)>) -> Self {
         let left = limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
         Self { view, format, out: None, hidden_columns: 0, left, count: 0, screen, drawn: 0, is_old: false }
     }
 
-    /// The same, but does not show this many trailing columns.
+    /// Hides the given number of trailing columns.
     pub(super) fn hiding(self, columns: u32) -> Self {
         Self { hidden_columns: columns as usize, ..self }
     }
@@ -119,7 +119,7 @@ impl Shown {
         rows.project(&columns).map_err(|error| Error::internal("rows cannot be shown").with_detail(error.to_string()))
     }
 
-    /// Takes rows; whether more are wanted.
+    /// Adds a batch. Returns `false` once the row limit is reached.
     pub(super) fn add(&mut self, batch: &Batch) -> Result<bool> {
         match &mut self.view {
             View::Rows => self.write(&batch.rows.clone()),
@@ -132,12 +132,12 @@ impl Shown {
         }
     }
 
-    /// Whether something was taken that is not shown yet.
+    /// Returns whether any added rows have not been displayed yet.
     pub(super) fn is_waiting(&self) -> bool {
         self.is_old || matches!(&self.out, Some(Out::Table(table)) if table.is_waiting())
     }
 
-    /// Shows what was taken, as nothing follows for a while.
+    /// Displays the rows added so far.
     pub(super) fn flush(&mut self) -> Result<()> {
         if self.is_old {
             return self.draw();
@@ -148,7 +148,7 @@ impl Shown {
         }
     }
 
-    /// Shows what the table has by now, in place of what stood there.
+    /// Redraws the live table in place.
     fn draw(&mut self) -> Result<()> {
         let (View::Live(table), Some((width, lines))) = (&mut self.view, self.screen) else { return Ok(()) };
         let (rows, count) = table.first(lines.saturating_sub(4).max(1))?;
@@ -163,7 +163,7 @@ impl Shown {
         output::print(&(back + &text))
     }
 
-    /// All rows have come.
+    /// Prints the remaining output at the end of the query, and returns the number of rows shown.
     pub(super) fn finish(mut self) -> Result<u64> {
         self.flush()?;
         if let View::Final(table) = std::mem::replace(&mut self.view, View::Rows) {

@@ -1,4 +1,4 @@
-//! A session: what it has said so far, and how it shows what its statements bring.
+//! The client side of a SQL session, which holds the session state, executes statements and displays their results.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -22,49 +22,50 @@ use crate::commands::run::{self, DML_SYNC};
 use crate::connect::{self, JobManager};
 use crate::output;
 
-/// Rows are shown once nothing has followed for so long.
+/// Buffered rows are flushed after this much idle time.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The same while more and more follow.
+/// The flush interval while rows keep arriving.
 const LATE: Duration = Duration::from_millis(250);
-/// How long a query may take to begin before its user is told what it waits for.
+/// The delay after which the user is told why a query has not started.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// With this setting, the prompt shows changes (`changelog`, `tableau`) or what they lead to (`table`).
+/// The setting that selects whether the shell shows changes (`changelog`, `tableau`) or the materialised result
+/// (`table`).
 const RESULT_MODE: &str = "sql-client.execution.result-mode";
 const UNSORTED_CHANGES: &str = "ORDER BY does not sort a changelog: changes are shown as they arrive";
 
-/// Whether there is more to do.
+/// Whether to continue with the next statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     On,
-    /// The user has ended a query, or reads no more of it.
+    /// The user interrupted the statement or closed stdout.
     Stop,
 }
 
-/// See the module's documentation.
+/// The state and display options of a SQL session.
 pub(crate) struct Session {
     pub(super) global: Global,
-    /// Stronger than SET.
+    /// Options from the command line, which override `SET`.
     pub(super) options: BTreeMap<String, String>,
     pub(super) owner: String,
     pub(super) namespace: String,
-    /// What was said: the JobManager forgets it with each answer.
+    /// The session state. It is sent with every request, because the JobManager does not keep it.
     pub(super) said: pb::Session,
     pub(super) format: Format,
     pub(super) changelog: bool,
     pub(super) limit: Option<u64>,
-    /// Whether somebody types the statements.
+    /// Whether the session is interactive.
     pub(super) is_prompt: bool,
-    /// Whether something was shown already, from which the next table is set off.
+    /// Whether a result has been printed, so that the next table needs a separator.
     pub(super) has_shown: bool,
-    /// How many rows the last statement has shown, if it was a query.
+    /// The number of rows shown by the last statement, if it was a query.
     pub(super) rows: Option<u64>,
 }
 
 impl Session {
-    /// Carries out a statement, and shows what it brings.
+    /// Executes a statement and displays its result.
     ///
     /// # Errors
-    /// Whatever the JobManager refuses, or the query fails with.
+    /// Fails if the JobManager rejects the statement or the query fails.
     pub(crate) async fn execute(&mut self, statement: &Statement<'_>) -> Result<Next> {
         self.rows = None;
         if words(statement.text, 2) == ["SET"] && !statement.text.contains('=') {
@@ -80,10 +81,10 @@ impl Session {
         self.follow(replies).await
     }
 
-    /// What the JobManager says to a statement that only asks for something.
+    /// Executes a metadata statement, such as `SHOW TABLES`, and returns its output.
     ///
     /// # Errors
-    /// Whatever it refuses.
+    /// Fails if the JobManager rejects the statement.
     pub(super) async fn ask(&self, statement: &str) -> Result<String> {
         let execute = |mut jobmanager: JobManager, request| async move { jobmanager.execute(request).await };
         let mut replies = connect::ask(&self.global, self.request(statement), execute).await?;
@@ -108,9 +109,9 @@ impl Session {
         let mut shown = None;
         let mut flushed = Instant::now();
         let mut unread = std::pin::pin!(output::closed());
-        // The job of a query that has not begun.
+        // The job id of a query that has not started yet.
         let mut waits: Option<String> = None;
-        // The job of an INSERT.
+        // The job id of an INSERT.
         let mut inserting = None;
         let mut warned = Vec::new();
         loop {
@@ -121,7 +122,7 @@ impl Session {
                     shown.map(Shown::finish).transpose()?;
                     return Ok(Next::Stop);
                 }
-                // Only a query is for whoever reads it here; other statements are carried out.
+                // A closed stdout cancels only a query. Other statements run to completion.
                 () = unread.as_mut(), if shown.is_some() => return Ok(Next::Stop),
                 () = tokio::time::sleep(PAUSE), if shown.as_ref().is_some_and(Shown::is_waiting) => {
                     shown.as_mut().map(Shown::flush).transpose()?;
@@ -134,7 +135,7 @@ impl Session {
                 }
             };
             let reply = match reply {
-                // Without details it was no JobManager that answered: the connection broke.
+                // A status without details comes from a broken connection, not from a JobManager.
                 Err(status) if status.details().is_empty() => return Err(lost()),
                 reply => reply.map_err(|status| from_status(&status))?,
             };
@@ -143,7 +144,7 @@ impl Session {
                     self.separate()?;
                     waits = Some(job.job_id.clone());
                     let view = self.view(&job);
-                    // The JobManager warns of the order of a result without an end.
+                    // For an unbounded query, the JobManager issues the ORDER BY warning.
                     if matches!(view, View::Changes) && !job.is_endless && !job.order.is_empty() {
                         output::warn(&[UNSORTED_CHANGES.to_owned()]);
                     }
@@ -160,7 +161,7 @@ impl Session {
                     waits = None;
                     let batch = Batch::decode(rows)?;
                     if !shown.as_mut().map_or(Ok(true), |shown| shown.add(&batch))? {
-                        // The query ends with the call.
+                        // Dropping the call cancels the query.
                         self.rows = shown.map(Shown::finish).transpose()?;
                         return Ok(Next::On);
                     }
@@ -183,7 +184,8 @@ impl Session {
         }
     }
 
-    /// After how many rows a query ends. One that reads a stream has all rows of its `LIMIT` long before its job would finish.
+    /// Returns the number of rows after which to end the query. An unbounded query reaches its `LIMIT` without its job
+    /// finishing, so the client ends it.
     fn limit_of(&self, job: &pb::StatementJob) -> Option<u64> {
         let own = if job.is_endless && !job.has_changes { job.limit } else { None };
         own.into_iter().chain(self.limit).min()
@@ -205,11 +207,11 @@ impl Session {
         }
     }
 
-    /// Says why a query does not begin.
+    /// Prints the reason why a query has not started.
     async fn say_why(&self, job: &str) {
         let request = pb::JobRequest { job: job.to_owned(), ..pb::JobRequest::default() };
         let describe = |mut jobmanager: JobManager, request| async move { jobmanager.describe_job(request).await };
-        // If nobody knows, the query itself says what is wrong.
+        // Ignore errors here, because the query reports its own failure.
         let Ok(detail) = connect::ask(&self.global, request, describe).await else { return };
         if !detail.waiting_for.is_empty() {
             report::say(&format!("The query is waiting for {}; Ctrl-C cancels it\n", detail.waiting_for.join("; ")));
@@ -230,7 +232,7 @@ impl Session {
         }
     }
 
-    /// What of a query is shown: what is taken back later can be left out only if there is an end.
+    /// Chooses the display mode. Outside the live table, retracted rows can be omitted only if the query is bounded.
     fn view(&self, job: &pb::StatementJob) -> View {
         let mode = self.said.settings.get(RESULT_MODE).map(|mode| mode.to_lowercase());
         let is_live = self.is_prompt && self.format == Format::Table && self.screen().is_some();
@@ -251,13 +253,13 @@ impl Session {
         View::Final(Box::new(FinalTable::new(job)))
     }
 
-    /// Columns and lines of the terminal, if rows go to one.
+    /// Returns the terminal's width and height, if stdout is a terminal.
     fn screen(&self) -> Option<(usize, usize)> {
         let (width, height) = terminal_size::terminal_size_of(std::io::stdout())?;
         Some((usize::from(width.0), usize::from(height.0)))
     }
 
-    /// Sets a table off from the one before.
+    /// Prints a blank line between consecutive tables.
     fn separate(&mut self) -> Result<()> {
         let is_second = std::mem::replace(&mut self.has_shown, true);
         if is_second && !self.is_prompt && self.format == Format::Table { output::print("\n") } else { Ok(()) }
@@ -270,7 +272,8 @@ impl Session {
     }
 }
 
-/// Whether the user asks for every change of a query. The `tableau` mode shows the final rows if they can be sorted.
+/// Returns whether the user requested the changelog. The `tableau` mode shows the final rows instead if they can be
+/// sorted.
 fn wants_changes(job: &pb::StatementJob, has_changelog_flag: bool, result_mode: Option<&str>) -> bool {
     match result_mode {
         Some("changelog") => true,
@@ -279,7 +282,7 @@ fn wants_changes(job: &pb::StatementJob, has_changelog_flag: bool, result_mode: 
     }
 }
 
-/// What a statement says, for programs; rows have only those that ask for what is declared.
+/// Returns a statement's output as JSON. Only metadata statements have `rows`.
 fn said(text: &str, rows: &[String]) -> Value {
     let rows: Vec<Value> = rows.iter().filter_map(|row| serde_json::from_str(row).ok()).collect();
     if rows.is_empty() { json!({ "text": text }) } else { json!({ "rows": rows, "text": text }) }
@@ -290,7 +293,7 @@ fn lost() -> Error {
         .with_hint("Run it again: an interrupted query leaves nothing behind.")
 }
 
-/// An error with its place in the whole script.
+/// Makes an error's position relative to the whole script instead of the statement, and adds a source excerpt.
 fn placed(mut error: Error, statement: &Statement<'_>) -> Error {
     let Some(Facts::Position { line, column }) = error.facts.as_deref_mut() else { return error };
     let said = format!("line {line}, column {column}: ");
@@ -310,7 +313,7 @@ fn placed(mut error: Error, statement: &Statement<'_>) -> Error {
     error
 }
 
-/// The line of an error, and below it a mark at its place.
+/// Returns the source line of an error, with a caret under the error's column.
 fn excerpt(text: &str, line: u32, column: u32) -> Option<String> {
     let line: Vec<char> = text.lines().nth(line.checked_sub(1)? as usize)?.chars().map(blank).collect();
     let place = (column.checked_sub(1)? as usize).min(line.len());
@@ -320,7 +323,7 @@ fn excerpt(text: &str, line: u32, column: u32) -> Option<String> {
     Some(format!("{shown}\n{}^", " ".repeat(place - from)))
 }
 
-/// Characters of a line that an error shows.
+/// The maximum length of an excerpt, in characters.
 const EXCERPT: usize = 100;
 
 fn blank(character: char) -> char {

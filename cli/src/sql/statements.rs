@@ -1,17 +1,17 @@
-//! Where the statements of a script begin and end. What they say, the JobManager reads.
+//! Splits a script into statements. Parsing them is left to the JobManager.
 
-/// A statement with its place.
+/// A statement and its position in the script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Statement<'t> {
-    /// Its text, without the semicolon.
+    /// The statement's text, without the semicolon.
     pub(crate) text: &'t str,
     /// Whether a semicolon follows.
     pub(crate) is_whole: bool,
-    /// How many lines, and characters of its own first line, come before it.
+    /// The zero-based line and column at which the statement starts.
     pub(crate) before: (u32, u32),
 }
 
-/// The statements of a script; comments and blanks alone are none.
+/// Splits a script into statements, omitting those that have only comments and whitespace.
 pub(crate) fn split(script: &str) -> Vec<Statement<'_>> {
     let mut statements = Vec::new();
     let mut begin = 0;
@@ -43,7 +43,7 @@ pub(crate) fn split(script: &str) -> Vec<Statement<'_>> {
     statements
 }
 
-/// The words that a statement begins with, in capitals.
+/// Returns the first `count` words of a statement, in upper case.
 pub(crate) fn words(statement: &str, count: usize) -> Vec<String> {
     let words = Parts::of(statement).filter_map(|part| match part {
         Lexeme::Word(word) => Some(word.to_uppercase()),
@@ -52,12 +52,12 @@ pub(crate) fn words(statement: &str, count: usize) -> Vec<String> {
     words.take(count).collect()
 }
 
-/// Whether a statement is a set of others, with semicolons between them: `EXECUTE STATEMENT SET BEGIN … END`.
+/// A detector of statement sets (`EXECUTE STATEMENT SET BEGIN … END`), which contain semicolons.
 #[derive(Debug, Default)]
 struct Set {
-    /// Words of the statement; a few are enough.
+    /// The first few words of the statement.
     words: Vec<String>,
-    /// The only word since the last semicolon.
+    /// The word after the last semicolon, if there is exactly one.
     alone: Option<String>,
     since: usize,
 }
@@ -71,7 +71,7 @@ impl Set {
         self.alone = (self.since == 1).then(|| word.to_uppercase());
     }
 
-    /// Whether a semicolon here stands within the statement.
+    /// Handles a semicolon, and returns whether it is inside a statement set.
     fn goes_on(&mut self) -> bool {
         let is_set = self.words.windows(2).any(|pair| pair == ["STATEMENT", "SET"]);
         let has_ended = self.alone.as_deref() == Some("END");
@@ -83,11 +83,11 @@ impl Set {
 enum Lexeme<'t> {
     /// Letters and digits outside of quotes and comments.
     Word(&'t str),
-    /// At this place of the text.
+    /// A semicolon and its byte offset.
     Semicolon(usize),
 }
 
-/// What matters of a text, from a place on.
+/// An iterator over the words and semicolons of a script.
 struct Parts<'t> {
     text: &'t str,
     at: usize,
@@ -118,9 +118,9 @@ impl<'t> Iterator for Parts<'t> {
                 return Some(Lexeme::Word(word));
             }
             self.at += match first {
-                // A quote within is written twice: as if another text followed.
+                // A doubled quote needs no special case, because it scans like two adjacent literals.
                 '\'' | '"' | '`' => rest[1..].find(first).map_or(rest.len(), |end| end + 2),
-                // The slashes of an unquoted URL begin no comment.
+                // The slashes of an unquoted URL do not start a comment.
                 ':' if rest.starts_with("://") => rest.len() - rest[1..].trim_start_matches('/').len(),
                 other => other.len_utf8(),
             };
@@ -132,7 +132,7 @@ fn is_letter(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
-/// How many bytes of blanks and comments a text begins with.
+/// Returns the length in bytes of the leading whitespace and comments.
 fn blank(text: &str) -> usize {
     let mut rest = text;
     loop {

@@ -1,6 +1,6 @@
-//! The table that a query's changes lead to.
+//! Materialises a query's changelog into a table.
 //!
-//! Changes of a row may come in any order: what is taken back before it has come counts as well.
+//! The changes of a row may arrive in any order: a retraction that precedes its insert still cancels it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use weir_types::{Error, Result};
 
 use super::rows::Batch;
 
-/// Rows that may be held in vain before the others are gathered.
+/// The table is compacted when retracted rows and retractions outnumber the live rows by more than this.
 const DEAD_MAX: usize = 10_000;
 
-/// See the module's documentation.
+/// The materialised result of a query.
 pub(super) struct FinalTable {
     order: Vec<pb::SortColumn>,
     /// The columns in which a retraction may differ from its row.
     volatile: Vec<usize>,
     schema: Option<SchemaRef>,
     batches: Vec<RecordBatch>,
-    /// Where rows are that are there, by the text of their other columns, oldest first; or how often they are missing.
+    /// The live rows (oldest first) or the count of unmatched retractions, keyed by the formatted non-volatile columns.
     places: HashMap<String, RowGroup>,
     held: usize,
     there: usize,
@@ -39,9 +39,9 @@ struct RowGroup {
 
 #[derive(Debug)]
 struct StoredRow {
-    /// The index of its batch, and its index there.
+    /// The batch index and the row index within that batch.
     position: (usize, usize),
-    /// The text of its volatile columns.
+    /// The formatted values of the volatile columns.
     volatile: String,
 }
 
@@ -57,7 +57,7 @@ impl RowGroup {
 }
 
 impl FinalTable {
-    /// An empty table for the rows of this query.
+    /// Creates an empty table for the result of `job`.
     pub(super) fn new(job: &pb::StatementJob) -> Self {
         let volatile = job.volatile_columns.iter().map(|column| *column as usize).collect();
         Self {
@@ -110,7 +110,7 @@ impl FinalTable {
         Ok(())
     }
 
-    /// The first rows that are there, in their order, and how many there are in all.
+    /// Returns the first `most` live rows in sort order, and the total number of live rows.
     pub(super) fn first(&mut self, most: usize) -> Result<(RecordBatch, usize)> {
         let Some(schema) = self.schema.clone() else {
             return Ok((RecordBatch::new_empty(Arc::new(Schema::empty())), 0));
@@ -123,7 +123,7 @@ impl FinalTable {
         Ok((rows.slice(0, most.min(rows.num_rows())), self.there))
     }
 
-    /// Lets go of rows that are there no more.
+    /// Compacts the live rows into one batch, dropping all others.
     fn gather(&mut self) -> Result<()> {
         let rows = self.places.values_mut().flat_map(|place| &mut place.rows);
         let mut places: Vec<&mut (usize, usize)> = rows.map(|row| &mut row.position).collect();
@@ -137,7 +137,7 @@ impl FinalTable {
         Ok(())
     }
 
-    /// The rows that are there, in their order.
+    /// Returns the live rows in sort order.
     pub(super) fn rows(mut self) -> Result<Vec<RecordBatch>> {
         let Some(schema) = self.schema.clone() else { return Ok(Vec::new()) };
         if self.there == 0 {
@@ -147,7 +147,7 @@ impl FinalTable {
         Ok(vec![self.sorted()?])
     }
 
-    /// All rows in their order, once they are gathered.
+    /// Returns all rows in sort order. `gather` must have been called first.
     fn sorted(&self) -> Result<RecordBatch> {
         let Some(rows) = self.batches.first().cloned() else {
             return Err(Error::internal("there are no rows to sort"));

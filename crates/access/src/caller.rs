@@ -1,4 +1,4 @@
-//! Who makes a call, as it was proved, and what follows from that for namespaces, streams and owners.
+//! The authenticated caller of a request, and the checks of its access to namespaces, streams and owned objects.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,25 +15,25 @@ use weir_types::{Code, Error, Result};
 
 use crate::calls::{Also, Call, Who};
 
-/// Longest text in a record of the audit, in characters: much of it is the caller's.
+/// The maximum length in characters of a string in an audit record. Much of a record is supplied by the caller.
 const TEXT_MAX: usize = 200;
 
-/// How a caller has proved who they are.
+/// The method by which a caller was authenticated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Login {
-    /// Not at all: security is off.
+    /// No authentication, because security is disabled.
     Open,
-    /// By the kernel's word that they are root, or the server's own user.
+    /// The kernel identified the peer as root or as the server's own user.
     Local,
-    /// By the token that the cluster was set up with.
+    /// The admin token that the cluster was set up with.
     AdminToken,
-    /// By the token of this id.
+    /// The token with this id.
     Token(String),
-    /// By a token that the configured issuer has signed.
+    /// A JWT signed by the configured issuer.
     Oidc,
-    /// By a certificate of the cluster.
+    /// A node certificate of the cluster.
     Node(NodeName),
-    /// By the token of a job.
+    /// A job token.
     Job(Arc<JobStreams>),
 }
 
@@ -51,14 +51,14 @@ impl fmt::Display for Login {
     }
 }
 
-/// What a job's token is good for.
+/// The streams that a job token grants access to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobStreams {
     /// The job.
     pub job: JobId,
-    /// What its sources and lookups read.
+    /// The streams that the job's sources and lookups read.
     pub reads: BTreeSet<StreamName>,
-    /// What its sinks write.
+    /// The streams that the job's sinks write.
     pub writes: BTreeSet<StreamName>,
 }
 
@@ -69,36 +69,37 @@ impl JobStreams {
     }
 }
 
-/// Somebody who is known.
+/// An authenticated caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// Their name; of a job, its owner's.
+    /// The user name. For a job, this is the job's owner.
     pub user: String,
-    /// How that was proved.
+    /// The authentication method.
     pub login: Login,
-    /// What they may do.
+    /// The caller's permissions.
     pub rights: Rights,
-    /// When their login ends.
+    /// The time at which the login expires.
     pub expires_at: Option<Millis>,
 }
 
 impl Caller {
-    /// An admin for ever.
+    /// Creates an admin whose login never expires.
     pub(crate) fn admin(user: impl Into<String>, login: Login) -> Self {
         Self { user: user.into(), login, rights: Rights::ADMIN, expires_at: None }
     }
 
-    /// Whether security is on.
+    /// Returns whether security is enabled.
     pub fn is_checked(&self) -> bool {
         self.login != Login::Open
     }
 
-    /// Whose what they make is; none: they stand for the cluster, and for no person.
+    /// Returns the owner of objects that the caller creates, or `None` if the caller represents the cluster and not a
+    /// person.
     pub fn owner(&self) -> Option<&str> {
         matches!(self.login, Login::Token(_) | Login::Oidc | Login::Job(_)).then_some(&self.user)
     }
 
-    /// Whether they may make a call at all, about some namespace.
+    /// Checks that the caller may make `call` in at least one namespace.
     pub(crate) fn check_call(&self, call: &Call) -> Result<()> {
         // A local admin can read the nodes' keys anyway.
         let is_task_manager = matches!(self.login, Login::Node(NodeName::TaskManager(_)) | Login::Local);
@@ -120,7 +121,7 @@ impl Caller {
         if may || as_well { Ok(()) } else { Err(self.denied(format!("{} requires {takes}", call.name))) }
     }
 
-    /// Whether they have a role in a namespace.
+    /// Checks that the caller has `role` in `namespace`.
     ///
     /// # Errors
     /// `PERMISSION_DENIED`.
@@ -131,7 +132,7 @@ impl Caller {
         Err(self.denied(format!("this operation requires the role {role} in namespace {namespace}")))
     }
 
-    /// Whether they are an admin, as `what` takes.
+    /// Checks that the caller is an admin. `what` names the action in the error message.
     ///
     /// # Errors
     /// `PERMISSION_DENIED`.
@@ -139,7 +140,7 @@ impl Caller {
         if self.rights.is_admin() { Ok(()) } else { Err(self.denied(format!("{what} requires an admin"))) }
     }
 
-    /// Whether a thing is their own, or they are an admin.
+    /// Checks that the caller owns `thing` or is an admin.
     ///
     /// # Errors
     /// `PERMISSION_DENIED`.
@@ -153,7 +154,7 @@ impl Caller {
         )))
     }
 
-    /// The refusal of something that they may not do.
+    /// Builds a `PERMISSION_DENIED` error that lists the caller's roles.
     pub fn denied(&self, why: String) -> Error {
         let grants = self.rights.grants();
         let detail = match &self.login {
@@ -165,28 +166,28 @@ impl Caller {
     }
 }
 
-/// What a call is about, for the audit.
+/// The object of a call, as recorded in the audit log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subject {
-    /// Where it lies, if in a namespace.
+    /// The object's namespace, or empty if it has none.
     pub namespace: String,
-    /// Its kind and name.
+    /// The object's kind and name.
     pub target: String,
 }
 
-/// A call that was let in.
+/// The context of an admitted call.
 #[derive(Clone, Debug)]
 pub struct CallContext {
-    /// Which one it is.
+    /// The called method and its access rule.
     pub call: &'static Call,
-    /// Who makes it.
+    /// The authenticated caller.
     pub caller: Arc<Caller>,
-    /// From where.
+    /// The caller's IP address.
     pub from: IpAddr,
 }
 
 impl CallContext {
-    /// That of a call to a [`Guarded`](crate::Guarded) service.
+    /// Returns the context of a request to a [`Guarded`](crate::Guarded) service.
     ///
     /// # Errors
     /// `INTERNAL` if the service is not guarded.
@@ -198,7 +199,7 @@ impl CallContext {
             .ok_or_else(|| Error::internal("a call did not pass through the access check"))
     }
 
-    /// Whether the call may be about a stream, whose scope is its namespace.
+    /// Returns whether the call may access `stream`. A stream's scope is its namespace.
     pub fn allows(&self, stream: &StreamName) -> bool {
         match &self.caller.login {
             Login::Job(streams) => streams.allow(self.call.also, stream),
@@ -206,7 +207,7 @@ impl CallContext {
         }
     }
 
-    /// The same, as an error that does not say whether the stream exists.
+    /// Checks that the call may access `stream`, without revealing whether the stream exists.
     ///
     /// # Errors
     /// `PERMISSION_DENIED`.
@@ -220,13 +221,13 @@ impl CallContext {
         Err(self.caller.denied(format!("{name} of stream {stream} requires the role {role} in namespace {namespace}")))
     }
 
-    /// What the audit says of it.
+    /// Builds the audit record of this call.
     pub fn record(&self, subject: &Subject, outcome: Outcome, detail: &str) -> AuditRecord {
         record(Some(&self.caller), self.from, self.call.name, subject, outcome, detail)
     }
 }
 
-/// What the audit says of a call that is made now.
+/// Builds an audit record with the current time.
 pub(crate) fn record(
     caller: Option<&Caller>,
     from: IpAddr,
@@ -250,7 +251,7 @@ pub(crate) fn record(
     }
 }
 
-/// A text of bounded length that does nothing to a terminal.
+/// Truncates `text` and replaces its control characters, so that it is safe to print on a terminal.
 fn plain(text: &str) -> String {
     text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

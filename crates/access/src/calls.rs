@@ -1,51 +1,51 @@
-//! Every call of every service, and who may make it.
+//! The access rules for all methods of all gRPC services.
 //!
-//! Invariant: a call that is not here is refused, and a test fails for it.
+//! Invariant: a method that is missing from this table is rejected, and makes a test fail.
 
 use weir_types::access::Role;
 
-/// Who may make a call. Admins may make all but those of nodes.
+/// The callers that may invoke a method. Admins may invoke all methods except those reserved for nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// Whoever has a login, even without a role.
+    /// Any authenticated caller, even without a role.
     Anybody,
-    /// Who has this role in the namespace that the call is about.
+    /// Callers that have this role in the namespace of the request.
     Role(Role),
-    /// Admins, and JobManagers by their certificates.
+    /// Admins, and JobManagers authenticated by certificate.
     Admin,
-    /// JobManagers, by their certificates.
+    /// JobManagers, authenticated by certificate.
     JobManagers,
-    /// TaskManagers, by their certificates.
+    /// TaskManagers, authenticated by certificate.
     TaskManagers,
 }
 
-/// Who may make it as well, without a role.
+/// Additional callers that may invoke a method without having a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Also {
-    /// Nobody.
+    /// No additional callers.
     Nobody,
-    /// TaskManagers, by their certificates.
+    /// TaskManagers, authenticated by certificate.
     TaskManagers,
-    /// Jobs, about the streams that they read or write.
+    /// Jobs, for the streams that they read or write.
     Jobs,
-    /// Jobs, about the streams that they read.
+    /// Jobs, for the streams that they read.
     Readers,
-    /// Jobs, about the streams that they write.
+    /// Jobs, for the streams that they write.
     Writers,
 }
 
-/// One call.
+/// A gRPC method and its access rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Its service, with the package.
+    /// The fully qualified service name.
     pub service: &'static str,
-    /// Its name.
+    /// The method name.
     pub name: &'static str,
-    /// Who may make it.
+    /// The permitted callers.
     pub who: Who,
-    /// Who may as well.
+    /// Additional permitted callers, which need no role.
     pub also: Also,
-    /// Whether it is in the audit even if it is not refused.
+    /// Whether permitted calls are audited in addition to rejected ones.
     pub is_audited: bool,
 }
 
@@ -58,8 +58,10 @@ const VIEWER: Who = Who::Role(Role::Viewer);
 const OPERATOR: Who = Who::Role(Role::Operator);
 const DEVELOPER: Who = Who::Role(Role::Developer);
 
-/// All of them. A statement of `Execute` that declares or runs something is a `Submit`; the services of nodes check the name in a
-/// certificate against what the messages say themselves.
+/// All methods and their access rules.
+///
+/// An `Execute` statement that declares or runs something is authorised as a `Submit`. The node-to-node services
+/// themselves check that the name in the certificate matches the one in the messages.
 pub const CALLS: &[Call] = &[
     call(CLIENT, "ClusterStatus", VIEWER).also(Also::TaskManagers),
     call(CLIENT, "WhoAmI", Who::Anybody),
@@ -161,7 +163,7 @@ impl Call {
         Self { is_audited: true, ..self }
     }
 
-    /// The role that it takes in a namespace; the strongest if no role is enough.
+    /// Returns the role that the method requires in a namespace, or the highest role if its rule is not role-based.
     pub fn role(&self) -> Role {
         match self.who {
             Who::Role(role) => role,
@@ -170,7 +172,7 @@ impl Call {
     }
 }
 
-/// The call of a service that has this name.
+/// Looks up a method by service and name.
 pub fn find(service: &str, name: &str) -> Option<&'static Call> {
     CALLS.iter().find(|call| call.name == name && call.service == service)
 }

@@ -1,6 +1,7 @@
-//! What stands before a service: it finds out who calls, and refuses before a byte of the message is read.
+//! Middleware that authenticates the caller of a service, and rejects unauthorised calls before reading the request
+//! body.
 //!
-//! Invariant: a call that stays open ends within a second after its token has.
+//! Invariant: a streaming call ends within a second after its token expires or is revoked.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -24,28 +25,29 @@ use weir_types::{Code, Error, Result};
 use crate::caller::{CallContext, Caller, Login, Subject, record};
 use crate::calls::{self, Call};
 
-/// How often the token of an open call is looked at again.
+/// The interval at which the token of an open call is revalidated.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a server knows of tokens, and where its audit goes.
+/// A server's token validation and its auditing of rejected calls.
 pub trait Authenticator: Clone + Send + Sync + Unpin + 'static {
-    /// Makes sure that what is known of a token is not old.
+    /// Ensures that the server's information about `token` is up to date.
     fn catch_up(&self, token: &Secret) -> impl Future<Output = Result<()>> + Send;
 
-    /// Whose a token is, as far as is known here.
+    /// Returns the caller that `token` belongs to, using locally available information.
     ///
     /// # Errors
-    /// `UNAUTHENTICATED`; `UNAVAILABLE` if that cannot be said yet.
+    /// `UNAUTHENTICATED`; `UNAVAILABLE` if the token cannot be validated yet.
     fn identify(&self, token: &Secret) -> Result<Caller>;
 
-    /// Takes note of a call that was not let in.
+    /// Records a rejected call.
     fn refused(&self, record: AuditRecord) -> impl Future<Output = ()> + Send;
 }
 
-/// Lets a call in, if whoever makes it may do so about some namespace.
+/// Authenticates the caller, and admits the call if it is permitted in at least one namespace.
 ///
 /// # Errors
-/// `UNAUTHENTICATED` and `PERMISSION_DENIED`, which the door is told of; whatever keeps the door from knowing.
+/// `UNAUTHENTICATED` or `PERMISSION_DENIED`, which are also reported to `authenticator`; any error that prevents it
+/// from validating the token.
 pub async fn admit(
     authenticator: &impl Authenticator,
     call: &'static Call,
@@ -70,7 +72,8 @@ pub async fn admit(
     Err(error)
 }
 
-/// A token counts before all else: who has one and is an admin here as well gets no more than the token says.
+/// Identifies the caller. A token takes precedence, so even a local admin who presents one gets only the token's
+/// rights.
 async fn identify(authenticator: &impl Authenticator, peer: &Peer, headers: &HeaderMap) -> Result<Caller> {
     if let Some(token) = bearer(peer, headers)? {
         authenticator.catch_up(&token).await?;
@@ -87,7 +90,7 @@ async fn identify(authenticator: &impl Authenticator, peer: &Peer, headers: &Hea
     }
 }
 
-/// A service whose calls bring a [`CallContext`] along.
+/// A service wrapper that admits each request and attaches its [`CallContext`].
 #[derive(Clone)]
 pub struct Guarded<S, D> {
     inner: S,
@@ -95,7 +98,7 @@ pub struct Guarded<S, D> {
 }
 
 impl<S, D> Guarded<S, D> {
-    /// Puts a door before a service.
+    /// Wraps `inner`, so that `authenticator` checks its callers.
     pub fn new(inner: S, authenticator: D) -> Self {
         Self { inner, authenticator }
     }
@@ -121,7 +124,7 @@ where
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let authenticator = self.authenticator.clone();
         let other = self.inner.clone();
-        // The one that was polled is the one that is ready.
+        // Use the instance that `poll_ready` was called on, because the clone may not be ready.
         let mut inner = std::mem::replace(&mut self.inner, other);
         Box::pin(async move {
             let (mut head, body) = request.into_parts();
@@ -156,9 +159,9 @@ where
     }
 }
 
-/// Messages of either direction, as long as a token is good.
+/// A request or response body that is cut off when its token becomes invalid.
 struct WhileGood<D> {
-    /// None: it is not any more.
+    /// `None` once the token has become invalid.
     body: Option<Body>,
     authenticator: D,
     token: Secret,

@@ -1,7 +1,7 @@
-//! JSON Web Tokens of one issuer, as OpenID Connect has them.
+//! Validates OpenID Connect JSON Web Tokens from a single issuer.
 //!
-//! Invariant: nothing that a token claims is looked at before its signature is found good, and the kind of the key decides how it is
-//! checked: no token chooses `none`, or a shared secret.
+//! Invariant: no claim is read before the signature is verified. The key's type restricts the algorithm, so a token
+//! cannot select `none` or a shared-secret algorithm.
 
 use std::collections::BTreeMap;
 
@@ -18,32 +18,32 @@ use weir_types::{Error, Result};
 use crate::caller::{Caller, Login};
 use crate::keyring::refused;
 
-/// By so much the issuer's clock may be ahead of this one, or behind it.
+/// The tolerated clock skew between the issuer and this server.
 const LEEWAY_MS: u64 = 30_000;
 
-/// Keys of an issuer: each may be tried on a stranger's token.
+/// The maximum number of keys of an issuer. An unauthenticated caller's token may be checked against each of them.
 const KEYS_MAX: usize = 32;
 
-/// Whose tokens count, and what their claims mean.
+/// A trusted token issuer, and the mapping of its claims to users and roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Issuer {
-    /// What `iss` must be.
+    /// The required value of `iss`.
     pub name: String,
-    /// What `aud` must be, or have.
+    /// The value that `aud` must equal or contain.
     pub audience: String,
     /// The claim with the user's name.
     pub user_claim: String,
-    /// The claim with roles, as Weir writes them.
+    /// The claim that lists roles in Weir's syntax.
     pub roles_claim: String,
     /// The claim with the user's groups.
     pub groups_claim: String,
     /// The roles of each group.
     pub groups: BTreeMap<String, Vec<String>>,
-    /// Its public keys.
+    /// The issuer's public keys.
     pub keys: Vec<Key>,
 }
 
-/// A public key, with the members that a JSON Web Key has for it.
+/// A public key in JSON Web Key format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Key {
@@ -65,10 +65,10 @@ struct Header {
     crit: Option<Value>,
 }
 
-/// The keys that sign, of a JSON Web Key Set.
+/// Parses a JSON Web Key Set and returns its signing keys.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if it is none, or has no such key, or very many.
+/// `INVALID_ARGUMENT` if the set is malformed, or has no signing keys or too many.
 pub fn keys(set: &[u8]) -> Result<Vec<Key>> {
     #[derive(Deserialize)]
     struct Set {
@@ -85,13 +85,13 @@ pub fn keys(set: &[u8]) -> Result<Vec<Key>> {
     Ok(keys)
 }
 
-/// Whether a token has the form.
+/// Returns whether `token` has the three-part form of a JWT.
 pub(crate) fn is_one(token: &Secret) -> bool {
     token.reveal().split('.').count() == 3
 }
 
 impl Issuer {
-    /// Whether a token may be signed with a key that has come since these were fetched.
+    /// Returns whether no known key matches the token's header. The issuer may have added the key since the last fetch.
     pub fn lacks_key_of(&self, token: &Secret) -> bool {
         let header = token.reveal().split('.').next().filter(|_| is_one(token)).and_then(json::<Header>);
         header.is_some_and(|header| !self.keys.iter().any(|key| key.is_meant_by(&header)))
@@ -127,7 +127,7 @@ impl Issuer {
         let malformed = || refused("the token is not a JSON Web Token");
         let (signed, signature) = token.reveal().rsplit_once('.').ok_or_else(malformed)?;
         let (header, claims) = signed.split_once('.').ok_or_else(malformed)?;
-        // What is critical is an extension, and none is known here.
+        // Reject a header with `crit`, because no extensions are supported.
         let header = json::<Header>(header).filter(|header| header.crit.is_none()).ok_or_else(malformed)?;
         let signature = bytes(signature).ok_or_else(malformed)?;
         let mut meant = self.keys.iter().filter(|key| key.is_meant_by(&header));
@@ -138,7 +138,7 @@ impl Issuer {
     }
 
     fn user(&self, claims: &Value) -> Result<String> {
-        // With many issuers people type in their addresses themselves.
+        // Many issuers let users enter any email address, so reject one that is marked as unverified.
         if self.user_claim == "email" && claims.get("email_verified").is_some_and(|said| said != true && said != "true")
         {
             return Err(refused("the issuer has not verified the token's email"));
@@ -174,7 +174,7 @@ impl Key {
         let rsa = |parameters| {
             let n = bytes(&self.n)?;
             let e = bytes(&self.e)?;
-            // Some write the modulus as a signed number.
+            // Some issuers encode the modulus as a signed number, with a leading zero byte.
             let key = RsaPublicKeyComponents { n: n.strip_prefix(&[0]).unwrap_or(&n), e: e.as_slice() };
             key.verify(parameters, message, signature).ok()
         };
@@ -207,12 +207,12 @@ fn json<T: for<'a> Deserialize<'a>>(text: &str) -> Option<T> {
     serde_json::from_slice(&bytes(text)?).ok()
 }
 
-/// The claim of this name, else the one that the name's parts between dots lead to.
+/// Looks up a claim by its exact name, or else as a dot-separated path into nested claims.
 fn claim<'a>(claims: &'a Value, name: &str) -> &'a Value {
     claims.get(name).unwrap_or_else(|| name.split('.').fold(claims, |within, part| &within[part]))
 }
 
-/// A claim's text, or those of its list.
+/// Returns the strings of a claim that is either a string or an array.
 fn texts(claim: &Value) -> impl Iterator<Item = &str> {
     claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
 }

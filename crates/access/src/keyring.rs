@@ -1,5 +1,7 @@
-//! All that tells good tokens from others. It holds no secret, so that the leader can hand it to the store, which then needs nobody
-//! to ask: jobs and people get on while no JobManager leads.
+//! The data needed to validate tokens.
+//!
+//! It contains no secrets, so the leader can send it to the stream store. The store then validates tokens locally, and
+//! stays accessible to jobs and users while there is no leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,34 +15,35 @@ use crate::caller::{Caller, JobStreams, Login};
 use crate::jwt::{self, Issuer};
 use crate::tokens;
 
-/// Who may come in.
+/// The token hashes and the JWT issuer that a server accepts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Keyring {
-    /// The token that the cluster was set up with.
+    /// The hash of the admin token that the cluster was set up with.
     pub admin: Option<TokenHash>,
-    /// People's tokens.
+    /// User tokens.
     pub tokens: BTreeMap<TokenHash, Token>,
-    /// Those of jobs that have not ended.
+    /// The tokens of jobs that have not ended.
     pub jobs: BTreeMap<TokenHash, JobToken>,
-    /// Whose signed tokens count.
+    /// The trusted JWT issuer.
     pub issuer: Option<Issuer>,
 }
 
-/// Whom the token of a job stands for.
+/// The identity and permissions of a job token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobToken {
-    /// Owns the streams that the job creates.
+    /// The owner of the streams that the job creates.
     pub owner: String,
-    /// What it is good for.
+    /// The streams that the job may access.
     pub streams: JobStreams,
 }
 
 impl Keyring {
-    /// Whose a token is.
+    /// Returns the caller that `token` belongs to.
     ///
     /// # Errors
-    /// `UNAUTHENTICATED`; `UNAVAILABLE` for a job that is not known: its subtasks may be faster than the word of it.
+    /// `UNAUTHENTICATED`; `UNAVAILABLE` for an unknown job token, because a job's subtasks may connect before the
+    /// updated keyring arrives.
     pub fn identify(&self, token: &Secret, now: Millis) -> Result<Caller> {
         if !tokens::is_of_job(token) {
             return self.identify_person(token, now, |hash| self.tokens.get(hash).cloned());
@@ -52,7 +55,7 @@ impl Keyring {
         Ok(Caller { user: owner, login: Login::Job(Arc::new(streams)), rights: Rights::default(), expires_at: None })
     }
 
-    /// The same where people's tokens are kept elsewhere, and jobs have no business.
+    /// Returns the user that `token` belongs to, looking up user tokens through `kept`. Job tokens are not accepted.
     ///
     /// # Errors
     /// `UNAUTHENTICATED`.
@@ -81,7 +84,7 @@ impl Keyring {
     }
 }
 
-/// The error of a token that is not good.
+/// Builds the error for an invalid token.
 pub(crate) fn refused(why: impl Into<String>) -> Error {
     Error::new(Code::Unauthenticated, why).with_hint("Get a new token, and pass it to `weir login` or set WEIR_TOKEN.")
 }

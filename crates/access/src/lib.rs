@@ -1,8 +1,8 @@
-//! Who asks, and whether they may: what the JobManager and the stream store have in common of it.
+//! Authentication and authorisation shared by the JobManager and the stream store.
 //!
-//! Every call passes [`admit`] before its message is read. That finds out who the [`Caller`] is, and looks up in [`calls`] whether
-//! such a one may make the call at all; what is not in that table is refused. Which namespace the message is about only the
-//! server knows: it asks the [`CallContext`] that the call has brought along.
+//! Every call passes through [`admit`] before its message is read. That function identifies the [`Caller`] and checks
+//! the method's rule in [`calls`], and methods without a rule are rejected. Only the server knows which namespace a
+//! message refers to, so it checks the namespace itself, using the request's [`CallContext`].
 
 pub mod calls;
 pub mod jwt;
@@ -22,7 +22,7 @@ pub use guard::{Authenticator, Guarded, admit};
 pub use keyring::{JobToken, Keyring};
 pub use trail::Trail;
 
-/// This machine's clock.
+/// Returns the current wall-clock time.
 fn now() -> Millis {
     Millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
 }

@@ -1,4 +1,4 @@
-//! Tokens: how they are drawn, and what is kept of them. They are too long to be guessed, so that a fast hash hides them.
+//! Generates and hashes tokens. Tokens are too long to guess, so a fast hash is enough to protect them.
 
 use std::path::Path;
 
@@ -10,34 +10,34 @@ use weir_types::access::{Secret, TokenHash};
 use weir_types::ids::JobId;
 use weir_types::{Error, Result};
 
-/// What people's tokens and those of jobs begin with: scanners find them by that where they have leaked.
+/// The prefixes of user tokens and job tokens, which let secret scanners detect leaks.
 const PREFIX: &str = "weir_";
 const JOB_PREFIX: &str = "weirjob_";
 
-/// A token in a file is not shorter: somebody has thought it up then.
+/// The minimum length of a token in a file. A shorter one is probably hand-picked and guessable.
 const CHARACTERS_MIN: usize = 20;
 
-/// A new token.
+/// Generates a random token.
 ///
 /// # Errors
-/// `INTERNAL` if the operating system has no random numbers.
+/// `INTERNAL` if the operating system cannot supply random bytes.
 pub fn draw() -> Result<Secret> {
     let mut bytes = [0; 32];
     SystemRandom::new().fill(&mut bytes).map_err(|_| Error::internal("could not generate a token"))?;
     Ok(Secret::new(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))))
 }
 
-/// What is kept of a token.
+/// Returns the SHA-256 hash that is stored in place of the token.
 pub fn hash(token: &Secret) -> TokenHash {
     let mut bytes = [0; digest::SHA256_OUTPUT_LEN];
     bytes.copy_from_slice(digest::digest(&digest::SHA256, token.reveal().as_bytes()).as_ref());
     TokenHash::of_digest(&bytes)
 }
 
-/// The hash of the token in a server's file.
+/// Reads a server's token file and returns the token's hash.
 ///
 /// # Errors
-/// `IO`; `INVALID_ARGUMENT` if it could be guessed.
+/// `IO`; `INVALID_ARGUMENT` if the token is too short.
 pub fn hash_of_file(path: &Path) -> Result<TokenHash> {
     let text = std::fs::read_to_string(path);
     let text = text.map_err(|error| Error::io(format!("could not read the token in {}", path.display()), &error))?;
@@ -51,18 +51,18 @@ pub fn hash_of_file(path: &Path) -> Result<TokenHash> {
     Ok(hash(&Secret::new(text.trim())))
 }
 
-/// The token of a job, which is the same whoever makes it from the cluster's key.
+/// Derives a job's token deterministically from the cluster's key.
 pub fn of_job(key: &Secret, job: &JobId) -> Secret {
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.reveal().as_bytes()), job.as_str().as_bytes());
     Secret::new(format!("{JOB_PREFIX}{}", URL_SAFE_NO_PAD.encode(tag)))
 }
 
-/// Whether a text looks like a token that was drawn here.
+/// Returns whether `text` has the prefix of a user token.
 pub fn is_one(text: &str) -> bool {
     text.starts_with(PREFIX)
 }
 
-/// Whether a token looks like that of a job.
+/// Returns whether `token` has the prefix of a job token.
 pub(crate) fn is_of_job(token: &Secret) -> bool {
     token.reveal().starts_with(JOB_PREFIX)
 }

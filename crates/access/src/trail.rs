@@ -1,6 +1,7 @@
-//! The audit as a file of JSON lines, and how many refusals get into it.
+//! Writes the audit log as JSON lines, and rate-limits the records of rejected calls.
 //!
-//! Invariant: however many calls are refused, few records a minute come of it; the others are counted, so that none goes unseen.
+//! Invariant: rejected calls produce a bounded number of records per minute. Rejections beyond the limit are counted in
+//! summary records, so none goes unreported.
 
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
@@ -13,36 +14,37 @@ use std::time::Duration;
 use weir_service::rotate::RotatingFile;
 use weir_types::access::AuditRecord;
 
-/// Bytes of a file, and how many files are kept.
+/// The maximum size of an audit file, and the number of files kept.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 const FILES_MAX: usize = 8;
 
-/// Refusals are counted in windows of this length.
+/// The length of the rate-limiting window for rejections.
 const WINDOW: Duration = Duration::from_mins(1);
 
-/// Refusals of a window that get records of their own: of each user, and of all strangers together.
+/// The number of rejections per window that are recorded individually: for each user, and for all unauthenticated
+/// callers together.
 const OF_USER_MAX: u64 = 20;
 const OF_STRANGERS_MAX: u64 = 10;
 
-/// Users that are told apart in a window; others count as strangers do.
+/// The maximum number of users tracked per window. Further users share the limit of unauthenticated callers.
 const USERS_MAX: usize = 32;
 
-/// A server's audit.
+/// A server's audit log.
 pub struct Trail {
     directory: PathBuf,
-    /// Opened with its first line: a server without security has none.
+    /// Opened on the first write, so that a server without security creates no file.
     file: Mutex<Option<RotatingFile>>,
-    /// By user: how often they were refused in this window, and the last time that has no record.
+    /// For each user, the number of rejections in this window and the last suppressed record.
     refused: Mutex<BTreeMap<String, (u64, Option<AuditRecord>)>>,
 }
 
 impl Trail {
-    /// That of the server with this data directory.
+    /// Creates the audit log of the server that uses `data_dir`.
     pub fn new(data_dir: &Path) -> Self {
         Self { directory: data_dir.join("audit"), file: Mutex::default(), refused: Mutex::default() }
     }
 
-    /// Appends a line; one that cannot be written goes to the log.
+    /// Appends a record. If that fails, the record goes to the server log instead.
     pub fn write(&self, record: &AuditRecord) {
         let line = format!("{}\n", serde_json::json!(record));
         if let Err(error) = self.append(&line) {
@@ -62,7 +64,7 @@ impl Trail {
         (&*file).write_all(line.as_bytes())
     }
 
-    /// Counts a refusal; it comes back if it is to have a record of its own.
+    /// Counts a rejection. Returns the record if it should be written, or `None` if the rate limit suppresses it.
     pub fn count(&self, record: AuditRecord) -> Option<AuditRecord> {
         metrics::counter!("weir_calls_refused_total").increment(1);
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
@@ -78,7 +80,8 @@ impl Trail {
         None
     }
 
-    /// At the end of the window: for each who was refused too often the last time, with the number of those that it stands for.
+    /// Waits for the window to end. Returns the last suppressed record of each user, with the number of suppressed
+    /// rejections as its `count`.
     pub async fn counted(&self) -> Vec<AuditRecord> {
         tokio::time::sleep(WINDOW).await;
         self.end_window()

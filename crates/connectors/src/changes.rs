@@ -1,4 +1,4 @@
-//! The change that a row stands for, as sinks see it.
+//! Encodes changelog rows for sinks, as plain inserts, change events or upserts.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::format;
 
-/// `+I`, `-U`, `+U` or `-D`, for one row of a batch.
+/// Returns the change kind of a row as `+I`, `-U`, `+U` or `-D`.
 pub(crate) fn short_name(batch: &Batch, row: usize) -> &'static str {
     match batch.ops.as_ref().and_then(|ops| ops.get(row)) {
         Some(op) if *op == RowOp::UpdateBefore as u8 => "-U",
@@ -22,25 +22,25 @@ pub(crate) fn short_name(batch: &Batch, row: usize) -> &'static str {
     }
 }
 
-/// How a sink writes what a row stands for.
+/// The way a sink represents the change kind of each row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChangeEncoding {
-    /// Rows as they are: all of them are inserts.
+    /// Plain rows, all of which must be inserts.
     Rows,
-    /// An object per change, as Debezium has them: `before`, `after`, `op`.
+    /// A Debezium envelope per change, with `before`, `after` and `op`.
     Debezium,
-    /// The same as Oracle GoldenGate has it: `before`, `after`, `op_type`.
+    /// An Oracle GoldenGate envelope per change, with `before`, `after` and `op_type`.
     Ogg,
-    /// A list of one row, and what happens to it: `data`, `type`.
+    /// A Canal event per change, with a one-row list in `data` and the change kind in `type`.
     Canal,
-    /// The same without the list.
+    /// A Maxwell event per change, with the row in `data` and the change kind in `type`.
     Maxwell,
-    /// The newest version of the row of a key; an empty record deletes it.
+    /// The latest version of the row for each key. An empty record (tombstone) deletes the row.
     Upserts,
 }
 
 impl ChangeEncoding {
-    /// As the table's format says.
+    /// Returns the encoding that the table's format and changelog mode require.
     pub(crate) fn of(spec: &ConnectorSpec) -> Self {
         match (spec.has_change_format(), spec.is_upsert()) {
             (true, _) => match format::name(spec) {
@@ -54,15 +54,15 @@ impl ChangeEncoding {
         }
     }
 
-    /// Whether a record says what happens to a row.
+    /// Returns whether records are change events with an explicit change kind.
     pub(crate) fn says_changes(self) -> bool {
         !matches!(self, Self::Rows | Self::Upserts)
     }
 
-    /// The rows to be encoded, out of some columns of a batch.
+    /// Builds the rows to encode from `columns`, which is a projection of `batch`.
     ///
     /// # Errors
-    /// `UNSUPPORTED` naming the table, if it takes no updates or deletes.
+    /// `UNSUPPORTED`, naming the table, if an append-only table receives updates or deletes.
     pub(crate) fn rows(self, table: &str, batch: &Batch, columns: RecordBatch) -> Result<RecordBatch> {
         match self {
             Self::Rows => require_inserts(table, batch).map(|()| columns),
@@ -75,22 +75,22 @@ impl ChangeEncoding {
     }
 }
 
-/// Changes as they are written by key.
+/// A changelog batch converted to upserts and tombstones.
 pub(crate) struct Upserts {
     /// The rows that are written.
     pub(crate) batch: Batch,
-    /// Their keys.
+    /// The key of each row.
     pub(crate) keys: Vec<Option<Vec<u8>>>,
-    /// Which of them are empty records, because the row is gone.
+    /// The rows that are written as tombstones, or `None` if there are none.
     pub(crate) deletes: Option<BooleanBuffer>,
 }
 
 impl Upserts {
-    /// What a row was is of no use where its new version follows; where none does, because a filter has kept it back, the row is
-    /// gone.
+    /// Converts a changelog batch to upserts. An update-before is dropped if the update-after for the same key follows
+    /// it directly. Otherwise, for example if a filter removed the update-after, it becomes a delete.
     ///
     /// # Errors
-    /// `INTERNAL` if the batch does not fit together.
+    /// `INTERNAL` if the batch is inconsistent.
     pub(crate) fn new(batch: &Batch, keys: Vec<Option<Vec<u8>>>) -> Result<Self> {
         let Some(ops) = batch.ops.as_deref() else {
             return Ok(Self { batch: batch.clone(), keys, deletes: None });
@@ -112,7 +112,7 @@ impl Upserts {
     }
 }
 
-/// Which rows are there behind their change: an insert, and the new version of an updated row.
+/// Returns a mask of the inserts and update-afters.
 fn live(rows: &RecordBatch, ops: Option<&[u8]>) -> BooleanBuffer {
     let lives = |op: u8| op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
     match ops {
@@ -121,7 +121,7 @@ fn live(rows: &RecordBatch, ops: Option<&[u8]>) -> BooleanBuffer {
     }
 }
 
-/// What happens to each row, in the words for one that comes and one that goes.
+/// Returns each row's operation name: `comes` for an added row, and `goes` for a retracted one.
 fn words(live: &BooleanBuffer, [comes, goes]: [&str; 2]) -> StringArray {
     live.iter().map(|live| Some(if live { comes } else { goes })).collect()
 }
@@ -130,13 +130,13 @@ fn failed(error: ArrowError) -> Error {
     Error::internal("changes cannot be written").with_detail(error.to_string())
 }
 
-/// The columns of what is written of changes of such rows with `debezium-avro-confluent`.
+/// Returns the schema of the `debezium-avro-confluent` envelope for the given row schema.
 pub(crate) fn envelope_schema(rows: &Schema) -> Schema {
     let row = |name| Field::new(name, DataType::Struct(rows.fields().clone()), true);
     Schema::new(vec![row("before"), row("after"), Field::new("op", DataType::Utf8, false)])
 }
 
-/// Rows with what happens to them, as Flink's `canal-json` and `maxwell-json` write them.
+/// Wraps rows in change events, as Flink's `canal-json` and `maxwell-json` formats do.
 fn data(rows: RecordBatch, ops: Option<&[u8]>, in_lists: bool, kinds: [&str; 2]) -> Result<RecordBatch> {
     let kind = words(&live(&rows, ops), kinds);
     let row = StructArray::from(rows);
@@ -151,8 +151,8 @@ fn data(rows: RecordBatch, ops: Option<&[u8]>, in_lists: bool, kinds: [&str; 2])
     RecordBatch::try_new(Arc::new(Schema::new(fields)), vec![data, Arc::new(kind)]).map_err(failed)
 }
 
-/// Rows as Flink's `debezium-json` writes them: an insert and the new version of an updated row as a creation, a delete and
-/// the old version as a deletion.
+/// Wraps rows in envelopes, as Flink's `debezium-json` format does. Inserts and update-afters become create events, and
+/// deletes and update-befores become delete events.
 fn envelope(rows: RecordBatch, ops: Option<&[u8]>, name: &str, kinds: [&str; 2]) -> Result<RecordBatch> {
     let live = live(&rows, ops);
     let op = words(&live, kinds);
@@ -169,7 +169,7 @@ fn envelope(rows: RecordBatch, ops: Option<&[u8]>, name: &str, kinds: [&str; 2])
     RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).map_err(failed)
 }
 
-/// Refuses batches with updates or deletes, for sinks that append.
+/// Rejects a batch that has updates or deletes, on behalf of an append-only sink.
 fn require_inserts(table: &str, batch: &Batch) -> Result<()> {
     let inserts = |ops: &[u8]| ops.iter().all(|op| *op == RowOp::Insert as u8);
     if batch.ops.as_deref().is_none_or(inserts) {

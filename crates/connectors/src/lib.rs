@@ -1,11 +1,11 @@
-//! Sources and sinks: generators, files, streams of the stream store, and sinks that print or drop.
+//! Sources and sinks: Kafka, files, the stream store, generators, and sinks that print or discard rows.
 //!
-//! Everything about a connector is in its folder: `kind` is what planning needs to know, `control` what the JobManager does for it, and the
-//! rest runs on TaskManagers. The first two belong to packages of their own, which neither planner nor JobManager links the dataflow
-//! runtime for. `CONTRIBUTING.md` says how to add one.
+//! Each connector has one directory: `kind` has its planning code, `control` has its JobManager code, and the rest runs
+//! on TaskManagers. The first two are compiled as separate crates, so that the planner and the JobManager need not link
+//! the dataflow runtime. `CONTRIBUTING.md` explains how to add a connector.
 //!
-//! A source's position counts records from the beginning of a split: reading on from any position gives exactly the
-//! records that follow it. A sink's output before a barrier is durable before the barrier is acknowledged.
+//! A source's position counts records from the start of a split, and resuming from any position yields exactly the
+//! records after it. A sink makes all output that precedes a barrier durable before the barrier is acknowledged.
 
 mod blackhole;
 mod changes;
@@ -39,7 +39,7 @@ use weir_types::connector::ConnectorKind;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-/// Every connector, as it runs.
+/// The runtime implementation of every connector.
 const CONNECTORS: &[(ConnectorKind, &dyn Runtime)] = &[
     (kinds::stream_store::KIND, &stream_store::Streams),
     (kinds::filesystem::KIND, &filesystem::Files),
@@ -54,21 +54,22 @@ const CONNECTORS: &[(ConnectorKind, &dyn Runtime)] = &[
     (kinds::client::KIND, &client::Client),
 ];
 
-/// What TaskManagers run of a connector. What it cannot do is refused when a script is planned, and here as well.
+/// The part of a connector that runs on TaskManagers. Unsupported uses are rejected during planning, and again by the
+/// default methods here.
 #[async_trait(?Send)]
 trait Runtime: Sync {
-    /// Reads the splits of one subtask.
+    /// Creates the source that reads the splits of one subtask.
     fn source(&self, context: SourceContext) -> Result<Box<dyn Source>> {
         Err(unsupported(context.spec.connector.kind, "cannot be used as a source"))
     }
 
-    /// Writes the rows of one subtask.
+    /// Creates the sink that writes the rows of one subtask.
     fn sink(&self, context: &SinkContext) -> Result<Box<dyn Sink>> {
         Err(unsupported(context.spec.connector.kind, "cannot be used as a sink"))
     }
 
-    /// Reads a table for a lookup join, and goes on telling what comes to it. Runs in a thread of its own until it returns, or until the
-    /// join has ended.
+    /// Loads a table for a lookup join, and then sends its changes. Runs on a dedicated thread until it returns or the
+    /// join ends.
     async fn look_up(&self, context: &LookupContext, _changes: &lookup::Sender) -> Result<()> {
         Err(unsupported(context.spec.table.connector.kind, "cannot be used in a lookup join"))
     }
@@ -83,7 +84,8 @@ fn runtime(kind: ConnectorKind) -> Result<&'static dyn Runtime> {
     found.map(|(_, runtime)| *runtime).ok_or_else(|| unsupported(kind, "does not run on TaskManagers"))
 }
 
-/// A table as it is opened here: with its secrets, if all that it names lies below its roots on this machine too.
+/// Checks that a table's paths are under its permitted roots on this machine too, and returns the table with its
+/// secrets resolved.
 fn opened(table: &ConnectorSpec) -> Result<ConnectorSpec> {
     bounds::check(table)?;
     secrets::resolved(table)

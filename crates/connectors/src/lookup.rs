@@ -1,6 +1,6 @@
-//! Reads the tables that lookup joins ask.
+//! Reads the tables of lookup joins.
 //!
-//! Reading and decoding happen in a thread of the join's own, so that no row waits for them.
+//! Each join reads and decodes its table on a dedicated thread, so that this work does not block row processing.
 
 use tokio::sync::mpsc;
 use weir_dataflow::ConnectorFactory;
@@ -15,17 +15,17 @@ use weir_types::snapshot::SplitPosition;
 
 use crate::{Connectors, runtime, thread};
 
-/// Changes that wait for the join.
+/// The capacity of the channel to the join, in changes.
 const CHANGES_AHEAD: usize = 8;
 const BATCH_ROWS: usize = 8192;
 
-/// Tells a join what happens to its table.
+/// Sends the changes of a lookup table to its join.
 pub(crate) type Sender = mpsc::Sender<Result<Change>>;
 
-/// Begins to read a table.
+/// Starts reading a lookup table on a new thread.
 ///
 /// # Errors
-/// `IO` if there are no threads left.
+/// `IO` if the thread cannot be spawned.
 pub(crate) fn open(context: LookupContext) -> Result<Changes> {
     let (sender, changes) = mpsc::channel(CHANGES_AHEAD);
     let io = context.io.clone();
@@ -33,13 +33,13 @@ pub(crate) fn open(context: LookupContext) -> Result<Changes> {
         io.block_on(async {
             let follow = async { runtime(context.spec.table.connector.kind)?.look_up(&context, &sender).await };
             let followed = tokio::select! {
-                // Half a table in memory is of no use to anybody, and its store may never answer.
+                // Stop as soon as the join ends: a partly loaded table is useless, and its store may never respond.
                 () = sender.closed() => return,
                 followed = follow => followed,
             };
             if let Err(mut error) = followed {
                 error.message = format!("lookup table {}: {}", context.spec.table.table, error.message);
-                // Nobody listens if the subtask was cancelled meanwhile.
+                // The receiver is gone if the subtask has been cancelled.
                 let _ = sender.send(Err(error)).await;
             }
         });
@@ -47,7 +47,7 @@ pub(crate) fn open(context: LookupContext) -> Result<Changes> {
     Ok(changes)
 }
 
-/// All rows of some splits, which end.
+/// Loads all rows of bounded splits into an index.
 pub(crate) async fn load(context: &LookupContext, splits: Vec<SplitPosition>) -> Result<Index> {
     let mut index = Index::new(&context.spec)?;
     let mut reader = Reader::new(context, splits)?;
@@ -58,10 +58,10 @@ pub(crate) async fn load(context: &LookupContext, splits: Vec<SplitPosition>) ->
     Ok(index)
 }
 
-/// A table's rows with its computed columns, less those that the join's condition leaves out.
+/// Reads a lookup table's rows, adds its computed columns, and drops the rows that the join condition excludes.
 pub(crate) struct Reader {
     source: Option<Box<dyn Source>>,
-    /// What the table computes, and then what the join keeps of it.
+    /// The table's computed columns, followed by the join's filter and projection.
     calcs: Vec<Calc>,
     warnings: SourceWarnings,
 }
@@ -88,7 +88,7 @@ impl Reader {
         Ok(Self { source, calcs, warnings: warnings.clone() })
     }
 
-    /// The next rows; none at the end.
+    /// Returns the next batch of rows, or `None` at the end of the input.
     pub(crate) async fn next(&mut self) -> Result<Option<arrow::array::RecordBatch>> {
         let Some(source) = &mut self.source else { return Ok(None) };
         loop {

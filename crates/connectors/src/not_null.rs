@@ -1,7 +1,8 @@
-//! Rows with a NULL in a column that is NOT NULL in the table: dropped before they reach the sink, and counted, where the job's options
-//! ask for that.
+//! Drops and counts rows that have a NULL in a NOT NULL column before they reach the sink, if the job's options request
+//! it.
 //!
-//! Such a row is not in the table. So the change that would make one of an older version deletes that version.
+//! For an upsert sink, an update that sets a NOT NULL column to NULL becomes a delete of its key; otherwise the old row
+//! would remain.
 
 use std::sync::Arc;
 
@@ -18,12 +19,12 @@ use weir_types::ids::BarrierId;
 use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
 
-/// See the module's documentation.
+/// A sink wrapper that drops rows that violate a NOT NULL constraint.
 pub(crate) struct DropNullRows {
     table: String,
     /// The columns that are NOT NULL.
     columns: Vec<usize>,
-    /// The table's key, if a record is the newest version of its row: that is not taken back before it is replaced.
+    /// The primary key if the sink writes upserts, which replace a row without retracting it first.
     upserted_by: Option<Vec<usize>>,
     schema: SchemaRef,
     dropped: u64,
@@ -31,7 +32,7 @@ pub(crate) struct DropNullRows {
 }
 
 impl DropNullRows {
-    /// The sink that `build` makes, or one that gets complete rows only.
+    /// Creates a sink with `build`, and wraps it if rows with NULLs must be dropped.
     pub(crate) fn around(
         mut context: SinkContext,
         build: impl FnOnce(SinkContext) -> Result<Box<dyn Sink>>,
@@ -55,7 +56,7 @@ impl DropNullRows {
         Ok(Box::new(Self { table, columns, upserted_by, schema, dropped: 0, sink: build(context)? }))
     }
 
-    /// The changes of complete rows; none: there are none.
+    /// Drops the rows that violate a constraint, or converts them to deletes. Returns `None` if no rows remain.
     fn complete(&mut self, batch: &Batch) -> Result<Option<Batch>> {
         let has = |columns: &[usize], row: usize| columns.iter().all(|column| batch.rows.column(*column).is_valid(row));
         let with = |rows: RecordBatch| RecordBatch::try_new(Arc::clone(&self.schema), rows.columns().to_vec());

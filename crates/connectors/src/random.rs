@@ -1,7 +1,7 @@
-//! Randomness as a pure function: a draw is a hash of (seed, field, event number). No state passes from event to event, so
-//! any event, and any single field of it, can be made alone.
+//! Stateless random numbers for generator sources. Each draw is a hash of (seed, field, event number), so any event,
+//! and any single field of it, can be generated independently.
 
-/// The 64-bit finaliser of SplitMix64: every input bit reaches every output bit.
+/// The 64-bit finaliser of SplitMix64, in which every input bit affects every output bit.
 fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -23,13 +23,13 @@ impl Draws {
         Self { key: mix(mix(seed.wrapping_add(STEP)).wrapping_add(field.wrapping_mul(STEP))) }
     }
 
-    /// Draws for what has this name, independent of these.
+    /// Derives an independent sequence from a name.
     pub(crate) fn named(self, name: &str) -> Self {
-        // The last part tells a name from the beginning of a longer one.
+        // The terminator distinguishes a name from the prefix of a longer name.
         name.bytes().fold(self, |draws, byte| draws.part(byte.into())).part(256)
     }
 
-    /// Draws for another purpose, independent of these.
+    /// Derives an independent sequence from a number.
     pub(crate) fn part(self, part: u64) -> Self {
         Self::new(self.key, part)
     }
@@ -46,32 +46,32 @@ impl Draws {
 pub(crate) struct Draw(pub(crate) u64);
 
 impl Draw {
-    /// Uniform in `0..bound`, from the upper half; `bound` fits 32 bits.
+    /// Returns a uniform value in `0..bound`, using the upper 32 bits. `bound` must fit in 32 bits.
     #[inline(always)]
     pub(crate) fn upper(self, bound: u64) -> u64 {
         ((self.0 >> 32) * bound) >> 32
     }
 
-    /// Uniform in `0..bound`, from the lower half; `bound` fits 32 bits.
+    /// Returns a uniform value in `0..bound`, using the lower 32 bits. `bound` must fit in 32 bits.
     #[inline(always)]
     pub(crate) fn lower(self, bound: u64) -> u64 {
         ((self.0 & 0xffff_ffff) * bound) >> 32
     }
 
-    /// Uniform from 0 to below 1.
+    /// Returns a uniform value in `0.0..1.0`.
     #[inline(always)]
     pub(crate) fn unit(self) -> f64 {
         (self.0 >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// Uniform from `min` to `max`, both of them included.
+    /// Returns a uniform value in `min..=max`.
     #[inline(always)]
     pub(crate) fn between(self, min: i64, max: i64) -> i64 {
         let count = u128::from(max.wrapping_sub(min) as u64) + 1;
         min.wrapping_add(((u128::from(self.0) * count) >> 64) as i64)
     }
 
-    /// Uniform in `0..bound`, from all bits.
+    /// Returns a uniform value in `0..bound`, using all 64 bits.
     #[inline(always)]
     pub(crate) fn below(self, bound: u64) -> u64 {
         let product = u128::from(self.0) * u128::from(bound);

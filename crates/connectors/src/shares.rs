@@ -1,22 +1,23 @@
-//! What sources that make their rows have in common: which of a subtask's splits goes on, how far, and when.
+//! Split scheduling and rate limiting for generator sources: decides which of a subtask's splits generates rows next,
+//! how many, and when.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::snapshot::SplitPosition;
 
-/// How far a split is.
+/// The progress of one split.
 #[derive(Debug)]
 pub(crate) struct Split<S> {
     pub(crate) share: S,
     pub(crate) position: u64,
-    /// Exclusive; `u64::MAX` if there is none.
+    /// The exclusive end position, or `u64::MAX` if the split is unbounded.
     end: u64,
     is_reported: bool,
 }
 
 impl<S> Split<S> {
-    /// A split where a snapshot left it. Where it ends by the table's options counts if the snapshot does not say.
+    /// Creates a split that resumes at `at`. `end` comes from the table's options, and applies only if `at` has no end.
     pub(crate) fn new(share: S, at: &SplitPosition, end: Option<u64>) -> Self {
         let end = if at.finished { at.offset } else { at.end.or(end).unwrap_or(u64::MAX) };
         Self { share, position: at.offset, end, is_reported: false }
@@ -30,32 +31,33 @@ pub(crate) struct Splits<S> {
     io: tokio::runtime::Handle,
 }
 
-/// What is to be done next; splits by their index.
+/// The source's next action. Splits are identified by their index.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Say that a split has ended.
+    /// Report that the split has finished.
     Finish(usize),
-    /// Make rows of a split, of those before a position.
+    /// Generate rows for the split, up to but excluding the given position.
     Make(usize, u64),
-    /// All have ended.
+    /// All splits have finished.
     End,
 }
 
 impl<S> Splits<S> {
-    /// Splits of a table that has `count` of them, and this many rows a second over all; none: as fast as possible.
+    /// Creates the scheduler for a subtask's splits. `count` is the table's total number of splits, and `rate` is the
+    /// limit in rows per second across all of them, or `None` for no limit.
     pub(crate) fn new(all: Vec<Split<S>>, count: u64, rate: Option<u64>, io: tokio::runtime::Handle) -> Self {
         let positions = || all.iter().map(|split| split.position).collect();
         let pace = rate.map(|rate| Pace { rate, count, started: None, positions: positions() });
         Self { all, pace, io }
     }
 
-    /// The next step. Waits until it is due.
+    /// Returns the next action, after waiting until the rate limit allows it.
     pub(crate) async fn next(&mut self) -> Step {
         if let Some(index) = self.all.iter().position(|split| !split.is_reported && split.position >= split.end) {
             self.all[index].is_reported = true;
             return Step::Finish(index);
         }
-        // The one that is furthest behind, so that event time advances evenly.
+        // Choose the split with the lowest position, so that event time advances evenly.
         let unfinished = self.all.iter().enumerate().filter(|(_, split)| split.position < split.end);
         let Some((index, split)) = unfinished.min_by_key(|(_, split)| split.position) else { return Step::End };
         let limit = match &mut self.pace {
@@ -66,7 +68,7 @@ impl<S> Splits<S> {
     }
 }
 
-/// How long after the first row a row is due, at so many rows a second.
+/// Returns the milliseconds between the first row and row `number`, at `rate` rows per second.
 pub(crate) fn elapsed_ms(number: u64, rate: u64) -> i64 {
     let elapsed = match number.checked_mul(1000) {
         Some(thousandfold) => thousandfold / rate,
@@ -75,20 +77,20 @@ pub(crate) fn elapsed_ms(number: u64, rate: u64) -> i64 {
     i64::try_from(elapsed).unwrap_or(i64::MAX)
 }
 
-/// Holds the rows of every split to its share of a rate.
+/// Limits each split to an equal fraction of the table's rate.
 struct Pace {
     rate: u64,
     count: u64,
-    /// When this attempt began to emit, and each split's position then.
+    /// When this attempt started emitting. `positions` holds each split's position at that time.
     started: Option<Instant>,
     positions: Vec<u64>,
 }
 
-/// Rows are released in portions of about this time.
+/// The minimum wait between releases of rows.
 const PACE_STEP: Duration = Duration::from_millis(10);
 
 impl Pace {
-    /// Waits until the split may go on; returns the position it may go to.
+    /// Waits until the split may emit more rows, and returns the position up to which it may advance.
     async fn allowed(&mut self, io: &tokio::runtime::Handle, index: usize, position: u64) -> u64 {
         let started = *self.started.get_or_insert_with(Instant::now);
         loop {
@@ -104,10 +106,11 @@ impl Pace {
         }
     }
 
-    /// The position that the split may go to so long after the start; or else when it may go on.
+    /// Returns the position that the split may reach after `elapsed`. If no row is due yet, returns `Err` with the time
+    /// since the start at which to check again.
     fn portion(&self, elapsed: Duration, index: usize, position: u64) -> Result<u64, Duration> {
         let done = position - self.positions[index];
-        // One of so many splits has as many rows in so many seconds as all of them have in one.
+        // Each split emits `rate` rows in `count` seconds.
         let rows = u128::from(self.rate);
         let within_ns = u128::from(self.count) * 1_000_000_000;
         let emitted = u64::try_from(elapsed.as_nanos().saturating_mul(rows) / within_ns).unwrap_or(u64::MAX);

@@ -1,4 +1,4 @@
-//! What the tests of sources and sinks share.
+//! Shared helpers for the tests of sources and sinks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

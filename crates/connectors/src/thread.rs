@@ -1,13 +1,13 @@
-//! Threads for reading that lasts as long as a job, or waits as long as its rows do.
+//! Dedicated threads for readers that live as long as their job, or that block under backpressure.
 //!
-//! A runtime's blocking threads are few, and addresses are looked up on them as well: whoever held one for so long would
-//! keep other jobs waiting, and in the end for ever.
+//! The runtime's blocking pool is small, and also resolves host names. Long-lived readers would exhaust it and stall
+//! other jobs indefinitely.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use weir_types::{Error, Result};
 
-/// Runs `work` in a thread of its own, which ends with it.
+/// Runs `work` on a new, detached thread.
 ///
 /// # Errors
 /// `IO` if the thread cannot be started.
@@ -16,10 +16,10 @@ pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<
     started.map(drop).map_err(|error| Error::io(format!("could not start a thread for {name}"), &error))
 }
 
-/// Makes an error of a panic: a reader that just stops would be taken to have come to its end.
+/// Runs `work` and converts a panic to an error, so that a crashed reader is not mistaken for the end of its input.
 ///
 /// # Errors
-/// That of `work`, or `INTERNAL`.
+/// The error of `work`, or `INTERNAL` if it panics.
 pub(crate) fn guarded(work: impl FnOnce() -> Result<()>) -> Result<()> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(Error::internal("the reader thread panicked")))
 }

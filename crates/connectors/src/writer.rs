@@ -1,9 +1,9 @@
-//! A queue between a sink on the compute thread and its output on the io runtime.
+//! A queue between a sink on the compute thread and its output on the I/O runtime.
 //!
-//! What a sink queues is written in order; a preparation covers everything queued before it. The queue is bounded by
-//! [`Writer::ready`], which waits until the output has started and the queue is within its limit. A chain asks before every step, so
-//! at most one step's output comes on top. The limit follows the output's throughput (see [`weir_types::debloat`]). Dropping the writer
-//! stops the output where it is: a cancelled attempt writes nothing more.
+//! Batches are written in order, and a prepare request covers everything queued before it. [`Writer::ready`] applies
+//! backpressure: it waits until the output has started and the queue is within its limit. A chain calls it before every
+//! step, so the queue exceeds the limit by at most one step's output. The limit adapts to the output's throughput (see
+//! [`weir_types::debloat`]). Dropping the writer aborts the output, so a cancelled attempt writes nothing more.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,45 +19,47 @@ use weir_types::ids::BarrierId;
 use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Error, Result};
 
-/// The bytes that may wait to be written, for the slowest and for the fastest outputs.
+/// The limit on queued bytes for the slowest and for the fastest outputs.
 const QUEUED_BYTES_MIN: usize = 4 << 10;
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
 /// The number of prepared transactions that may wait for a snapshot to complete. Each failed snapshot adds one.
 const UNCOMMITTED_MAX: usize = 1024;
 
-/// Where pieces go.
+/// The destination of a sink's encoded batches.
 #[async_trait]
 pub(crate) trait Output: Send + 'static {
-    /// What one batch was encoded to.
+    /// One encoded batch.
     type Piece: Send + 'static;
 
-    /// Called once, before anything else: whatever would fail at the first piece anyway fails here.
+    /// Called once, before any other method. Should report the errors that the first write would otherwise hit.
     async fn start(&mut self) -> Result<()>;
 
-    /// Writes one piece.
+    /// Writes one encoded batch.
     async fn write(&mut self, piece: Self::Piece) -> Result<()>;
 
     /// Makes everything written so far durable. An exactly-once output returns the handle of the transaction that it has prepared.
     async fn prepare(&mut self, at: BarrierId) -> Result<Option<String>>;
 
-    /// The snapshot of this barrier is complete: what was prepared until then is committed by others.
+    /// Called when the snapshot of this barrier is complete. The JobManager, not the output, commits the transactions
+    /// prepared up to it.
     fn committed(&mut self, _at: BarrierId) {}
 
-    /// When something that was written is to go on, if it waits for a time and nothing else comes.
+    /// Returns when buffered data must be flushed if no further command arrives, or `None` if there is no such
+    /// deadline.
     fn due(&self) -> Option<Instant> {
         None
     }
 
-    /// That time has come.
+    /// Called when the deadline returned by `due` has passed.
     async fn on_due(&mut self) -> Result<()> {
         Ok(())
     }
 }
 
-/// Where pieces go by calls that block.
+/// An output whose methods block.
 pub(crate) trait BlockingOutput: Send + 'static {
-    /// What one batch was encoded to.
+    /// One encoded batch.
     type Piece: Send + 'static;
 
     /// Called once, before anything else.
@@ -65,14 +67,14 @@ pub(crate) trait BlockingOutput: Send + 'static {
         Ok(())
     }
 
-    /// Writes one piece.
+    /// Writes one encoded batch.
     fn write(&mut self, piece: Self::Piece) -> Result<()>;
 
     /// See [`Output::prepare`].
     fn prepare(&mut self, at: BarrierId) -> Result<Option<String>>;
 }
 
-/// Makes the calls of a [`BlockingOutput`] on blocking threads. It is away while a call is under way.
+/// Runs the methods of a [`BlockingOutput`] on the blocking pool. The field is `None` while a call is in progress.
 pub(crate) struct Blocking<O>(Option<O>);
 
 impl<O: BlockingOutput> Blocking<O> {
@@ -150,20 +152,20 @@ impl<P: Send + 'static> Writer<P> {
         Self { commands, shared, task: task.abort_handle() }
     }
 
-    /// Queues a piece of so many bytes.
+    /// Queues an encoded batch of size `bytes`.
     ///
     /// # Errors
-    /// What the output failed with earlier.
+    /// The output's error, if it has failed.
     pub(crate) fn write(&self, piece: P, bytes: usize) -> Result<()> {
         self.check()?;
         self.shared.queued_bytes.fetch_add(bytes, Ordering::AcqRel);
         self.commands.send(Command::Write { piece, bytes }).map_err(|_| failure(&self.shared))
     }
 
-    /// Waits until the output has started and the queue has room. Cancel safe.
+    /// Waits until the output has started and the queue is within its limit. Cancel-safe.
     ///
     /// # Errors
-    /// What the output failed with earlier.
+    /// The output's error, if it has failed.
     pub(crate) async fn ready(&self) -> Result<()> {
         loop {
             self.check()?;
@@ -172,12 +174,12 @@ impl<P: Send + 'static> Writer<P> {
             if started && self.shared.queued_bytes.load(Ordering::Acquire) <= limit {
                 return Ok(());
             }
-            // A permit is kept for the next waiter, so that a notice between the check and the wait is not lost.
+            // `Notify` stores a permit, so a notification between the check and the wait is not lost.
             self.shared.room.notified().await;
         }
     }
 
-    /// Queues a preparation; the future resolves when it is done.
+    /// Queues a prepare request. The future resolves when the output has carried it out.
     pub(crate) fn prepare(&self, at: BarrierId) -> impl Future<Output = Result<Option<Vec<u8>>>> + Send + use<P> {
         let (done, outcome) = oneshot::channel();
         let shared = Arc::clone(&self.shared);
@@ -190,9 +192,9 @@ impl<P: Send + 'static> Writer<P> {
         }
     }
 
-    /// Queues the notice that a snapshot is complete.
+    /// Queues the notification that a snapshot is complete.
     pub(crate) fn committed(&self, at: BarrierId) {
-        // An output that has stopped has nothing to remember.
+        // An output that has stopped does not need the notification.
         let _stopped = self.commands.send(Command::Committed(at));
     }
 
@@ -244,7 +246,7 @@ async fn drive<P>(
             }
             Command::Prepare(at, done) => {
                 let result = output.prepare(at).await.and_then(|handle| uncommitted.add(at, handle));
-                // Nobody waits for a preparation of a subtask that was cancelled meanwhile.
+                // The receiver is gone if the subtask has been cancelled.
                 let _ = done.send(result.clone());
                 result?;
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::time::Millis;
 
-/// At most one time for each.
+/// Holds at most one deadline per key.
 #[derive(Clone, Debug)]
 pub(crate) struct Deadlines<K> {
     of: BTreeMap<K, Millis>,
@@ -18,7 +18,7 @@ impl<K> Default for Deadlines<K> {
 }
 
 impl<K: Clone + Ord> Deadlines<K> {
-    /// From now on somebody is due then, or never.
+    /// Sets the deadline of a key, or clears it if `at` is `None`.
     pub(crate) fn set(&mut self, who: &K, at: Option<Millis>) {
         if self.of.get(who).copied() == at {
             return;
@@ -32,12 +32,12 @@ impl<K: Clone + Ord> Deadlines<K> {
         }
     }
 
-    /// When somebody is due next.
+    /// Returns the earliest deadline.
     pub(crate) fn next(&self) -> Option<Millis> {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// Those who are due, in no order that means anything to them.
+    /// Returns the keys that are due at `now`, in key order rather than deadline order.
     pub(crate) fn due(&self, now: Millis) -> BTreeSet<K> {
         self.order.iter().take_while(|(at, _)| *at <= now).map(|(_, who)| who.clone()).collect()
     }

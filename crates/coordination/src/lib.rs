@@ -1,6 +1,8 @@
-//! The decisions of the JobManager as pure state machines: which snapshot goes which step, which subtask runs where, who
-//! is alive, and what is remembered. Nothing in here awaits, reads a clock or draws a random number: time and new ids are
-//! arguments, and what is to be done comes back as actions that a shell carries out.
+//! The JobManager's decision logic as pure state machines: snapshot coordination, subtask scheduling, liveness tracking
+//! and replicated metadata.
+//!
+//! This crate never awaits, reads a clock or generates a random number. The time and new ids are passed as arguments,
+//! and side effects are returned as actions for the caller's I/O layer to execute.
 
 pub mod checkpoint;
 mod deadlines;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use weir_types::ids::TaskManagerId;
 use weir_types::time::Millis;
 
-/// Last signs of life.
+/// The time of each TaskManager's last message.
 #[derive(Clone, Debug)]
 pub struct Liveness {
     timeout_ms: u64,
@@ -15,7 +15,7 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// Nobody is known yet.
+    /// Creates a tracker without any TaskManagers.
     pub fn new(timeout_ms: u64) -> Self {
         Self { timeout_ms, last_heard: BTreeMap::new() }
     }
@@ -25,30 +25,30 @@ impl Liveness {
         self.last_heard.insert(task_manager, now);
     }
 
-    /// A sign of life. One of somebody who is not watched says nothing.
+    /// Records a message from a TaskManager. Ignored if the TaskManager is not watched.
     pub fn heard(&mut self, now: Millis, task_manager: &TaskManagerId) {
         if let Some(last) = self.last_heard.get_mut(task_manager) {
             *last = now.max(*last);
         }
     }
 
-    /// Ends watching.
+    /// Stops watching a TaskManager.
     pub fn forget(&mut self, task_manager: &TaskManagerId) {
         self.last_heard.remove(task_manager);
     }
 
-    /// Milliseconds since the last sign of life.
+    /// Returns the milliseconds since a TaskManager's last message.
     pub fn silence_ms(&self, now: Millis, task_manager: &TaskManagerId) -> Option<u64> {
         self.last_heard.get(task_manager).map(|last| now.since(*last))
     }
 
-    /// Removes and returns those that have been silent for too long.
+    /// Removes and returns the TaskManagers that have timed out.
     pub fn expire(&mut self, now: Millis) -> Vec<TaskManagerId> {
         let timeout_ms = self.timeout_ms;
         self.last_heard.extract_if(.., |_, last| now.since(*last) >= timeout_ms).map(|(id, _)| id).collect()
     }
 
-    /// When [`Liveness::expire`] may next find somebody.
+    /// Returns the earliest time at which [`Liveness::expire`] can return a TaskManager.
     pub fn next_deadline(&self) -> Option<Millis> {
         self.last_heard.values().min().map(|last| last.plus(self.timeout_ms))
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use weir_types::ids::JobId;
 
-/// One value for each job.
+/// A map from job id to value that tracks mutable access.
 #[derive(Clone, Debug)]
 pub(crate) struct Watched<V> {
     of: BTreeMap<JobId, V>,
@@ -39,7 +39,7 @@ impl<V> Watched<V> {
         self.of.values()
     }
 
-    /// One to be changed.
+    /// Returns a mutable reference to a job's value, and marks the job as changed.
     pub(crate) fn get_mut(&mut self, job: &JobId) -> Option<&mut V> {
         let value = self.of.get_mut(job)?;
         if !self.changed.contains(job) {
@@ -48,7 +48,7 @@ impl<V> Watched<V> {
         Some(value)
     }
 
-    /// All of them, to be changed.
+    /// Iterates mutably over all values, and marks every job as changed.
     pub(crate) fn iter_mut(&mut self) -> btree_map::IterMut<'_, JobId, V> {
         self.changed.extend(self.of.keys().cloned());
         self.of.iter_mut()
@@ -64,7 +64,7 @@ impl<V> Watched<V> {
         self.of.remove(job)
     }
 
-    /// Those that may have changed since this was asked for last.
+    /// Returns the jobs that may have changed since the last call.
     pub(crate) fn take_changed(&mut self) -> BTreeSet<JobId> {
         std::mem::take(&mut self.changed)
     }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Where operators read processing time.
+/// The source of processing time for operators.
 #[derive(Clone, Debug, Default)]
 pub enum Clock {
-    /// Off the machine.
+    /// The system clock.
     #[default]
     Machine,
-    /// Off a hand that somebody else moves.
+    /// A manually controlled clock.
     Hand(Arc<AtomicI64>),
 }
 

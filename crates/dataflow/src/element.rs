@@ -13,7 +13,7 @@ use weir_state::nested;
 use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
 
-/// The change that a row stands for.
+/// The kind of change that a row represents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum RowOp {
@@ -21,23 +21,23 @@ pub enum RowOp {
     Insert = 0,
     /// `-U`: the old version of a row that changes.
     UpdateBefore = 1,
-    /// `+U`: its new version.
+    /// `+U`: the new version of a row that changes.
     UpdateAfter = 2,
     /// `-D`
     Delete = 3,
 }
 
-/// Rows with the change that each stands for.
+/// A batch of rows, each with its change kind.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// The rows; never empty.
     pub rows: RecordBatch,
-    /// One [`RowOp`] per row as its number; none: all of them are inserts.
+    /// The [`RowOp`] discriminant of each row, or `None` if all rows are inserts.
     pub ops: Option<ScalarBuffer<u8>>,
 }
 
 impl Batch {
-    /// Rows that are all inserts.
+    /// Creates a batch in which all rows are inserts.
     pub fn inserts(rows: RecordBatch) -> Self {
         Self { rows, ops: None }
     }
@@ -52,7 +52,7 @@ impl Batch {
         self.len() == 0
     }
 
-    /// Bytes that the rows take, those of other slices of the same buffers left out.
+    /// Returns the size of the rows in bytes, excluding the parts of shared buffers that are outside this slice.
     pub fn bytes(&self) -> usize {
         let rows: usize = self.rows.columns().iter().map(|column| array_bytes(&column.to_data())).sum();
         rows + self.ops.as_ref().map_or(0, |ops| ops.len())
@@ -63,7 +63,7 @@ impl Batch {
         row_bytes(self.rows.columns(), self.len())
     }
 
-    /// Some rows, without copying them.
+    /// Returns a zero-copy slice of the batch.
     #[must_use]
     pub fn slice(&self, start: usize, rows: usize) -> Self {
         Self { rows: self.rows.slice(start, rows), ops: self.ops.as_ref().map(|ops| ops.slice(start, rows)) }
@@ -81,7 +81,7 @@ impl Batch {
         (rows_max - usize::from(splits_update)).max(1)
     }
 
-    /// All rows of `batches`, which must not be empty, in order.
+    /// Concatenates `batches`, which must not be empty.
     ///
     /// # Errors
     /// `INTERNAL` if the schemas differ.
@@ -104,7 +104,7 @@ impl Batch {
         Ok(Self { rows, ops })
     }
 
-    /// The same rows with string and binary views that hold on to no bytes but their own.
+    /// Compacts string and binary view columns, so that their buffers retain only the bytes of these rows.
     ///
     /// # Errors
     /// `INTERNAL` if a column cannot be rebuilt.
@@ -118,7 +118,8 @@ impl Batch {
         Ok(Self { rows, ops: self.ops })
     }
 
-    /// The same rows, whose nested values are as state gives them back: so they are taken back as they were passed on.
+    /// Normalises nested values to the form that state stores, so that a later retraction equals the row that was
+    /// emitted.
     ///
     /// # Errors
     /// `UNSUPPORTED` for values that state cannot hold.
@@ -133,7 +134,7 @@ impl Batch {
         Ok(Self { rows, ops: self.ops })
     }
 
-    /// The ops as an array, for kernels.
+    /// Returns the ops as an array, for use with Arrow kernels.
     pub fn ops_array(&self) -> Option<UInt8Array> {
         self.ops.clone().map(|ops| UInt8Array::new(ops, None))
     }
@@ -144,7 +145,8 @@ impl Batch {
 pub struct Watermark(pub i64);
 
 impl Element {
-    /// Rows whose partition had passed this event time before them; [`Watermark::MIN`]: none of them is behind it.
+    /// Creates a data element. `passed` is the watermark that the rows' source partition had reached before them;
+    /// [`Watermark::MIN`] means that none of them is late.
     pub fn rows(batch: Batch, passed: Watermark) -> Self {
         if passed == Watermark::MIN { Self::Batch(batch) } else { Self::Late { batch, passed } }
     }
@@ -175,41 +177,42 @@ impl Element {
 }
 
 impl Watermark {
-    /// Before the first watermark.
+    /// The value before the first watermark.
     pub const MIN: Self = Self(i64::MIN);
     /// The end of a bounded input: every timer fires.
     pub const MAX: Self = Self(i64::MAX);
 
-    /// The watermark that stays so many milliseconds behind this one; nothing stays behind the end.
+    /// Returns this watermark held back by `delay_ms`. `MAX` is never held back.
     #[must_use]
     pub fn behind(self, delay_ms: i64) -> Self {
         if self == Self::MAX { self } else { Self(self.0.saturating_sub(delay_ms)) }
     }
 }
 
-/// One thing in a channel.
+/// A stream element in a channel.
 #[derive(Clone, Debug)]
 pub enum Element {
     /// Rows.
     Batch(Batch),
-    /// Rows some of which may be late: each is judged by the event time that its partition had passed before it.
+    /// Rows that may be late. Lateness is judged by the watermark that their source partition had reached before them.
     Late {
         /// The rows.
         batch: Batch,
-        /// That event time.
+        /// The source partition's watermark before these rows.
         passed: Watermark,
     },
     /// Event time has advanced; an idle channel becomes active again.
     Watermark(Watermark),
-    /// The channel brings no rows for now: its watermark is left out of the minimum.
+    /// The channel is idle, so its watermark is excluded from the minimum.
     Idle,
     /// A snapshot's barrier.
     Barrier(Barrier),
-    /// Nothing follows.
+    /// The end of the input. No element follows.
     EndOfInput,
 }
 
-/// Bytes that each row of these columns takes, about: those of texts and lists are counted, and all else is shared out evenly.
+/// Estimates the size of each row in bytes. Strings, binary values and lists are measured per row, and the size of
+/// other columns is divided evenly.
 pub(crate) fn row_bytes(columns: &[ArrayRef], rows: usize) -> Vec<u32> {
     let mut bytes = vec![0_u32; rows];
     let mut even = 0;
@@ -235,14 +238,14 @@ pub(crate) fn row_bytes(columns: &[ArrayRef], rows: usize) -> Vec<u32> {
     bytes
 }
 
-/// Adds to the bytes of each row those of so many elements.
+/// Adds each row's length, multiplied by `each`, to its size.
 fn add(bytes: &mut [u32], lengths: impl Iterator<Item = usize>, each: usize) {
     for (bytes, length) in bytes.iter_mut().zip(lengths) {
         *bytes = bytes.saturating_add(u32::try_from(length.saturating_mul(each)).unwrap_or(u32::MAX));
     }
 }
 
-/// Bytes of a slice; for views, the buffers that they hold on to.
+/// Returns the size of an array slice in bytes. For view arrays, this includes all data buffers that they retain.
 pub(crate) fn array_bytes(data: &ArrayData) -> usize {
     data.get_slice_memory_size().unwrap_or_else(|_| data.get_array_memory_size()) + view_bytes(data)
 }

@@ -26,24 +26,24 @@ pub use runtime::{
 };
 use weir_types::Result;
 
-/// Builds connectors; `weir-connectors` implements it, tests bring their own.
+/// Creates connectors. `weir-connectors` implements it, and tests provide their own implementations.
 pub trait ConnectorFactory: Send + Sync {
-    /// The source of a scan.
+    /// Creates the source of a scan.
     ///
     /// # Errors
-    /// If options or splits do not fit.
+    /// If the options or splits are invalid.
     fn source(&self, context: source::SourceContext) -> Result<Box<dyn source::Source>>;
 
-    /// The sink of a table.
+    /// Creates the sink of a table.
     ///
     /// # Errors
-    /// If options or schema do not fit.
+    /// If the options or the schema are invalid.
     fn sink(&self, context: sink::SinkContext) -> Result<Box<dyn sink::Sink>>;
 
-    /// Begins to read a table that a lookup join asks.
+    /// Starts reading the table of a lookup join.
     ///
     /// # Errors
-    /// If such tables cannot be read.
+    /// If the table cannot be used for lookups.
     fn lookup(&self, context: lookup::LookupContext) -> Result<lookup::Changes> {
         Err(weir_types::Error::internal(format!("nothing reads the lookup table {}", context.spec.table.table)))
     }

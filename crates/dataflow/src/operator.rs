@@ -107,7 +107,7 @@ pub struct Spillable {
 /// ```text
 /// restore(rows)                    once per batch of stored rows,
 /// make_room() -> Done                each followed by a chance to spill
-/// restored(horizon)                all keys are complete
+/// finish_restore(horizon)          all keys are complete
 /// make_room() -> Done
 ///
 /// fetch(0, batch) -> batch.len()   a batch arrives, and its state is in memory

@@ -12,7 +12,7 @@ use arrow::compute::{self, FilterBuilder, FilterPredicate};
 use arrow::error::{ArrowError, Result};
 use weir_types::copy::{BLOCK, append};
 
-/// The values of these rows; null where a number is.
+/// Returns the values at the indices `rows`. A null index yields a null.
 pub(crate) fn take(column: &ArrayRef, rows: &UInt32Array) -> Result<ArrayRef> {
     let Some(texts) = short_texts(column).filter(|_| rows.null_count() == 0) else {
         return compute::take(column, rows, None);
@@ -23,12 +23,12 @@ pub(crate) fn take(column: &ArrayRef, rows: &UInt32Array) -> Result<ArrayRef> {
     copied(rows.values().iter().map(|&row| text(bytes, offsets, row as usize)), nulls)
 }
 
-/// These rows of all columns.
+/// Returns the given rows of a batch.
 pub(crate) fn take_rows(batch: &RecordBatch, rows: &UInt32Array) -> Result<RecordBatch> {
     with_columns(batch, rows.len(), |column| take(column, rows))
 }
 
-/// Values out of two columns of one type, each told by the number of its column and its row.
+/// Picks values from two columns of the same type. Each pick is a column index and a row index.
 pub(crate) fn interleave(columns: [&ArrayRef; 2], picks: &[(usize, usize)]) -> Result<ArrayRef> {
     let [Some(first), Some(second)] = columns.map(short_texts) else {
         return compute::interleave(&columns.map(AsRef::as_ref), picks);
@@ -41,15 +41,16 @@ pub(crate) fn interleave(columns: [&ArrayRef; 2], picks: &[(usize, usize)]) -> R
     copied(picks.iter().map(|&(column, row)| text(both[column].0, both[column].1, row)), nulls)
 }
 
-/// The rows that a mask without nulls lets pass.
+/// A filter that is compiled from a mask without nulls.
 pub(crate) struct Filter {
     predicate: FilterPredicate,
-    /// From the first row of each up to, not including, the second; none unless there are texts, and four rows in five pass.
+    /// The half-open ranges of selected rows. Present only if the batch has string columns and at least 80% of its rows
+    /// pass.
     runs: Option<Vec<(usize, usize)>>,
 }
 
 impl Filter {
-    /// For the columns of this batch.
+    /// Creates a filter that is optimised for the columns of `batch`.
     pub(crate) fn new(mask: &BooleanArray, batch: &RecordBatch) -> Self {
         let builder = FilterBuilder::new(mask);
         let predicate = if batch.num_columns() > 1 { builder.optimize() } else { builder }.build();
@@ -58,7 +59,7 @@ impl Filter {
         Self { predicate, runs: (has_texts && are_long).then(|| mask.values().set_slices().collect()) }
     }
 
-    /// Of all columns of the batch.
+    /// Filters all columns of a batch.
     pub(crate) fn rows(&self, batch: &RecordBatch) -> Result<RecordBatch> {
         with_columns(batch, self.predicate.count(), |column| match column.as_string_opt().zip(self.runs.as_ref()) {
             Some((texts, runs)) => self.texts(texts, runs),
@@ -66,7 +67,7 @@ impl Filter {
         })
     }
 
-    /// Of any column.
+    /// Filters one column of any type.
     pub(crate) fn column(&self, column: &dyn Array) -> Result<ArrayRef> {
         self.predicate.filter(column)
     }
@@ -83,7 +84,8 @@ impl Filter {
         }
         let first = from[0] as usize;
         let len = len as usize;
-        // Where rows of several kinds share a table, those of other kinds have no text in this column.
+        // Reuse the buffer if the dropped rows have no bytes in this column, as is common when several kinds of rows
+        // share a table.
         let bytes = if first + len == from[texts.len()] as usize {
             texts.values().slice_with_length(first, len)
         } else {
@@ -106,14 +108,15 @@ fn with_columns(
     RecordBatch::try_new_with_options(batch.schema(), columns, &RecordBatchOptions::new().with_row_count(Some(rows)))
 }
 
-/// The column, if it has texts most of which fit into a block. What is copied here is checked to be UTF-8 again, which Arrow spares itself.
+/// Returns the column if it has strings that mostly fit in one block. Longer strings are left to Arrow, because the
+/// copy here must revalidate UTF-8 and Arrow's does not.
 fn short_texts(column: &ArrayRef) -> Option<&StringArray> {
     let texts = column.as_string_opt::<i32>()?;
     let bytes = texts.value_offsets()[texts.len()] - texts.value_offsets()[0];
     (bytes as usize <= texts.len() * BLOCK * 3 / 4).then_some(texts)
 }
 
-/// The bytes from those of a row on, and how many are its own.
+/// Returns the buffer from the start of a row's string onward, and the length of that string.
 #[inline(always)]
 fn text<'a>(bytes: &'a [u8], offsets: &[i32], row: usize) -> (&'a [u8], usize) {
     let end = offsets[row + 1] as usize;
@@ -121,14 +124,14 @@ fn text<'a>(bytes: &'a [u8], offsets: &[i32], row: usize) -> (&'a [u8], usize) {
     (&bytes[start..], end - start)
 }
 
-/// The nulls of the rows that are selected, if there are any.
+/// Returns the null buffer of the selected rows, or `None` if none is null.
 fn nulls_of(texts: &StringArray, select: impl Fn(&BooleanArray) -> Result<ArrayRef>) -> Result<Option<NullBuffer>> {
     let Some(nulls) = texts.nulls().filter(|nulls| nulls.null_count() > 0) else { return Ok(None) };
     let valid = select(&BooleanArray::new(nulls.inner().clone(), None))?;
     Ok(Some(NullBuffer::new(valid.as_boolean().values().clone())).filter(|nulls| nulls.null_count() > 0))
 }
 
-/// A column of what [`text`] gives.
+/// Builds a string column from the slices that [`text`] returns.
 fn copied<'a>(
     texts: impl ExactSizeIterator<Item = (&'a [u8], usize)> + Clone,
     nulls: Option<NullBuffer>,

@@ -44,7 +44,7 @@ pub struct SinkContext {
     pub has_marker: bool,
     /// Whether the job takes periodic checkpoints. Without them, one transaction lasts until the job ends.
     pub has_checkpoints: bool,
-    /// Bounds the sink's buffers in time. A snapshot has to wait until they are flushed.
+    /// Limits the sink's buffers by the time needed to flush them, because a snapshot must wait for the flush.
     pub debloat: DebloatTarget,
 }
 

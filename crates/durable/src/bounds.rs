@@ -11,35 +11,35 @@ use std::path::{Component, Path, PathBuf};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-/// The option with a table's roots, one a line. No script can give it.
+/// The table option that lists the permitted roots, one per line. A script cannot set it.
 pub const ROOTS: &str = "$roots";
 
-/// Directories that paths lie below; without any they may lie anywhere.
+/// The root directories under which paths are permitted. If there are none, all paths are permitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bounds(Vec<PathBuf>);
 
 impl Bounds {
-    /// Below these.
+    /// Creates bounds that permit paths under `roots`.
     pub fn new(roots: impl IntoIterator<Item = PathBuf>) -> Self {
         Self(roots.into_iter().collect())
     }
 
-    /// Those that a table was given.
+    /// Returns the bounds stored in a table's options.
     pub fn of(table: &ConnectorSpec) -> Self {
         Self::new(table.text(ROOTS).unwrap_or_default().lines().map(PathBuf::from))
     }
 
-    /// Gives them to a table.
+    /// Stores the bounds in a table's options.
     pub fn impose(&self, table: &mut ConnectorSpec) {
         table.options.insert(ROOTS.to_owned(), self.joined("\n"));
     }
 
-    /// Whether paths may lie anywhere.
+    /// Returns whether all paths are permitted.
     pub fn is_everywhere(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a path may be opened.
+    /// Checks that a path may be opened.
     ///
     /// # Errors
     /// As [`Bounds::resolve`].
@@ -47,10 +47,11 @@ impl Bounds {
         if self.is_everywhere() { Ok(()) } else { self.resolve(path).map(drop) }
     }
 
-    /// The place that a path means, which need not exist yet, if that lies below a root.
+    /// Resolves the symbolic links of a path, and returns the result if it is under a root. The path need not exist
+    /// yet.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED` if it does not, or if nobody can tell.
+    /// `PERMISSION_DENIED` if the path is outside the roots or cannot be resolved.
     pub fn resolve(&self, path: &Path) -> Result<PathBuf> {
         let is_within =
             |place: &PathBuf| self.0.iter().filter_map(|root| place_of(root)).any(|root| place.starts_with(root));
@@ -64,21 +65,22 @@ impl Bounds {
         })
     }
 
-    /// The same for a snapshot's directory, with what is in it.
+    /// Resolves a snapshot directory, and also checks the symbolic links directly inside it.
     ///
     /// # Errors
     /// As [`Bounds::resolve`].
     pub fn resolve_with_files(&self, directory: &Path) -> Result<PathBuf> {
         let place = self.resolve(directory)?;
-        // What cannot be listed fails where it is read.
+        // Ignore listing errors. They surface when the directory is read.
         let entries = std::fs::read_dir(&place).into_iter().flatten().flatten();
         let mut links = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_symlink()));
         links.try_for_each(|link| self.check(&link.path()))?;
         Ok(place)
     }
 
-    /// Whether a snapshot's directory may be opened: one that is named as below a root must still lie there, with what is in it. All others are
-    /// the cluster's own, which no root holds.
+    /// Checks that a snapshot directory may be opened. If its path is under a root, the directory and its entries must
+    /// also resolve to locations under a root. Any other directory is the cluster's own, to which the roots do not
+    /// apply.
     ///
     /// # Errors
     /// As [`Bounds::resolve`].
@@ -89,7 +91,7 @@ impl Bounds {
         if self.0.iter().any(holds) { self.resolve_with_files(directory).map(drop) } else { Ok(()) }
     }
 
-    /// Each root.
+    /// Returns the roots as strings.
     pub fn roots(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(|root| root.display().to_string())
     }
@@ -99,9 +101,11 @@ impl Bounds {
     }
 }
 
-/// A path without links: of as much of it as exists, and the rest as it is written.
+/// Canonicalises the longest existing prefix of a path and appends the rest unchanged. Returns `None` if that cannot be
+/// done safely.
 fn place_of(path: &Path) -> Option<PathBuf> {
-    // With `..`, a way out and back in would tell what lies outside. Some who read options trim them, and would open another file.
+    // With `..`, a path that leaves a root and re-enters it would reveal what exists outside. Trailing whitespace is
+    // rejected because some option readers trim it and would open a different file.
     let is_plain = path.is_absolute()
         && !path.components().any(|part| part == Component::ParentDir)
         && !path.to_string_lossy().ends_with(char::is_whitespace);
@@ -112,9 +116,9 @@ fn place_of(path: &Path) -> Option<PathBuf> {
                 Ok(place) => {
                     return Some(place.components().chain(path.strip_prefix(existing).ok()?.components()).collect());
                 }
-                // It was removed this moment.
+                // The entry was removed between the two calls.
                 Err(error) if error.kind() == ErrorKind::NotFound && found.is_ok_and(|found| !found.is_symlink()) => {}
-                // A link to nothing leads to wherever that is created.
+                // Reject a dangling link, because its target could be created anywhere.
                 Err(_) => return None,
             },
         }

@@ -10,10 +10,10 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-/// Creates a directory with whatever is missing above it, each of them durable in its parent.
+/// Creates a directory and its missing ancestors, and fsyncs the parent of each.
 ///
 /// # Errors
-/// Whatever the operating system says; some of the directories may be there then.
+/// Any I/O error. Some of the directories may have been created.
 pub fn create_directories(directory: &Path) -> io::Result<()> {
     create_directories_with(directory, sync_directory)
 }
@@ -32,19 +32,19 @@ fn create_directories_with(directory: &Path, sync: impl Fn(&Path) -> io::Result<
 /// Makes the entries of a directory durable.
 ///
 /// # Errors
-/// Whatever the operating system says.
+/// Any I/O error.
 pub fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Replaces a file by `bytes`: after a crash it is the old one or the new one, whole. Meanwhile `<name>.tmp` lies beside
-/// it; a crash may leave that behind.
+/// Atomically replaces a file with `bytes`. After a crash, the file has either the old or the new contents in full. A
+/// crash may leave the temporary file `<name>.tmp` in the same directory.
 ///
 /// # Errors
-/// Whatever the operating system says; the old file is still there then.
+/// Any I/O error. The old file is then intact, unless only the final sync of the directory failed.
 pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
-    // Opened first: where no more files may be open, nothing has been replaced yet.
+    // Open the directory first, so that running out of file descriptors fails before the file is replaced.
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let directory = parent.map(File::open).transpose()?;
     let write = || {
@@ -54,7 +54,7 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
         fs::rename(&temporary, path)
     };
     if let Err(error) = write() {
-        // A full disk must not be held full by what could not be finished.
+        // Remove the partial file, so that it does not keep a full disk full.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }

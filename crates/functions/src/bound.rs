@@ -1,7 +1,8 @@
-//! How much texts may take that are made at once.
+//! Limits the size of the string columns that functions build.
 //!
-//! Some functions make long texts of short ones. Whoever can compute a batch in parts says how much memory is there for each column on
-//! the way: what takes more fails before it has taken it, unless it is a single row's.
+//! Some functions produce long strings from short ones. A caller that can evaluate a batch in parts sets a limit for
+//! each intermediate column. A function that needs more fails before it allocates that memory, unless a single row
+//! needs it.
 
 use std::cell::Cell;
 
@@ -9,7 +10,7 @@ thread_local! {
     static TEXT_BYTES_MAX: Cell<usize> = const { Cell::new(i32::MAX as usize) };
 }
 
-/// Computes something on this thread, in which no column of texts grows on after it has come to so many bytes.
+/// Runs `compute` with a thread-local limit: no string column may grow further once it has reached `bytes`.
 pub fn bounded<T>(bytes: usize, compute: impl FnOnce() -> T) -> T {
     struct Before(usize);
     impl Drop for Before {
@@ -21,7 +22,7 @@ pub fn bounded<T>(bytes: usize, compute: impl FnOnce() -> T) -> T {
     compute()
 }
 
-/// The bound that holds now.
+/// Returns the current limit of this thread.
 pub(crate) fn text_bytes_max() -> usize {
     TEXT_BYTES_MAX.get()
 }

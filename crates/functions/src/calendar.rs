@@ -1,5 +1,6 @@
-//! Numbers that are no dates or times. Libraries that write values as text show an error's text in place of these; whoever
-//! uses one asks here first.
+//! Detects date and time values that are out of range.
+//!
+//! Formatting libraries write an error message in place of such a value, so check a column here before formatting it.
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
 use arrow::compute::{cast, max, min};
@@ -11,11 +12,11 @@ use chrono::NaiveDate;
 use crate::time::{DAY, per_second};
 use crate::types;
 
-/// Refuses a column with a value that no calendar or clock shows: nanoseconds where milliseconds were meant are a year of
-/// eight digits. Values within ROW, ARRAY and MAP count as well.
+/// Rejects a column that has an out-of-range date or time, including within ROW, ARRAY and MAP values. For example,
+/// nanoseconds that are misread as milliseconds give an eight-digit year.
 ///
 /// # Errors
-/// Names the value and its type.
+/// An error that names the value and its type.
 pub fn check(column: &dyn Array) -> Result<(), ArrowError> {
     match column.data_type() {
         DataType::Date32 | DataType::Time32(_) | DataType::Time64(_) | DataType::Timestamp(..) => check_times(column),
@@ -32,20 +33,20 @@ pub fn check(column: &dyn Array) -> Result<(), ArrowError> {
     }
 }
 
-/// What the rows have of the values that they share with others.
+/// Returns the slice of the child array `values` that `offsets` refer to.
 fn covered(offsets: &[i32], values: &ArrayRef) -> ArrayRef {
     let first = offsets.first().copied().unwrap_or(0);
     let last = offsets.last().copied().unwrap_or(0);
     values.slice(first as usize, (last - first) as usize)
 }
 
-/// The text of a value for people: what is no date or time is shown as the number that it is.
+/// Formats a value for display. An out-of-range date or time is shown as its raw number.
 pub fn shown(formatter: &ArrayFormatter<'_>, column: &dyn Array, row: usize) -> String {
     let number = || counts(column.slice(row, 1).as_ref()).map_or("?".to_owned(), |counts| counts.value(0).to_string());
     formatter.value(row).try_to_string().unwrap_or_else(|_| number())
 }
 
-/// Dates and times as the numbers that they are.
+/// Returns the raw integer values of a date or time column.
 fn counts(column: &dyn Array) -> Result<Int64Array, ArrowError> {
     let narrow = matches!(column.data_type(), DataType::Date32 | DataType::Time32(_));
     let counts = if narrow { cast(column, &DataType::Int32)? } else { cast(column, &DataType::Int64)? };
@@ -65,16 +66,16 @@ fn check_times(column: &dyn Array) -> Result<(), ArrowError> {
     }
 }
 
-/// The smallest and the largest count that is one.
+/// Returns the smallest and the largest valid raw value of a type.
 fn bounds(data_type: &DataType) -> (i64, i64) {
-    // A day on either side, so that time zones have room.
+    // Leave one day on either side for time zone offsets.
     let days = |date: NaiveDate| date.signed_duration_since(NaiveDate::default()).num_days();
     let first = days(NaiveDate::MIN) + 1;
     let last = days(NaiveDate::MAX) - 1;
     let per_day = |unit: TimeUnit| per_second(unit) * DAY;
     match data_type {
         DataType::Time32(unit) | DataType::Time64(unit) => (0, per_day(*unit) - 1),
-        // What does not fit 64 bits is no bound.
+        // If a bound exceeds 64 bits, all values on that side are valid.
         DataType::Timestamp(unit, _) => (first.saturating_mul(per_day(*unit)), last.saturating_mul(per_day(*unit))),
         _ => (first, last),
     }

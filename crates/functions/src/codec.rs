@@ -1,14 +1,15 @@
-//! Scalar expressions of job graphs: written once by the planner, read by every attempt.
+//! Encodes and decodes the scalar expressions of job graphs. The planner writes them once, and every attempt reads
+//! them.
 //!
-//! What is written has its types made explicit: reading adds no cast and looks up no overload.
+//! All types are explicit in the encoding, so decoding adds no casts and resolves no overloads.
 //!
 //! ```text
 //! WEXP VERSION MESSAGE         a weir.expression.v1.Expression; the version is one byte
 //! ```
 //!
-//! Releases before this form had DataFusion serialise expressions, and each of its releases reads its own form only. No
-//! protobuf message begins with a W, so the two are told apart. The old form is read for as long as the DataFusion that wrote
-//! it is the one that is linked.
+//! Earlier releases used DataFusion's serialisation, which only the same DataFusion release can read. The two formats
+//! are distinguishable because no protobuf message begins with `W`. The legacy format stays readable as long as Weir
+//! links the DataFusion release that wrote it.
 
 use std::sync::Arc;
 
@@ -30,12 +31,12 @@ use weir_types::{Code, Error, Result};
 use crate::operators::runnable;
 use crate::{expression, failure, registry};
 
-/// Names the encoding in a job graph.
+/// The identifier of this encoding in a job graph.
 pub const EXPRESSION_VERSION: &str = "weir 1";
 
 const MAGIC: &[u8] = b"WEXP";
 const VERSION: u8 = 1;
-/// The DataFusion that wrote the expressions of earlier releases.
+/// The version prefix of the DataFusion release that wrote the legacy format.
 const DATAFUSION_BEFORE: &str = "55.";
 
 /// Encodes an expression over columns without qualifiers.
@@ -46,15 +47,15 @@ pub fn encode_expr(expr: &Expr, text: String) -> Result<ScalarExpr> {
     let failed =
         |detail: String| Error::internal(format!("the expression {text} cannot be encoded")).with_detail(detail);
     let message = expression::to_wire(expr).map_err(|error| failed(error.message))?.encode_to_vec();
-    // Who reads it refuses what is nested deeper than it would itself.
+    // Decode the message now, because the decoder rejects expressions that are nested too deeply.
     pb::Expression::decode(&message[..]).map_err(|error| failed(error.to_string()))?;
     Ok(ScalarExpr { bytes: [MAGIC, &[VERSION], &message].concat(), text })
 }
 
-/// The logical expression, as it was planned.
+/// Decodes the logical expression that the planner wrote.
 ///
 /// # Errors
-/// `CORRUPT` if the bytes are no expression, `UNSUPPORTED` for one that this release does not know.
+/// `CORRUPT` if the bytes are not a valid expression, `UNSUPPORTED` if this release does not support it.
 pub fn decode_logical(expr: &ScalarExpr) -> Result<Expr> {
     let Some(rest) = expr.bytes.strip_prefix(MAGIC) else { return decode_before(expr, DATAFUSION_VERSION) };
     let decoded = match rest.split_first() {
@@ -73,7 +74,7 @@ pub fn decode_logical(expr: &ScalarExpr) -> Result<Expr> {
     })
 }
 
-/// What an earlier release has had DataFusion write; `linked` is the DataFusion that would read it.
+/// Decodes an expression in the legacy DataFusion format. `linked` is the version of the linked DataFusion.
 fn decode_before(expr: &ScalarExpr, linked: &str) -> Result<Expr> {
     if !linked.starts_with(DATAFUSION_BEFORE) {
         let what = format!("the expression {} is stored in a format that this release no longer supports", expr.text);
@@ -89,7 +90,7 @@ fn decode_before(expr: &ScalarExpr, linked: &str) -> Result<Expr> {
     })
 }
 
-/// The expression, ready to be evaluated over batches of the schema `input`.
+/// Decodes an expression for evaluation over batches of the schema `input`.
 ///
 /// # Errors
 /// `CORRUPT` if the bytes are not an expression of this version, or refer to columns that `input` does not have.
@@ -107,12 +108,12 @@ fn physical(expr: Expr, schema: &DFSchema) -> datafusion::common::Result<Arc<dyn
     create_physical_expr(&expr, schema, &ExecutionProps::new(), &PhysicalPlanningContext::default())
 }
 
-/// The value of an expression that reads no columns, as a job would compute it.
+/// Evaluates an expression that reads no columns, exactly as a job would.
 ///
 /// # Errors
-/// If it cannot be computed (`1 / 0`).
+/// If the evaluation fails, as for `1 / 0`.
 pub fn evaluate(expr: Expr) -> datafusion::common::Result<ScalarValue> {
-    // Evaluation needs a row, if only to count it.
+    // Evaluation needs a batch with one row, although it reads no column.
     let row = RecordBatch::try_from_iter([("row", Arc::new(NullArray::new(1)) as ArrayRef)])?;
     let value = physical(expr, &DFSchema::empty())?.evaluate(&row)?;
     match value {

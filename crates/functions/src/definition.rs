@@ -1,6 +1,6 @@
-//! What a function is: a name, a signature that says which arguments it takes and what it returns, and code over columns.
+//! The definition of a scalar function: its name, its signature and its vectorised implementation.
 //!
-//! A signature resolves before evaluation: arguments arrive with exactly the types that it asked for.
+//! The signature is resolved before evaluation, so the implementation receives arguments of exactly the declared types.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -14,37 +14,37 @@ use datafusion::logical_expr::{
 
 use crate::types;
 
-/// A kind of parameter, and with it which argument types are cast to what.
+/// A kind of parameter, which determines the accepted argument types and their implicit casts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Param {
     /// STRING.
     Text,
-    /// TINYINT, SMALLINT or INT, as INT.
+    /// TINYINT, SMALLINT or INT, cast to INT.
     Int,
-    /// Any integer, as BIGINT.
+    /// Any integer, cast to BIGINT.
     Long,
-    /// Any number, as DOUBLE.
+    /// Any number, cast to DOUBLE.
     Double,
-    /// Any number, as it is.
+    /// Any number, without a cast.
     Number,
     /// BOOLEAN.
     Bool,
     /// BYTES.
     Bytes,
-    /// STRING or BYTES, as it is.
+    /// STRING or BYTES, without a cast.
     Octets,
-    /// TIMESTAMP or TIMESTAMP_LTZ, as it is; DATE as TIMESTAMP(3).
+    /// TIMESTAMP or TIMESTAMP_LTZ without a cast, or DATE cast to TIMESTAMP(3).
     Timestamp,
-    /// DATE; TIMESTAMP is not cast.
+    /// DATE. A TIMESTAMP is not accepted.
     Date,
-    /// DATE, TIME, TIMESTAMP or TIMESTAMP_LTZ, as it is.
+    /// DATE, TIME, TIMESTAMP or TIMESTAMP_LTZ, without a cast.
     Temporal,
-    /// Anything, as it is.
+    /// Any type, without a cast.
     Any,
 }
 
 impl Param {
-    /// The type an argument of type `given` is cast to; none if it does not fit.
+    /// Returns the type to which an argument of type `given` is cast, or `None` if it is not accepted.
     pub fn accept(self, given: &DataType) -> Option<DataType> {
         let is_null = *given == DataType::Null;
         match self {
@@ -71,7 +71,7 @@ impl Param {
         }
     }
 
-    /// For messages.
+    /// Describes the parameter for error messages.
     pub fn describe(self) -> &'static str {
         match self {
             Param::Text => "STRING",
@@ -90,30 +90,30 @@ impl Param {
     }
 }
 
-/// What a function returns.
+/// The rule for a function's return type.
 pub enum Returns {
     /// Always this type.
     Always(DataType),
-    /// The type of this argument.
+    /// The type of the argument at this index.
     Argument(usize),
-    /// Computed from the types of the (cast) arguments; none if they do not fit together.
+    /// Computed from the argument types after casting. The function returns `None` if they are incompatible.
     Computed(fn(&[DataType]) -> Option<DataType>),
 }
 
-/// Which arguments a function takes.
+/// The parameters and the return type of a function.
 pub struct Signature {
-    /// In order.
+    /// The parameters, in order.
     pub params: &'static [Param],
-    /// How many of them must be given.
+    /// The number of required parameters.
     pub required: usize,
-    /// Whether the last one may be repeated.
+    /// Whether the last parameter may be repeated.
     pub variadic: bool,
-    /// The result.
+    /// The return type.
     pub returns: Returns,
 }
 
 impl Signature {
-    /// The types the arguments are cast to, and the result's; none if they do not fit.
+    /// Returns the types to which the arguments are cast and the return type, or `None` if the arguments do not match.
     pub fn resolve(&self, given: &[DataType]) -> Option<(Vec<DataType>, DataType)> {
         if given.len() < self.required || (!self.variadic && given.len() > self.params.len()) {
             return None;
@@ -132,7 +132,7 @@ impl Signature {
         Some((cast, result))
     }
 
-    /// `(STRING, INT [, INT])`, for messages.
+    /// Formats the parameters for error messages, for example `(STRING, INT [, INT])`.
     pub fn describe(&self) -> String {
         let mut text = String::from("(");
         for (index, param) in self.params.iter().enumerate() {
@@ -156,30 +156,32 @@ impl Signature {
 pub enum Nulls {
     /// If an argument is null, and only then.
     Propagate,
-    /// Also without a null argument (a text that does not parse).
+    /// Even if no argument is null, for example for a string that does not parse.
     Maybe,
     /// Never.
     Never,
 }
 
-/// Whether the values of a row can make a function fail. What nobody has looked at can: whoever moves or shares a part of an
-/// expression asks, and a part that can fail stays behind what protects it.
+/// Whether input values can make a function fail. A function is assumed to be fallible unless it is marked otherwise.
+///
+/// Optimisations that move or share subexpressions check this, so that a fallible call stays guarded by its conditions.
 #[derive(Clone, Copy)]
 pub enum Fails {
-    /// For some values.
+    /// The function may fail for some values.
     Maybe,
-    /// For none.
+    /// The function never fails.
     Never,
-    /// For some, unless this holds for the constants among its arguments: a pattern that is one was checked when it was planned.
+    /// The function may fail unless this predicate holds for its constant arguments. For example, the planner has
+    /// already validated a constant pattern.
     Unless(fn(&[Option<&ScalarValue>]) -> bool),
 }
 
-/// Code of a function: arguments as the signature cast them.
+/// The implementation of a function. Its arguments are already cast according to the signature.
 pub type Eval = fn(&Arguments<'_>) -> Result<ColumnarValue>;
 
-/// A function.
+/// The definition of a scalar function.
 pub struct Definition {
-    /// Lower case. Those that begin with `$` are the planner's own and cannot be called by name.
+    /// The name, in lower case. Names that begin with `$` are internal to the planner and cannot be called from SQL.
     pub name: &'static str,
     /// Other names, lower case.
     pub aliases: &'static [&'static str],
@@ -187,28 +189,29 @@ pub struct Definition {
     pub signature: Signature,
     /// When the result can be null.
     pub nulls: Nulls,
-    /// Evaluated anew each time, never folded.
+    /// Whether the function must be evaluated for every call and is never constant-folded.
     pub volatile: bool,
     /// Whether it can fail.
     pub fails: Fails,
-    /// The code.
+    /// The implementation.
     pub eval: Eval,
 }
 
 impl Definition {
-    /// The same function, which fails for no values.
+    /// Marks the function as infallible.
     pub(crate) const fn never_fails(mut self) -> Self {
         self.fails = Fails::Never;
         self
     }
 
-    /// The same function, which fails for no values if its constants are such.
+    /// Marks the function as infallible if `harmless` holds for its constant arguments.
     pub(crate) const fn fails_unless(mut self, harmless: fn(&[Option<&ScalarValue>]) -> bool) -> Self {
         self.fails = Fails::Unless(harmless);
         self
     }
 
-    /// Whether values can make a call fail that has these constants among its arguments.
+    /// Returns whether a call can fail for some input. `constants` has the value of each constant argument, and `None`
+    /// for the others.
     pub fn can_fail(&self, constants: &[Option<&ScalarValue>]) -> bool {
         match self.fails {
             Fails::Maybe => true,
@@ -218,7 +221,7 @@ impl Definition {
     }
 }
 
-/// Whether the second argument is a constant text, which the planner has checked.
+/// Returns whether the second argument is a non-empty constant string, which the planner has validated.
 pub(crate) fn has_pattern(constants: &[Option<&ScalarValue>]) -> bool {
     let text = |constant: &ScalarValue| constant.try_as_str().flatten().is_some_and(|text| !text.is_empty());
     constants.get(1).copied().flatten().is_some_and(text)
@@ -228,17 +231,17 @@ pub(crate) fn has_pattern(constants: &[Option<&ScalarValue>]) -> bool {
 pub struct Arguments<'a> {
     /// One per argument: a column, or one value for all rows.
     pub values: &'a [ColumnarValue],
-    /// Rows of the batch.
+    /// The number of rows in the batch.
     pub rows: usize,
     /// Type of the result.
     pub result: &'a DataType,
 }
 
 impl Arguments<'_> {
-    /// The argument as a column.
+    /// Returns an argument as a column.
     ///
     /// # Errors
-    /// If a constant cannot be repeated.
+    /// If the argument is missing, or a constant cannot be repeated.
     pub fn array(&self, index: usize) -> Result<ArrayRef> {
         match self.values.get(index) {
             Some(value) => value.to_array(self.rows),
@@ -246,10 +249,10 @@ impl Arguments<'_> {
         }
     }
 
-    /// The argument as texts.
+    /// Returns a STRING argument.
     ///
     /// # Errors
-    /// If it is missing or none.
+    /// If the argument is missing or is not a STRING.
     pub fn text(&self, index: usize) -> Result<Text<'_>> {
         match self.values.get(index) {
             Some(ColumnarValue::Scalar(ScalarValue::Utf8(value))) => Ok(Text::Constant(value.as_deref())),
@@ -260,10 +263,10 @@ impl Arguments<'_> {
         }
     }
 
-    /// The argument as bytes: of a text, those of UTF-8.
+    /// Returns a BYTES argument, or the UTF-8 bytes of a STRING argument.
     ///
     /// # Errors
-    /// If it is missing, or neither text nor bytes.
+    /// If the argument is missing or has another type.
     pub fn octets(&self, index: usize) -> Result<Octets<'_>> {
         match self.values.get(index) {
             Some(ColumnarValue::Scalar(ScalarValue::Binary(value))) => Ok(Octets::Constant(value.as_deref())),
@@ -274,10 +277,10 @@ impl Arguments<'_> {
         }
     }
 
-    /// The argument as numbers, dates or timestamps of one type.
+    /// Returns a numeric, date or timestamp argument of the primitive type `T`.
     ///
     /// # Errors
-    /// If it is missing or of another type.
+    /// If the argument is missing or has another type.
     pub fn numbers<T: ArrowPrimitiveType>(&self, index: usize) -> Result<Numbers<'_, T>> {
         match self.values.get(index) {
             Some(ColumnarValue::Array(array)) => match array.as_primitive_opt::<T>() {
@@ -295,20 +298,21 @@ impl Arguments<'_> {
         }
     }
 
-    /// Whether every argument is one value for all rows; then so is the result.
+    /// Returns whether all arguments are constants, in which case the result is a constant too.
     pub fn is_constant(&self) -> bool {
         self.values.iter().all(|value| matches!(value, ColumnarValue::Scalar(_)))
     }
 
-    /// How many rows to compute: one if all arguments are constant.
+    /// Returns the number of rows to compute, which is one if all arguments are constants.
     pub fn rows_to_compute(&self) -> usize {
         if self.is_constant() { 1 } else { self.rows }
     }
 
-    /// The result of [`Arguments::rows_to_compute`] rows.
+    /// Wraps an array of [`Arguments::rows_to_compute`] rows as the result, which is a scalar if all arguments are
+    /// constants.
     ///
     /// # Errors
-    /// If a single value cannot be taken out.
+    /// If the scalar cannot be extracted.
     pub fn finish(&self, array: ArrayRef) -> Result<ColumnarValue> {
         if self.is_constant() {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&array, 0)?));
@@ -317,17 +321,17 @@ impl Arguments<'_> {
     }
 }
 
-/// Texts: a column, or one for all rows.
+/// A string argument, which is a column or a constant.
 #[derive(Clone, Copy)]
 pub enum Text<'a> {
-    /// For all rows.
+    /// One value for all rows.
     Constant(Option<&'a str>),
-    /// One per row.
+    /// One value per row.
     Column(&'a StringArray),
 }
 
 impl<'a> Text<'a> {
-    /// The text of a row; none if it is null.
+    /// Returns the string of a row, or `None` if it is null.
     #[inline]
     pub fn get(&self, row: usize) -> Option<&'a str> {
         match self {
@@ -337,19 +341,19 @@ impl<'a> Text<'a> {
     }
 }
 
-/// Bytes: a column, or some for all rows.
+/// A binary argument, which is a column or a constant.
 #[derive(Clone, Copy)]
 pub enum Octets<'a> {
-    /// For all rows.
+    /// One value for all rows.
     Constant(Option<&'a [u8]>),
-    /// Some per row.
+    /// One value per row.
     Column(&'a BinaryArray),
-    /// Those of texts.
+    /// The UTF-8 bytes of a string argument.
     Text(Text<'a>),
 }
 
 impl<'a> Octets<'a> {
-    /// The bytes of a row; none if it is null.
+    /// Returns the bytes of a row, or `None` if it is null.
     #[inline]
     pub fn get(&self, row: usize) -> Option<&'a [u8]> {
         match self {
@@ -360,16 +364,16 @@ impl<'a> Octets<'a> {
     }
 }
 
-/// Values of a primitive type: a column, or one for all rows.
+/// An argument of a primitive type, which is a column or a constant.
 pub enum Numbers<'a, T: ArrowPrimitiveType> {
-    /// For all rows.
+    /// One value for all rows.
     Constant(Option<T::Native>),
-    /// One per row.
+    /// One value per row.
     Column(&'a arrow::array::PrimitiveArray<T>),
 }
 
 impl<T: ArrowPrimitiveType> Numbers<'_, T> {
-    /// The value of a row; none if it is null.
+    /// Returns the value of a row, or `None` if it is null.
     #[inline]
     pub fn get(&self, row: usize) -> Option<T::Native> {
         match self {
@@ -379,10 +383,10 @@ impl<T: ArrowPrimitiveType> Numbers<'_, T> {
     }
 }
 
-/// A [`Definition`] as DataFusion wants it. Two are equal if they bear the same name.
+/// Adapts a [`Definition`] to DataFusion's scalar UDF interface. Functions with the same name are equal.
 #[derive(Clone)]
 pub struct Function {
-    /// What it is.
+    /// The wrapped definition.
     pub definition: &'static Definition,
     signature: UdfSignature,
 }

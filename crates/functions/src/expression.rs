@@ -1,7 +1,7 @@
-//! Expressions as messages of `proto/stored/proto/expression.proto`, and back.
+//! Converts expressions to and from the messages of `proto/stored/proto/expression.proto`.
 //!
-//! Every variant, operator and function goes by a name of Weir's own: what a job was planned with is read by later releases,
-//! whatever the library that computes it has become by then.
+//! Weir defines its own name for every variant, operator and function, so later releases can read a stored plan however
+//! the evaluation library has changed.
 
 use arrow::datatypes::DataType;
 use datafusion::common::Column;
@@ -33,13 +33,13 @@ const OPERATORS: [(Operator, pb::Operator); 16] = [
     (Operator::StringConcat, pb::Operator::Concatenate),
 ];
 
-/// How an expression is written.
+/// Converts an expression to its message.
 ///
 /// # Errors
-/// `INTERNAL` for one that no plan has.
+/// `INTERNAL` for a kind of expression that the planner never produces.
 pub(crate) fn to_wire(expr: &Expr) -> Result<pb::Expression> {
     let kind = match expr {
-        // It has no say in the value.
+        // An alias does not affect the value.
         Expr::Alias(alias) => return to_wire(&alias.expr),
         Expr::Column(column) => Kind::Column(column.name.clone()),
         Expr::Literal(value, _) => Kind::Literal(literal::to_wire(value)?),
@@ -108,7 +108,8 @@ fn cast(expr: &Expr, to: &DataType, or_null: bool) -> Result<Kind> {
     Ok(Kind::Cast(Box::new(pb::Cast { operand: Some(boxed(expr)?), to: Some(to.into()), or_null })))
 }
 
-/// A chain of one operator has its operands side by side: messages must not nest as deeply as it is long.
+/// Flattens a chain of the same operator into one list of operands, so that a long chain does not produce deeply nested
+/// messages.
 fn operation(binary: &BinaryExpr) -> Result<pb::Operation> {
     let BinaryExpr { left, op, right } = binary;
     let name = OPERATORS.iter().find(|(known, _)| known == op).map(|(_, name)| *name);
@@ -126,10 +127,10 @@ fn operation(binary: &BinaryExpr) -> Result<pb::Operation> {
     Ok(pb::Operation { operator: name.into(), operands })
 }
 
-/// The expression that was written.
+/// Converts a message to an expression.
 ///
 /// # Errors
-/// `UNSUPPORTED` for what a later release has written and this one does not know, `CORRUPT` for what none writes.
+/// `UNSUPPORTED` for an unknown construct from a later release, `CORRUPT` for a malformed message.
 pub(crate) fn from_wire(expr: pb::Expression) -> Result<Expr> {
     Ok(match expr.kind.ok_or_else(|| unknown("expression"))? {
         Kind::Column(name) => Expr::Column(Column::new_unqualified(name)),

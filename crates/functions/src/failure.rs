@@ -1,19 +1,19 @@
-//! What a failed evaluation says to people: which value, and why; never what a library has to say about itself.
+//! Turns evaluation errors into user-facing messages that name the value and the cause, without library internals.
 
 use arrow::error::ArrowError;
 use datafusion::error::DataFusionError;
 
-/// The reason for which an expression could not be evaluated.
+/// Returns the reason why an expression could not be evaluated.
 pub fn reason(error: &DataFusionError) -> String {
     match error.find_root() {
-        // Written by the functions of this crate.
+        // These messages come from the functions of this crate.
         DataFusionError::Execution(text) => text.clone(),
         DataFusionError::ArrowError(error, _) => of_arrow(error),
         _ => DEFECT.to_owned(),
     }
 }
 
-/// For what no value of a row can cause.
+/// The message for errors that input data cannot cause.
 const DEFECT: &str = "its plan cannot be executed, which is a bug in Weir";
 
 fn of_arrow(error: &ArrowError) -> String {

@@ -1,7 +1,8 @@
-//! SQL functions with Flink's names, types and results: one registry for planner and runtime alike.
+//! SQL functions with Flink's names, types and results. The planner and the runtime share one registry of them.
 //!
-//! Invariant: whatever a job graph refers to, this build can evaluate, and it means the same as when it was planned; the
-//! planner writes only what [`codec`] reads back. All functions work on whole columns; what fails names the value.
+//! Invariant: this build can evaluate every function that a job graph refers to, with the semantics that it had when
+//! the job was planned. The planner writes only expressions that [`codec`] can decode. All functions operate on whole
+//! columns, and their errors name the offending value.
 
 pub mod calendar;
 pub mod codec;

@@ -1,6 +1,6 @@
-//! Constants in expressions: values of any type that SQL has, nested ones included, as messages and back.
+//! Converts constants of any SQL type, including nested types, to and from their messages.
 //!
-//! A value is looked at as a column of one row, so that what Arrow knows of types needs no second table here.
+//! A constant is handled as a one-row column, which avoids duplicating Arrow's knowledge of types here.
 
 use std::sync::Arc;
 
@@ -17,14 +17,14 @@ use weir_types::{Code, Error, Result};
 
 use pb::value::Value as Kind;
 
-/// How a constant is written.
+/// Converts a constant to its message.
 pub(crate) fn to_wire(value: &ScalarValue) -> Result<pb::Literal> {
     let array = value.to_array().map_err(|error| unsound(&error.to_string()))?;
     let value = value_at(array.as_ref(), 0)?;
     Ok(pb::Literal { r#type: Some(array.data_type().into()), value: Some(value) })
 }
 
-/// The constant that was written.
+/// Converts a message to a constant.
 pub(crate) fn from_wire(literal: pb::Literal) -> Result<ScalarValue> {
     let pb::Literal { r#type, value } = literal;
     let data_type = DataType::try_from(r#type.ok_or_else(|| unsound("a constant has no type"))?)?;
@@ -36,7 +36,7 @@ fn unsound(what: &str) -> Error {
     Error::new(Code::Corrupt, "a constant does not match its type").with_detail(what.to_owned())
 }
 
-/// The integer type that values of this type are kept as, if they are.
+/// Returns the integer type in which values of `data_type` are stored, if any.
 fn integer(data_type: &DataType) -> Option<DataType> {
     match data_type {
         DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::Int64 => Some(data_type.clone()),
@@ -46,7 +46,7 @@ fn integer(data_type: &DataType) -> Option<DataType> {
     }
 }
 
-/// The same bytes as another type of their width.
+/// Reinterprets an array as another type of the same width.
 fn seen_as(array: &dyn Array, data_type: &DataType) -> Result<ArrayRef> {
     let data = array.to_data().into_builder().data_type(data_type.clone()).build();
     data.map(make_array).map_err(|error| unsound(&error.to_string()))
@@ -87,7 +87,7 @@ fn all(array: &dyn Array) -> Result<Vec<pb::Value>> {
     (0..array.len()).map(|row| value_at(array, row)).collect()
 }
 
-/// Takes one kind of value out of messages; NULL is none.
+/// Extracts values of one kind from their messages, with `None` for NULL.
 macro_rules! taken {
     ($values:expr, $kind:ident) => {
         $values
@@ -101,7 +101,7 @@ macro_rules! taken {
     };
 }
 
-/// Values as a column.
+/// Builds a column from value messages.
 fn column(data_type: &DataType, values: Vec<pb::Value>) -> Result<ArrayRef> {
     let failed = |error: arrow::error::ArrowError| unsound(&error.to_string());
     Ok(match data_type {
@@ -162,7 +162,7 @@ fn column(data_type: &DataType, values: Vec<pb::Value>) -> Result<ArrayRef> {
     })
 }
 
-/// The parts of all values one behind the other, where each value's end, and which values are NULL.
+/// Flattens lists into their concatenated elements, their offsets and their null buffer.
 fn gathered(values: Vec<Option<pb::Values>>) -> (Vec<pb::Value>, OffsetBuffer<i32>, Option<NullBuffer>) {
     let nulls = NullBuffer::from_iter(values.iter().map(Option::is_some));
     let values: Vec<Vec<pb::Value>> = values.into_iter().map(|value| value.unwrap_or_default().values).collect();

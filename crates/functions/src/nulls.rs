@@ -1,10 +1,11 @@
-//! Which values of a growing column are null. Arrow's builder does the same with a call for each value; here one that is there costs a count.
+//! A null buffer builder that is optimised for non-null values. Arrow's builder makes a call for each value, whereas
+//! here a non-null value only increments a counter.
 
 use arrow::buffer::{BooleanBuffer, Buffer, NullBuffer};
 
 const BITS: usize = u64::BITS as usize;
 
-/// See the module's documentation.
+/// Records which values of a growing column are null.
 #[derive(Debug, Default)]
 pub struct NullsBuilder {
     len: usize,
@@ -13,18 +14,18 @@ pub struct NullsBuilder {
 }
 
 impl NullsBuilder {
-    /// How many values there are.
+    /// Returns the number of values.
     #[inline]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no values.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Appends a value that is there, or a null.
+    /// Appends a non-null value or a null.
     #[inline(always)]
     pub fn push(&mut self, is_valid: bool) {
         if !is_valid {
@@ -36,13 +37,13 @@ impl NullsBuilder {
         self.len += 1;
     }
 
-    /// Whether a value is null.
+    /// Returns whether the value at `row` is null.
     #[inline]
     pub fn is_null(&self, row: usize) -> bool {
         self.nulls.get(row / BITS).is_some_and(|nulls| nulls >> (row % BITS) & 1 == 1)
     }
 
-    /// Keeps the first so many values.
+    /// Keeps only the first `len` values.
     pub fn truncate(&mut self, len: usize) {
         self.len = self.len.min(len);
         self.nulls.truncate(self.len / BITS + 1);
@@ -51,7 +52,7 @@ impl NullsBuilder {
         }
     }
 
-    /// The nulls, if there are any; it is empty then.
+    /// Returns the null buffer, or `None` if there are no nulls, and resets the builder.
     pub fn finish(&mut self) -> Option<NullBuffer> {
         let Self { len, nulls: mut words } = std::mem::take(self);
         words.iter().any(|nulls| *nulls != 0).then(|| {

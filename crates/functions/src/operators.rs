@@ -1,8 +1,11 @@
-//! What makes a planned expression ready to run: operators whose results are Flink's where DataFusion and Arrow have others
-//! become calls of functions, and functions without code of their own become what they stand for.
+//! Rewrites planned expressions so that they evaluate with Flink's semantics.
 //!
-//! Plans hold the plain forms, so that rules can read them. Whoever evaluates one, at a constant or over a batch, calls
-//! [`runnable`] first: to Arrow, NaN equals NaN, 0.0 is more than -0.0, and the smallest INT cannot be divided by -1.
+//! Operators for which DataFusion and Arrow differ from Flink become function calls, and functions without their own
+//! implementation are expanded. In Arrow, for example, NaN equals NaN, 0.0 is greater than -0.0, and dividing the
+//! smallest INT by -1 fails.
+//!
+//! Plans keep the plain forms, so that optimiser rules can match them. Call [`runnable`] before evaluating an
+//! expression, whether as a constant or over a batch.
 
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
@@ -13,7 +16,7 @@ use datafusion::prelude::Expr;
 use crate::scalar::seeded;
 use crate::{registry, types};
 
-/// Comparisons of FLOAT and DOUBLE, and the functions that compare as Java does.
+/// The comparison operators for FLOAT and DOUBLE, and the functions that implement them with Java's semantics.
 const COMPARISONS: [(Operator, &str); 8] = [
     (Operator::Eq, "$float_eq"),
     (Operator::NotEq, "$float_not_eq"),
@@ -25,7 +28,7 @@ const COMPARISONS: [(Operator, &str); 8] = [
     (Operator::IsNotDistinctFrom, "$float_same"),
 ];
 
-/// The same for ROWs, ARRAYs and MAPs, which are equal or not, and have no order.
+/// The equality operators for ROW, ARRAY and MAP, and their functions. These types have no ordering.
 const COMPARISONS_OF_PARTS: [(Operator, &str); 4] = [
     (Operator::Eq, "$nested_eq"),
     (Operator::NotEq, "$nested_not_eq"),
@@ -33,15 +36,15 @@ const COMPARISONS_OF_PARTS: [(Operator, &str); 4] = [
     (Operator::IsNotDistinctFrom, "$nested_same"),
 ];
 
-/// The expression in the form that is evaluated.
+/// Rewrites an expression into the form that is evaluated.
 ///
 /// # Errors
-/// For an expression that does not fit the schema.
+/// If the expression does not match the schema.
 pub(crate) fn runnable(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     expr.transform_up(|expr| {
         Ok(match expr {
             Expr::BinaryExpr(binary) => binary_as_call(binary, schema)?,
-            // Written out, the operand would be computed twice.
+            // Expanding BETWEEN into two comparisons would evaluate the volatile operand twice.
             Expr::Between(Between { expr, negated, low, high }) if expr.is_volatile() => {
                 let between = call("$between", vec![*expr, *low, *high])?;
                 Transformed::yes(if negated { Expr::Not(Box::new(between)) } else { between })
@@ -87,7 +90,8 @@ fn binary_as_call(binary: BinaryExpr, schema: &DFSchema) -> Result<Transformed<E
         (Some(name), _) if is_float(&left, schema)? => Some(name),
         (_, Some(name)) if left.get_type(schema)?.is_nested() => Some(name),
         (None, _) if op == Operator::Divide && may_be_minus_one(&right) => {
-            // Java's quotient wraps. Where a constant says that this cannot be, Arrow's division stays, which is faster.
+            // Java's division wraps on overflow. Arrow's faster division is kept if a constant divisor rules out an
+            // overflow.
             left.get_type(schema)?.is_signed_integer().then_some("$divide")
         }
         _ => None,
@@ -111,7 +115,7 @@ fn within(between: Between) -> Result<Expr> {
     Ok(if negated { Expr::Not(Box::new(within)) } else { within })
 }
 
-/// The opposite of a constant, as Java has it: of the smallest integer, which has none, itself.
+/// Negates a constant as Java does, so the smallest integer is its own negation.
 pub fn negated(value: &ScalarValue) -> Option<ScalarValue> {
     Some(match value {
         ScalarValue::Int8(Some(number)) => number.wrapping_neg().into(),
@@ -122,7 +126,8 @@ pub fn negated(value: &ScalarValue) -> Option<ScalarValue> {
     })
 }
 
-/// COALESCE: what stands behind a value that is there is not computed, and cannot fail.
+/// Expands COALESCE to a CASE, so that the arguments after the first non-null one are not evaluated and cannot fail.
+/// With a volatile argument, calls `$first_present` instead.
 fn first_not_null(mut args: Vec<Expr>) -> Result<Expr> {
     if args.iter().any(Expr::is_volatile) {
         return call("$first_present", args);

@@ -1,5 +1,7 @@
-//! Java's date and time patterns (`yyyy-MM-dd HH:mm:ss.SSS`), compiled once per batch. Names and weeks are those of the
-//! United States: a week begins on Sunday, and the first one of a year has its first day.
+//! Formats and parses times with Java's patterns, such as `yyyy-MM-dd HH:mm:ss.SSS`. A pattern is compiled once per
+//! batch.
+//!
+//! Names and weeks follow the US locale: a week starts on Sunday, and the first week of a year contains 1 January.
 
 mod read;
 
@@ -16,19 +18,19 @@ pub struct Pattern {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum PatternElement {
     Literal(String),
-    /// A letter, and how often it was repeated.
+    /// A pattern letter and its repeat count.
     Field(char, usize),
-    /// `[…]`: written always, read where it is there.
+    /// An optional section, `[…]`. It is always formatted, and is parsed if it is present.
     Optional(Vec<PatternElement>),
 }
 
-/// Letters that a time is written and read by.
+/// The pattern letters for both formatting and parsing.
 const READ: &str = "yuMLdDHhkKmsSaEXxZ";
-/// Letters that a time is only written by.
+/// The pattern letters for formatting only.
 const WRITTEN: &str = "GYQqwWFecnAU";
 
-/// A pattern of `SimpleDateFormat` as one of these. There `u` alone is the day of the week, from Monday on: `U` here, which Java
-/// does not have.
+/// Translates a `SimpleDateFormat` pattern into this module's syntax. A single `u`, the day of the week counted from
+/// Monday, becomes `U`, a letter that Java does not use.
 pub(crate) fn of_simple_format(text: &str, out: &mut String) {
     let mut characters = text.chars().peekable();
     let mut is_quoted = false;
@@ -40,7 +42,7 @@ pub(crate) fn of_simple_format(text: &str, out: &mut String) {
     }
 }
 
-/// Most brackets within one another.
+/// The maximum nesting depth of optional sections.
 const NESTED_MAX: usize = 8;
 
 const MONTHS: [&str; 12] = [
@@ -59,7 +61,7 @@ const MONTHS: [&str; 12] = [
 ];
 const DAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
-/// A name as so many letters ask for it.
+/// Returns the short, narrow or full form of a name, depending on the repeat count of its letter.
 fn name(full: &str, count: usize) -> &str {
     match count {
         ..=3 => &full[..3],
@@ -69,13 +71,13 @@ fn name(full: &str, count: usize) -> &str {
 }
 
 impl Pattern {
-    /// Compiles a pattern to write times by.
+    /// Compiles a pattern for formatting.
     ///
     /// # Errors
-    /// For letters that Weir does not know, and for quotes and brackets without their partner.
+    /// If the pattern has an unknown letter, or an unmatched quote or bracket.
     pub fn compile(text: &str) -> Result<Self> {
         let mut parts: Vec<PatternElement> = Vec::new();
-        // What stands before each bracket that is open.
+        // The elements that precede each open bracket.
         let mut outer: Vec<Vec<PatternElement>> = Vec::new();
         let mut characters = text.chars().peekable();
         while let Some(character) = characters.next() {
@@ -119,10 +121,10 @@ impl Pattern {
         Ok(Self { parts })
     }
 
-    /// Compiles a pattern to read times by.
+    /// Compiles a pattern for parsing.
     ///
     /// # Errors
-    /// Also for letters that no time is read from.
+    /// As for `compile`, and if the pattern has a letter that is for formatting only.
     pub fn to_read(text: &str) -> Result<Self> {
         let pattern = Self::compile(text)?;
         match only_written(&pattern.parts) {
@@ -133,24 +135,24 @@ impl Pattern {
         }
     }
 
-    /// For how many seconds, counted from the epoch, the text stays the same: those of a day, an hour, a minute or one; 0
-    /// if it shows less than a second.
+    /// Returns the length in seconds of the epoch-aligned intervals within which the formatted string is constant: a
+    /// day, an hour, a minute or a second. Returns 0 if the pattern shows fractions of a second.
     pub fn steady_seconds(&self) -> i64 {
         steady(&self.parts)
     }
 
-    /// Whether the text shows how far clocks are from UTC, which only an instant in a time zone says.
+    /// Returns whether the pattern shows the UTC offset, which requires an instant and a time zone.
     pub fn shows_offset(&self) -> bool {
         shows_offset(&self.parts)
     }
 
-    /// Appends a time as clocks show it that are so many seconds east of UTC.
+    /// Appends the formatted local time to `out`. `offset` is its UTC offset in seconds, positive to the east.
     pub fn format(&self, local: Local, offset: i64, out: &mut String) {
         write(&self.parts, local, (civil_from_days(local.days()), offset), out);
     }
 }
 
-/// Appends to a literal.
+/// Appends a character to the trailing literal, or starts a new literal.
 fn push(parts: &mut Vec<PatternElement>, character: char) {
     match parts.last_mut() {
         Some(PatternElement::Literal(text)) => text.push(character),
@@ -200,7 +202,8 @@ fn write(parts: &[PatternElement], local: Local, day: Day, out: &mut String) {
     }
 }
 
-/// `+0800` for Z; for X, as many letters as there are parts of `+08:00`, and `Z` for UTC itself.
+/// Appends a UTC offset. The letter `Z` gives `+0800`. `X`, `XX` and `XXX` give `+08`, `+0800` and `+08:00`, or `Z` for
+/// UTC.
 fn write_offset(letter: char, count: usize, offset: i64, out: &mut String) {
     if letter == 'X' && offset == 0 {
         out.push('Z');
@@ -224,7 +227,7 @@ fn write_field(letter: char, count: usize, local: Local, (year, month, day): (i6
     let hour = second / 3600;
     // Sunday is 0.
     let weekday = (local.days() + 4).rem_euclid(7);
-    // The year of a week is that of its Saturday.
+    // A week belongs to the year of its Saturday.
     let saturday = local.days() + 6 - weekday;
     match letter {
         'U' => pad((weekday + 6) % 7 + 1, count, out),
@@ -239,7 +242,7 @@ fn write_field(letter: char, count: usize, local: Local, (year, month, day): (i6
         'y' | 'u' | 'Y' => {
             let year = match letter {
                 'Y' => civil_from_days(saturday).0,
-                // Years of the era: there is no year 0.
+                // The year of the era, which has no year 0.
                 'y' if year < 1 => 1 - year,
                 _ => year,
             };
@@ -258,7 +261,7 @@ fn write_field(letter: char, count: usize, local: Local, (year, month, day): (i6
         'M' | 'L' => pad(i64::from(month), count, out),
         'w' => pad((saturday - days_from_civil(civil_from_days(saturday).0, 1, 1)) / 7 + 1, count, out),
         'W' => pad((i64::from(day) + 12 - weekday) / 7, count, out),
-        // The day of a week that begins with the month.
+        // The aligned day of the week, where weeks start on the first day of the month.
         'F' => pad(i64::from((day - 1) % 7 + 1), count, out),
         'd' => pad(i64::from(day), count, out),
         'D' => pad(local.days() - days_from_civil(year, 1, 1) + 1, count, out),

@@ -1,4 +1,5 @@
-//! All functions by name. The planner looks them up to resolve calls, the runtime to evaluate stored expressions.
+//! The registry of all functions by name. The planner uses it to resolve calls, and the runtime to evaluate stored
+//! expressions.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
@@ -21,7 +22,7 @@ pub struct Registry {
     context: Arc<TaskContext>,
 }
 
-/// The one registry.
+/// Returns the global registry.
 pub fn registry() -> &'static Registry {
     static REGISTRY: OnceLock<Registry> = OnceLock::new();
     REGISTRY.get_or_init(Registry::new)
@@ -40,7 +41,7 @@ impl Registry {
         for udf in scalar::special() {
             udfs.insert(udf.name().to_owned(), udf);
         }
-        // The only function of DataFusion's that is used as it is: it evaluates its arguments lazily.
+        // This is the only DataFusion function that is used unchanged, because it evaluates its arguments lazily.
         let coalesce = datafusion::functions::core::coalesce();
         udfs.insert(coalesce.name().to_owned(), coalesce);
         let none = HashMap::new;
@@ -57,20 +58,21 @@ impl Registry {
         Self { by_name, udfs, context: Arc::new(context) }
     }
 
-    /// The function that a script calls by this name, in any case.
+    /// Looks up a function by its SQL name or an alias, ignoring case.
     pub fn lookup(&self, name: &str) -> Option<&'static Definition> {
         self.by_name.get(name.to_ascii_lowercase().as_str()).copied()
     }
 
-    /// Whether a function gives another value each time for the same arguments. The time does not: it only goes on.
+    /// Returns whether a function gives a random result on each call. Functions of the current time do not count,
+    /// because time only advances.
     pub fn is_random(&self, name: &str) -> bool {
         scalar::random::FUNCTIONS.iter().any(|function| function.name.eq_ignore_ascii_case(name))
     }
 
-    /// A function by its own name, for calls that the planner makes.
+    /// Returns a function by its canonical name, for calls that the planner generates.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no such function.
     pub fn function(&self, name: &str) -> Result<Arc<ScalarUDF>> {
         match self.udfs.get(name) {
             Some(udf) => Ok(Arc::clone(udf)),
@@ -78,14 +80,14 @@ impl Registry {
         }
     }
 
-    /// Names that a script may call, sorted.
+    /// Returns the sorted names that a script may call.
     pub fn names(&self) -> Vec<&'static str> {
         let mut names: Vec<_> = self.by_name.keys().copied().filter(|name| !name.starts_with('$')).collect();
         names.sort_unstable();
         names
     }
 
-    /// What decoding needs.
+    /// Returns the context that DataFusion needs to decode expressions.
     pub(crate) fn context(&self) -> &TaskContext {
         &self.context
     }

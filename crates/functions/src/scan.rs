@@ -1,13 +1,14 @@
-//! Searches in texts of a few dozen bytes, sixteen at a time. They are inlined: `memchr` is faster on long texts, but takes longer to begin.
+//! Inlined SIMD searches for strings of a few dozen bytes, which process 16 bytes at a time. `memchr` is faster on long
+//! strings but has a higher startup cost.
 
 use std::ops::Range;
 
 use wide::u8x16;
 
 const WIDTH: usize = 16;
-/// Bytes that are looked at without a branch: where a text ends, the processor mostly guesses wrong.
+/// The number of bytes scanned without branching. A branch on the end of a string is usually mispredicted.
 const WINDOW: usize = 64;
-/// So many digits are always an `i64`.
+/// The maximum number of decimal digits that always fit in an `i64`.
 const DIGITS_MAX: usize = 18;
 
 #[inline(always)]
@@ -16,10 +17,10 @@ fn marks<const N: usize>(block: &[u8; WIDTH], wanted: [u8; N]) -> u64 {
     wanted.iter().fold(u8x16::splat(0), |marks, byte| marks | block.simd_eq(u8x16::splat(*byte))).to_bitmask().into()
 }
 
-/// A bit for each of the [`WINDOW`] bytes from a place within the text on, set for the wanted ones.
+/// Returns a bitmask of the matches in the [`WINDOW`] bytes starting at `from`, which must be within `text`.
 #[inline(always)]
 fn window<const N: usize>(text: &[u8], from: usize, wanted: [u8; N]) -> u64 {
-    // At the end of the text a window, or a block, overlaps what comes before it.
+    // Near the end of the input, the window or block is moved back so that it overlaps earlier bytes.
     if let Some(last) = text.len().checked_sub(WINDOW)
         && let Some(window) = text[from.min(last)..].first_chunk::<WINDOW>()
     {
@@ -34,7 +35,7 @@ fn window<const N: usize>(text: &[u8], from: usize, wanted: [u8; N]) -> u64 {
     (0..WINDOW / WIDTH).fold(0, |found, place| found | block(last.min(place * WIDTH))) >> from
 }
 
-/// Where the first of these bytes is, from a place on.
+/// Returns the index of the first byte at or after `from` that is in `wanted`.
 #[inline(always)]
 pub fn find<const N: usize>(text: &[u8], from: usize, wanted: [u8; N]) -> Option<usize> {
     let mut at = from;
@@ -55,7 +56,7 @@ pub fn find<const N: usize>(text: &[u8], from: usize, wanted: [u8; N]) -> Option
     None
 }
 
-/// Every place of a byte.
+/// Returns the indexes of all occurrences of a byte.
 #[inline(always)]
 pub fn places(text: &[u8], wanted: u8) -> impl Iterator<Item = usize> {
     let mut found = 0_u64;
@@ -71,12 +72,12 @@ pub fn places(text: &[u8], wanted: u8) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Where the part of this number is, from 0, among those that a byte cuts the first `len` of these bytes into. It is fast where
-/// others follow them.
+/// Splits `bytes[..len]` at `separator` and returns the range of the part at the zero-based `index`. Extra bytes after
+/// `len` let short strings use the fast path.
 #[inline(always)]
 pub fn part(bytes: &[u8], len: usize, separator: u8, index: usize) -> Option<Range<usize>> {
     if let Some(first) = bytes.first_chunk::<WINDOW>() {
-        // The end of the text ends a part, too.
+        // The end of the string also ends a part.
         let end = if len < WINDOW { 1_u64 << len } else { 0 };
         let mut ends = window(first, 0, [separator]) & end.wrapping_sub(1) | end;
         let mut before = None;
@@ -94,14 +95,14 @@ pub fn part(bytes: &[u8], len: usize, separator: u8, index: usize) -> Option<Ran
     any_part(&bytes[..len], separator, index)
 }
 
-/// The same, wherever in a text it is.
+/// The slow path of `part`, which finds a part anywhere in the string.
 fn any_part(text: &[u8], separator: u8, index: usize) -> Option<Range<usize>> {
     let mut places = places(text, separator);
     let start = (0..index).try_fold(0, |_, _| Some(places.next()? + 1))?;
     Some(start..places.next().unwrap_or(text.len()))
 }
 
-/// The integer of few digits that a text begins with, and its length. A digit may follow it.
+/// Parses a leading integer of at most 18 digits and returns it with its length in bytes. More digits may follow it.
 #[inline(always)]
 pub fn integer(text: &[u8]) -> Option<(i64, usize)> {
     let sign = usize::from(text.first() == Some(&b'-'));
@@ -113,12 +114,12 @@ pub fn integer(text: &[u8]) -> Option<(i64, usize)> {
     (count > 0).then_some((if sign == 1 { -value } else { value }, sign + count))
 }
 
-/// The number that up to eight digits at the beginning of these bytes make, and how many they are.
+/// Parses up to eight leading digits and returns their value and count.
 #[inline(always)]
 fn digits(bytes: [u8; 8]) -> (u64, usize) {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     let values = u64::from_le_bytes(bytes) ^ (ONES * b'0' as u64);
-    // A carry only spoils bytes behind one that is no digit.
+    // A carry can only corrupt bytes after the first non-digit.
     let others = (values.wrapping_add(ONES * (0x80 - 10)) | values) & (ONES * 0x80);
     let count = others.trailing_zeros() as usize / 8;
     let values = values.checked_shl(64 - 8 * count as u32).unwrap_or(0);

@@ -1,9 +1,9 @@
-//! The rules that make an expression simpler, for whoever plans one. DataFusion's own are not used: some of them hold for filters
-//! only, where NULL is as good as FALSE.
+//! Expression simplification rules used during planning. DataFusion's rules are not used, because some are valid only
+//! in filters, where NULL is equivalent to FALSE.
 //!
-//! Each holds in three-valued logic, wherever the expression stands: `a IN (1) AND a IN (2)` is not FALSE, as it is NULL for
-//! a NULL. A test of the planner compares what comes out with an evaluation that knows none of them. What is not
-//! gained by a rule here is not worth one: whatever evaluates expressions shares equal parts itself.
+//! Every rule here is valid in three-valued logic, in any context. For example, `a IN (1) AND a IN (2)` does not become
+//! FALSE, because it is NULL when `a` is NULL. A planner test compares the results with an evaluation that applies no
+//! rules. The rule set is deliberately small, because the evaluator eliminates common subexpressions itself.
 
 use std::ops::Not;
 
@@ -15,21 +15,21 @@ use datafusion::prelude::Expr;
 
 use crate::types;
 
-/// Makes an expression simpler over columns of this schema. The type of the result stays.
+/// Simplifies an expression over `schema`, preserving its result type.
 ///
 /// # Errors
-/// If it does not fit the schema.
+/// Fails if the expression does not match the schema.
 pub fn simplify(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     expr.transform_up(|expr| Ok(Transformed::yes(simpler(expr, schema)?))).data()
 }
 
-/// A simpler form of an expression whose parts are simple already.
+/// Simplifies the root of an expression whose children are already simplified.
 ///
 /// # Errors
-/// If it does not fit the schema.
+/// Fails if the expression does not match the schema.
 pub fn simpler(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     if is_constant(&expr) {
-        // What cannot be computed (1 / 0) stays, and fails when a row meets it, as it would in Flink.
+        // A constant that fails to evaluate, such as 1 / 0, is kept and fails when a row reaches it, as in Flink.
         return Ok(crate::evaluate(expr.clone()).map_or(expr, |value| Expr::Literal(value, None)));
     }
     Ok(match expr {
@@ -64,7 +64,7 @@ pub fn simpler(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     })
 }
 
-/// Whether an expression has the same value for every row, and is none yet.
+/// Returns whether the expression can be folded into a literal and is not already one.
 fn is_constant(expr: &Expr) -> bool {
     if matches!(expr, Expr::Literal(..) | Expr::Column(_)) || expr.is_volatile_node() {
         return false;
@@ -85,7 +85,7 @@ fn null_of(expr: &Expr, schema: &DFSchema) -> Result<Expr> {
     Ok(Expr::Literal(ScalarValue::try_from(&expr.get_type(schema)?)?, None))
 }
 
-/// A literal TRUE or FALSE.
+/// Returns the value of a TRUE or FALSE literal.
 fn truth(expr: &Expr) -> Option<bool> {
     match expr {
         Expr::Literal(ScalarValue::Boolean(value), _) => *value,
@@ -93,14 +93,14 @@ fn truth(expr: &Expr) -> Option<bool> {
     }
 }
 
-/// Whether it may be repeated, and compared by rules that do not hold for a NaN.
+/// Returns whether the expression is safe to duplicate and to rewrite with comparison rules that do not hold for NaN.
 fn is_plain(expr: &Expr, schema: &DFSchema) -> Result<bool> {
     Ok(!types::is_float(&expr.get_type(schema)?) && !expr.is_volatile())
 }
 
-/// Two operands of AND or OR.
+/// Combines two operands with AND or OR and simplifies the result.
 fn joined(left: Expr, op: Operator, right: Expr) -> Expr {
-    // What decides the result whatever the other side is, NULL included; its opposite decides nothing.
+    // This value determines the result even if the other operand is NULL. Its opposite is the identity element.
     let decisive = op == Operator::Or;
     match (truth(&left), truth(&right)) {
         (Some(value), _) | (_, Some(value)) if value == decisive => return lit(decisive),
@@ -114,7 +114,7 @@ fn joined(left: Expr, op: Operator, right: Expr) -> Expr {
     if has_operand(&right, op, &left) {
         return right;
     }
-    // A AND (A OR B)
+    // Absorption: A AND (A OR B) is A.
     let other = if op == Operator::And { Operator::Or } else { Operator::And };
     if is_joined(&right, other) && has_operand(&right, other, &left) {
         return left;
@@ -129,7 +129,7 @@ fn is_joined(expr: &Expr, by: Operator) -> bool {
     matches!(expr, Expr::BinaryExpr(BinaryExpr { op, .. }) if *op == by)
 }
 
-/// Whether a chain of this operator has an operand, which gives the same value every time.
+/// Returns whether `operand` is deterministic and occurs in a chain of the operator `by`.
 fn has_operand(chain: &Expr, by: Operator, operand: &Expr) -> bool {
     match chain {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if *op == by => {
@@ -139,7 +139,8 @@ fn has_operand(chain: &Expr, by: Operator, operand: &Expr) -> bool {
     }
 }
 
-/// `a = 1 OR a = 2` as `a IN (1, 2)`, and `a <> 1 AND a <> 2` as `a NOT IN (1, 2)`: so that long chains stay flat.
+/// Rewrites `a = 1 OR a = 2` to `a IN (1, 2)`, and `a <> 1 AND a <> 2` to `a NOT IN (1, 2)`, which keeps long chains
+/// flat.
 fn united(left: Expr, op: Operator, right: Expr) -> Expr {
     let negated = op == Operator::And;
     match (listed(&left, negated), listed(&right, negated)) {
@@ -151,7 +152,8 @@ fn united(left: Expr, op: Operator, right: Expr) -> Expr {
     }
 }
 
-/// The column and the constants of `a = 1` and `a IN (1, 2)`, or else of `a <> 1` and `a NOT IN (1, 2)`.
+/// Extracts the column and constants from `a = 1` or `a IN (1, 2)`. If `negated`, matches `a <> 1` or `a NOT IN (1, 2)`
+/// instead.
 fn listed(expr: &Expr, negated: bool) -> Option<(&Expr, Vec<Expr>)> {
     let equality = if negated { Operator::NotEq } else { Operator::Eq };
     let (subject, items) = match expr {
@@ -163,7 +165,7 @@ fn listed(expr: &Expr, negated: bool) -> Option<(&Expr, Vec<Expr>)> {
     (matches!(subject, Expr::Column(_)) && constant).then_some((subject, items))
 }
 
-/// An integer that is compared with a constant, without a cast that every value fits: `CAST(a % 10 AS INT) = 3`.
+/// Removes a lossless integer cast from a comparison with a constant, as in `CAST(a % 10 AS INT) = 3`.
 fn uncast(left: Expr, right: Expr, schema: &DFSchema) -> Result<(Expr, Expr)> {
     let (Expr::Cast(cast), Expr::Literal(value, _)) = (&left, &right) else { return Ok((left, right)) };
     let from = cast.expr.get_type(schema)?;
@@ -178,7 +180,7 @@ fn uncast(left: Expr, right: Expr, schema: &DFSchema) -> Result<(Expr, Expr)> {
     }
 }
 
-/// NOT of an operand: the opposite of what it says, where there is one.
+/// Negates an expression, using the opposite operator instead of NOT where one exists.
 fn negated(operand: Expr, schema: &DFSchema) -> Result<Expr> {
     Ok(match operand {
         Expr::Not(operand) => *operand,
@@ -203,7 +205,7 @@ fn negated(operand: Expr, schema: &DFSchema) -> Result<Expr> {
     })
 }
 
-/// BETWEEN as two comparisons, which whoever looks for bounds can read.
+/// Rewrites BETWEEN as two comparisons, so that rules that look for bounds can recognize them.
 fn bounded(between: Between) -> Expr {
     let Between { expr, negated, low, high } = between;
     let (below, op, above) = match negated {
@@ -213,7 +215,7 @@ fn bounded(between: Between) -> Expr {
     joined(binary((*expr).clone(), below, *low), op, binary(*expr, above, *high))
 }
 
-/// A CASE without the branches that no row takes; none if it is always NULL.
+/// Removes the unreachable branches of a CASE. Returns `None` if no branch remains, so that the result is always NULL.
 fn chosen(case: &Case) -> Option<Expr> {
     let mut whens = Vec::with_capacity(case.when_then_expr.len());
     let mut otherwise = case.else_expr.clone();
@@ -233,7 +235,7 @@ fn chosen(case: &Case) -> Option<Expr> {
     Some(Expr::Case(Case { expr: None, when_then_expr: whens, else_expr: otherwise }))
 }
 
-/// The arguments of COALESCE that some row may get.
+/// Returns the arguments of COALESCE that can be its result.
 fn possible(args: Vec<Expr>, schema: &DFSchema) -> Result<Vec<Expr>> {
     let mut possible = Vec::with_capacity(args.len());
     let mut nulls = Vec::new();
@@ -248,7 +250,7 @@ fn possible(args: Vec<Expr>, schema: &DFSchema) -> Result<Vec<Expr>> {
             break;
         }
     }
-    // Of NULLs alone, one is left.
+    // If all arguments are NULL, keep one.
     if possible.is_empty() {
         possible.extend(nulls.pop());
     }

@@ -1,15 +1,15 @@
-//! Dates and times as text, and the civil calendar behind them. Everything is a number of seconds and nanoseconds since
-//! the epoch, so that years beyond the range of nanoseconds in 64 bits work.
+//! Parsing and formatting of dates and times, and calendar arithmetic. Times are represented as seconds and nanoseconds
+//! since the epoch, which supports years outside the range of 64-bit nanoseconds.
 
 use arrow::datatypes::{DataType, TimeUnit};
 use chrono::{LocalResult, NaiveDateTime, Offset, TimeDelta, TimeZone};
 use chrono_tz::Tz;
 use datafusion::common::ScalarValue;
 
-/// Seconds of a day.
+/// The number of seconds in a day.
 pub const DAY: i64 = 86_400;
 
-/// A time zone by its IANA name, by one of Java's short names (`PST`), or by how far it is from UTC, such as `GMT+08:00`.
+/// Looks up a time zone by IANA name, Java short name (`PST`) or UTC offset (`GMT+08:00`).
 pub fn zone(name: &str) -> Option<Tz> {
     if let Ok(zone) = name.parse() {
         return Some(zone);
@@ -22,7 +22,7 @@ pub fn zone(name: &str) -> Option<Tz> {
         return Some(*zone);
     }
     let (sign, hours) = match offset.split_at_checked(1)? {
-        // IANA's names count the other way round.
+        // IANA's `Etc/GMT` names use the opposite sign.
         ("+", hours) => ('-', hours),
         ("-", hours) => ('+', hours),
         _ => return None,
@@ -31,7 +31,7 @@ pub fn zone(name: &str) -> Option<Tz> {
     if hours == 0 { Some(Tz::UTC) } else { format!("Etc/GMT{sign}{hours}").parse().ok() }
 }
 
-/// How many seconds east of UTC a zone is whose name says so: `GMT+5:45`, `UTC-0330`, `+08`.
+/// Parses a fixed-offset zone name such as `GMT+5:45`, `UTC-0330` or `+08` into seconds east of UTC.
 pub fn fixed_offset(name: &str) -> Option<i64> {
     let offset = name.strip_prefix("GMT").or(name.strip_prefix("UTC")).unwrap_or(name);
     let mut cursor = Cursor { rest: offset.as_bytes() };
@@ -45,7 +45,7 @@ pub fn fixed_offset(name: &str) -> Option<i64> {
     (cursor.rest.is_empty() && hours < 24 && minutes < 60).then(|| sign * i64::from(hours * 3600 + minutes * 60))
 }
 
-/// Zones that stay so many minutes east of UTC, which are no whole hours.
+/// Zones with a constant offset that is not a whole number of hours, by minutes east of UTC.
 const PARTS_OF_HOURS: [(i64, Tz); 6] = [
     (-570, Tz::Pacific__Marquesas),
     (270, Tz::Asia__Kabul),
@@ -55,7 +55,7 @@ const PARTS_OF_HOURS: [(i64, Tz); 6] = [
     (570, Tz::Australia__Darwin),
 ];
 
-/// Java's short names that IANA does not have.
+/// Java's short zone names that IANA does not define.
 const SHORT_NAMES: [(&str, &str); 25] = [
     ("ACT", "Australia/Darwin"),
     ("AET", "Australia/Sydney"),
@@ -84,7 +84,7 @@ const SHORT_NAMES: [(&str, &str); 25] = [
     ("VST", "Asia/Ho_Chi_Minh"),
 ];
 
-/// Days since the epoch of a date of the proleptic Gregorian calendar.
+/// Converts a date in the proleptic Gregorian calendar to days since the epoch.
 pub fn days_from_civil(year: i64, month: u32, day: u32) -> i64 {
     let year = year - i64::from(month <= 2);
     let era = year.div_euclid(400);
@@ -95,7 +95,7 @@ pub fn days_from_civil(year: i64, month: u32, day: u32) -> i64 {
     era * 146_097 + day_of_era - 719_468
 }
 
-/// Year, month and day of a number of days since the epoch.
+/// Converts days since the epoch to year, month and day.
 pub fn civil_from_days(days: i64) -> (i64, u32, u32) {
     let days = days + 719_468;
     let era = days.div_euclid(146_097);
@@ -108,7 +108,7 @@ pub fn civil_from_days(days: i64) -> (i64, u32, u32) {
     (year_of_era + era * 400 + i64::from(month <= 2), month as u32, day as u32)
 }
 
-/// Days of a month.
+/// Returns the number of days in a month.
 pub fn days_in_month(year: i64, month: u32) -> u32 {
     match month {
         2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
@@ -118,26 +118,26 @@ pub fn days_in_month(year: i64, month: u32) -> u32 {
     }
 }
 
-/// A moment of a calendar without a time zone.
+/// A date and time without a time zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Local {
-    /// Since the epoch, as if in UTC.
+    /// Seconds since the epoch, treating the time as UTC.
     pub seconds: i64,
-    /// Beyond the second.
+    /// Nanoseconds within the second.
     pub nanos: u32,
 }
 
 impl Local {
-    /// From a count of a unit.
+    /// Converts from a count of `unit` since the epoch.
     pub fn from_unit(value: i64, unit: TimeUnit) -> Self {
         let per_second = per_second(unit);
         let nanos = value.rem_euclid(per_second) * (1_000_000_000 / per_second);
         Self { seconds: value.div_euclid(per_second), nanos: nanos as u32 }
     }
 
-    /// As a count of a unit, finer digits dropped; none if it does not fit.
+    /// Converts to a count of `unit` since the epoch, truncating finer digits. Returns `None` on overflow.
     pub fn to_unit(self, unit: TimeUnit) -> Option<i64> {
-        // By constants, which take no division.
+        // Constant divisors avoid a division instruction.
         let fraction = match unit {
             TimeUnit::Second => self.nanos / 1_000_000_000,
             TimeUnit::Millisecond => self.nanos / 1_000_000,
@@ -147,7 +147,7 @@ impl Local {
         self.seconds.checked_mul(per_second(unit))?.checked_add(fraction.into())
     }
 
-    /// From date and time of day; none if there is no such date or time.
+    /// Combines a date and a time of day. Returns `None` if either is invalid.
     pub fn from_parts(date: (i64, u32, u32), time: (u32, u32, u32), nanos: u32) -> Option<Self> {
         let (year, month, day) = date;
         let (hour, minute, second) = time;
@@ -159,8 +159,8 @@ impl Local {
         Some(Self { seconds: days_from_civil(year, month, day) * DAY + of_day, nanos })
     }
 
-    /// The same as `java.time` resolves what it has read: of a day that the month lacks, up to 31, comes the month's last one,
-    /// and 24:00:00 is the end of the day.
+    /// Like `from_parts`, but resolves fields as `java.time` does: a day up to 31 is clamped to the last day of the
+    /// month, and 24:00:00 is the end of the day.
     pub fn resolved(date: (i64, u32, u32), time: (u32, u32, u32), nanos: u32) -> Option<Self> {
         let (year, month, day) = date;
         let date = match (month, day) {
@@ -174,17 +174,17 @@ impl Local {
         Self::from_parts(date, time, nanos)
     }
 
-    /// Days since the epoch.
+    /// Returns the days since the epoch.
     pub fn days(self) -> i64 {
         self.seconds.div_euclid(DAY)
     }
 
-    /// Second of the day.
+    /// Returns the seconds since midnight.
     pub fn second_of_day(self) -> u32 {
         self.seconds.rem_euclid(DAY) as u32
     }
 
-    /// `yyyy-MM-dd HH:mm:ss` with a fraction of at least `digits`.
+    /// Appends `yyyy-MM-dd HH:mm:ss` with at least `digits` fractional digits.
     pub fn write(self, digits: usize, out: &mut String) {
         write_date(self.days(), out);
         out.push(' ');
@@ -192,7 +192,7 @@ impl Local {
     }
 }
 
-/// How many of a unit make a second.
+/// Returns the number of units per second.
 pub fn per_second(unit: TimeUnit) -> i64 {
     match unit {
         TimeUnit::Second => 1,
@@ -227,7 +227,7 @@ pub fn write_date(days: i64, out: &mut String) {
     push_padded(day, 2, out);
 }
 
-/// Appends `HH:mm:ss`, with a fraction of at least `digits` that ends in no further zeros.
+/// Appends `HH:mm:ss` with at least `digits` fractional digits. Further trailing zeros are omitted.
 pub fn write_time(second_of_day: u32, nanos: u32, digits: usize, out: &mut String) {
     push_padded(second_of_day / 3600, 2, out);
     out.push(':');
@@ -243,7 +243,7 @@ pub fn write_time(second_of_day: u32, nanos: u32, digits: usize, out: &mut Strin
     }
 }
 
-/// Appends an interval of days and less as Flink does: `+1 02:03:04.567`.
+/// Appends a day-time interval in Flink's format: `+1 02:03:04.567`.
 pub fn write_interval(millis: i64, out: &mut String) {
     let seconds = millis.unsigned_abs() / 1000;
     out.push(if millis < 0 { '-' } else { '+' });
@@ -251,7 +251,7 @@ pub fn write_interval(millis: i64, out: &mut String) {
     write_time((seconds % DAY as u64) as u32, (millis.unsigned_abs() % 1000) as u32 * 1_000_000, 3, out);
 }
 
-/// Reads texts from the front.
+/// A cursor for parsing date and time strings.
 struct Cursor<'a> {
     rest: &'a [u8],
 }
@@ -262,7 +262,7 @@ impl Cursor<'_> {
         (*first == expected).then(|| self.rest = rest)
     }
 
-    /// A number of `min` to `max` digits.
+    /// Parses a number of `min` to `max` digits.
     fn number(&mut self, min: usize, max: usize) -> Option<u32> {
         let digits = self.rest.iter().take(max).take_while(|byte| byte.is_ascii_digit()).count();
         if digits < min {
@@ -273,7 +273,7 @@ impl Cursor<'_> {
         Some(digits.iter().fold(0, |value, digit| value * 10 + u32::from(digit - b'0')))
     }
 
-    /// Digits behind the point, as nanoseconds; further ones are dropped.
+    /// Parses fractional digits as nanoseconds, dropping any after the ninth.
     fn fraction(&mut self) -> Option<u32> {
         let digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         if digits == 0 {
@@ -285,7 +285,7 @@ impl Cursor<'_> {
         Some((0..9).fold(0, nanos))
     }
 
-    /// A year of two digits may mean any century, and is none.
+    /// Parses a year. Two-digit years are rejected because their century is ambiguous.
     fn year(&mut self) -> Option<i64> {
         self.number(3, 4).map(i64::from)
     }
@@ -307,7 +307,7 @@ impl Cursor<'_> {
         Some(((hour, minute, second), nanos))
     }
 
-    /// `Z`, `+02:00`, `+0200`, `+02`: seconds east of UTC.
+    /// Parses `Z`, `+02:00`, `+0200` or `+02` into seconds east of UTC.
     fn offset(&mut self) -> Option<i64> {
         if self.byte(b'Z').is_some() || self.byte(b'z').is_some() {
             return Some(0);
@@ -324,18 +324,18 @@ impl Cursor<'_> {
     }
 }
 
-/// Reads `yyyy-MM-dd`, a space or `T`, `HH:mm:ss.fraction` and an offset; all from the time on may be missing. Gives the
-/// local time and the offset from UTC, if there is one. A day that its month lacks is the last one, as in Java.
+/// Parses `yyyy-MM-dd`, optionally followed by a space or `T`, `HH:mm:ss.fraction` and an offset. Returns the local
+/// time and the UTC offset, if any. As in Java, a day past the end of the month is clamped to its last day.
 pub fn parse_timestamp(text: &str) -> Option<(Local, Option<i64>)> {
     read_timestamp(text, Local::resolved)
 }
 
-/// The same, but there is no 30 February.
+/// Like `parse_timestamp`, but rejects nonexistent dates such as 30 February.
 pub fn parse_exact(text: &str) -> Option<(Local, Option<i64>)> {
     read_timestamp(text, Local::from_parts)
 }
 
-/// A date, a time of day and nanoseconds as a moment.
+/// A function that builds a `Local` from a date, a time of day and nanoseconds.
 type Moment = fn((i64, u32, u32), (u32, u32, u32), u32) -> Option<Local>;
 
 fn read_timestamp(text: &str, moment: Moment) -> Option<(Local, Option<i64>)> {
@@ -359,12 +359,13 @@ fn read_timestamp(text: &str, moment: Moment) -> Option<(Local, Option<i64>)> {
     cursor.rest.is_empty().then_some((local, Some(offset)))
 }
 
-/// The same without a time zone: where the text has an offset, the time in UTC.
+/// Parses a timestamp without a time zone. If the string has an offset, the time is converted to UTC.
 pub fn parse_local(text: &str) -> Option<Local> {
     instant(parse_exact(text)?, Tz::UTC)
 }
 
-/// `yyyy-MM-dd`, or the date of a timestamp, as days. As in Flink, a month or year alone is its first day, and 24 is the year 24.
+/// Parses `yyyy-MM-dd`, or the date of a timestamp, into days since the epoch. As in Flink, a missing month or day
+/// defaults to 1, and `24` is the year 24.
 pub fn parse_date(text: &str) -> Option<i32> {
     let local = parse_exact(text).map(|(local, _)| local).or_else(|| {
         let mut cursor = Cursor { rest: text.trim().as_bytes() };
@@ -376,7 +377,7 @@ pub fn parse_date(text: &str) -> Option<i32> {
     i32::try_from(local?.days()).ok()
 }
 
-/// `HH:mm:ss.fraction` as nanoseconds of the day; all behind the hour may be missing.
+/// Parses `HH:mm:ss.fraction` into nanoseconds since midnight. Everything after the hour is optional.
 pub fn parse_time(text: &str) -> Option<i64> {
     let mut cursor = Cursor { rest: text.trim().as_bytes() };
     let (time, nanos) = match cursor.rest {
@@ -390,7 +391,7 @@ pub fn parse_time(text: &str) -> Option<i64> {
     local.to_unit(TimeUnit::Nanosecond)
 }
 
-/// The instant that a text says: by its offset from UTC, or else by the clocks of a zone.
+/// Converts a parsed time to an instant, using its UTC offset if it has one and `zone` otherwise.
 pub fn instant((local, offset): (Local, Option<i64>), zone: Tz) -> Option<Local> {
     match offset {
         Some(offset) => Some(Local { seconds: local.seconds - offset, ..local }),
@@ -398,7 +399,8 @@ pub fn instant((local, offset): (Local, Option<i64>), zone: Tz) -> Option<Local>
     }
 }
 
-/// The instant at which clocks of a zone show a local time: in a gap the one after it, in an overlap the earlier.
+/// Converts a local time in `zone` to an instant. A time in a gap moves past the gap, and a time in an overlap gives
+/// the earlier instant.
 pub fn from_local(local: Local, zone: Tz) -> Option<Local> {
     if zone == Tz::UTC {
         return Some(local);
@@ -407,7 +409,8 @@ pub fn from_local(local: Local, zone: Tz) -> Option<Local> {
     let offset = match zone.offset_from_local_datetime(&naive) {
         LocalResult::Single(offset) | LocalResult::Ambiguous(offset, _) => offset.fix().local_minus_utc(),
         LocalResult::None => {
-            // Java moves a time within a gap forward by its length: the offset before the gap does that.
+            // Java shifts a time in a gap forward by the gap's length. Applying the offset from before the gap has the
+            // same effect.
             let before = naive.checked_sub_signed(TimeDelta::try_hours(3)?)?;
             zone.offset_from_local_datetime(&before).earliest()?.fix().local_minus_utc()
         }
@@ -415,7 +418,7 @@ pub fn from_local(local: Local, zone: Tz) -> Option<Local> {
     Some(Local { seconds: local.seconds - i64::from(offset), ..local })
 }
 
-/// The same, but in an overlap the later one.
+/// Like `from_local`, but returns the later instant in an overlap.
 pub fn last_from_local(local: Local, zone: Tz) -> Option<Local> {
     match zone.offset_from_local_datetime(&naive(local)?).latest() {
         Some(offset) => Some(Local { seconds: local.seconds - i64::from(offset.fix().local_minus_utc()), ..local }),
@@ -423,7 +426,8 @@ pub fn last_from_local(local: Local, zone: Tz) -> Option<Local> {
     }
 }
 
-/// How many ms east of UTC a zone is, if its clocks are only ever set by multiples of a period. The years from 1992 to 2037 count.
+/// Returns the zone's offset in milliseconds east of UTC, provided that it changes only by multiples of `period_ms`
+/// from 1992 to 2037.
 pub fn steady_offset_ms(zone: Tz, period_ms: i64) -> Option<i64> {
     let east_ms = |days: i64| {
         let instant = Local { seconds: days * DAY, nanos: 0 };
@@ -438,7 +442,7 @@ pub fn steady_offset_ms(zone: Tz, period_ms: i64) -> Option<i64> {
         .then_some(found)
 }
 
-/// What clocks of a zone show at an instant.
+/// Converts an instant to the local time in `zone`.
 pub fn to_local(instant: Local, zone: Tz) -> Option<Local> {
     if zone == Tz::UTC {
         return Some(instant);
@@ -451,12 +455,12 @@ fn naive(local: Local) -> Option<NaiveDateTime> {
     Some(chrono::DateTime::from_timestamp(local.seconds, local.nanos)?.naive_utc())
 }
 
-/// A timestamp of a unit as a scalar of this type.
+/// Converts an epoch count in the unit of `data_type` to a timestamp scalar.
 fn timestamp_scalar(value: i64, data_type: &DataType) -> Option<ScalarValue> {
     ScalarValue::Int64(Some(value)).cast_to(data_type).ok()
 }
 
-/// A text as a DATE, TIME, TIMESTAMP or, in that time zone, TIMESTAMP_LTZ.
+/// Parses a string as a DATE, TIME, TIMESTAMP or TIMESTAMP_LTZ. `time_zone` applies only to TIMESTAMP_LTZ.
 pub fn parse_temporal(text: &str, target: &DataType, time_zone: &str) -> Option<ScalarValue> {
     match target {
         DataType::Date32 => Some(ScalarValue::Date32(Some(parse_date(text)?))),
@@ -474,7 +478,7 @@ pub fn parse_temporal(text: &str, target: &DataType, time_zone: &str) -> Option<
     }
 }
 
-/// A date or time as text; TIMESTAMP_LTZ in UTC.
+/// Formats a date or time as a string. A TIMESTAMP_LTZ is shown in UTC.
 pub fn show_temporal(value: &ScalarValue) -> Option<String> {
     let mut out = String::new();
     let digits = usize::from(crate::types::precision(&value.data_type()));

@@ -1,16 +1,17 @@
-//! Flink's type rules on Arrow types: names, what is cast implicitly, common types, decimal results.
+//! Flink's type rules applied to Arrow types: SQL type names, implicit casts, common types, and the result types of
+//! decimal arithmetic.
 
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, IntervalUnit, TimeUnit};
 
-/// Most digits of a DECIMAL.
+/// The maximum precision of a DECIMAL.
 pub const DECIMAL_PRECISION_MAX: u8 = 38;
 
-/// The scale that a decimal quotient keeps at least, where digits must be given up.
+/// The minimum scale that a decimal quotient keeps when its precision must be reduced.
 const DECIMAL_SCALE_KEPT: u8 = 6;
 
-/// The type as SQL writes it.
+/// Returns the SQL name of a type.
 pub fn name(data_type: &DataType) -> String {
     match data_type {
         DataType::Null => "NULL".to_owned(),
@@ -46,19 +47,19 @@ pub fn name(data_type: &DataType) -> String {
     }
 }
 
-/// A column's type, with `NOT NULL` where it applies.
+/// Returns the SQL type of a column, with `NOT NULL` if it applies.
 pub fn column(field: &Field) -> String {
     let not_null = if field.is_nullable() { "" } else { " NOT NULL" };
     format!("{}{not_null}", name(field.data_type()))
 }
 
-/// Types in parentheses, for messages.
+/// Formats types as a parenthesized list for messages.
 pub fn list(data_types: &[DataType]) -> String {
     let names: Vec<String> = data_types.iter().map(name).collect();
     format!("({})", names.join(", "))
 }
 
-/// Fractional digits of seconds that a time type keeps.
+/// Returns the fractional-second precision of a time type.
 pub fn precision(data_type: &DataType) -> u8 {
     let (DataType::Timestamp(unit, _) | DataType::Time32(unit) | DataType::Time64(unit) | DataType::Duration(unit)) =
         data_type
@@ -73,7 +74,7 @@ pub fn precision(data_type: &DataType) -> u8 {
     }
 }
 
-/// The unit that keeps so many fractional digits of a second.
+/// Returns the time unit that stores `precision` fractional-second digits.
 pub fn time_unit(precision: u8) -> TimeUnit {
     match precision {
         0..=3 => TimeUnit::Millisecond,
@@ -82,37 +83,37 @@ pub fn time_unit(precision: u8) -> TimeUnit {
     }
 }
 
-/// TIMESTAMP_LTZ of a unit.
+/// Returns the TIMESTAMP_LTZ type with this unit.
 pub fn ltz(unit: TimeUnit) -> DataType {
     DataType::Timestamp(unit, Some("UTC".into()))
 }
 
-/// Integers, decimals, FLOAT and DOUBLE.
+/// Returns whether the type is an integer, DECIMAL, FLOAT or DOUBLE.
 pub fn is_numeric(data_type: &DataType) -> bool {
     is_exact(data_type) || is_float(data_type)
 }
 
-/// FLOAT and DOUBLE.
+/// Returns whether the type is FLOAT or DOUBLE.
 pub fn is_float(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Float32 | DataType::Float64)
 }
 
-/// Integers and decimals.
+/// Returns whether the type is an integer or DECIMAL.
 pub fn is_exact(data_type: &DataType) -> bool {
     data_type.is_signed_integer() || matches!(data_type, DataType::Decimal128(..))
 }
 
-/// DATE, TIME, TIMESTAMP, TIMESTAMP_LTZ.
+/// Returns whether the type is DATE, TIME, TIMESTAMP or TIMESTAMP_LTZ.
 pub fn is_temporal(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Date32 | DataType::Time32(_) | DataType::Time64(_) | DataType::Timestamp(..))
 }
 
-/// TIMESTAMP_LTZ.
+/// Returns whether the type is TIMESTAMP_LTZ.
 pub fn is_instant(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Timestamp(_, Some(_)))
 }
 
-/// Precision and scale of an exact number seen as a decimal.
+/// Returns the decimal precision and scale of an exact numeric type.
 pub fn decimal_of(data_type: &DataType) -> Option<(u8, i8)> {
     match data_type {
         DataType::Int8 => Some((3, 0)),
@@ -124,7 +125,7 @@ pub fn decimal_of(data_type: &DataType) -> Option<(u8, i8)> {
     }
 }
 
-/// Rank among numbers for widening.
+/// Returns the position of a numeric type in the widening order.
 fn rank(data_type: &DataType) -> Option<u8> {
     match data_type {
         DataType::Int8 => Some(0),
@@ -138,13 +139,13 @@ fn rank(data_type: &DataType) -> Option<u8> {
     }
 }
 
-/// Whether a value of type `from` may stand where `to` is wanted without a CAST, as when it is inserted.
+/// Returns whether `from` can be cast implicitly to `to`, for example in an INSERT.
 pub fn casts_implicitly(from: &DataType, to: &DataType) -> bool {
     if from == to || *from == DataType::Null {
         return true;
     }
     match (from, to) {
-        // Flink takes a decimal of any precision and scale: it rounds, and gives NULL if digits do not fit.
+        // Flink accepts any precision and scale. It rounds the value and returns NULL on overflow.
         (DataType::Decimal128(..), DataType::Decimal128(..)) => true,
         // TIMESTAMP and TIMESTAMP_LTZ convert through the session's time zone.
         (DataType::Timestamp(..), DataType::Timestamp(..)) => true,
@@ -159,9 +160,10 @@ pub fn casts_implicitly(from: &DataType, to: &DataType) -> bool {
     }
 }
 
-/// Whether nested types are of the same kind, and `casts` says that their parts can be cast. The session's time zone
-/// has no say within, so that TIMESTAMP and TIMESTAMP_LTZ do not meet there. Keys of a map are only widened, so that
-/// they stay apart.
+/// Returns whether two nested types are of the same kind and `casts` accepts all their components.
+///
+/// The session time zone does not apply inside nested values, so TIMESTAMP and TIMESTAMP_LTZ cannot be converted there.
+/// Map keys may only be widened, so that they remain distinct.
 pub fn parts_cast(from: &DataType, to: &DataType, casts: fn(&DataType, &DataType) -> bool) -> bool {
     let part = |from: &Field, to: &Field, casts: fn(&DataType, &DataType) -> bool| {
         let from = from.data_type();
@@ -183,7 +185,7 @@ pub fn parts_cast(from: &DataType, to: &DataType, casts: fn(&DataType, &DataType
     }
 }
 
-/// The type that values of both types are cast to where they meet (CASE, COALESCE, UNION, comparison).
+/// Returns the common type to which both types are cast in CASE, COALESCE, UNION or a comparison.
 pub fn common(left: &DataType, right: &DataType) -> Option<DataType> {
     if left == right || *right == DataType::Null {
         return Some(left.clone());
@@ -215,7 +217,8 @@ pub fn common(left: &DataType, right: &DataType) -> Option<DataType> {
     }
 }
 
-/// What parts of two values are cast to, called as the left one is. The session's time zone has no say there.
+/// Returns the common field of two nested fields, with the name of `left`. Conversions that need the session time zone
+/// are not allowed.
 fn common_part(left: &FieldRef, right: &FieldRef) -> Option<FieldRef> {
     let data_type = common(left.data_type(), right.data_type())?;
     let moves = |part: &FieldRef| is_instant(part.data_type()) != is_instant(&data_type);
@@ -229,7 +232,7 @@ fn common_part(left: &FieldRef, right: &FieldRef) -> Option<FieldRef> {
 fn common_number(left: &DataType, right: &DataType) -> Option<DataType> {
     let left_rank = rank(left)?;
     let right_rank = rank(right)?;
-    // As in Flink, an integer becomes a FLOAT beside one, though that keeps fewer digits; a DECIMAL becomes a DOUBLE.
+    // As in Flink, an integer and a FLOAT give FLOAT, although that loses precision. A DECIMAL and a FLOAT give DOUBLE.
     if is_float(left) != is_float(right) {
         let (float, exact) = if is_float(left) { (left, right) } else { (right, left) };
         return Some(if exact.is_signed_integer() { float.clone() } else { DataType::Float64 });
@@ -237,13 +240,13 @@ fn common_number(left: &DataType, right: &DataType) -> Option<DataType> {
     if left_rank.max(right_rank) != 4 {
         return Some(if left_rank >= right_rank { left.clone() } else { right.clone() });
     }
-    // Where 38 digits do not hold both, those before the point count more.
+    // If 38 digits cannot hold both types, keep the integer digits and reduce the scale.
     let (digits, scale) = digits_of(&[left, right])?;
     let scale = scale.min(DECIMAL_PRECISION_MAX - digits);
     Some(DataType::Decimal128(digits + scale, scale as i8))
 }
 
-/// The most digits that any of these exact numbers has before the point, and behind it. NULL has none.
+/// Returns the maximum numbers of integer and fractional digits among exact numeric types, ignoring NULL.
 fn digits_of(data_types: &[&DataType]) -> Option<(u8, u8)> {
     let numbers = data_types.iter().filter(|data_type| ***data_type != DataType::Null);
     numbers.into_iter().try_fold((0, 0), |(digits, scale), data_type| {
@@ -253,19 +256,19 @@ fn digits_of(data_types: &[&DataType]) -> Option<(u8, u8)> {
     })
 }
 
-/// For exact numbers that no DECIMAL holds all of: the scale at which they can be compared without loss.
+/// Returns the scale at which exact numeric types can be compared without loss, if no single DECIMAL can hold them all.
 pub fn wide_scale(data_types: &[&DataType]) -> Option<u8> {
     let (digits, scale) = digits_of(data_types)?;
     (digits + scale > DECIMAL_PRECISION_MAX).then_some(scale)
 }
 
-/// The common type of several.
+/// Returns the common type of all the given types.
 pub fn common_all<'a>(mut data_types: impl Iterator<Item = &'a DataType>) -> Option<DataType> {
     let first = data_types.next()?.clone();
     data_types.try_fold(first, |left, right| common(&left, right))
 }
 
-/// DECIMAL of so many digits, giving up fractional digits (but keeping six) where there are more than 38.
+/// Returns DECIMAL(precision, scale). If the precision exceeds 38, the scale is reduced, but not below six.
 fn fit_decimal(precision: i16, scale: i16) -> DataType {
     let max = i16::from(DECIMAL_PRECISION_MAX);
     if precision <= max {
@@ -290,7 +293,7 @@ pub enum Arithmetic {
     Modulo,
 }
 
-/// Result of decimal arithmetic, for operands of which at least one is a DECIMAL and the other exact.
+/// Returns the result type of arithmetic on two exact numeric types, at least one of which is a DECIMAL.
 pub fn decimal_result(operator: Arithmetic, left: &DataType, right: &DataType) -> Option<DataType> {
     let wide = |(precision, scale): (u8, i8)| (i16::from(precision), i16::from(scale));
     let (left_precision, left_scale) = wide(decimal_of(left)?);
@@ -314,7 +317,8 @@ pub fn decimal_result(operator: Arithmetic, left: &DataType, right: &DataType) -
     })
 }
 
-/// ROUND or TRUNCATE of a DECIMAL to so many places, which may be negative: one digit more where a carry may need it.
+/// Returns the result type of ROUND or TRUNCATE of a DECIMAL to `places`, which may be negative. Adds one digit where a
+/// carry is possible.
 pub fn rounded(precision: u8, scale: i8, places: i32) -> DataType {
     if places >= i32::from(scale) {
         return DataType::Decimal128(precision, scale);

@@ -1,4 +1,5 @@
-//! What a plan holds is read back as it was written, and what an earlier release has written is read as it was meant.
+//! Tests that the expressions of a plan survive serialization, and that those stored by earlier releases keep their
+//! meaning.
 
 #![expect(clippy::unwrap_used, reason = "test helpers panic like tests; clippy exempts only test functions")]
 

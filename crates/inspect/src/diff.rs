@@ -25,67 +25,67 @@ use crate::table::{Columns, Table};
 /// The differences between two snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Diff {
-    /// Id of the first.
+    /// The id of the first snapshot.
     pub from: String,
-    /// Id of the second.
+    /// The id of the second snapshot.
     pub to: String,
-    /// Every table of either, by operator and name.
+    /// All tables in either snapshot, sorted by operator and name.
     pub tables: Vec<TableDiff>,
-    /// Every operator of either.
+    /// All operators in either snapshot.
     pub operators: Vec<OperatorDiff>,
-    /// Every split of either.
+    /// All source splits in either snapshot.
     pub sources: Vec<SplitDiff>,
 }
 
-/// How a table changed.
+/// The changes to one state table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct TableDiff {
     /// The operator's uid.
     pub operator: OperatorUid,
     /// The table's name.
     pub table: String,
-    /// Rows that only the second has.
+    /// The number of rows that are only in the second snapshot.
     pub added: u64,
-    /// Rows that only the first has.
+    /// The number of rows that are only in the first snapshot.
     pub removed: u64,
-    /// Rows of one key with other values.
+    /// The number of rows with the same key but different values.
     pub changed: u64,
-    /// Rows that are the same.
+    /// The number of identical rows.
     pub unchanged: u64,
-    /// Bytes of the files in the first; zero if the table is not in it.
+    /// The total file size in the first snapshot, or zero if the table is absent.
     pub bytes_from: u64,
-    /// Bytes of the files in the second; zero if the table is not in it.
+    /// The total file size in the second snapshot, or zero if the table is absent.
     pub bytes_to: u64,
     /// Why rows could not be compared as usual.
     pub note: Option<String>,
 }
 
-/// How far an operator's event time came.
+/// An operator's event-time progress between the two snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct OperatorDiff {
     /// The operator's uid.
     pub operator: OperatorUid,
-    /// Its watermark in the first, in ms; none: it is not in it.
+    /// The watermark in the first snapshot, in milliseconds, or `None` if the operator is absent.
     pub watermark_from_ms: Option<i64>,
-    /// Its watermark in the second.
+    /// The watermark in the second snapshot, in milliseconds, or `None` if the operator is absent.
     pub watermark_to_ms: Option<i64>,
 }
 
-/// How far a source read.
+/// A source split's progress between the two snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SplitDiff {
     /// The source's uid.
     pub operator: OperatorUid,
     /// The split.
     pub split: String,
-    /// Where it stood in the first; none: it is not in it.
+    /// The position in the first snapshot, or `None` if the split is absent.
     pub from: Option<SplitPosition>,
-    /// Where it stood in the second.
+    /// The position in the second snapshot, or `None` if the split is absent.
     pub to: Option<SplitPosition>,
 }
 
 impl SplitDiff {
-    /// Records read between the two; negative if the second is earlier.
+    /// Returns the number of records read between the snapshots, which is negative if the second is earlier.
     pub fn records(&self) -> Option<i128> {
         let from = self.from.as_ref()?;
         let to = self.to.as_ref()?;
@@ -96,7 +96,7 @@ impl SplitDiff {
 /// Compares two snapshots.
 ///
 /// # Errors
-/// `CORRUPT` and the like if a state file cannot be read.
+/// Fails if a state file cannot be read, for example with `CORRUPT`.
 pub fn diff(from: &Snapshot, to: &Snapshot) -> Result<Diff> {
     let key = |table: &Arc<Table>| (table.operator().clone(), table.name().to_owned());
     let tables = |snapshot: &Snapshot| -> BTreeMap<_, _> {
@@ -166,7 +166,7 @@ fn count(table: &Arc<Table>) -> Result<u64> {
     table.scan(&[0])?.try_fold(0, |rows, batch| Ok(rows + batch?.num_rows() as u64))
 }
 
-/// What columns there are of each kind: positions, and what they are.
+/// The indexes, ids and types of a table's key columns and value columns.
 #[derive(Default)]
 struct Kinds {
     keys: Vec<usize>,
@@ -176,7 +176,7 @@ struct Kinds {
 }
 
 impl Kinds {
-    /// Where a file does not tell keys from values, a row is its own key.
+    /// Classifies the columns. If the file does not record column roles, the whole row is the key.
     fn of(columns: &Columns) -> Self {
         let mut kinds = Self::default();
         for (index, role) in columns.roles().skip(1) {
@@ -264,7 +264,7 @@ fn fingerprints(
     })
 }
 
-/// None without columns: all rows are the same then.
+/// Row-encodes a range of columns. Returns `None` if the range is empty, in which case all rows are equal.
 fn encode(converter: &RowConverter, batch: &RecordBatch, columns: Range<usize>) -> Result<Option<Rows>> {
     if columns.is_empty() {
         return Ok(None);

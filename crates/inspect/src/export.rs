@@ -19,24 +19,24 @@ use weir_types::{Code, Error, Result};
 
 use crate::table::Table;
 
-/// Rows per group of a Parquet file: they are encoded in memory.
+/// Maximum number of rows in a Parquet row group, which is encoded in memory.
 const GROUP_ROWS: usize = 128 * 1024;
 
-/// How rows are written.
+/// An export format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Comma-separated values with a header.
     Csv,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Jsonl,
-    /// One JSON array of objects, an object a line.
+    /// A JSON array with one object per line.
     Json,
     /// A Parquet file, compressed with Snappy.
     Parquet,
 }
 
 impl Format {
-    /// How names of such files end.
+    /// Returns the file extension of the format.
     pub fn extension(self) -> &'static str {
         match self {
             Format::Csv => "csv",
@@ -47,7 +47,7 @@ impl Format {
     }
 }
 
-/// One JSON array, an object a line.
+/// A JSON layout that writes an array with one object per line.
 #[derive(Debug, Default)]
 struct ArrayLines;
 
@@ -72,7 +72,7 @@ enum Encoder<W: Write + Send> {
     Parquet(Box<ArrowWriter<W>>),
 }
 
-/// Writes rows in one of the formats; what it holds in memory is bounded.
+/// A writer that exports rows in a given format, using bounded memory.
 pub struct RowWriter<W: Write + Send> {
     encoder: Encoder<W>,
     rows: u64,
@@ -85,16 +85,16 @@ impl<W: Write + Send> std::fmt::Debug for RowWriter<W> {
 }
 
 impl<W: Write + Send> RowWriter<W> {
-    /// Begins.
+    /// Creates a writer for rows of `schema`.
     ///
     /// # Errors
-    /// `UNSUPPORTED` for columns that the format cannot hold, `IO`.
+    /// `UNSUPPORTED` if the format cannot represent a column, or `IO` if writing fails.
     pub fn new(format: Format, schema: &SchemaRef, out: W) -> Result<Self> {
         let json = || json::WriterBuilder::new().with_explicit_nulls(true);
         let encoder = match format {
             Format::Csv => {
                 let mut writer = csv::WriterBuilder::new().with_header(true).build(out);
-                // The header is there even if no row is.
+                // Write the header even if there are no rows.
                 writer.write(&converted(&RecordBatch::new_empty(Arc::clone(schema)), flat)?).map_err(arrow_failed)?;
                 Encoder::Csv(Box::new(writer))
             }
@@ -118,7 +118,7 @@ impl<W: Write + Send> RowWriter<W> {
     /// `IO`, `RESOURCE_EXHAUSTED`, `UNSUPPORTED`.
     pub fn write(&mut self, batch: &RecordBatch) -> Result<()> {
         if !matches!(self.encoder, Encoder::Parquet(_)) {
-            // As text, an error would be written in place of what is no date or time.
+            // The text formats would write an error message as the value of an invalid date or time.
             let check = |column: &ArrayRef| weir_functions::calendar::check(column.as_ref());
             batch.columns().iter().try_for_each(check).map_err(arrow_failed)?;
         }
@@ -132,10 +132,10 @@ impl<W: Write + Send> RowWriter<W> {
         Ok(())
     }
 
-    /// Ends; gives back what was written to, and how many rows were.
+    /// Finishes the output. Returns the underlying writer and the number of rows written.
     ///
     /// # Errors
-    /// As [`RowWriter::write`].
+    /// The same as [`RowWriter::write`].
     pub fn finish(self) -> Result<(W, u64)> {
         let out = match self.encoder {
             Encoder::Csv(writer) => writer.into_inner(),
@@ -153,7 +153,7 @@ impl<W: Write + Send> RowWriter<W> {
     }
 }
 
-/// The rows with their nested columns as a format can hold them.
+/// Applies `convert` to each nested column so that the output format can represent it.
 fn converted(rows: &RecordBatch, convert: fn(&ArrayRef) -> Result<ArrayRef, ArrowError>) -> Result<RecordBatch> {
     if !rows.columns().iter().any(|column| column.data_type().is_nested()) {
         return Ok(rows.clone());
@@ -166,14 +166,14 @@ fn converted(rows: &RecordBatch, convert: fn(&ArrayRef) -> Result<ArrayRef, Arro
     columns.and_then(RecordBatch::try_from_iter).map_err(arrow_failed)
 }
 
-/// CSV has arrays, maps and rows as texts.
+/// Formats an array, map or row column as strings, for CSV.
 fn flat(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     let formatter = ArrayFormatter::try_new(column, &FormatOptions::new().with_null("NULL"))?;
     let text = |row| column.is_valid(row).then(|| formatter.value(row).try_to_string()).transpose();
     Ok(Arc::new((0..column.len()).map(text).collect::<Result<StringArray, _>>()?))
 }
 
-/// JSON has the keys of maps as texts.
+/// Casts map keys to strings, as JSON requires.
 fn with_names(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     fn named(data_type: &DataType) -> DataType {
         let typed = |field: &FieldRef, data_type| Arc::new(Field::clone(field).with_data_type(data_type));
@@ -194,10 +194,10 @@ fn with_names(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     arrow::compute::cast(column, &named(column.data_type()))
 }
 
-/// Writes all rows of a table; how many there were.
+/// Writes all rows of a table. Returns the writer and the row count.
 ///
 /// # Errors
-/// `CORRUPT` and the like if a state file cannot be read, else as [`RowWriter::write`].
+/// Fails if a state file cannot be read, for example with `CORRUPT`. Otherwise the same as [`RowWriter::write`].
 pub fn write_table<W: Write + Send>(table: &Arc<Table>, format: Format, out: W) -> Result<(W, u64)> {
     let columns = table.columns()?;
     let all: Vec<usize> = (0..columns.schema().fields().len()).collect();
@@ -208,10 +208,11 @@ pub fn write_table<W: Write + Send>(table: &Arc<Table>, format: Format, out: W) 
     writer.finish()
 }
 
-/// Writes all rows of a table to a file that must not exist, and that appears only when it is complete; rows and bytes.
+/// Writes all rows of a table to a new file, which becomes visible only when complete. Returns the numbers of rows and
+/// bytes.
 ///
 /// # Errors
-/// `ALREADY_EXISTS`, else as [`write_table`].
+/// `ALREADY_EXISTS` if the file exists. Otherwise the same as [`write_table`].
 pub fn write_file(table: &Arc<Table>, format: Format, path: &Path) -> Result<(u64, u64)> {
     let failed = |what: &str, error: &io::Error| Error::io(format!("could not {what} {}", path.display()), error);
     let taken = || {
@@ -241,12 +242,12 @@ pub fn write_file(table: &Arc<Table>, format: Format, path: &Path) -> Result<(u6
             Err(error) => Err(failed("create", &error)),
         }
     })();
-    // Whether or not it worked, the temporary name has served.
+    // Remove the temporary name whether or not the export succeeded.
     let _gone = fs::remove_file(&part);
     written
 }
 
-/// The name of the file that a table is exported to in a directory: of the table's names only what is safe in one.
+/// Returns the name of a table's file in an export directory. Characters that are unsafe in a file name become `_`.
 pub fn file_name(table: &Table, format: Format) -> String {
     let safe = |name: &str| -> String {
         name.chars().map(|c| if c.is_ascii_alphanumeric() || matches!(c, '_' | '-') { c } else { '_' }).collect()
@@ -257,7 +258,7 @@ pub fn file_name(table: &Table, format: Format) -> String {
 fn arrow_failed(error: ArrowError) -> Error {
     match error {
         ArrowError::IoError(_, error) => Error::io("could not write rows", &error),
-        // The CSV writer hides what the operating system said.
+        // I/O errors of the CSV writer also end up here, because it hides the underlying OS error.
         other => Error::new(Code::Unsupported, "rows cannot be written in this format")
             .with_detail(other.to_string())
             .with_hint("Choose another format, or use a query that omits the unsupported columns."),

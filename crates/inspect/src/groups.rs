@@ -8,7 +8,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::table::Scan;
 
-/// The rows of a scan whose first column is the key hash. `T` is what `prepare` makes of each batch, once.
+/// A cursor over a scan whose first column is the key hash. `prepare` is called once per batch to produce a `T`.
 pub(crate) struct HashGroups<T, P> {
     scan: Scan,
     prepare: P,
@@ -24,12 +24,12 @@ impl<T, P: Fn(&RecordBatch) -> Result<T>> HashGroups<T, P> {
         Ok(groups)
     }
 
-    /// The smallest hash that is left.
+    /// Returns the smallest remaining hash.
     pub(crate) fn peek(&self) -> Option<u64> {
         self.current.as_ref().and_then(|(hashes, _)| hashes.get(self.position)).copied()
     }
 
-    /// Hands over all rows with this hash, which must be the smallest.
+    /// Passes all rows with `hash` to the callback. `hash` must not exceed the smallest remaining hash.
     pub(crate) fn take(&mut self, hash: u64, mut rows: impl FnMut(&T, Range<usize>) -> Result<()>) -> Result<()> {
         while let Some((hashes, prepared)) = &self.current {
             let start = self.position;
@@ -46,7 +46,7 @@ impl<T, P: Fn(&RecordBatch) -> Result<T>> HashGroups<T, P> {
         Ok(())
     }
 
-    /// Goes on to the next batch.
+    /// Advances to the next non-empty batch.
     fn advance(&mut self) -> Result<()> {
         (self.current, self.position) = (None, 0);
         while let Some(batch) = self.scan.next().transpose()? {

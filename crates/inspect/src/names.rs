@@ -11,32 +11,32 @@ use weir_types::{Error, Result};
 
 use crate::{Snapshot, Table, system};
 
-/// The schema of what the manifest says.
+/// The name of the schema that exposes the manifest.
 pub const SYSTEM: &str = "snapshot";
-/// May stand before a uid that begins with a digit, which SQL takes for a number.
+/// An optional uid prefix, which stops SQL from parsing a uid that starts with a digit as a number.
 const PREFIX: &str = "op_";
-/// Fewest characters that stand for a uid.
+/// Minimum length of an abbreviated uid.
 const PREFIX_CHARS_MIN: usize = 2;
-/// Most names that a hint lists.
+/// Maximum number of names listed in a hint.
 const LISTED_MAX: usize = 8;
 
-/// A snapshot by the name that it has in queries; the first has none.
+/// A snapshot and its name in queries.
 #[derive(Clone, Debug)]
 pub struct Named {
-    /// Its name.
+    /// The name, or `None` for the first snapshot.
     pub name: Option<String>,
     /// The snapshot.
     pub snapshot: Arc<Snapshot>,
 }
 
-/// What a name stands for.
+/// The table that a name resolves to.
 #[derive(Clone, Debug)]
 pub(crate) enum Target {
     State(Arc<Table>),
     System(Arc<Snapshot>, String),
 }
 
-/// Finds the table that `parts`, one to three names, stand for.
+/// Resolves a table name of one to three parts.
 pub(crate) fn resolve(snapshots: &[Named], parts: &[&str]) -> Result<Target> {
     let Some(first) = snapshots.first() else { return Err(Error::internal("a query has no snapshot")) };
     let other = |name: &str| snapshots.iter().find(|named| named.name.as_deref() == Some(name));
@@ -54,10 +54,10 @@ pub(crate) fn resolve(snapshots: &[Named], parts: &[&str]) -> Result<Target> {
     }
 }
 
-/// The only table of this name, or the table `operator.table` if the name has a dot.
+/// Looks up a state table by `operator.table` or by a unique unqualified name.
 ///
 /// # Errors
-/// `NOT_FOUND` with the names that come close, `INVALID_ARGUMENT` if several are meant.
+/// `NOT_FOUND` with a list of similar names, or `INVALID_ARGUMENT` if the name is ambiguous.
 pub fn state_table(snapshot: &Snapshot, name: &str) -> Result<Arc<Table>> {
     match name.split_once('.') {
         Some((operator, table)) => of_operator(snapshot, operator, table),
@@ -101,7 +101,7 @@ fn of_operator(snapshot: &Snapshot, operator: &str, name: &str) -> Result<Arc<Ta
     table.cloned().ok_or_else(missing)
 }
 
-/// The operator that a name stands for.
+/// Resolves an operator name to its full uid.
 fn operator_of<'s>(snapshot: &'s Snapshot, name: &str) -> Result<Option<&'s str>> {
     let uids = snapshot.operators();
     if let Some(uid) = uids.iter().find(|uid| uid.as_str() == name) {
@@ -121,7 +121,7 @@ fn operator_of<'s>(snapshot: &'s Snapshot, name: &str) -> Result<Option<&'s str>
     }
 }
 
-/// Whether a word is a uid, or begins one, in any of the snapshots.
+/// Returns whether `word` is a uid or a uid prefix in any of the snapshots.
 pub(crate) fn is_operator(snapshots: &[Named], word: &str) -> bool {
     snapshots.iter().any(|named| {
         let uids = named.snapshot.operators();
@@ -129,7 +129,7 @@ pub(crate) fn is_operator(snapshots: &[Named], word: &str) -> bool {
     })
 }
 
-/// As to be written in a query.
+/// Returns the table's qualified name, quoted for use in a query.
 pub fn quoted(table: &Table) -> String {
     format!("\"{}\".{}", table.operator(), word(table.name()))
 }
@@ -162,7 +162,7 @@ fn listed(mut names: Vec<String>) -> String {
     if more == 0 { names } else { format!("{names} and {more} more") }
 }
 
-/// How many characters must be put in, taken out or changed to make one word the other.
+/// Returns the Levenshtein distance between two words.
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();

@@ -32,14 +32,14 @@ use crate::names::{self, Named, Target};
 use crate::table::{Columns, Table};
 use crate::{Snapshot, simplify, system};
 
-/// Memory for sorts, joins and aggregates of a query, unless said otherwise.
+/// The default memory budget for a query's sorts, joins and aggregations.
 pub const MEMORY_BYTES_DEFAULT: usize = 256 << 20;
 
-/// Where tables without a qualifier are registered; no name of a user's leads here.
+/// The internal catalog and schema of unqualified tables, which user-supplied names do not resolve to.
 const CATALOG: &str = "$snapshots";
 const SCHEMA: &str = "$tables";
 
-/// The snapshots that queries are about.
+/// A set of snapshots that can be queried.
 #[derive(Debug)]
 pub struct Queries {
     snapshots: Vec<Named>,
@@ -47,10 +47,10 @@ pub struct Queries {
 }
 
 impl Queries {
-    /// Queries over one snapshot, and others by name.
+    /// Prepares for queries over a default snapshot and additional named snapshots.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a name that is used twice or means something else.
+    /// `INVALID_ARGUMENT` if a name is empty, repeated or reserved.
     pub fn new(snapshot: Snapshot, others: Vec<(String, Snapshot)>, memory_bytes: usize) -> Result<Self> {
         let mut snapshots = vec![Named { name: None, snapshot: Arc::new(snapshot) }];
         for (name, snapshot) in others {
@@ -67,8 +67,9 @@ impl Queries {
     /// Starts a query.
     ///
     /// # Errors
-    /// `INVALID_SQL` if it does not parse or plan, `NOT_FOUND` for an unknown table with those that come close, `CORRUPT`
-    /// if the header of a state file is damaged.
+    /// - `INVALID_SQL` if the query cannot be parsed or planned.
+    /// - `NOT_FOUND`, with a list of similar names, if a table is unknown.
+    /// - `CORRUPT` if the header of a state file is damaged.
     pub async fn run(&self, sql: &str) -> Result<Rows> {
         let context = self.context()?;
         let statement = {
@@ -105,7 +106,7 @@ impl Queries {
             .with_optimizer_rules(simplify::rules())
             .build();
         let context = SessionContext::new_with_state(state);
-        // What DataFusion lacks in this build, Weir's own SQL has.
+        // Register Weir's implementations of the functions that this DataFusion build lacks.
         let known = context.state().scalar_functions().clone();
         for name in weir_functions::registry().names() {
             if !known.contains_key(name) {
@@ -149,7 +150,7 @@ impl Queries {
         Ok(())
     }
 
-    /// The query with quotes around uids that begin with a digit: SQL would take them for numbers.
+    /// Quotes the uids in `sql` that start with a digit, which would otherwise be parsed as numbers.
     fn with_quoted_uids(&self, sql: &str) -> String {
         let mut quoted = String::with_capacity(sql.len());
         let mut rest = sql;
@@ -177,7 +178,7 @@ impl Queries {
     }
 }
 
-/// Whether a statement reads, or shows how it would.
+/// Returns whether the statement is a query or an EXPLAIN of a query.
 fn is_query(statement: &Statement) -> bool {
     match statement {
         Statement::Statement(statement) => matches!(**statement, ast::Statement::Query(_)),
@@ -191,7 +192,7 @@ fn read_only() -> Error {
         .with_hint("Write a SELECT; `weir snapshots export` writes files.")
 }
 
-/// The rows of a query, as they come.
+/// A stream of query results.
 pub struct Rows {
     schema: SchemaRef,
     stream: SendableRecordBatchStream,
@@ -204,16 +205,17 @@ impl fmt::Debug for Rows {
 }
 
 impl Rows {
-    /// The columns.
+    /// Returns the result schema.
     pub fn schema(&self) -> &SchemaRef {
         &self.schema
     }
 
-    /// The next rows; none at the end.
+    /// Returns the next batch, or `None` at the end.
     ///
     /// # Errors
-    /// `CORRUPT` and the like from the files, `RESOURCE_EXHAUSTED` if the budget does not suffice, `INVALID_SQL` for what
-    /// only values show, such as a division by zero.
+    /// - `CORRUPT` or another read error if a state file cannot be read.
+    /// - `RESOURCE_EXHAUSTED` if the memory budget is too small.
+    /// - `INVALID_SQL` for an evaluation error, such as a division by zero.
     pub async fn next(&mut self) -> Result<Option<RecordBatch>> {
         self.stream.next().await.transpose().map_err(query_error)
     }
@@ -275,7 +277,7 @@ impl PartitionStream for ScanPartition {
     }
 }
 
-/// DataFusion's error as Weir's: one of ours that passed through comes out as it went in.
+/// Converts a DataFusion error to a Weir error. A wrapped Weir error is returned unchanged.
 fn query_error(error: DataFusionError) -> Error {
     if let Some(own) = own_error(&error) {
         return own;
@@ -312,24 +314,24 @@ fn own_error(error: &(dyn std::error::Error + 'static)) -> Option<Error> {
     None
 }
 
-/// A table that can be queried, for people and programs.
+/// A description of a queryable table, for text and JSON output.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Listing {
-    /// As to be written in a query.
+    /// The table name as written in a query.
     pub table: String,
-    /// Its rows; none for what the manifest says, and where only reading the files tells.
+    /// The row count, or `None` for a manifest table or if counting would require reading the files.
     pub rows: Option<u64>,
     /// Names and types of its columns.
     pub columns: ColumnList,
 }
 
-/// Columns in their order: name and type.
+/// The name and type of each column, in order.
 pub type ColumnList = Vec<(String, String)>;
 
-/// All tables of a snapshot.
+/// Lists all tables of a snapshot.
 ///
 /// # Errors
-/// `CORRUPT` and the like if a state file's header cannot be read.
+/// Fails if a state file's header cannot be read, for example with `CORRUPT`.
 pub fn tables(snapshot: &Snapshot) -> Result<Vec<Listing>> {
     let shown = |schema: &SchemaRef| -> ColumnList {
         schema.fields().iter().map(|field| (field.name().clone(), field.data_type().to_string())).collect()

@@ -14,10 +14,10 @@ use datafusion::optimizer::optimizer::{ApplyOrder, Optimizer};
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
 use weir_functions::simplify::simpler;
 
-/// Functions of DataFusion whose shortcuts forget NULL: `power(x, 0)` is 1 only where there is an x.
+/// DataFusion functions whose own simplifications ignore NULL. For example, `power(x, 0)` is 1 only if `x` is not NULL.
 const WITHOUT_SHORTCUTS: [&str; 2] = ["power", "log"];
 
-/// DataFusion's rules, but for the one that this module has in its place.
+/// Returns DataFusion's optimizer rules, with its expression simplifier replaced by this module's.
 pub(crate) fn rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let own: Arc<dyn OptimizerRule + Send + Sync> = Arc::new(Simplify);
     let replaced =
@@ -42,7 +42,7 @@ impl OptimizerRule for Simplify {
     }
 
     fn rewrite(&self, plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        // A table is asked for columns alone: conditions stay above it.
+        // A table scan has nothing to simplify, because filters are not pushed into it.
         if plan.inputs().is_empty() && !matches!(plan, LogicalPlan::EmptyRelation(_) | LogicalPlan::Values(_)) {
             return Ok(Transformed::no(plan));
         }
@@ -61,14 +61,15 @@ impl OptimizerRule for Simplify {
             Ok(Transformed::new_transformed(name.restore(simple), is_changed))
         };
         plan.map_expressions(|expr| match expr {
-            // Its parts have names of their own.
+            // Simplify each child separately to preserve its name.
             Expr::GroupingSet(_) => expr.map_children(simplify),
             expr => simplify(expr),
         })
     }
 }
 
-/// A simpler form of an expression whose parts are simple already. Some functions are no more than a name for another expression.
+/// Simplifies the root of an expression whose children are already simplified. Also expands functions that are only
+/// aliases for other expressions.
 fn reduced(expr: Expr, schema: &DFSchema, context: &SimplifyContext) -> Result<Expr> {
     let expr = match expr {
         Expr::ScalarFunction(ScalarFunction { func, args }) if !WITHOUT_SHORTCUTS.contains(&func.name()) => {

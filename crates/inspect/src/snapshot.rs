@@ -15,7 +15,7 @@ use weir_types::snapshot::OperatorSnapshot;
 
 use crate::table::Table;
 
-/// A snapshot that is being looked into: its manifest has been read, its state files have not.
+/// A snapshot opened for inspection. The manifest is loaded, and state files are read on demand.
 #[derive(Clone)]
 pub struct Snapshot {
     manifest: Arc<Manifest>,
@@ -32,7 +32,8 @@ impl Snapshot {
     /// Opens the snapshot in a directory, given as a path or a `file://` URL.
     ///
     /// # Errors
-    /// `NOT_FOUND` if there is none, `CORRUPT`, `UNSUPPORTED`, `FAILED_PRECONDITION` if it was aborted, `IO`.
+    /// `NOT_FOUND` if there is no snapshot, `FAILED_PRECONDITION` if it was aborted, and `CORRUPT`, `UNSUPPORTED` or
+    /// `IO` if it cannot be read.
     pub fn open(location: &str) -> Result<Self> {
         let store: Arc<dyn SnapshotStore> = Arc::from(open_store(location)?);
         let manifest = read_manifest(store.as_ref())?;
@@ -45,22 +46,22 @@ impl Snapshot {
             }
         }
         let tables = parts.into_iter().map(|((operator, name), parts)| Table::new(operator, name, &store, parts));
-        // Tombstones alone take nothing out.
+        // Skip tables that consist only of tombstones, since they have no rows.
         let tables = tables.filter(|table| table.files().any(|file| !file.deletes)).map(Arc::new).collect();
         Ok(Self { manifest: Arc::new(manifest), tables })
     }
 
-    /// What it is said to consist of.
+    /// Returns the snapshot's manifest.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// Its state tables, by operator and name.
+    /// Returns the state tables, sorted by operator and name.
     pub fn tables(&self) -> &[Arc<Table>] {
         &self.tables
     }
 
-    /// The uids of its operators, each once, in order.
+    /// Returns the distinct operator uids in sorted order.
     pub fn operators(&self) -> Vec<&OperatorUid> {
         let mut uids: Vec<_> = self.manifest.operators.iter().map(|operator| &operator.uid).collect();
         uids.sort_unstable();
@@ -69,10 +70,10 @@ impl Snapshot {
     }
 }
 
-/// Reads every byte of the snapshot in a directory. `progress` hears how many bytes have been read.
+/// Verifies the snapshot in a directory by reading every byte. Calls `progress` with the number of bytes read.
 ///
 /// # Errors
-/// As [`Snapshot::open`]. Damage of files is in the report.
+/// The same as [`Snapshot::open`]. Damaged files are listed in the report instead of causing an error.
 pub fn verify_directory(location: &str, progress: &mut dyn FnMut(u64)) -> Result<Report> {
     verify::verify(open_store(location)?.as_ref(), progress)
 }

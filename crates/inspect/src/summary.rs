@@ -21,13 +21,13 @@ use crate::groups::HashGroups;
 use crate::names;
 use crate::table::Table;
 
-/// Most ranges that hashes are counted in.
+/// Maximum number of hash ranges in which rows are counted.
 const RANGES_MAX: u32 = 4_096;
 
-/// What is in a snapshot.
+/// A summary of a snapshot's contents.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Summary {
-    /// Its id.
+    /// The snapshot id.
     pub id: String,
     /// Checkpoint or savepoint.
     pub kind: SnapshotKind,
@@ -37,9 +37,9 @@ pub struct Summary {
     pub job: String,
     /// The job's name.
     pub job_name: String,
-    /// Its place in the job's order of snapshots.
+    /// The barrier number, which orders the job's snapshots.
     pub barrier: u64,
-    /// When it was complete on disk, in ms since the epoch.
+    /// The time at which the snapshot was complete on disk, in milliseconds since the epoch.
     pub created_at_ms: u64,
     /// The job's parallelism.
     pub parallelism: u32,
@@ -47,79 +47,78 @@ pub struct Summary {
     pub graph_hash: String,
     /// The script, if it is known.
     pub query: Option<String>,
-    /// State files.
+    /// The number of state files.
     pub files: u64,
-    /// Their rows.
+    /// The total number of state rows.
     pub rows: u64,
-    /// Their bytes.
+    /// The total size of the state files.
     pub bytes: u64,
-    /// Its operators, by uid.
+    /// The operators, sorted by uid.
     pub operators: Vec<OperatorSummary>,
 }
 
-/// One operator over all of its subtasks.
+/// A summary of one operator across all of its subtasks.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct OperatorSummary {
-    /// Its uid.
+    /// The operator's uid.
     pub uid: OperatorUid,
-    /// Its event time at the barrier, in ms; -2⁶³ before the first watermark.
+    /// The operator's watermark at the barrier in milliseconds, or -2⁶³ before the first watermark.
     pub watermark_ms: i64,
-    /// How many subtasks have a part.
+    /// The number of subtasks that contributed to the snapshot.
     pub subtasks: u64,
-    /// Bytes that it, as a sink, prepared.
+    /// For a sink, the size of the data that it prepared for commit.
     pub prepared_bytes: u64,
-    /// Its state tables.
+    /// The operator's state tables.
     pub tables: Vec<TableSummary>,
-    /// Its positions as a source, by split.
+    /// For a source, its positions, sorted by split.
     pub splits: Vec<SplitPosition>,
 }
 
-/// One state table.
+/// A summary of one state table.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct TableSummary {
-    /// Its name.
+    /// The table name.
     pub name: String,
-    /// State files.
+    /// The number of state files.
     pub files: u64,
-    /// Rows.
+    /// The number of rows.
     pub rows: u64,
-    /// Bytes of the files.
+    /// The total size of the files.
     pub bytes: u64,
-    /// Different key hashes.
+    /// The number of distinct key hashes.
     pub keys: u64,
-    /// Rows in each of as many equal ranges of key hashes as were asked for: by default as many as the job has subtasks, so
-    /// that each is what one subtask holds.
+    /// The row count in each of the equally sized key hash ranges. By default, there is one range per subtask.
     pub ranges: Vec<u64>,
-    /// The largest of these by their mean; 1 is even. None without rows.
+    /// The largest count in `ranges` divided by the mean, so 1 means no skew. `None` if the table is empty.
     pub skew: Option<f64>,
-    /// The keys with the most rows, heaviest first; none if no key has more than one.
+    /// The keys with the most rows, in descending order. Empty if no key has more than one row.
     pub heaviest: Vec<HeavyKey>,
 }
 
 /// A key with many rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct HeavyKey {
-    /// Its hash.
+    /// The key hash.
     pub hash: u64,
-    /// How many rows it has.
+    /// The number of rows with this key.
     pub rows: u64,
     /// The key columns with their values.
     pub key: Vec<(String, Option<String>)>,
 }
 
-/// How much is asked for.
+/// The level of detail of a summary.
 #[derive(Clone, Copy, Debug)]
 pub struct Depth {
-    /// Into how many equal ranges the hashes are counted; none: the job's parallelism.
+    /// The number of equal hash ranges in which to count rows. Defaults to the job's parallelism.
     pub ranges: Option<u32>,
-    /// How many of the heaviest keys are named.
+    /// The number of heaviest keys to report.
     pub heaviest: usize,
 }
 
-/// Looks through a snapshot.
+/// Scans a snapshot and summarises its contents.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for more than 4096 ranges, `CORRUPT` and the like if a state file cannot be read.
+/// `INVALID_ARGUMENT` for more than 4096 ranges. Also fails if a state file cannot be read, for example with `CORRUPT`.
 pub fn summarise(snapshot: &Snapshot, depth: Depth) -> Result<Summary> {
     let manifest = snapshot.manifest();
     let ranges = depth.ranges.unwrap_or_else(|| manifest.parallelism.get().min(RANGES_MAX));
@@ -179,7 +178,7 @@ fn table_summary(table: &Arc<Table>, ranges: Parallelism, heaviest: usize) -> Re
     let mut counts = vec![0_u64; ranges.get() as usize];
     let mut keys = 0;
     let mut rows = 0;
-    // The lightest of the heaviest is on top; of those that weigh the same, the last in the order of hashes.
+    // A min-heap of the heaviest keys. On a tie, the key with the largest hash is evicted first.
     let mut heavy: BinaryHeap<Reverse<(u64, Reverse<u64>)>> = BinaryHeap::new();
     let mut groups = HashGroups::new(table.scan(&[0])?, |_| Ok(()))?;
     while let Some(hash) = groups.peek() {
@@ -215,7 +214,7 @@ fn table_summary(table: &Arc<Table>, ranges: Parallelism, heaviest: usize) -> Re
     })
 }
 
-/// The key columns of the first row with this hash.
+/// Returns the key columns of the first row with this hash.
 fn key_of(table: &Arc<Table>, hash: u64) -> Result<Vec<(String, Option<String>)>> {
     let columns = table.columns()?;
     let keys = columns.roles().filter(|(_, role)| *role == Some(Role::Key)).map(|(index, _)| index);

@@ -12,7 +12,7 @@ use weir_types::{Error, Result};
 
 use crate::Snapshot;
 
-/// Names of the tables, with what a row of each is.
+/// The table names, each with a description of one row.
 pub(crate) const TABLES: [(&str, &str); 7] = [
     ("info", "the snapshot"),
     ("operators", "an operator with state, positions or prepared output"),
@@ -23,10 +23,10 @@ pub(crate) const TABLES: [(&str, &str); 7] = [
     ("blocks", "a block of a state file"),
 ];
 
-/// The table of this name; none: there is no such table.
+/// Builds the named table, or returns `None` if there is no such table.
 ///
 /// # Errors
-/// `INTERNAL` if it cannot be built.
+/// `INTERNAL` if the table cannot be built.
 pub(crate) fn table(snapshot: &Snapshot, name: &str) -> Result<Option<RecordBatch>> {
     let manifest = snapshot.manifest();
     let columns = match name {
@@ -56,7 +56,7 @@ fn numbers(values: impl IntoIterator<Item = u64>) -> ArrayRef {
     Arc::new(UInt64Array::from_iter_values(values))
 }
 
-/// Instants; those of no calendar (before the first watermark, behind the last) are null.
+/// Builds a timestamp column. The initial and final watermarks, `i64::MIN` and `i64::MAX`, become null.
 fn instants(values: impl IntoIterator<Item = i64>) -> ArrayRef {
     let known = |ms: i64| Some(ms).filter(|ms| !matches!(*ms, i64::MIN | i64::MAX));
     Arc::new(values.into_iter().map(known).collect::<TimestampMillisecondArray>())
@@ -85,7 +85,7 @@ fn info(manifest: &Manifest) -> Columns {
     ]
 }
 
-/// What the subtasks of an operator contributed together.
+/// Totals over all subtasks of an operator.
 #[derive(Default)]
 struct Sums {
     subtasks: u64,

@@ -17,12 +17,12 @@ use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{OperatorSnapshot, StateFile};
 use weir_types::{Code, Error, Result};
 
-/// A state table as its files hold it.
+/// A state table stored in snapshot files.
 pub struct Table {
     operator: OperatorUid,
     name: String,
     store: Arc<dyn SnapshotStore>,
-    /// What each subtask contributed, with the files of this table only.
+    /// Each subtask's part of the snapshot, restricted to this table's files.
     parts: Vec<OperatorSnapshot>,
 }
 
@@ -32,12 +32,12 @@ impl fmt::Debug for Table {
     }
 }
 
-/// Where a column comes from.
+/// The source of a column's values.
 #[derive(Clone, Copy, Debug)]
 enum Origin {
-    /// From this column of the files.
+    /// The stored column with this index.
     Stored(usize),
-    /// The end of the stretch of time, of so many milliseconds, that starts in this column of the files.
+    /// The end of a time interval: the index of the stored start column, and the length in milliseconds.
     End(usize, i64),
 }
 
@@ -66,13 +66,12 @@ impl Columns {
         Self { schema: Arc::new(Schema::new(fields)), origins, stored }
     }
 
-    /// The columns, those that are computed included.
+    /// Returns the schema, including computed columns.
     pub fn schema(&self) -> &SchemaRef {
         &self.schema
     }
 
-    /// Which columns are in the files, and whether they are of the key, tell the rows of a key apart, or are values. The
-    /// first is the key hash.
+    /// Returns the index and role (key, map key or value) of each stored column. The first column is the key hash.
     pub fn roles(&self) -> impl Iterator<Item = (usize, Option<columns::Role>)> + '_ {
         self.origins.iter().enumerate().filter_map(|(index, origin)| match origin {
             Origin::Stored(stored) => Some((index, columns::role(self.stored.field(*stored)))),
@@ -91,49 +90,50 @@ impl Table {
         Self { operator, name, store: Arc::clone(store), parts }
     }
 
-    /// The operator's uid.
+    /// Returns the operator's uid.
     pub fn operator(&self) -> &OperatorUid {
         &self.operator
     }
 
-    /// The table's name, unique within its operator.
+    /// Returns the table's name, which is unique within its operator.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its files.
+    /// Returns the table's files.
     pub fn files(&self) -> impl Iterator<Item = &StateFile> {
         self.parts.iter().flat_map(|part| &part.files)
     }
 
-    /// Bytes of its files.
+    /// Returns the total size of the table's files.
     pub fn bytes(&self) -> u64 {
         self.files().fold(0_u64, |bytes, file| bytes.saturating_add(file.bytes))
     }
 
-    /// Its rows, if the manifest tells: where files replace rows of others, only reading them does.
+    /// Returns the row count from the manifest, or `None` if the files must be read because some of their rows may be
+    /// obsolete.
     pub fn rows(&self) -> Option<u64> {
         let told = self.parts.iter().all(|part| part.files.len() == 1 && part.files[0].live_from.is_none());
         told.then(|| self.files().fold(0_u64, |rows, file| rows.saturating_add(file.rows)))
     }
 
-    /// Its columns, from the headers of its files.
+    /// Reads the table's columns from its file headers.
     ///
     /// # Errors
-    /// `CORRUPT`, `NOT_FOUND`, `UNSUPPORTED`, `IO`.
+    /// `CORRUPT`, `NOT_FOUND`, `UNSUPPORTED` or `IO` if a file cannot be read.
     pub fn columns(&self) -> Result<Columns> {
         Ok(Columns::of(self.open(KeyRange::FULL)?.map_or_else(|| Arc::new(Schema::empty()), |rows| rows.schema())))
     }
 
-    /// Its rows with the given columns of [`Table::columns`], in the order of their key hashes.
+    /// Scans the rows in key hash order. `projection` holds indexes into [`Table::columns`].
     ///
     /// # Errors
-    /// As [`Table::columns`].
+    /// The same as [`Table::columns`].
     pub fn scan(&self, projection: &[usize]) -> Result<Scan> {
         self.scan_range(projection, KeyRange::FULL)
     }
 
-    /// The same, of the rows whose hashes lie in `range`.
+    /// Like `scan`, but only for rows whose key hash is in `range`.
     pub(crate) fn scan_range(&self, projection: &[usize], range: KeyRange) -> Result<Scan> {
         let Some(rows) = self.open(range)? else {
             return Ok(Scan { rows: None, schema: Arc::new(Schema::empty()), origins: Vec::new() });
@@ -161,11 +161,11 @@ impl Table {
     }
 }
 
-/// Rows of a table, batch by batch; after an error it has ended.
+/// An iterator over the batches of a table. It ends after the first error.
 pub struct Scan {
     rows: Option<TableReader>,
     schema: SchemaRef,
-    /// For each column, where it comes from among those read.
+    /// The source of each output column, relative to the columns that are read.
     origins: Vec<Origin>,
 }
 
@@ -201,7 +201,7 @@ fn ends(starts: &ArrayRef, span_ms: i64) -> Result<ArrayRef> {
     let Some(starts) = starts.as_primitive_opt::<TimestampMillisecondType>() else {
         return Err(Error::internal("cannot compute the end time of a value that is not a timestamp"));
     };
-    // An instant that no calendar knows has no end.
+    // The end is null if it overflows.
     let ends: TimestampMillisecondArray =
         starts.iter().map(|start| start.and_then(|start| start.checked_add(span_ms))).collect();
     Ok(Arc::new(ends))

@@ -1,7 +1,7 @@
-//! Writes and reads records with a real Kafka on this machine, beside Kafka's own tools: records a second, and how many a second of the
-//! client's CPU time is enough for.
+//! Benchmarks producing and consuming against a local Kafka broker, compared with Kafka's own tools. Reports records
+//! per second of elapsed time and per second of client CPU time.
 //!
-//! `cargo run --release --package weir-kafka-client --example speed -- [RECORDS] [BYTES]`, after `.ci/servers` has been run.
+//! Run `.ci/servers`, then `cargo run --release --package weir-kafka-client --example speed -- [RECORDS] [BYTES]`.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;

@@ -1,5 +1,7 @@
-//! What brokers answer, as far as it is used here. Each function reads one message in any version that is asked for; all of them are
-//! compared with the message types of `kafka-protocol`.
+//! Decoders for broker responses, limited to the fields that this client uses.
+//!
+//! Each function decodes one message type in every version that the client requests. Tests check all of them against
+//! the message types of `kafka-protocol`.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +10,12 @@ use bytes::Bytes;
 use crate::topic::TopicId;
 use crate::wire::{Fields, Malformed, Read};
 
-/// Which versions of each request a broker takes, and how it ends transactions.
+/// The API versions and the transaction protocol that a broker supports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Versions {
-    /// Key, oldest and newest version.
+    /// The API key, minimum version and maximum version of each request type.
     pub(crate) ranges: Vec<(i16, i16, i16)>,
-    /// Whether a producer's epoch grows with each transaction (KIP-890).
+    /// Whether the producer epoch is bumped after each transaction (KIP-890).
     pub(crate) epochs_grow: bool,
 }
 
@@ -39,10 +41,10 @@ pub(crate) fn versions(fields: &mut Fields, version: i16) -> Read<(i16, Versions
     Ok((code, Versions { ranges, epochs_grow }))
 }
 
-/// The members of a cluster and some of its topics.
+/// A Metadata response: the cluster's brokers and the requested topics.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Metadata {
-    /// Id, host and port.
+    /// The id, host and port of each broker.
     pub(crate) brokers: Vec<(i32, String, i32)>,
     pub(crate) controller: i32,
     pub(crate) topics: Vec<TopicMetadata>,
@@ -54,7 +56,7 @@ pub(crate) struct TopicMetadata {
     pub(crate) name: String,
     pub(crate) id: Option<TopicId>,
     pub(crate) is_internal: bool,
-    /// Number and leader, which is -1 if there is none.
+    /// Each partition's number and leader id, which is -1 if there is no leader.
     pub(crate) partitions: Vec<(i32, i32)>,
     /// The leader epoch of each partition that has one.
     pub(crate) leader_epochs: BTreeMap<i32, i32>,
@@ -110,7 +112,7 @@ pub(crate) fn metadata(fields: &mut Fields, version: i16) -> Read<Metadata> {
     Ok(Metadata { brokers, controller, topics })
 }
 
-/// Code, and the coordinator's id, host and port.
+/// Reads a response to FindCoordinator: the error code and the coordinator's id, host and port.
 pub(crate) fn coordinator(fields: &mut Fields) -> Read<(i16, (i32, String, i32))> {
     fields.i32()?;
     let code = fields.i16()?;
@@ -118,14 +120,14 @@ pub(crate) fn coordinator(fields: &mut Fields) -> Read<(i16, (i32, String, i32))
     Ok((code, (fields.i32()?, fields.text()?, fields.i32()?)))
 }
 
-/// What is said of each partition of each topic.
+/// Per-partition results, grouped by topic name.
 pub(crate) type Topics<T> = Vec<(String, Vec<T>)>;
 
 fn topics<T>(fields: &mut Fields, mut partition: impl FnMut(&mut Fields) -> Read<T>) -> Read<Topics<T>> {
     fields.structs(|topic| Ok((topic.text()?, topic.structs(&mut partition)?)))
 }
 
-/// Partition, code and offset; -1 if there is no record of the time asked for.
+/// Reads a response to ListOffsets. An offset is -1 if there is no record at or after the requested time.
 pub(crate) fn offsets(fields: &mut Fields, version: i16) -> Read<Topics<At>> {
     fields.i32()?;
     topics(fields, |partition| {
@@ -140,7 +142,7 @@ pub(crate) fn offsets(fields: &mut Fields, version: i16) -> Read<Topics<At>> {
     })
 }
 
-/// Partition, code and offset.
+/// A partition number, an error code and an offset.
 pub(crate) type At = (i32, i16, i64);
 
 /// A consumer group's offset in a partition.
@@ -166,13 +168,13 @@ pub(crate) fn committed(fields: &mut Fields, version: i16) -> Read<(i16, Topics<
     Ok((fields.i16()?, found))
 }
 
-/// Partitions with their codes: what answers committed offsets and partitions that join a transaction.
+/// Reads the per-partition error codes of a response to OffsetCommit or AddPartitionsToTxn.
 pub(crate) fn codes(fields: &mut Fields) -> Read<Topics<(i32, i16)>> {
     fields.i32()?;
     topics(fields, |partition| Ok((partition.i32()?, partition.i16()?)))
 }
 
-/// Code and message of the only topic that was to be created.
+/// Reads a response to CreateTopics: the error code and message for the single requested topic.
 pub(crate) fn created(fields: &mut Fields) -> Read<Vec<(i16, String)>> {
     fields.i32()?;
     fields.structs(|topic| {
@@ -181,7 +183,7 @@ pub(crate) fn created(fields: &mut Fields) -> Read<Vec<(i16, String)>> {
     })
 }
 
-/// The codes of topics that were to be deleted.
+/// Reads a response to DeleteTopics: the error code for each topic.
 pub(crate) fn deleted(fields: &mut Fields) -> Read<Vec<i16>> {
     fields.i32()?;
     fields.structs(|topic| {
@@ -190,19 +192,19 @@ pub(crate) fn deleted(fields: &mut Fields) -> Read<Vec<i16>> {
     })
 }
 
-/// Code, producer id and epoch.
+/// Reads a response that holds an error code, a producer id and an epoch.
 pub(crate) fn producer(fields: &mut Fields) -> Read<(i16, i64, i16)> {
     fields.i32()?;
     Ok((fields.i16()?, fields.i64()?, fields.i16()?))
 }
 
-/// A code behind the time that the broker asks to wait.
+/// Reads the error code that follows the throttle time.
 pub(crate) fn code(fields: &mut Fields) -> Read<i16> {
     fields.i32()?;
     fields.i16()
 }
 
-/// Partition, code, the offset of the first record, and what the broker says of an error.
+/// The result of producing to a partition: partition number, error code, base offset and error message.
 pub(crate) type ProduceOutcome = (i32, i16, i64, String);
 
 pub(crate) fn written(fields: &mut Fields, version: i16) -> Read<Topics<ProduceOutcome>> {
@@ -229,18 +231,18 @@ pub(crate) fn written(fields: &mut Fields, version: i16) -> Read<Topics<ProduceO
     })
 }
 
-/// What was fetched of a partition.
+/// The fetch result for one partition.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fetched {
     pub(crate) partition: i32,
     pub(crate) code: i16,
     pub(crate) high_watermark: i64,
     pub(crate) last_stable: i64,
-    /// -1 if the broker does not tell.
+    /// The log start offset, or -1 if the broker does not report it.
     pub(crate) start: i64,
     /// Producer and first offset of each aborted transaction that the records may belong to.
     pub(crate) aborted: Vec<(i64, i64)>,
-    /// Batches, the last of which may be cut off.
+    /// The record batches. The last one may be truncated.
     pub(crate) records: Bytes,
 }
 
@@ -310,7 +312,7 @@ pub(crate) fn epoch_ends(fields: &mut Fields) -> Read<Topics<EpochEnd>> {
     })
 }
 
-/// Code, and the id and state of each transaction.
+/// Reads a response to ListTransactions: the error code, and the id and state of each transaction.
 pub(crate) fn transactions(fields: &mut Fields) -> Read<(i16, Vec<(String, String)>)> {
     fields.i32()?;
     let code = fields.i16()?;
@@ -323,7 +325,7 @@ pub(crate) fn transactions(fields: &mut Fields) -> Read<(i16, Vec<(String, Strin
     Ok((code, found))
 }
 
-/// What a coordinator knows of a transactional id.
+/// The state of a transactional id, as reported by its coordinator.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TransactionState {
     pub(crate) code: i16,
@@ -352,22 +354,23 @@ pub(crate) fn transaction_states(fields: &mut Fields) -> Read<Vec<TransactionSta
     })
 }
 
-/// Code, and the mechanisms that the broker takes.
+/// Reads a response to SaslHandshake: the error code and the supported mechanisms.
 pub(crate) fn mechanisms(fields: &mut Fields) -> Read<(i16, Vec<String>)> {
     Ok((fields.i16()?, fields.values(Fields::text)?))
 }
 
-/// Code, message, the next challenge, and after how many ms one has to log in again; 0: never.
+/// Reads a response to SaslAuthenticate: the error code, the message, the next challenge, and the session lifetime in
+/// milliseconds (0 if unlimited).
 pub(crate) fn authenticated(fields: &mut Fields, version: i16) -> Read<(i16, String, Bytes, i64)> {
     let found = (fields.i16()?, fields.text()?, fields.bytes()?);
     let lifetime = if version >= 1 { fields.i64()? } else { 0 };
     Ok((found.0, found.1, found.2, lifetime))
 }
 
-/// Names and values.
+/// Configuration names and values.
 pub(crate) type Settings = Vec<(String, String)>;
 
-/// Code, and the settings.
+/// Reads a response to DescribeConfigs: the error code and settings of each resource.
 pub(crate) fn settings(fields: &mut Fields) -> Read<Vec<(i16, Settings)>> {
     fields.i32()?;
     fields.structs(|resource| {

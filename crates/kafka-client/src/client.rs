@@ -1,4 +1,4 @@
-//! The handle on a cluster: topics and their offsets.
+//! The client for a Kafka cluster, with topic administration and offset lookups.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,17 +19,17 @@ use crate::config::Config;
 use crate::failure::check;
 use crate::topic::{NewTopic, OffsetAt, Topic, TopicPartition};
 
-/// What stands for the ends of a partition where a timestamp is asked for.
+/// The special ListOffsets timestamps for the end and the start of a partition.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// How long a broker may take to create a topic that is written to.
+/// How long to wait for a broker to auto-create a topic.
 const CREATED_WITHIN: Duration = Duration::from_secs(5);
 
-/// What `DescribeConfigs` calls a broker.
+/// The resource type of a broker in `DescribeConfigs`.
 const BROKER: i8 = 4;
 
-/// A cluster of brokers. Clones share its connections.
+/// A client for a Kafka cluster. Clones share connections.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) cluster: Arc<Cluster>,
@@ -42,12 +42,12 @@ impl fmt::Debug for Client {
 }
 
 impl Client {
-    /// A client that connects when it is first used.
+    /// Creates a client that connects on first use.
     pub fn new(config: Config) -> Self {
         Self { cluster: Arc::new(Cluster::new(config)) }
     }
 
-    /// What it was made with.
+    /// Returns the client's configuration.
     pub fn config(&self) -> &Config {
         &self.cluster.config
     }
@@ -60,10 +60,10 @@ impl Client {
         self.cluster.broker_addresses().await
     }
 
-    /// All topics but Kafka's internal ones, by name.
+    /// Returns all non-internal topics, sorted by name.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if no broker answers.
+    /// `UNAVAILABLE` if no broker responds.
     pub async fn topics(&self) -> Result<Vec<Topic>> {
         let mut topics = self.metadata(None, false).await?;
         topics.retain(|topic| !topic.is_internal);
@@ -71,10 +71,10 @@ impl Client {
         Ok(topics.into_iter().map(topic).collect())
     }
 
-    /// The named topics, in this order.
+    /// Describes the named topics, in the given order.
     ///
     /// # Errors
-    /// `NOT_FOUND` if there is none of a name.
+    /// `NOT_FOUND` if a topic does not exist.
     pub async fn describe(&self, topics: &[&str]) -> Result<Vec<Topic>> {
         let found = self.metadata(Some(topics), false).await?;
         let by_name: BTreeMap<String, Topic> =
@@ -85,10 +85,10 @@ impl Client {
         topics.iter().map(named).collect()
     }
 
-    /// What brokers say of topics, once all of them can be used.
+    /// Fetches topic metadata, retrying until all topics are usable.
     pub(crate) async fn metadata(&self, topics: Option<&[&str]>, creates: bool) -> Result<Vec<TopicMetadata>> {
         let mut retry = self.cluster.retry();
-        // Brokers that create topics by themselves say first that there is none.
+        // A broker that auto-creates a topic reports it as unknown at first.
         let created_until = Instant::now() + if creates { CREATED_WITHIN } else { Duration::ZERO };
         loop {
             let usable = |found: Vec<TopicMetadata>| {
@@ -106,10 +106,10 @@ impl Client {
         }
     }
 
-    /// Where the place `at` is in each partition.
+    /// Resolves `at` to an offset in each partition.
     ///
     /// # Errors
-    /// `NOT_FOUND` if there is no such partition.
+    /// `NOT_FOUND` if a partition does not exist.
     pub async fn offsets(&self, partitions: &[TopicPartition], at: OffsetAt) -> Result<BTreeMap<TopicPartition, i64>> {
         let timestamp = match at {
             OffsetAt::Earliest => EARLIEST,
@@ -119,7 +119,7 @@ impl Client {
         // With `read_committed`, a broker ignores everything after the oldest open transaction, also when it searches by time.
         let read_committed = at == OffsetAt::Latest && self.config().read_committed;
         let mut offsets = self.offsets_of(partitions, timestamp, read_committed).await?;
-        // Where nothing is as new, -1.
+        // An offset of -1 means that no record is at or after the timestamp, so use the latest offset.
         let behind: Vec<TopicPartition> =
             offsets.iter().filter(|(_, offset)| **offset < 0).map(|(partition, _)| partition.clone()).collect();
         if !behind.is_empty() {
@@ -161,7 +161,7 @@ impl Client {
         }
     }
 
-    /// Asks each leader once.
+    /// Sends one ListOffsets request to each leader.
     async fn offsets_by(
         &self,
         groups: &BTreeMap<i32, Vec<&TopicPartition>>,
@@ -194,10 +194,10 @@ impl Client {
         Ok(found)
     }
 
-    /// Creates a topic, and waits until its partitions can be written.
+    /// Creates a topic and waits until its partitions are writable.
     ///
     /// # Errors
-    /// `ALREADY_EXISTS`.
+    /// `ALREADY_EXISTS` if the topic exists.
     pub async fn create_topic(&self, topic: &NewTopic<'_>) -> Result<()> {
         let text = |text: &str| StrBytes::from_string(text.to_owned());
         let setting = |(name, value): &(&str, &str)| {
@@ -226,7 +226,7 @@ impl Client {
             }
         }
         loop {
-            // A broker may hear of it a little later than the controller.
+            // A broker may learn of the new topic slightly later than the controller.
             let found = self.cluster.refresh(Some(&[topic.name]), false).await;
             let is_ready =
                 |found: &TopicMetadata| found.code == 0 && found.partitions.iter().all(|(_, leader)| *leader >= 0);
@@ -241,7 +241,7 @@ impl Client {
     /// Deletes a topic.
     ///
     /// # Errors
-    /// `NOT_FOUND`.
+    /// `NOT_FOUND` if the topic does not exist.
     pub async fn delete_topic(&self, name: &str) -> Result<()> {
         let timeout_ms = self.config().patience.request.as_millis().try_into().unwrap_or(i32::MAX);
         let request =
@@ -263,10 +263,11 @@ impl Client {
         }
     }
 
-    /// A setting of the brokers, such as `transaction.max.timeout.ms`; `None` if the user may not see it, or there is no such setting.
+    /// Returns a broker setting such as `transaction.max.timeout.ms`, or `None` if it does not exist or the user may
+    /// not read it.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if no broker answers.
+    /// `UNAVAILABLE` if no broker responds.
     pub async fn broker_setting(&self, name: &str) -> Result<Option<String>> {
         let mut retry = self.cluster.retry();
         loop {
@@ -295,7 +296,7 @@ fn topic(found: TopicMetadata) -> Topic {
     Topic { name: found.name.into(), id: found.id, partitions: found.partitions.len() as i32 }
 }
 
-/// What is to be said of each partition, by topic.
+/// Builds a request entry for each partition with `say`, and groups the entries by topic.
 pub(crate) fn by_topic<'a, T>(
     partitions: impl Iterator<Item = &'a TopicPartition>,
     say: impl Fn(&TopicPartition) -> T,
@@ -307,7 +308,7 @@ pub(crate) fn by_topic<'a, T>(
     topics
 }
 
-/// What was said of each partition.
+/// Flattens a response into one result per partition.
 pub(crate) fn each<T>(topics: Topics<T>, number: fn(&T) -> i32) -> impl Iterator<Item = (TopicPartition, T)> {
     topics.into_iter().flat_map(move |(name, partitions)| {
         let topic: Arc<str> = name.into();

@@ -1,7 +1,8 @@
-//! The brokers of a cluster: connections that wait to be used again, and who leads which partition.
+//! The connection pool and the cached broker and partition leader metadata of a Kafka cluster.
 //!
-//! Requests that any broker can answer go to one contact broker, so that they see a consistent state. The contact changes after a
-//! failure and at intervals, because a broker that is cut off from the controller answers with stale metadata and no error.
+//! Requests that any broker can serve go to one contact broker, so that they see a consistent state. The contact
+//! changes after a failure and at intervals, because a broker that is cut off from the controller returns stale
+//! metadata without an error.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -26,7 +27,7 @@ use crate::leaders::{Leader, LeaderCache};
 use crate::topic::TopicPartition;
 use crate::wire::{Fields, Read};
 
-/// Connections that are kept for each broker.
+/// Maximum number of idle connections per broker.
 const IDLE_MAX: usize = 8;
 /// If an address has not accepted a connection after this time, the next one is tried as well.
 const CONNECT_STAGGER: Duration = Duration::from_millis(500);
@@ -39,21 +40,21 @@ const LEADERS_AGE_MAX: Duration = Duration::from_secs(10);
 /// The broker id of a bootstrap address. Its connections are not kept.
 const BOOTSTRAP: i32 = -1;
 
-/// What a coordinator looks after, as `FindCoordinator` numbers it.
+/// The coordinator type, numbered as in `FindCoordinator`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Coordinated {
     Group = 0,
     Transaction = 1,
 }
 
-/// Whom a request is for.
+/// The destination of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum To {
     Anybody,
     Broker(i32),
 }
 
-/// What the clones of a client share.
+/// The state shared by all clones of a client.
 pub(crate) struct Cluster {
     pub(crate) config: Arc<Config>,
     connector: Arc<Connector>,
@@ -72,7 +73,7 @@ struct ClusterMetadata {
     leaders: LeaderCache,
     /// The contact broker, and when it was chosen.
     contact: Option<(i32, Instant)>,
-    /// How often the contact was changed.
+    /// The number of times that the contact has changed.
     contact_changes: usize,
 }
 
@@ -89,7 +90,7 @@ impl Cluster {
         }
     }
 
-    /// Sends one request, in the newest version of a range that the broker takes, and reads its answer.
+    /// Sends a request in the highest version within `versions` that the broker supports, and decodes the response.
     pub(crate) async fn ask<R: Request, T>(
         &self,
         to: To,
@@ -105,7 +106,8 @@ impl Cluster {
         Ok(answer)
     }
 
-    /// A connection that nobody else uses. Give it back when its last answer has come; otherwise drop it.
+    /// Returns a connection for exclusive use. Return it to the pool only after its last response has arrived, and drop
+    /// it otherwise.
     pub(crate) async fn connect(&self, to: To) -> Result<(i32, Connection)> {
         match to {
             To::Broker(broker) => {
@@ -172,12 +174,12 @@ impl Cluster {
         all
     }
 
-    /// Sends the next request that any broker can answer to another broker.
+    /// Makes the next `To::Anybody` request choose another contact broker.
     pub(crate) fn change_contact(&self) {
         self.doubts_contact.store(true, Ordering::Relaxed);
     }
 
-    /// Sends the next requests that any broker can answer to this one.
+    /// Makes `broker` the contact for subsequent `To::Anybody` requests.
     pub(crate) fn set_contact(&self, broker: i32) {
         self.doubts_contact.store(false, Ordering::Relaxed);
         self.known.lock().contact = Some((broker, Instant::now()));
@@ -203,13 +205,14 @@ impl Cluster {
         kept.pop()
     }
 
-    /// Forgets the connections to a broker of which one has failed: the others are lost too, most likely.
+    /// Closes a broker's idle connections after one of its connections has failed, since they are probably broken too.
     pub(crate) fn drop_idle(&self, broker: i32) {
         self.change_contact();
         self.idle.lock().remove(&broker);
     }
 
-    /// Learns about all topics, or the named ones. `creates` makes brokers create them that do so by themselves.
+    /// Refreshes the metadata of the named topics, or of all topics. `creates` allows brokers to auto-create missing
+    /// topics.
     pub(crate) async fn refresh(&self, topics: Option<&[&str]>, creates: bool) -> Result<Vec<TopicMetadata>> {
         let found = self.metadata_according_to(To::Anybody, topics, creates).await?;
         let mut known = self.known.lock();
@@ -219,7 +222,7 @@ impl Cluster {
             let address =
                 |(id, host, port): (i32, String, i32)| Some((id, Address { host, port: u16::try_from(port).ok()? }));
             let brokers: BTreeMap<i32, Address> = found.brokers.into_iter().filter_map(address).collect();
-            // A broker that has left or moved is not reached through its old connections.
+            // Drop the connections to brokers that have left or changed their address.
             self.idle.lock().retain(|id, _| brokers.get(id) == known.brokers.get(id));
             known.brokers = brokers;
         }
@@ -242,7 +245,7 @@ impl Cluster {
         self.ask(broker, (4, 12), &request, answers::metadata).await
     }
 
-    /// Who leads a partition, as far as is known.
+    /// Returns the cached leader of a partition.
     pub(crate) fn leader(&self, partition: &TopicPartition) -> Option<i32> {
         self.cached_leader(partition).map(|leader| leader.broker)
     }
@@ -276,10 +279,10 @@ impl Cluster {
         leaders.leader(partition).is_some() && age.is_some_and(|age| age < self.leaders_age_max())
     }
 
-    /// Groups partitions by their leaders, after asking for those that are unknown or outdated.
+    /// Groups partitions by leader, first refreshing any unknown or stale leaders.
     ///
     /// # Errors
-    /// `NOT_FOUND` if there is no such partition, `UNAVAILABLE` if it has no leader now.
+    /// `NOT_FOUND` if a partition does not exist, or `UNAVAILABLE` if it currently has no leader.
     pub(crate) async fn by_leader<'a>(
         &self,
         partitions: &[&'a TopicPartition],
@@ -300,31 +303,32 @@ impl Cluster {
         Ok(groups)
     }
 
-    /// Has the leaders of a topic asked for again before they are used.
+    /// Invalidates a topic's cached leaders, so that they are looked up again before the next use.
     pub(crate) fn forget_leaders(&self, topic: &str) {
         self.known.lock().leaders.invalidate(topic);
         self.change_contact();
     }
 
-    /// All brokers.
+    /// Refreshes the metadata and returns the ids of all brokers.
     pub(crate) async fn brokers(&self) -> Result<Vec<i32>> {
         self.refresh(Some(&[]), false).await?;
         Ok(self.known_brokers())
     }
 
-    /// The addresses that the brokers advertise.
+    /// Returns the addresses that the brokers advertise.
     pub(crate) async fn broker_addresses(&self) -> Result<Vec<String>> {
         self.refresh(Some(&[]), false).await?;
         Ok(self.known.lock().brokers.values().map(Address::to_string).collect())
     }
 
-    /// Who creates and deletes topics.
+    /// Looks up the controller, which creates and deletes topics.
     pub(crate) async fn controller(&self) -> Result<To> {
         self.refresh(Some(&[]), false).await?;
         Ok(To::Broker(self.known.lock().controller))
     }
 
-    /// Who looks after a group or a transactional id. Asked for each time: it moves, and calls are few.
+    /// Looks up the coordinator of a group or transactional id. It is not cached, because it can move and calls are
+    /// rare.
     pub(crate) async fn coordinator(&self, of: Coordinated, key: &str) -> Result<To> {
         self.coordinator_according_to(To::Anybody, of, key).await
     }
@@ -358,7 +362,7 @@ pub(crate) fn topic_name(name: &str) -> TopicName {
     TopicName(StrBytes::from_string(name.to_owned()))
 }
 
-/// Tries again what is worth it, at growing intervals.
+/// The state of a retry loop with exponential backoff.
 pub(crate) struct Retry {
     until: Instant,
     pause: Duration,
@@ -372,7 +376,7 @@ impl Retry {
     /// Waits before the next attempt.
     ///
     /// # Errors
-    /// What the last one has failed with, if there is no use in trying again, or no time.
+    /// Returns `error` if it is not retryable or if waiting would exceed the deadline.
     pub(crate) async fn after(&mut self, error: Error) -> Result<()> {
         if !error.code.is_retryable() || Instant::now() + self.pause > self.until {
             return Err(error);

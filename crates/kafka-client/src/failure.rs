@@ -1,17 +1,17 @@
-//! What a broker's error codes mean to whoever called.
+//! Maps Kafka error codes to Weir errors.
 
 use kafka_protocol::error::ResponseError;
 use weir_types::{Code, Error, Result};
 
-/// Whether an answer says that it has worked; `what` could not be done otherwise.
+/// Checks the error code of a response. `what` supplies the error message.
 ///
 /// # Errors
-/// The broker's error.
+/// The broker's error, if the code is nonzero.
 pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<()> {
     ResponseError::try_from_code(code).map_or(Ok(()), |error| Err(failure(error, what())))
 }
 
-/// The error that callers see: one that is worth a retry says so by its code.
+/// Converts a Kafka error to a Weir error, whose code indicates whether it is retryable.
 pub(crate) fn failure(error: ResponseError, what: String) -> Error {
     use ResponseError as E;
     let (code, hint) = match error {
@@ -65,7 +65,7 @@ pub(crate) fn failure(error: ResponseError, what: String) -> Error {
             (Code::Unsupported, "The topic's message.format.version, or the broker, is too old for this request.")
         }
         E::CorruptMessage => (Code::Corrupt, ""),
-        // Another transaction of the same id is just being ended.
+        // Another transaction with the same id is still being committed or aborted.
         E::ConcurrentTransactions => (Code::Unavailable, ""),
         other if other.is_retriable() => (Code::Unavailable, ""),
         _ => (Code::Internal, ""),
@@ -74,7 +74,7 @@ pub(crate) fn failure(error: ResponseError, what: String) -> Error {
     if hint.is_empty() { failure } else { failure.with_hint(hint) }
 }
 
-/// The error's name as Kafka writes it, which people search for: `NOT_LEADER_OR_FOLLOWER`.
+/// Returns Kafka's name for the error, such as `NOT_LEADER_OR_FOLLOWER`, so that users can search for it.
 fn name(error: ResponseError) -> String {
     if let ResponseError::Unknown(code) = error {
         return format!("error {code}");

@@ -81,7 +81,8 @@ impl Client {
     }
 }
 
-/// Returns the view of a broker that every surveyed broker lists. Of several, it is the one that knows of the most fenced brokers.
+/// Returns the view of a broker that every surveyed broker lists. If several qualify, picks the shortest list, which
+/// omits the most fenced brokers.
 fn most_recent(views: &Views) -> Option<(i32, &BTreeSet<i32>)> {
     let unfenced = views.iter().filter(|(broker, _)| views.values().all(|listed| listed.contains(broker)));
     unfenced.min_by_key(|(_, listed)| listed.len()).map(|(broker, listed)| (*broker, listed))

@@ -1,9 +1,9 @@
-//! A client of Kafka's protocol for tokio programs: connections with TLS and logins, reading from given offsets, writing with or without
-//! transactions that somebody else can end.
+//! An asynchronous Kafka client for tokio. It supports TLS and SASL, reading from explicit offsets, and writing with or
+//! without transactions. A transaction can be committed or aborted by another process.
 //!
-//! A [`Client`] is cheap to clone. It connects when it is first used, and again whenever a connection was lost, and follows
-//! partitions to their leaders; while no broker can be reached, its calls fail with `UNAVAILABLE`, which is worth a retry. A [`Reader`]
-//! and a [`Producer`] retry by themselves, and go on without duplicates or gaps.
+//! A [`Client`] is cheap to clone. It connects on first use, reconnects when a connection is lost, and tracks partition
+//! leaders. While no broker is reachable, its calls fail with the retryable code `UNAVAILABLE`. A [`Reader`] and a
+//! [`Producer`] retry automatically and resume without duplicates or gaps.
 //!
 //! ```no_run
 //! # async fn example() -> weir_types::Result<()> {

@@ -1,4 +1,5 @@
-//! What brokers send, whole and damaged: answers are compared with the message types of `kafka-protocol`, and no damage panics.
+//! Tests response decoding against the message types of `kafka-protocol`, and checks that corrupt input never causes a
+//! panic.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::fetch_response::{AbortedTransaction, FetchableTopicResponse, PartitionData};

@@ -1,4 +1,4 @@
-//! Topics, their partitions, and places in them.
+//! Types that identify topics, partitions and offsets.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,18 +13,18 @@ use weir_types::Error;
 pub struct TopicPartition {
     /// The topic's name.
     pub topic: Arc<str>,
-    /// The partition's number, from 0.
+    /// The zero-based partition number.
     pub partition: i32,
 }
 
 impl TopicPartition {
-    /// A partition by its topic's name and its number.
+    /// Creates a partition identifier from a topic name and a partition number.
     pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> Self {
         Self { topic: topic.into(), partition }
     }
 }
 
-/// As Kafka's own tools write it: `clicks-3`.
+/// Formats the partition as Kafka's tools do: `clicks-3`.
 impl fmt::Display for TopicPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.topic, self.partition)
@@ -62,19 +62,19 @@ impl FromStr for TopicId {
     }
 }
 
-/// A topic that there is.
+/// The description of an existing topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: Arc<str>,
-    /// Its id, or `None` before Kafka 2.8.
+    /// The topic id, or `None` before Kafka 2.8.
     pub id: Option<TopicId>,
-    /// The number of its partitions. It may grow.
+    /// The number of partitions, which may grow over time.
     pub partitions: i32,
 }
 
 impl Topic {
-    /// All its partitions.
+    /// Returns all partitions of the topic.
     pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> + use<'_> {
         (0..self.partitions).map(|partition| TopicPartition { topic: Arc::clone(&self.name), partition })
     }
@@ -83,32 +83,33 @@ impl Topic {
 /// A topic to be created.
 #[derive(Clone, Debug)]
 pub struct NewTopic<'a> {
-    /// Its name.
+    /// The topic name.
     pub name: &'a str,
-    /// Partitions; `None` is the broker's default.
+    /// The number of partitions, or `None` for the broker's default.
     pub partitions: Option<i32>,
-    /// Copies of each partition; `None` is the broker's default.
+    /// The replication factor, or `None` for the broker's default.
     pub replicas: Option<i16>,
-    /// Its settings, such as `cleanup.policy`.
+    /// Topic settings, such as `cleanup.policy`.
     pub settings: &'a [(&'a str, &'a str)],
 }
 
 impl<'a> NewTopic<'a> {
-    /// A topic with so many partitions, and the broker's defaults for the rest.
+    /// Describes a topic with the given partition count and the broker's defaults for everything else.
     pub fn new(name: &'a str, partitions: i32) -> Self {
         Self { name, partitions: Some(partitions), replicas: None, settings: &[] }
     }
 }
 
-/// A place in a partition, to ask for its offset.
+/// A logical position in a partition that can be resolved to an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetAt {
-    /// The oldest record that is still there.
+    /// The oldest retained record.
     Earliest,
-    /// Behind the last record: with `isolation.level=read_committed`, behind the last one that is decided.
+    /// After the last record. With `isolation.level=read_committed`, this is the last stable offset.
     Latest,
     /// After the last record, including those of open transactions, at any isolation level.
     HighWatermark,
-    /// The first record with this timestamp or a later one, in ms since 1970; the high watermark if there is none.
+    /// The first record at or after this timestamp, in milliseconds since the epoch, or the high watermark if there is
+    /// none.
     Timestamp(i64),
 }

@@ -1,11 +1,12 @@
-//! Transactions that are ended by somebody else than who wrote them.
+//! Commits and aborts transactions from a process other than the one that wrote them.
 //!
-//! A producer prepares a transaction by having all its records acknowledged. What it hands out is enough to end it from any process, as
-//! long as the broker keeps it open: `transaction.timeout.ms` after it was begun, the broker aborts it.
+//! A producer prepares a transaction by waiting until all of its records are acknowledged. The resulting `Prepared`
+//! handle lets any process end the transaction while it is open. The broker aborts it `transaction.timeout.ms` after it
+//! began.
 //!
-//! What a broker answers to an end that is asked for twice differs between its versions, and says little once the id was used again. So its
-//! coordinator is asked first what has become of the transaction; where that has forgotten it, the log tells: whoever reads committed records
-//! is told which transactions were aborted.
+//! The response to a repeated EndTxn request differs between broker versions, and is inconclusive once the id has been
+//! reused. The client therefore first asks the coordinator for the transaction's state. If the coordinator no longer
+//! knows it, the client consults the log, because a `read_committed` fetch lists the aborted transactions.
 
 mod listing;
 mod topics;
@@ -32,42 +33,44 @@ use crate::failure::check;
 use crate::records::Stamp;
 use crate::topic::{TopicId, TopicPartition};
 
-/// The newest version of `EndTxn` that leaves the producer's epoch as it is.
+/// The last version of `EndTxn` that does not bump the producer epoch.
 const OLDER_END: i16 = 4;
 
-/// A transaction of which every record is written, and that waits for its end. Small; to be stored as text or bytes.
+/// A small, serializable handle to a transaction whose records are all written and that awaits commit or abort.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepared {
-    /// The id that it was begun under.
+    /// The transactional id.
     pub transactional_id: String,
-    /// Who wrote it, as the broker numbers producers …
+    /// The producer id assigned by the broker.
     pub producer_id: i64,
-    /// … and which incarnation.
+    /// The producer epoch.
     pub epoch: i16,
-    /// A partition that it has written to and the offset of its first record there: tells how it ended after its id was used again.
+    /// One partition that the transaction wrote to, and its first offset there. Used to determine the outcome after the
+    /// id has been reused.
     pub first: Option<(TopicPartition, i64)>,
-    /// The ids of the topics that it has written to, by name, as far as they are known.
+    /// The known ids of the topics that the transaction wrote to, by topic name.
     pub topics: BTreeMap<String, TopicId>,
 }
 
-/// How a transaction has ended.
+/// The outcome of committing or aborting a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// This call has committed it. Committed readers may see it a moment later.
+    /// This call committed the transaction. `read_committed` consumers may see it only after a short delay.
     Committed,
-    /// It had been committed before, also if it was to be aborted now, and committed readers see it.
+    /// The transaction was already committed and is visible to `read_committed` consumers. An abort request can also
+    /// return this.
     WasCommitted,
-    /// It is aborted, as was asked for; now or before.
+    /// The transaction was aborted as requested, by this call or earlier.
     Aborted,
-    /// It was to be committed, but had been aborted: the broker has timed it out, or somebody has fenced its writer. Its records are
-    /// lost to committed readers.
+    /// A commit was requested, but the transaction had been aborted because it timed out or its producer was fenced.
+    /// `read_committed` consumers will never see its records.
     Lost,
-    /// Its id was used again since, and its records are gone from the log: nobody knows any more.
+    /// The outcome is unknown, because the id has been reused and the records are no longer in the log.
     Forgotten,
 }
 
 impl Prepared {
-    /// The same as bytes, to be stored. Later releases read them.
+    /// Serializes the handle in a format that later releases can read.
     pub fn to_bytes(&self) -> Vec<u8> {
         let Self { transactional_id, producer_id, epoch, first, topics } = self;
         let topics: BTreeMap<_, _> = topics.iter().map(|(name, id)| (name, id.to_string())).collect();
@@ -78,10 +81,10 @@ impl Prepared {
             .into_bytes()
     }
 
-    /// What [`Prepared::to_bytes`] has written.
+    /// Deserializes the output of [`Prepared::to_bytes`].
     ///
     /// # Errors
-    /// `CORRUPT` if it has not.
+    /// `CORRUPT` if the bytes are not a valid handle.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         let read = || {
             let stored: Value = serde_json::from_slice(bytes).ok()?;
@@ -114,23 +117,24 @@ enum IdUse {
     Repeated,
 }
 
-/// What a coordinator says of a transaction that was prepared.
+/// The status of a prepared transaction according to its coordinator.
 enum PreparedStatus {
     Open,
-    /// It is being ended, or its end is being written.
+    /// A commit or abort is in progress, or its markers are still being written.
     Ending,
     Ended {
         committed: bool,
     },
-    /// The id was used again since, or it is forgotten.
+    /// The coordinator has no record of the transaction, because the id was reused or has expired.
     Nothing,
 }
 
 impl Client {
-    /// Commits or aborts a transaction. May be called by any process, and again: what has been decided stays so.
+    /// Commits or aborts a transaction. Any process may call this, and repeating the call never changes an earlier
+    /// decision.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if no broker says what became of it: call again.
+    /// `UNAVAILABLE` if no broker reports the outcome. The caller should retry.
     pub async fn end(&self, prepared: &Prepared, commit: bool) -> Result<Outcome> {
         self.end_with(prepared, commit, IdUse::Repeated).await
     }
@@ -156,10 +160,11 @@ impl Client {
         self.end_with(prepared, true, IdUse::Once).await.map(|_| outcome)
     }
 
-    /// Whether a transaction that began `age` ago has timed out. The broker may take some more seconds to abort it.
+    /// Returns whether a transaction that began `age` ago has timed out. The broker may take a few more seconds to
+    /// abort it.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if its coordinator cannot be asked.
+    /// `UNAVAILABLE` if its coordinator cannot be reached.
     pub async fn has_timed_out(&self, prepared: &Prepared, age: Duration) -> Result<bool> {
         let Some(state) = self.describe_transaction(&prepared.transactional_id).await? else { return Ok(true) };
         Ok(match state.state.as_str() {
@@ -200,9 +205,9 @@ impl Client {
                 },
             };
             match ended {
-                // The broker has decided, but may still be telling the partitions.
+                // The decision is final, but the broker may still be writing the markers to the partitions.
                 Ok(true) => return Ok(outcome(commit, commit, is_asked)),
-                // What has become of it shows when it is asked for again.
+                // The next iteration determines how the transaction ended.
                 Ok(false) => {
                     is_refused = true;
                     retry.after(Error::unavailable(format!("transaction '{id}' was ended concurrently"))).await?;
@@ -212,7 +217,7 @@ impl Client {
         }
     }
 
-    /// Whether the broker has ended it; not if it was not open any more.
+    /// Sends EndTxn. Returns false if the transaction was no longer open.
     async fn ask_end(&self, prepared: &Prepared, commit: bool) -> Result<bool> {
         use ResponseError as E;
         let id = &prepared.transactional_id;
@@ -236,7 +241,8 @@ impl Client {
         }
     }
 
-    /// What the coordinator knows. Brokers before Kafka 3.0 cannot be asked: there the end itself has to tell, or its refusal.
+    /// Asks the coordinator for the transaction's status. Brokers before Kafka 3.0 do not support this, so the
+    /// transaction is assumed to be open until EndTxn is rejected.
     async fn known(&self, prepared: &Prepared, is_refused: bool, id_use: IdUse) -> Result<PreparedStatus> {
         let state = match self.describe_transaction(&prepared.transactional_id).await {
             Ok(Some(state)) => state,
@@ -246,7 +252,8 @@ impl Client {
             }
             Err(error) => return Err(error),
         };
-        // A transaction that has ended may have made the epoch grow; so may the next one have, if the log does not tell otherwise.
+        // The next epoch is ambiguous: it may result from ending this transaction or from beginning another. The log
+        // decides, if possible.
         let is_next = state.producer_id == prepared.producer_id && state.epoch == prepared.epoch.wrapping_add(1);
         let is_same = state.producer_id == prepared.producer_id && state.epoch == prepared.epoch;
         let is_unique = id_use == IdUse::Once && state.producer_id == prepared.producer_id;
@@ -274,9 +281,10 @@ impl Client {
         Ok(Some(state))
     }
 
-    /// Checks that no reachable broker names another coordinator for an id.
+    /// Checks that no reachable broker reports a different coordinator for an id.
     ///
-    /// A broker that is cut off from the controller still acts as the coordinator, and does not know the ids that are newer than that.
+    /// A broker that is cut off from the controller still acts as the coordinator, but does not know ids created since
+    /// then.
     async fn check_coordinator(&self, coordinator: To, id: &str) -> Result<()> {
         for broker in self.cluster.brokers().await?.into_iter().map(To::Broker) {
             let named = self.cluster.coordinator_according_to(broker, Coordinated::Transaction, id).await;
@@ -289,7 +297,8 @@ impl Client {
         Ok(())
     }
 
-    /// Whether the log says that the transaction was committed; `None` if its records are gone or may not be read.
+    /// Determines from the log whether the transaction was committed. Returns `None` if its records are gone or reading
+    /// is not authorized.
     async fn read_end(&self, prepared: &Prepared) -> Result<Option<bool>> {
         let Some((partition, first)) = &prepared.first else { return Ok(None) };
         let leaders = match self.cluster.by_leader(&[partition]).await {
@@ -319,7 +328,7 @@ impl Client {
             Ok(()) => {}
         }
         if found.high_watermark <= *first {
-            // This is another topic of the same name.
+            // The topic was re-created under the same name.
             return Ok(None);
         }
         if found.last_stable <= *first {
@@ -337,15 +346,17 @@ impl Client {
         self.cluster.ask(to, (0, 0), &request, |fields, _| answers::transaction_states(fields)).await
     }
 
-    /// Aborts what is open under an id, if anything is, and fences off whoever still writes with it.
+    /// Aborts any open transaction with this id and fences its producer.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if no broker answers; `INVALID_ARGUMENT` if `transaction.timeout.ms` is more than the broker allows.
+    /// `UNAVAILABLE` if no broker responds, or `INVALID_ARGUMENT` if `transaction.timeout.ms` exceeds the broker's
+    /// limit.
     pub async fn fence(&self, transactional_id: &str) -> Result<()> {
         self.init_producer(Some(transactional_id)).await.map(drop)
     }
 
-    /// A producer's number: a new one, or that of a transactional id, whose last transaction is aborted if it is open.
+    /// Obtains a producer id and epoch. With a transactional id, this also aborts any transaction that is open under
+    /// it.
     pub(crate) async fn init_producer(&self, transactional_id: Option<&str>) -> Result<Stamp> {
         let timeout = self.config().transaction_timeout.as_millis().try_into().unwrap_or(i32::MAX);
         let request = InitProducerIdRequest::default()
@@ -384,7 +395,8 @@ impl Client {
 const TWO_PHASE: i16 = 6;
 
 impl Client {
-    /// Has the broker keep transactions open until somebody ends them (KIP-939). None if it cannot or will not, unless that is demanded.
+    /// Initializes a producer with two-phase commit, so that its transactions stay open until explicitly ended
+    /// (KIP-939). Returns `None` if the broker does not support or permit this, unless the configuration requires it.
     async fn init_two_phase(&self, to: To, request: &InitProducerIdRequest) -> Result<Option<(i16, i64, i16)>> {
         let is_demanded = self.config().two_phase_commit == Some(true);
         let (broker, mut connection) = self.cluster.connect(to).await?;
@@ -401,7 +413,7 @@ impl Client {
         };
         let body = |frame: &mut BytesMut| {
             request.encode(frame, version - 1).map_err(io::Error::other)?;
-            // The number of tagged fields, which is 0, moves behind the flags: with two-phase commit, without keeping what is open.
+            // Insert the flags `Enable2Pc = 1` and `KeepPreparedTxn = 0` before the tagged field count, which is 0.
             frame.extend_from_slice(&[0, 0]);
             let flag = frame.len() - 3;
             frame[flag] = 1;
@@ -411,7 +423,7 @@ impl Client {
         let answer = connection.call_with::<InitProducerIdRequest, _>(version, patience, body, answers::producer);
         let answer = answer.await.inspect_err(|_| self.cluster.drop_idle(broker))?;
         self.cluster.give_back(broker, connection);
-        // So answers a broker on which it is switched off, or whose access lists do not grant it.
+        // The broker returns this error if two-phase commit is disabled or its ACLs do not grant it.
         let is_refused =
             ResponseError::try_from_code(answer.0) == Some(ResponseError::TransactionalIdAuthorizationFailed);
         Ok((is_demanded || !is_refused).then_some(answer))
@@ -422,7 +434,8 @@ pub(crate) fn transactional(id: &str) -> TransactionalId {
     TransactionalId(StrBytes::from_string(id.to_owned()))
 }
 
-/// What a call says that wanted a transaction committed, or not, of how it has ended.
+/// Derives the outcome from whether the transaction committed, whether a commit was requested, and whether this call
+/// sent EndTxn.
 fn outcome(is_committed: bool, commit: bool, is_asked: bool) -> Outcome {
     match (is_committed, commit) {
         (true, true) if is_asked => Outcome::Committed,

@@ -1,13 +1,15 @@
-//! The fields of answers. Lengths are checked against what is left before memory is taken for them, which the message types of
-//! `kafka-protocol` do not do: those are for requests.
+//! Decodes the primitive fields of Kafka responses.
+//!
+//! Every length is checked against the remaining input before memory is allocated. The message types of
+//! `kafka-protocol` do not check this, so they are used only for requests.
 
 use bytes::{Buf, Bytes, TryGetError};
 
-/// An answer that ends too early, or has lengths that cannot be.
+/// The error for a response that is truncated or contains an invalid length.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Malformed;
 
-/// What reading an answer gives.
+/// The result of decoding a response.
 pub(crate) type Read<T> = Result<T, Malformed>;
 
 impl From<TryGetError> for Malformed {
@@ -16,11 +18,11 @@ impl From<TryGetError> for Malformed {
     }
 }
 
-/// What is left of an answer.
+/// A cursor over the unread part of a response.
 #[derive(Clone, Debug)]
 pub(crate) struct Fields {
     rest: Bytes,
-    /// Whether lengths are variable and structures end in tagged fields, as in newer versions of each message.
+    /// Whether the message has a flexible version, with varint lengths and tagged fields at the end of each structure.
     flexible: bool,
 }
 
@@ -29,7 +31,7 @@ impl Fields {
         Self { rest, flexible }
     }
 
-    /// What was not read yet.
+    /// Returns the unread bytes.
     pub(crate) fn into_rest(self) -> Bytes {
         self.rest
     }
@@ -50,25 +52,25 @@ impl Fields {
         Ok(self.rest.try_get_i64()?)
     }
 
-    /// Passes so many bytes.
+    /// Skips `length` bytes.
     pub(crate) fn skip(&mut self, length: usize) -> Read<()> {
         self.take(length).map(drop)
     }
 
-    /// Text; empty if it is null.
+    /// Reads a string. Null becomes an empty string.
     pub(crate) fn text(&mut self) -> Read<String> {
         let length = if self.flexible { self.compact_length()? } else { usize::try_from(self.i16()?).ok() };
         let bytes = self.take(length.unwrap_or(0))?;
         String::from_utf8(bytes.into()).map_err(|_| Malformed)
     }
 
-    /// Bytes, which share the answer's memory; empty if they are null.
+    /// Reads a byte array without copying it. Null becomes an empty array.
     pub(crate) fn bytes(&mut self) -> Read<Bytes> {
         let length = self.length()?;
         self.take(length)
     }
 
-    /// An array of structures.
+    /// Reads an array of structures, skipping the tagged fields of each.
     pub(crate) fn structs<T>(&mut self, mut read: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
         self.values(|fields| {
             let element = read(fields)?;
@@ -77,10 +79,10 @@ impl Fields {
         })
     }
 
-    /// An array of anything else.
+    /// Reads an array of values that have no tagged fields.
     pub(crate) fn values<T>(&mut self, mut read: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
         let count = self.length()?;
-        // Each element takes a byte at least.
+        // Each element occupies at least one byte.
         if count > self.rest.len() {
             return Err(Malformed);
         }
@@ -91,12 +93,12 @@ impl Fields {
         Ok(elements)
     }
 
-    /// Passes the tagged fields that a structure ends in.
+    /// Skips the tagged fields at the end of a structure.
     pub(crate) fn end(&mut self) -> Read<()> {
         self.tagged(|_, _| Ok(()))
     }
 
-    /// Reads the tagged fields that a structure ends in.
+    /// Reads the tagged fields at the end of a structure.
     pub(crate) fn tagged(&mut self, mut read: impl FnMut(u32, &mut Self) -> Read<()>) -> Read<()> {
         let count = if self.flexible { self.varint()? } else { 0 };
         for _ in 0..count {
@@ -112,7 +114,7 @@ impl Fields {
         if length > self.rest.len() { Err(Malformed) } else { Ok(self.rest.split_to(length)) }
     }
 
-    /// The length of an array or of bytes; 0 for null.
+    /// Reads the length of an array or a byte array. Null gives 0.
     fn length(&mut self) -> Read<usize> {
         let length = if self.flexible { self.compact_length()? } else { usize::try_from(self.i32()?).ok() };
         Ok(length.unwrap_or(0))

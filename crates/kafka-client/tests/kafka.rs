@@ -1,4 +1,5 @@
-//! The client against a real Kafka: records, transactions that others end, logins, and brokers that die.
+//! Tests the client against a real Kafka broker: records, transactions ended by another client, authentication and
+//! broker failures.
 #![expect(clippy::unwrap_used, reason = "helpers under tests/ are tests too, but clippy does not see that")]
 
 use std::collections::BTreeMap;

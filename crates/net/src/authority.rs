@@ -1,7 +1,10 @@
-//! A directory with a cluster's CA and its admin's first token, and in it one for each node, with all that this needs and no more.
+//! A certificate authority backed by a directory. The directory holds the cluster's CA, the initial admin token, and
+//! one subdirectory per node with only the files that the node needs.
 //!
-//! Invariants: what is secret is never readable for others, not for a moment; a file is replaced in one step, and a node's key lies in
-//! the file of its certificate, so that whoever reads them meanwhile gets a pair.
+//! Invariants:
+//! - Secret files are never readable by other users, even briefly.
+//! - Files are replaced atomically, and a node's key and certificate share one file, so a concurrent reader always gets
+//!   a matching pair.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -18,62 +21,63 @@ use weir_types::{Code, Error, Result};
 use crate::name::NodeName;
 use crate::security::Security;
 
-/// How long a node's certificate holds, unless something else is wanted.
+/// The default validity of a node certificate, in days.
 pub const DAYS_DEFAULT: u32 = 3650;
-/// How long a CA holds, and a certificate at most.
+/// The validity of a CA and the maximum validity of a node certificate, in days.
 pub const DAYS_MAX: u32 = 36_500;
 const DAY: Duration = Duration::from_hours(24);
 const SECRET: u32 = 0o600;
 const PUBLIC: u32 = 0o644;
-/// Under which every node is reached on its own machine, by clients that check host names.
+/// The loopback names included in every node certificate, for local clients that verify host names.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Where the files of such a directory lie.
+/// The file paths within a CA directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout(pub PathBuf);
 
 impl Layout {
-    /// The CA's certificate, which everybody needs.
+    /// Returns the path of the CA certificate, which every node and client needs.
     pub fn ca(&self) -> PathBuf {
         self.0.join("ca.pem")
     }
 
-    /// Its key, which only this module needs.
+    /// Returns the path of the CA's private key, which only this module needs.
     pub fn ca_key(&self) -> PathBuf {
         self.0.join("ca.key")
     }
 
-    /// The admin's first token.
+    /// Returns the path of the initial admin token.
     pub fn admin_token(&self) -> PathBuf {
         self.0.join("admin.token")
     }
 
-    /// What a node is to be given.
+    /// Returns the directory of the files to deploy to a node.
     pub fn directory(&self, node: &NodeName) -> PathBuf {
         self.0.join(node.to_string().replace('/', "-"))
     }
 
-    /// A node's certificate and key.
+    /// Returns the path of a node's certificate and key.
     pub fn certificate(&self, node: &NodeName) -> PathBuf {
         self.directory(node).join("node.pem")
     }
 
-    /// Its copy of the CA's certificate.
+    /// Returns the path of a node's copy of the CA certificate.
     pub fn ca_of(&self, node: &NodeName) -> PathBuf {
         Self(self.directory(node)).ca()
     }
 
-    /// Its copy of the admin's token, if it is a JobManager.
+    /// Returns the path of a node's copy of the admin token, or `None` unless the node is a JobManager.
     pub fn admin_token_of(&self, node: &NodeName) -> Option<PathBuf> {
         matches!(node, NodeName::JobManager(_)).then(|| Self(self.directory(node)).admin_token())
     }
 
-    /// Its configuration.
+    /// Returns the security configuration that refers to a node's files.
     pub fn security(&self, node: &NodeName) -> Security {
         Security { ca: Some(self.ca_of(node)), certificate: Some(self.certificate(node)), ..Security::default() }
     }
 
-    /// Replaces a file. It belongs to whom the whole directory belongs: root may renew what the user of the servers reads.
+    /// Atomically replaces a file. The file gets the directory's owner, so that root can renew files that the servers'
+    /// user must read.
     fn write(&self, path: &Path, text: &str, mode: u32) -> Result<File> {
         let temporary = path.with_added_extension("new");
         let written = || {
@@ -92,14 +96,14 @@ impl Layout {
         Ok(())
     }
 
-    /// Writes one of the files that nothing could make again.
+    /// Writes and syncs a file that cannot be regenerated.
     fn write_durably(&self, path: &Path, text: &str, mode: u32) -> Result<()> {
         let synced = self.write(path, text, mode)?.sync_all().and_then(|()| File::open(&self.0)?.sync_all());
         synced.map_err(|error| unwritten(path, &error))
     }
 }
 
-/// A CA that issues certificates into its directory, which is locked meanwhile.
+/// A CA that issues certificates into its directory. It holds a lock on the directory while it is open.
 #[derive(Debug)]
 pub struct Authority {
     layout: Layout,
@@ -108,15 +112,16 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Opens the CA of a directory. Makes the directory, the CA and the admin's token where they are missing.
+    /// Opens the CA in a directory, creating the directory, the CA and the admin token if they are missing.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` for a CA without its key; `CORRUPT` or `IO`, naming the file.
+    /// `FAILED_PRECONDITION` if the CA certificate exists without its key, or `CORRUPT` or `IO` with the name of the
+    /// file.
     pub fn open(layout: &Layout) -> Result<Self> {
         let alone = std::fs::create_dir_all(&layout.0)
             .and_then(|()| File::open(&layout.0))
             .map_err(|error| Error::io(format!("could not create {}", layout.0.display()), &error))?;
-        // Where directories cannot be locked, as on NFS, nobody is kept from using them.
+        // Continue without the lock on file systems that cannot lock directories, such as NFS.
         let _unlocked = alone.lock();
         let key = authority_key(layout)?;
         let parameters = authority_parameters(&key);
@@ -130,19 +135,19 @@ impl Authority {
         Ok(Self { layout: layout.clone(), issuer: Issuer::new(parameters, key), _alone: alone })
     }
 
-    /// Gives a node a new key and certificate, in place of what it had. `hosts` are the names and addresses under which clients
-    /// other than Weir's reach it.
+    /// Issues a new key and certificate for a node, replacing any existing ones. `hosts` lists the names and addresses
+    /// by which non-Weir clients reach the node.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a host that is none; `IO`.
+    /// `INVALID_ARGUMENT` for an invalid host, or `IO`.
     pub fn issue(&self, node: &NodeName, hosts: &[String], days: u32) -> Result<()> {
         self.issue_until(node, hosts, SystemTime::now() + DAY * days.min(DAYS_MAX))
     }
 
-    /// The same for a certificate that ends at a given time.
+    /// Like `issue`, but the certificate expires at `end`.
     ///
     /// # Errors
-    /// As [`Authority::issue`].
+    /// The same as [`Authority::issue`].
     pub fn issue_until(&self, node: &NodeName, hosts: &[String], end: SystemTime) -> Result<()> {
         let is_legal = |c: char| c.is_ascii_alphanumeric() || "-_.:*".contains(c);
         if let Some(host) = hosts.iter().find(|host| host.is_empty() || !host.chars().all(is_legal)) {
@@ -172,10 +177,10 @@ impl Authority {
         layout.write(&layout.certificate(node), &(certificate.pem() + &key.serialize_pem()), SECRET).map(drop)
     }
 
-    /// Makes a node's files durable, for one that does not get new ones whenever it starts.
+    /// Syncs a node's files to disk. This is needed unless the node gets new files at every start.
     ///
     /// # Errors
-    /// `IO`.
+    /// `IO` if a file cannot be synced.
     pub fn sync(&self, node: &NodeName) -> Result<()> {
         let layout = &self.layout;
         let always = [layout.ca_of(node), layout.certificate(node), layout.directory(node), layout.0.clone()];
@@ -211,7 +216,8 @@ fn authority_key(layout: &Layout) -> Result<KeyPair> {
     }
 }
 
-/// The name of a CA follows from its key, so that the key is all that issuing needs, and no two CAs have one name.
+/// Returns the CA's certificate parameters. Its name is derived from its key, so issuing needs only the key and every
+/// CA has a distinct name.
 fn authority_parameters(key: &KeyPair) -> CertificateParams {
     let digest = ring::digest::digest(&ring::digest::SHA256, key.public_key_raw());
     let mut parameters = CertificateParams::default();
@@ -222,7 +228,7 @@ fn authority_parameters(key: &KeyPair) -> CertificateParams {
     parameters
 }
 
-/// From yesterday on, as clocks differ.
+/// Sets the validity period. It starts one day in the past to allow for clock skew.
 fn hold_until(parameters: &mut CertificateParams, end: SystemTime) {
     parameters.not_before = (SystemTime::now().min(end) - DAY).into();
     parameters.not_after = end.into();

@@ -1,4 +1,5 @@
-//! How many bytes of requests a service holds at a time, so that many large ones together take no more than a few do.
+//! Limits the total size of the requests that a service buffers, so that many concurrent large requests cannot exhaust
+//! memory.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -13,7 +14,8 @@ use tower::Service;
 use crate::limits::{OriginLimits, OriginPermit};
 use crate::peer::Peer;
 
-/// A service of single requests, whose bytes count from their arrival until they are decoded.
+/// A wrapper for a service with unary requests. A request's bytes count against the budget from arrival until they are
+/// decoded.
 #[derive(Clone, Debug)]
 pub struct Budgeted<S> {
     inner: S,
@@ -21,7 +23,8 @@ pub struct Budgeted<S> {
 }
 
 impl<S> Budgeted<S> {
-    /// Refuses the requests that bring more than `bytes_max` in all, or than a quarter of that from one origin.
+    /// Wraps a service so that it rejects requests once it holds `bytes_max` bytes in total, or a quarter of that from
+    /// one origin.
     pub fn new(inner: S, bytes_max: usize) -> Self {
         Self { inner, bytes: OriginLimits::new(bytes_max, bytes_max / 4) }
     }

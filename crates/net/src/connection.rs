@@ -1,4 +1,4 @@
-//! A connection, encrypted or not: whoever speaks over it cannot tell.
+//! A connection type that hides whether the stream uses TLS.
 
 use std::fmt;
 use std::io::{self, ErrorKind, IoSlice};
@@ -11,7 +11,7 @@ use tokio::time::{Instant, Sleep};
 use crate::limits::OriginPermit;
 use crate::peer::Peer;
 
-/// What a client of HTTP/2 says first; from then on, pings find out whether it is there.
+/// The length of the HTTP/2 client preface. After the preface, pings detect a dead client.
 const PREFACE_BYTES: usize = 24;
 
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -22,9 +22,9 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 pub struct Connection {
     stream: Box<dyn Duplex>,
     pub(crate) peer: Peer,
-    /// How many bytes have to come until when.
+    /// The number of preface bytes still expected, and their deadline.
     preface: Option<(usize, Pin<Box<Sleep>>)>,
-    /// What it counts as, among those of its listener.
+    /// The permit that counts this connection against its listener's limits.
     _place: Option<OriginPermit>,
 }
 
@@ -33,7 +33,7 @@ impl Connection {
         Self { stream, peer, preface: None, _place: place }
     }
 
-    /// The same, which breaks unless a client has begun to speak HTTP/2 by the deadline.
+    /// Makes the connection fail unless the client sends the HTTP/2 preface by `deadline`.
     pub(crate) fn with_preface_until(self, deadline: Instant) -> Self {
         Self { preface: Some((PREFACE_BYTES, Box::pin(tokio::time::sleep_until(deadline)))), ..self }
     }
@@ -57,7 +57,8 @@ impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = match Pin::new(&mut self.stream).poll_read(cx, buffer) {
-            // A process that is killed says no good-bye in TLS. HTTP knows by itself whether something was cut off.
+            // A killed process sends no TLS `close_notify`. Treat this as a normal EOF, since HTTP detects truncation
+            // itself.
             Poll::Ready(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => read,
         };

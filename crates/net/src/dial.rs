@@ -1,7 +1,9 @@
-//! Connecting to a node: whom, where, and with which proof.
+//! Outgoing connections to nodes, with peer verification and client credentials.
 //!
-//! Invariants: with a CA, nothing is sent before the other end has proved to be whom the dial is for, or to be a process of a local
-//! admin. A token travels over TLS or loopback only.
+//! Invariants:
+//! - If a CA is configured, no request is sent until the peer has proved that it is the expected node or a local
+//!   admin's process.
+//! - A token is sent only over TLS or loopback.
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -27,21 +29,21 @@ use crate::name::{NodeName, Whom};
 use crate::peer::Peer;
 use crate::tls::{Files, Tls};
 
-/// How long connecting may take, with the handshake, unless a dial says otherwise.
+/// The default timeout for connecting, including the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const AUTHORIZATION: &str = "authorization";
 
-// What to do if somebody is there, but not trusted or not trusting.
+// Hints for when the peer is reachable but one side does not trust the other.
 const OTHER_NODE: &str = "Check the address, and that each server uses the certificate issued for its own name.";
 const NO_TLS: &str = "Check the address. Either all servers of a cluster use certificates, or none does; `weir certificates` \
      creates them.";
 const OTHER_CA: &str = "Both ends must trust the same CA (security.ca, or --ca), and their certificates must be issued by it and \
      be valid according to both clocks.";
 
-/// A process is one node or one user, wherever in it a connection is made.
+/// The process-wide credentials. A process acts as one node or user on all of its connections.
 static OWN: RwLock<Credentials> = RwLock::new(Credentials::NONE);
 
-/// Whom dials trust, and what they prove themselves with.
+/// The trusted CA, and the certificate or token that outgoing connections present.
 #[derive(Clone, Debug)]
 pub struct Credentials {
     pub(crate) tls: Option<Arc<Tls>>,
@@ -50,31 +52,31 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// No TLS, no token.
+    /// Credentials without TLS or a token.
     pub const NONE: Self = Self { tls: None, token: None, trusts_local_users: true };
 
-    /// Those of this process.
+    /// Returns the process-wide credentials.
     pub fn own() -> Self {
         OWN.read().clone()
     }
 
-    /// Makes them those of this process.
+    /// Installs these as the process-wide credentials.
     pub fn install(self) {
         *OWN.write() = self;
     }
 
-    /// Those of a client that speaks TLS, with nodes of the CA in this file.
+    /// Creates credentials for a TLS client that trusts the CA in the file `ca`.
     ///
     /// # Errors
-    /// `IO` or `INVALID_ARGUMENT`, naming the file.
+    /// `IO` or `INVALID_ARGUMENT`, with the name of the file.
     pub fn trusting(ca: &Path) -> Result<Self> {
         Ok(Self { tls: Some(Arc::new(Tls::open(Files { ca: ca.to_owned(), own: None })?)), ..Self::NONE })
     }
 
-    /// The same with a bearer token.
+    /// Adds a bearer token.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if it cannot be one.
+    /// `INVALID_ARGUMENT` if the token contains invalid characters.
     pub fn with_token(self, token: &str) -> Result<Self> {
         let mut token: AsciiMetadataValue = format!("Bearer {}", token.trim()).parse().map_err(|_| {
             Error::invalid("the token contains invalid characters").with_hint("A token is one line of ASCII.")
@@ -84,10 +86,11 @@ impl Credentials {
     }
 }
 
-/// Carries calls to a node, and connects again when it has to. What keeps it from that is the source of a call's status.
+/// A gRPC channel to a node that reconnects as needed. A connection error is reported as the source of the call's
+/// status.
 pub type Channel = InterceptedService<tonic::transport::Channel, Bearer>;
 
-/// Gives a token to calls that have none.
+/// An interceptor that adds the bearer token to calls without an authorization header.
 #[derive(Clone, Debug)]
 pub struct Bearer(Option<AsciiMetadataValue>);
 
@@ -100,7 +103,7 @@ impl Interceptor for Bearer {
     }
 }
 
-/// How to reach a node.
+/// A builder for a connection to a node.
 #[derive(Clone, Debug)]
 pub struct Dial {
     endpoint: Box<Endpoint>,
@@ -117,7 +120,7 @@ struct Target {
 }
 
 impl Dial {
-    /// To `whom` at `address`, `host:port` or a URL, with the credentials of this process.
+    /// Prepares a connection to `whom` with the process-wide credentials. `address` is `host:port` or a URL.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the address is malformed.
@@ -133,38 +136,38 @@ impl Dial {
         Ok(Self { endpoint: Box::new(endpoint), target })
     }
 
-    /// With other credentials.
+    /// Overrides the credentials.
     #[must_use]
     pub fn credentials(mut self, credentials: Credentials) -> Self {
         self.target.credentials = credentials;
         self
     }
 
-    /// How long connecting may take.
+    /// Sets the connection timeout.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.target.timeout = timeout;
         self
     }
 
-    /// How often a silent connection is tried while calls are open, and how long the answer may take.
+    /// Sets the interval and timeout of the keepalive pings that are sent while calls are open.
     #[must_use]
     pub fn keepalive(mut self, interval: Duration, timeout: Duration) -> Self {
         *self.endpoint = self.endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(timeout);
         self
     }
 
-    /// How many bytes the other end may send ahead, in one call and in all.
+    /// Sets the HTTP/2 flow control windows, in bytes per stream and per connection.
     #[must_use]
     pub fn windows(mut self, stream: u32, connection: u32) -> Self {
         *self.endpoint = self.endpoint.initial_stream_window_size(stream).initial_connection_window_size(connection);
         self
     }
 
-    /// Connects now.
+    /// Connects immediately.
     ///
     /// # Errors
-    /// `UNAVAILABLE`, which says who was not reached where, why, and what to do.
+    /// `UNAVAILABLE`, with the target node, its address, the cause and a hint.
     pub async fn connect(&self) -> Result<Channel> {
         let connected = Box::pin(self.endpoint.connect_with_connector(self.connector())).await;
         let channel = connected.map_err(|error| {
@@ -176,12 +179,12 @@ impl Dial {
         Ok(InterceptedService::new(channel, self.target.bearer()))
     }
 
-    /// Whether a dial has failed though somebody is there: one end does not take the other for what it has to be.
+    /// Returns whether a connection failed because one side did not trust the other, although the peer was reachable.
     pub fn is_distrust(error: &Error) -> bool {
         error.hint.as_deref().is_some_and(|hint| [OTHER_NODE, NO_TLS, OTHER_CA].contains(&hint))
     }
 
-    /// Connects with the first call; needs a tokio runtime all the same.
+    /// Returns a channel that connects on its first call. This method still requires a tokio runtime.
     pub fn lazy(&self) -> Channel {
         InterceptedService::new(self.endpoint.connect_with_connector_lazy(self.connector()), self.target.bearer())
     }
@@ -211,7 +214,7 @@ impl Target {
         let handshake = async {
             let connector = TlsConnector::from(tls.current().client.clone());
             let mut stream = connector.connect(ServerName::from(peer.address.ip()), stream).await?;
-            // A server refuses a certificate only after the handshake. Otherwise it greets.
+            // A server rejects a client certificate only after the handshake, so wait for its first bytes.
             stream.fill_buf().await?;
             Ok::<_, io::Error>(stream)
         };
@@ -244,11 +247,12 @@ impl Target {
         Ok((stream, Peer { address, secured: self.credentials.tls.is_some(), tls: false, node: None, os_user: None }))
     }
 
-    /// Connects to a server without certificates, if a local admin has started it, as listeners take its calls.
+    /// Connects to a plaintext server if it runs as a local admin, mirroring the trust that listeners give to local
+    /// admins.
     async fn open_to_local_admin(&self, found: &Peer) -> Result<Connection> {
         if self.credentials.trusts_local_users && found.is_loopback() {
             let (stream, peer) = self.open_plain().await?;
-            // It has no holder before it is accepted, which its greeting shows.
+            // The server's socket has no owner until it is accepted, so wait for its first byte.
             stream.peek(&mut [0]).await.map_err(|error| self.unreachable(error))?;
             let peer = Peer { os_user: holder::of(&stream).await, ..peer };
             if peer.is_local_admin() {
@@ -281,13 +285,13 @@ impl Target {
     }
 }
 
-/// A connection that proves nothing and hides nothing, for looking whether somebody is there.
+/// Opens an unauthenticated plaintext TCP connection, for example to probe whether a server is listening.
 ///
 /// # Errors
-/// Those of the system.
+/// The operating system's error if the connection fails.
 pub async fn connect_plain(address: impl tokio::net::ToSocketAddrs) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
-    // On loopback, the system connects a socket with itself now and then if nobody listens on the port.
+    // On loopback, a socket occasionally connects to itself if nothing is listening on the port.
     if stream.local_addr()? == stream.peer_addr()? {
         return Err(ErrorKind::ConnectionRefused.into());
     }

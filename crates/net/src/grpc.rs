@@ -1,4 +1,4 @@
-//! Serving gRPC, within bounds.
+//! A gRPC server with limits on concurrency, header size and call rate.
 
 use std::convert::Infallible;
 use std::time::Instant;
@@ -15,12 +15,12 @@ use crate::peer::Peer;
 use crate::rates::{Rates, TOO_MANY_CALLS};
 use crate::tls::Protocol;
 
-/// Calls that one connection may have open; further ones wait at the client.
+/// Maximum number of concurrent calls per connection. Further calls queue at the client.
 const STREAMS_MAX: u32 = 4096;
-/// Of a call's headers, a token with many claims among them.
+/// Maximum size of a call's headers. It allows for a token with many claims.
 pub(crate) const HEADER_BYTES_MAX: u32 = 32 << 10;
 
-/// A server, to add services to and to give [`incoming`] connections.
+/// Returns a server builder. Add services to it, then serve the connections from [`incoming`].
 pub fn server() -> Server<Stack<InterceptorLayer<impl Interceptor + Clone + use<>>, Identity>> {
     let rates = Rates::of_calls();
     let within_rate = move |call: Request<()>| match call.extensions().get::<Peer>() {
@@ -33,7 +33,7 @@ pub fn server() -> Server<Stack<InterceptorLayer<impl Interceptor + Clone + use<
         .layer(InterceptorLayer::new(within_rate))
 }
 
-/// The connections of a listener; their calls bear a [`Peer`].
+/// Returns a listener's connections as a stream. Each call on them carries a [`Peer`].
 pub fn incoming(listener: impl Into<Listener>) -> impl Stream<Item = Result<Connection, Infallible>> + Send {
     listener.into().connections(Protocol::Grpc).map(Ok)
 }

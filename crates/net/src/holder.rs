@@ -1,7 +1,7 @@
-//! Which user of this machine holds the other end of a connection over loopback, as the kernel tells it.
+//! Asks the kernel which local user owns the other end of a loopback connection.
 //!
-//! Invariant: only a socket that some process has open has a holder. The kernel shows one that was closed, or is not yet accepted,
-//! as root's.
+//! Invariant: an owner is reported only for a socket that a process has open. The kernel attributes closed and not yet
+//! accepted sockets to root.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::{IpAddr, SocketAddr};
@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpStream;
 
-/// What the kernel calls every user whom this process's user namespace does not know.
+/// The uid that the kernel reports for any user who is not mapped in this process's user namespace.
 const OVERFLOW_USER: u32 = 65_534;
 
 // From sock_diag(7) and netlink(7).
@@ -21,17 +21,17 @@ const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
 const REQUEST_BYTES: u32 = 72;
-/// Where the fields of `inet_diag_msg` lie in an answer.
+/// The offsets of the `inet_diag_msg` fields in a response.
 const PORTS_AT: usize = 20;
 const USER_AT: usize = 80;
 const INODE_AT: usize = 84;
 
-/// Whether a user may do to this process whatever it likes.
+/// Returns whether a user has full control over this process, as root or as the process's own user.
 pub(crate) fn is_admin(user: u32) -> bool {
     user == 0 || (user == rustix::process::geteuid().as_raw() && user != OVERFLOW_USER)
 }
 
-/// The user at the other end; none if that is on another machine, or nobody has it open.
+/// Returns the uid of the peer, or `None` if the peer is remote or no process has its socket open.
 pub(crate) async fn of(stream: &TcpStream) -> Option<u32> {
     let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
     let theirs = canonical(stream.peer_addr().ok()?);
@@ -41,30 +41,32 @@ pub(crate) async fn of(stream: &TcpStream) -> Option<u32> {
     }
     let user = match ask_kernel(theirs, ours) {
         Ok(user) => user,
-        // Some kernels and sandboxes have no sock_diag. Their table has every socket of the machine, and takes its time.
+        // Some kernels and sandboxes lack sock_diag. Fall back to the `/proc` tables, which are slow because they list
+        // every socket.
         Err(_) => tokio::task::spawn_blocking(move || read_tables(theirs, ours)).await.ok()?,
     };
-    // After a reset, somebody else may have connected from the same port: the answer would be about them.
+    // After a reset, another user may have connected from the same port, so discard the result unless still connected.
     user.filter(|_| stream.peer_addr().is_ok())
 }
 
-/// Asks for the socket at `theirs` that is connected to `ours`. The answer is there by the time the question is sent.
+/// Looks up the owner of the socket at `theirs` that is connected to `ours`. The kernel replies during `send`, so this
+/// does not block.
 fn ask_kernel(theirs: SocketAddr, ours: SocketAddr) -> io::Result<Option<u32>> {
     let ports = [theirs.port().to_be_bytes(), ours.port().to_be_bytes()].concat();
     let mut request = Vec::new();
     request.extend(REQUEST_BYTES.to_ne_bytes());
     request.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
     request.extend(NLM_F_REQUEST.to_ne_bytes());
-    // No sequence number, no sender.
+    // The sequence number and sender id are zero.
     request.extend([0; 8]);
     request.extend([if theirs.is_ipv4() { AF_INET } else { AF_INET6 }, IPPROTO_TCP, 0, 0]);
-    // In any state.
+    // Match any socket state.
     request.extend([0xff; 4]);
     request.extend(&ports);
     for address in [theirs, ours] {
         request.extend(octets(address.ip()).into_iter().chain(std::iter::repeat(0)).take(16));
     }
-    // On any interface, with any cookie.
+    // Match any interface and any cookie.
     request.extend([0; 4]);
     request.extend([0xff; 8]);
 
@@ -77,7 +79,7 @@ fn ask_kernel(theirs: SocketAddr, ours: SocketAddr) -> io::Result<Option<u32>> {
         return Err(io::ErrorKind::NotFound.into());
     }
     let number = |at: usize| u32::from_ne_bytes([answer[at], answer[at + 1], answer[at + 2], answer[at + 3]]);
-    // Where there is no such connection, the kernel answers with whoever listens on the port.
+    // If the connection does not exist, the kernel returns the socket listening on that port instead.
     let is_meant = answer[PORTS_AT..PORTS_AT + 4] == ports[..];
     Ok((is_meant && number(INODE_AT) != 0).then(|| number(USER_AT)))
 }
@@ -94,7 +96,7 @@ fn read_tables(theirs: SocketAddr, ours: SocketAddr) -> Option<u32> {
     read("/proc/net/tcp", theirs, ours).or_else(|| read("/proc/net/tcp6", as_v6(theirs), as_v6(ours)))
 }
 
-/// Finds the holder among the lines of `/proc/net/tcp`.
+/// Finds the socket's owner in the lines of `/proc/net/tcp`.
 fn find(mut lines: impl Iterator<Item = String>, theirs: SocketAddr, ours: SocketAddr) -> Option<u32> {
     let theirs = written(theirs);
     let ours = written(ours);
@@ -106,7 +108,7 @@ fn find(mut lines: impl Iterator<Item = String>, theirs: SocketAddr, ours: Socke
     })
 }
 
-/// An address as that table has it.
+/// Formats an address as it appears in `/proc/net/tcp`.
 fn written(address: SocketAddr) -> String {
     let octets = octets(address.ip());
     let words: String = octets.as_chunks().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word))).collect();

@@ -1,4 +1,4 @@
-//! Serving HTTP/1.1, within bounds.
+//! An HTTP/1.1 server with limits on header size, idle time and request rate.
 
 use std::time::{Duration, Instant};
 
@@ -20,11 +20,11 @@ use crate::listener::Listener;
 use crate::rates::{Rates, TOO_MANY_CALLS};
 use crate::tls::Protocol;
 
-/// How long the head of a request may take, and a connection wait for its next one.
+/// The timeout for receiving a request's headers, which also limits idle time between requests.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves `routes`, whose requests bear a [`Peer`](crate::Peer), until `shutdown` is cancelled and open requests are answered.
-/// Dropping this cuts them off.
+/// Serves `routes` until `shutdown` is cancelled and all in-flight requests have completed. Each request carries a
+/// [`Peer`](crate::Peer). Dropping the future aborts in-flight requests.
 pub async fn serve(listener: Listener, routes: Router, shutdown: CancellationToken) {
     let mut open = JoinSet::new();
     let rates = Rates::of_calls();
@@ -64,7 +64,7 @@ async fn converse(connection: Connection, routes: Router, rates: Rates, shutdown
     tokio::pin!(served);
     if shutdown.run_until_cancelled(&mut served).await.is_none() {
         served.as_mut().graceful_shutdown();
-        // How a connection ends is its client's business.
+        // A connection error affects only its client, so it is ignored.
         let _ended = served.await;
     }
 }

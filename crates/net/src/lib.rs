@@ -1,9 +1,11 @@
-//! The network between Weir's processes and their clients: every listener and every dial, with TLS, bounds and deadlines.
+//! Networking for Weir's processes and their clients: all listeners and outgoing connections, with TLS, limits and
+//! deadlines.
 //!
-//! A [`Listener`] says who holds the other end of each connection: every request bears a [`Peer`]. A [`Dial`] says [`Whom`] it wants
-//! to reach, and reaches nobody else. Nodes are known by the [`NodeName`] in their certificates, never by their addresses.
+//! A [`Listener`] identifies the other end of each connection and attaches a [`Peer`] to every request. A [`Dial`]
+//! specifies the expected node with [`Whom`] and rejects any other. Nodes are identified by the [`NodeName`] in their
+//! certificates, never by their addresses.
 //!
-//! Without certificates ([`Security`]) connections are plain, and everybody is believed.
+//! Without certificates ([`Security`]), connections use plaintext and every peer is trusted.
 
 pub mod authority;
 pub mod grpc;

@@ -1,6 +1,6 @@
-//! Places for what clients make a server hold: connections, or bytes of requests.
+//! Total and per-origin limits on the server resources that clients consume, such as connections or request bytes.
 //!
-//! Invariant: one origin cannot take all places, so that it keeps out nobody but itself.
+//! Invariant: one origin cannot use the whole capacity, so it cannot lock out other origins.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::peer::Peer;
 
-/// So many in all, and of one origin; clones share them.
+/// A counter with a total limit and a per-origin limit. Clones share the counts.
 #[derive(Clone, Debug)]
 pub(crate) struct OriginLimits {
     total_max: usize,
@@ -24,10 +24,10 @@ struct Taken {
     by_origin: HashMap<Origin, usize>,
 }
 
-/// Where clients are counted together.
+/// A group of clients that share one limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Origin {
-    /// A user of this machine, who has all addresses of loopback to choose from.
+    /// A local user. Local clients are grouped by uid because they can use any loopback address.
     Local(Option<u32>),
     Remote(IpAddr),
 }
@@ -38,7 +38,7 @@ impl Origin {
     }
 }
 
-/// Some places, until it is dropped.
+/// Capacity reserved for an origin, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct OriginPermit {
     origin: Origin,
@@ -51,7 +51,7 @@ impl OriginLimits {
         Self { total_max, origin_max, taken: Arc::default() }
     }
 
-    /// So many places for this peer, if it may have them.
+    /// Reserves `count` units for a peer. Returns `None` if that would exceed a limit.
     pub(crate) fn take(&self, peer: &Peer, count: usize) -> Option<OriginPermit> {
         let mut place = OriginPermit { origin: Origin::of(peer), count: 0, places: self.clone() };
         place.grow(count).then_some(place)
@@ -59,7 +59,7 @@ impl OriginLimits {
 }
 
 impl OriginPermit {
-    /// Takes more, if its origin may have them.
+    /// Reserves additional units. Returns false if that would exceed a limit.
     pub(crate) fn grow(&mut self, more: usize) -> bool {
         let OriginLimits { total_max, origin_max, taken } = &self.places;
         let mut taken = taken.lock();

@@ -1,7 +1,9 @@
-//! Listening: connections as they come, each with its [`Peer`].
+//! Accepts incoming connections and identifies the [`Peer`] of each.
 //!
-//! One port serves TLS and plaintext, told apart by the first byte: probes and local admins need no TLS, and whoever else comes
-//! without is told so by the service that it calls. Invariant: no connection waits for another's handshake.
+//! One port serves both TLS and plaintext, distinguished by the first byte. Probes and local admins do not need TLS,
+//! and other plaintext clients get an error from the service that they call.
+//!
+//! Invariant: no connection waits for another connection's handshake.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -25,21 +27,22 @@ use crate::rates::Rates;
 use crate::security::Secured;
 use crate::tls::Protocol;
 
-/// How long nobody is taken in after the system had no room for a connection.
+/// The pause after `accept` fails, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a client may take for its handshake, and to begin to speak.
+/// The time that a client has to complete its handshake and start sending.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(30);
-/// Connections of those who are neither nodes nor local admins; without certificates, of everybody.
+/// Maximum number of connections, excluding those of nodes and local admins. Without certificates, all connections
+/// count.
 const CONNECTIONS_MAX: usize = 16_384;
-/// Of those, from one address or one user of this machine.
+/// Maximum number of such connections from one address or local user.
 const ORIGIN_CONNECTIONS_MAX: usize = 1024;
-/// New ones a second from there, and at once after a pause: each may cost a handshake.
+/// The rate and burst limits on new connections per origin, since each may require a TLS handshake.
 const CONNECTIONS_PER_SECOND: u32 = 500;
 const CONNECTIONS_BURST: u32 = 4096;
-/// The first byte of TLS, which is that of no HTTP.
+/// The first byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE: u8 = 22;
 
-/// A port that is listened on.
+/// A listening socket with optional TLS.
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
@@ -47,7 +50,7 @@ pub struct Listener {
     greeting_timeout: Duration,
 }
 
-/// Without certificates.
+/// Creates a plaintext listener.
 impl From<TcpListener> for Listener {
     fn from(socket: TcpListener) -> Self {
         Self { socket, secured: None, greeting_timeout: GREETING_TIMEOUT }
@@ -55,10 +58,12 @@ impl From<TcpListener> for Listener {
 }
 
 impl Listener {
-    /// Listens on `address`, `host:port`, port 0 for any. `key` is the configuration key the address came from.
+    /// Listens on `address`, given as `host:port`. Port 0 selects any free port. `key` is the address's configuration
+    /// key, for error hints.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if the port is taken, `INVALID_ARGUMENT` for an address that is not one of this machine's.
+    /// `FAILED_PRECONDITION` if the port is in use, or `INVALID_ARGUMENT` if the address does not belong to this
+    /// machine.
     pub async fn bind(key: &str, address: &str, secured: Option<&Secured>) -> Result<Self> {
         let socket = TcpListener::bind(address).await.map_err(|error| {
             let message = format!("could not listen on {address}");
@@ -81,23 +86,24 @@ impl Listener {
         Ok(Self { secured: secured.cloned(), ..socket.into() })
     }
 
-    /// Where it listens.
+    /// Returns the local address.
     ///
     /// # Errors
-    /// `IO`.
+    /// `IO` if the address cannot be read.
     pub fn address(&self) -> Result<SocketAddr> {
         self.socket.local_addr().map_err(|error| Error::io("could not get a listener's local address", &error))
     }
 
-    /// Whether it has certificates.
+    /// Returns whether the listener has certificates.
     pub fn is_secured(&self) -> bool {
         self.secured.is_some()
     }
 
-    /// Connections as they come. It never fails: while too many files are open, say, who connects waits.
+    /// Returns the stream of accepted connections. It never fails: while `accept` fails, for example with too many open
+    /// files, new clients wait.
     pub(crate) fn connections(self, protocol: Protocol) -> impl Stream<Item = Connection> + Send {
         let Self { socket, secured, greeting_timeout } = self;
-        // Where nodes cannot be told from others, a machine with many slots must not be taken for a flood.
+        // Without certificates, nodes cannot be exempted, and a per-origin limit could block a machine with many slots.
         let origin_max = if secured.is_some() { ORIGIN_CONNECTIONS_MAX } else { CONNECTIONS_MAX };
         let places = OriginLimits::new(CONNECTIONS_MAX, origin_max);
         let rates = Rates::new(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST);
@@ -124,7 +130,7 @@ impl Listener {
     }
 }
 
-/// What every connection of a listener passes.
+/// The admission checks and TLS handshake applied to every connection of a listener.
 struct Handshaker {
     secured: Option<Secured>,
     protocol: Protocol,
@@ -144,7 +150,7 @@ impl Handshaker {
             Ok(Ok(connection)) => return Some(connection),
             Ok(Err(error)) if error.kind() == ErrorKind::QuotaExceeded => ("limit", "too many connections".to_owned()),
             Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => ("tls", error.to_string()),
-            // Whoever only looks whether somebody listens says nothing.
+            // A port probe sends no data, so this does not count as a rejection.
             Ok(Err(_)) | Err(_) => return None,
         };
         metrics::counter!("weir_connections_refused_total", "reason" => reason).increment(1);
@@ -156,7 +162,7 @@ impl Handshaker {
     }
 
     async fn greet(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Connection> {
-        // If it cannot be set, small messages are late, no more.
+        // Ignore a failure, which only delays small messages.
         let _late = stream.set_nodelay(true);
         let mut peer = Peer { address, secured: self.secured.is_some(), tls: false, node: None, os_user: None };
         if self.secured.as_ref().is_some_and(|secured| secured.trusts_local_users) {
@@ -182,7 +188,8 @@ impl Handshaker {
     }
 }
 
-/// Asks until there is one. Asking again at once would only take time from those who could make room.
+/// Retries `accept` until it succeeds. Pauses after errors, since a busy loop would slow the tasks that could free
+/// resources.
 async fn next_connection<C, A, P>(accept: impl Fn() -> A, pause: impl Fn() -> P) -> C
 where
     A: Future<Output = io::Result<C>>,
@@ -192,7 +199,7 @@ where
     loop {
         match accept().await {
             Ok(connection) => return connection,
-            // That one has gone again, which says nothing about the next.
+            // Only this client has disconnected, so retry immediately.
             Err(error) if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset) => {}
             Err(error) => {
                 failures = failures.saturating_add(1);

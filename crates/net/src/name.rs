@@ -1,4 +1,4 @@
-//! What nodes are called in their certificates.
+//! The node names used in certificates.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,10 +7,10 @@ use rustls::pki_types::CertificateDer;
 use weir_types::ids::TaskManagerId;
 use weir_types::{Error, Result};
 
-/// A certificate names its node by a subject alternative name that is a URI: `weir://jobmanager/2`.
+/// The scheme of the URI subject alternative name that identifies a node, as in `weir://jobmanager/2`.
 const SCHEME: &str = "weir://";
 
-/// What a certificate of the cluster's CA proves.
+/// A node identity, as certified by the cluster's CA.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum NodeName {
     /// `jobmanager/2`: the member with this number.
@@ -26,7 +26,8 @@ impl NodeName {
         format!("{SCHEME}{self}")
     }
 
-    /// The node that a certificate names; none unless it names exactly one. Whether it is to be believed is not looked at.
+    /// Extracts the node name from a certificate, or returns `None` unless it has exactly one. Does not verify the
+    /// certificate.
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
         let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
         let mut names = certificate.valid_uri_names().filter_map(|uri| uri.strip_prefix(SCHEME));
@@ -63,7 +64,7 @@ impl FromStr for NodeName {
     }
 }
 
-/// Who is expected at the other end.
+/// The nodes that are acceptable at the other end of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Whom {
     /// Any node of the cluster.
@@ -72,7 +73,7 @@ pub enum Whom {
     JobManagers,
     /// Any TaskManager.
     TaskManagers,
-    /// This node.
+    /// One specific node.
     Node(NodeName),
 }
 
@@ -80,7 +81,7 @@ impl Whom {
     /// The stream store.
     pub const STORE: Self = Self::Node(NodeName::Store);
 
-    /// Whether a node is among them.
+    /// Returns whether `node` is acceptable.
     pub fn includes(&self, node: &NodeName) -> bool {
         match self {
             Self::Nodes => true,

@@ -1,4 +1,4 @@
-//! Who holds the other end of a connection, as far as TLS and the kernel prove it.
+//! The identity of a connection's peer, as established by TLS and the kernel.
 
 use std::net::SocketAddr;
 
@@ -7,44 +7,47 @@ use weir_types::{Code, Error, Result};
 use crate::holder;
 use crate::name::{NodeName, Whom};
 
-/// The other end of a connection; every request has it among its extensions.
+/// The other end of a connection. Every request carries it in its extensions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Where it has connected from.
+    /// The peer's address.
     pub address: SocketAddr,
-    /// Whether the listener has certificates. One that has none believes everybody.
+    /// Whether the listener has certificates. A listener without them trusts every peer.
     pub secured: bool,
     /// Whether the connection is encrypted.
     pub tls: bool,
-    /// The node that its certificate proves it to be.
+    /// The node identity from the peer's verified certificate.
     pub node: Option<NodeName>,
-    /// The user of this machine who holds it: known over loopback, to secured listeners that trust the kernel for that.
+    /// The uid of the peer's process. Set only for loopback connections to secured listeners that trust local users.
     pub os_user: Option<u32>,
 }
 
 impl Peer {
-    /// The peer of a request with these extensions.
+    /// Returns the peer stored in a request's extensions.
     ///
     /// # Errors
-    /// `INTERNAL` if the request has not come through a [`Listener`](crate::Listener): nobody is let in for that.
+    /// `INTERNAL` if the request did not come through a [`Listener`](crate::Listener), so that such a request is never
+    /// trusted.
     pub fn of(extensions: &tonic::Extensions) -> Result<&Self> {
         extensions.get().ok_or_else(|| Error::internal("a request has no peer information"))
     }
 
-    /// Whether it is on this machine, and the connection never leaves it.
+    /// Returns whether the peer is connected over loopback.
     pub fn is_loopback(&self) -> bool {
         self.address.ip().to_canonical().is_loopback()
     }
 
-    /// Whether it is root or the user of this process, on this machine: one who can read this process's keys anyway.
+    /// Returns whether the peer is local and runs as root or as this process's user. Such a peer can already read this
+    /// process's keys.
     pub fn is_local_admin(&self) -> bool {
         self.is_loopback() && self.os_user.is_some_and(holder::is_admin)
     }
 
-    /// Checks that it may speak as `whom`. A local admin may speak as any node, unless it has shown the certificate of another.
+    /// Checks that the peer may act as `whom`. A local admin may act as any node, unless it has presented another
+    /// node's certificate.
     ///
     /// # Errors
-    /// `UNAUTHENTICATED` without a certificate, `PERMISSION_DENIED` with that of another node.
+    /// `UNAUTHENTICATED` if the peer has no certificate, or `PERMISSION_DENIED` if it has another node's certificate.
     pub fn require(&self, whom: &Whom) -> Result<()> {
         let refusal = match &self.node {
             Some(node) if whom.includes(node) => return Ok(()),

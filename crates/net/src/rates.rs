@@ -1,4 +1,4 @@
-//! How often those may connect and call who are neither nodes nor local admins: a token bucket for each origin.
+//! Rate limits on connections and calls, with one token bucket per origin. Nodes and local admins are exempt.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,21 +9,21 @@ use parking_lot::Mutex;
 use crate::limits::Origin;
 use crate::peer::Peer;
 
-/// Origins that are told apart at a time.
+/// Maximum number of origins tracked at a time.
 const ORIGINS_MAX: usize = 16_384;
-/// Calls or requests a second of one origin, and at once after a pause.
+/// The rate and burst limits on calls and HTTP requests per origin.
 const CALLS_PER_SECOND: u32 = 2000;
 const CALLS_BURST: u32 = 10_000;
-/// What is said to one who has made more.
+/// The error message for a client that exceeds the call rate.
 pub(crate) const TOO_MANY_CALLS: &str =
     "rate limit exceeded: more than 2000 calls a second from this address or user; call less often";
 
-/// A rate for each origin; clones count together.
+/// A per-origin rate limiter. Clones share their buckets.
 #[derive(Clone, Debug)]
 pub(crate) struct Rates {
     interval: Duration,
     burst: u32,
-    /// When the bucket of each is full again.
+    /// The time at which each origin's bucket will be full again.
     full_at: Arc<Mutex<HashMap<Origin, Instant>>>,
 }
 
@@ -36,14 +36,15 @@ impl Rates {
         Self::new(CALLS_PER_SECOND, CALLS_BURST)
     }
 
-    /// Counts one more of this peer, if it may have that. Without certificates everybody may: nodes cannot be told from others.
+    /// Takes a token for the peer, and returns false if none is left. Without certificates, nodes cannot be identified,
+    /// so all peers are exempt.
     pub(crate) fn admit(&self, peer: &Peer, now: Instant) -> bool {
         if !peer.secured || peer.node.is_some() || peer.is_local_admin() {
             return true;
         }
         let mut full_at = self.full_at.lock();
         if full_at.len() >= ORIGINS_MAX {
-            // Forgetting errs on the side of letting in, and takes no time in which others wait.
+            // Clearing all buckets fails open, and is fast enough to do while holding the lock.
             full_at.clear();
         }
         let full_at = full_at.entry(Origin::of(peer)).or_insert(now);

@@ -1,4 +1,4 @@
-//! The section `[security]` of a server's configuration, and what comes of it.
+//! The `[security]` section of a server's configuration, and the loading of its certificates.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use crate::dial::Credentials;
 use crate::name::{NodeName, Whom};
 use crate::tls::{Files, Tls};
 
-/// A server's certificates. Their files are read again when they change.
+/// A server's certificate settings. The files are reloaded when they change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Security {
-    /// The certificates of the cluster's CA, in PEM; several while one replaces another.
+    /// The PEM file with the cluster's CA certificate. It may hold several during a CA rotation.
     pub ca: Option<PathBuf>,
-    /// This node's certificate, in PEM, followed by those between it and the CA.
+    /// The PEM file with this node's certificate, followed by any intermediate certificates.
     pub certificate: Option<PathBuf>,
-    /// Its private key, unless that is in the certificate's file.
+    /// The file with the node's private key. Defaults to the certificate file.
     pub key: Option<PathBuf>,
     /// Whether root and the user of this process are admins over loopback.
     pub trust_local_users: bool,
@@ -30,7 +30,7 @@ impl Default for Security {
     }
 }
 
-/// A node with its certificates.
+/// A node's identity and loaded certificates.
 #[derive(Clone, Debug)]
 pub struct Secured {
     pub(crate) tls: Arc<Tls>,
@@ -39,12 +39,13 @@ pub struct Secured {
 }
 
 impl Security {
-    /// Whether there are certificates.
+    /// Returns whether any certificate setting is present.
     pub fn is_on(&self) -> bool {
         self.ca.is_some() || self.certificate.is_some() || self.key.is_some()
     }
 
-    /// What people have to know of a server without certificates, which lets them do `what`.
+    /// Returns the warning for a server without certificates. `what` describes the actions that anyone can then
+    /// perform.
     pub fn warning(&self, what: &str) -> Option<String> {
         (!self.is_on()).then(|| {
             format!(
@@ -55,10 +56,12 @@ impl Security {
         })
     }
 
-    /// Reads the certificates of a server that is one of `whom`; none if none are configured.
+    /// Loads the server's certificates and checks that they identify one of `whom`. Returns `None` if none are
+    /// configured.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if only some are, if they do not fit each other, or are another node's; `IO`.
+    /// `INVALID_ARGUMENT` if the settings are incomplete, the files do not match each other, or the certificate belongs
+    /// to another node. `IO` if a file cannot be read.
     pub fn open(&self, whom: &Whom) -> Result<Option<Secured>> {
         let (ca, certificate) = match (&self.ca, &self.certificate) {
             (Some(ca), Some(certificate)) => (ca.clone(), certificate.clone()),
@@ -86,10 +89,11 @@ impl Security {
         }
     }
 
-    /// Makes this process that server: its dials show its certificate from now on. Without one, warns that everybody can do `what`.
+    /// Loads the certificates and installs them as the credentials for this process's outgoing connections. Without
+    /// certificates, logs a warning that anyone can do `what`.
     ///
     /// # Errors
-    /// As [`Security::open`].
+    /// The same as [`Security::open`].
     pub fn install(&self, whom: &Whom, what: &str) -> Result<Option<Secured>> {
         let secured = self.open(whom)?;
         if let Some(secured) = &secured {
@@ -104,12 +108,12 @@ impl Security {
 }
 
 impl Secured {
-    /// The node that its certificate names.
+    /// Returns the node name from the certificate.
     pub fn name(&self) -> &NodeName {
         &self.name
     }
 
-    /// What its dials prove themselves with.
+    /// Returns the credentials for this node's outgoing connections.
     pub fn credentials(&self) -> Credentials {
         Credentials { tls: Some(self.tls.clone()), token: None, trusts_local_users: self.trusts_local_users }
     }

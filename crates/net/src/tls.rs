@@ -1,7 +1,8 @@
-//! Certificates from their files, as rustls takes them.
+//! Loads certificate files into rustls configurations. Every handshake checks whether the files have changed and
+//! reloads them if so.
 //!
-//! Each handshake looks whether the files have changed. Invariant: what is in use fits together. Files that do not, as while they are
-//! being replaced one by one, leave in use what was read before.
+//! Invariant: the CA, certificate and key in use always match. If the files do not match, for example while they are
+//! replaced one by one, the previous configuration stays in use.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ use crate::name::NodeName;
 const HTTP_2: &[u8] = b"h2";
 const HTTP_1: &[u8] = b"http/1.1";
 
-/// Where certificates lie.
+/// The paths of the certificate files.
 #[derive(Debug)]
 pub(crate) struct Files {
     pub(crate) ca: PathBuf,
@@ -30,10 +31,10 @@ pub(crate) struct Files {
     pub(crate) own: Option<(PathBuf, PathBuf)>,
 }
 
-/// What tells that one of the files has changed: inode, size, and time of the last change.
+/// The inode, size and change time of each file, used to detect changes.
 type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
 
-/// Certificates that follow their files.
+/// A TLS configuration that is reloaded when its files change.
 #[derive(Debug)]
 pub(crate) struct Tls {
     files: Files,
@@ -44,11 +45,11 @@ pub(crate) struct Tls {
 struct State {
     loaded: Arc<Loaded>,
     stamps: Stamps,
-    /// Of the files that were last complained about.
+    /// The stamps of the files that were last rejected, so that the warning is logged only once.
     refused: Stamps,
 }
 
-/// What the files held at one time.
+/// The configuration loaded from one version of the files.
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(crate) name: Option<NodeName>,
@@ -56,7 +57,7 @@ pub(crate) struct Loaded {
     servers: Option<[Arc<ServerConfig>; 2]>,
 }
 
-/// What a listener speaks within TLS.
+/// The application protocol of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Grpc,
@@ -70,7 +71,7 @@ impl Tls {
         Ok(Self { files, state: Mutex::new(State { loaded, stamps, refused: Stamps::new() }) })
     }
 
-    /// What a new connection is to use.
+    /// Returns the configuration for a new connection, reloading the files if they have changed.
     pub(crate) fn current(&self) -> Arc<Loaded> {
         let mut state = self.state.lock();
         let stamps = self.files.stamps();
@@ -85,7 +86,7 @@ impl Tls {
                     metrics::counter!("weir_certificate_reloads_total", "outcome" => "taken").increment(1);
                     (state.loaded, state.stamps) = (Arc::new(loaded), stamps);
                 }
-                // They are tried again all the same: a certificate may become valid.
+                // Already reported. The files are still retried, because a certificate may become valid later.
                 Err(_) if stamps == state.refused => {}
                 Err(error) => {
                     tracing::warn!(%error, "could not reload the changed certificates; the previous ones remain in use");
@@ -128,7 +129,7 @@ impl Files {
             .with_custom_certificate_verifier(verifier.clone());
         let finish = |mut client: ClientConfig| {
             client.alpn_protocols = vec![HTTP_2.to_vec()];
-            // Every connection shows the certificate that is in use now.
+            // Disable resumption so that every connection presents the current certificate.
             client.resumption = Resumption::disabled();
             Arc::new(client)
         };
@@ -170,14 +171,14 @@ impl Files {
     }
 }
 
-/// AES-128 first, as it costs least for each byte of an exchange.
+/// Returns the crypto provider. It prefers AES-128, which has the lowest per-byte cost for data exchanges.
 fn provider() -> Arc<CryptoProvider> {
     use ring::cipher_suite::{TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256};
     let cipher_suites = vec![TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256];
     Arc::new(CryptoProvider { cipher_suites, ..ring::default_provider() })
 }
 
-/// The certificates in a file: one at least.
+/// Reads the certificates in a PEM file, which must contain at least one.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
     match found.map_err(|error| unfit(path, "is not in PEM format", error))? {
@@ -204,8 +205,8 @@ fn unusable(why: impl ToString) -> Error {
     Error::internal("could not set up TLS").with_detail(why.to_string())
 }
 
-/// Takes every server that the CA vouches for, under whichever host name it was reached. Which node it is, the dial checks before it
-/// sends anything.
+/// A verifier that accepts any server certificate issued by the CA, regardless of host name. `Dial` checks the node
+/// name before it sends a request.
 #[derive(Debug)]
 struct ByAuthority {
     roots: Arc<RootCertStore>,

@@ -24,13 +24,13 @@ const SNAPSHOT_PREFIX: &str = "snapshot-";
 const TEMPORARY_SUFFIX: &str = ".tmp";
 const SNAPSHOT_MAGIC: [u8; 12] = *b"WEIRSNAP\x01\0\0\0";
 
-/// An opened directory.
+/// An open Raft data directory.
 pub(crate) struct Disk {
     files: Box<dyn Files>,
     log: Box<dyn OpenFile>,
-    /// The log file's number in its name.
+    /// The sequence number in the log file's name.
     number: u64,
-    /// Frames in the log file.
+    /// The number of frames in the log file.
     frames: u64,
     /// Length of the log file.
     bytes: u64,
@@ -38,11 +38,11 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Opens a directory and returns what its log says. A new log starts with what `found` returns: a first record, and
-    /// the snapshot that its base names.
+    /// Opens a directory and returns the records of its log. If there is no log, creates one from the result of
+    /// `found`: a first record and the snapshot that its base refers to.
     ///
     /// # Errors
-    /// `CORRUPT` for damage, `IO`.
+    /// `CORRUPT` if the log is damaged, or `IO`.
     pub(crate) fn open(
         files: Box<dyn Files>,
         found: impl FnOnce() -> (Record, Option<Snapshot>),
@@ -71,7 +71,7 @@ impl Disk {
         Ok((disk, records))
     }
 
-    /// Appends a record and syncs it. After an error the log's end is undefined: the caller stops.
+    /// Appends a record and syncs it. After an error, the end of the log is undefined and the caller must stop.
     pub(crate) fn append(&mut self, record: &Record) -> Result<()> {
         let started = Instant::now();
         self.buffer.clear();
@@ -82,13 +82,13 @@ impl Disk {
             .map_err(|error| failed("append to", &self.path(&log_name(self.number)), &error))?;
         self.frames += 1;
         self.bytes += self.buffer.len() as u64;
-        // One large record must not hold its memory for ever.
+        // Release the memory of an unusually large record.
         self.buffer.shrink_to(1 << 20);
         metrics::histogram!("weir_raft_append_seconds").record(started.elapsed());
         Ok(())
     }
 
-    /// Starts a new log file with `first`, whose base names the snapshot to start from, and forgets the old one.
+    /// Replaces the log with a new file that starts with `first`, whose base identifies the snapshot to start from.
     pub(crate) fn rewrite(&mut self, first: &Record) -> Result<()> {
         let number = self.number + 1;
         let bytes = create_log(&*self.files, number, first)?;
@@ -97,22 +97,22 @@ impl Disk {
         self.remove_all_but(first.base.unwrap_or_default().snapshot_index)
     }
 
-    /// Length of the log file.
+    /// Returns the size of the log file.
     pub(crate) fn log_bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The directory, for messages.
+    /// Returns the directory's path, for messages.
     pub(crate) fn directory(&self) -> &Path {
         self.files.path()
     }
 
-    /// Writes a snapshot durably; it takes effect with the log file that names it.
+    /// Writes a snapshot durably. It takes effect only when a log file refers to it.
     pub(crate) fn write_snapshot(&self, snapshot: &Snapshot) -> Result<()> {
         write_snapshot(&*self.files, snapshot)
     }
 
-    /// The snapshot at `index`.
+    /// Reads the snapshot at `index`.
     ///
     /// # Errors
     /// `CORRUPT` if it is missing or damaged.
@@ -138,8 +138,8 @@ impl Disk {
         Snapshot::parse_from_bytes(body).map_err(|error| damaged(&error.to_string()))
     }
 
-    /// Deletes what crashes and replacements left: temporary files, other log files, other snapshots. Others keep files here
-    /// too, and may be about to rename theirs.
+    /// Deletes the temporary files, old logs and old snapshots left by crashes and rewrites. Other components also
+    /// store files here, so their temporary files are left alone.
     fn remove_all_but(&self, snapshot_index: u64) -> Result<()> {
         for name in names(&*self.files)? {
             let is_own = name.starts_with(LOG_PREFIX) || name.starts_with(SNAPSHOT_PREFIX);
@@ -158,7 +158,7 @@ impl Disk {
     }
 }
 
-/// The records of a log file, and its bytes without a torn last frame.
+/// Reads a log file. Returns its records and its bytes, excluding a torn last frame.
 fn read_log(files: &dyn Files, name: &str) -> Result<(Vec<Record>, Vec<u8>)> {
     let path = files.path().join(name);
     let mut file = files.read(name).map_err(|error| failed("read", &path, &error))?;
@@ -191,7 +191,7 @@ fn write_snapshot(files: &dyn Files, snapshot: &Snapshot) -> Result<()> {
     replace(files, &snapshot_name(snapshot.get_metadata().index), &file)
 }
 
-/// Creates or replaces a file in one durable step.
+/// Creates or replaces a file atomically and durably.
 fn replace(files: &dyn Files, name: &str, bytes: &[u8]) -> Result<()> {
     let temporary = format!("{name}{TEMPORARY_SUFFIX}");
     let write = || {

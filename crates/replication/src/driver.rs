@@ -10,15 +10,15 @@ use crate::machine::StateMachine;
 use crate::member::{Member, Request};
 use crate::node::Status;
 
-/// Requests taken into one batch.
+/// Maximum number of requests in one batch.
 const BATCH_MAX: usize = 1024;
 
 /// Runs until asked to stop, all handles are gone, or the disk fails.
 pub(crate) fn run<M: StateMachine>(member: Member<M>, queue: mpsc::Receiver<Request>, tick: Duration) {
-    // Says so even if raft panics on an invariant; in a normal end, the real outcome is there first.
+    // The guard publishes a final status even if raft-rs panics. On a normal exit, the real outcome is published first.
     let last_word = LastWord(member.status.clone());
     let ended = match tokio::runtime::Builder::new_current_thread().enable_time().build() {
-        // The member is dropped at the end of the loop: its directory is free before anybody hears of the end.
+        // `serve` drops the member, so its directory is unlocked before the final status is published.
         Ok(runtime) => runtime.block_on(serve(member, queue, tick)),
         Err(error) => Err(UserError::io("could not start the raft thread's timer", &error)),
     };
@@ -53,7 +53,7 @@ async fn serve<M: StateMachine>(
     }
 }
 
-/// Sets the final status, at the latest when the thread unwinds.
+/// A guard that publishes the final status, at the latest when the thread unwinds.
 struct LastWord(watch::Sender<Status>);
 
 impl LastWord {

@@ -7,32 +7,32 @@ use crate::node::NodeId;
 /// `Result` with this crate's [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a node did not do what it was asked.
+/// The reason why a request to a node failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Another member leads, or none; the proposal was not and will not be applied.
+    /// This node is not the leader. The proposal has not been and will not be applied.
     #[error("this node is not the leader of the group")]
     NotLeader {
-        /// Who leads, as far as this node knows.
+        /// The current leader, if this node knows it.
         leader: Option<NodeId>,
     },
-    /// The node lost its leadership, or stopped, before the outcome was known: the proposal may yet be applied. Callers
-    /// that repeat it give it a request id that the state machine recognises.
+    /// The node lost leadership or stopped before the outcome was known, so the proposal may still be applied. To retry
+    /// safely, callers must include a request id that the state machine deduplicates.
     #[error("the outcome of the proposal is not known")]
     OutcomeUnknown,
-    /// The node has stopped, by request or after a failure that its status holds; nothing was proposed.
+    /// The node has stopped, on request or after a failure that its status reports. Nothing was proposed.
     #[error("the node has stopped")]
     Stopped,
-    /// The proposal is larger than the log takes.
+    /// The proposal exceeds the size limit.
     #[error("a proposal of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
-        /// Its size.
+        /// The size of the proposal.
         bytes: usize,
         /// The limit.
         bytes_max: usize,
     },
-    /// The membership cannot be changed like that now, for example because another change is under way.
+    /// The membership change was rejected, for example because another change is in progress.
     #[error("the membership change was rejected: {0}")]
     ChangeRefused(String),
 }

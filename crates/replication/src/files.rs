@@ -10,38 +10,39 @@ use weir_types::{Code, Error, Result};
 
 const LOCK: &str = "LOCK";
 
-/// The files of one directory, by name.
+/// The file operations on one directory.
 ///
-/// Bytes are durable once their file is synced; names, new, changed or gone, once the directory is. What a sync has failed
-/// to make durable may never be, though it can be read and later syncs succeed: it has to be written again.
+/// File contents are durable once the file is synced. Creations, renames and deletions are durable once the directory
+/// is synced. After a failed sync, the data must be written again: it may never become durable, even if it can be read
+/// and later syncs succeed.
 pub trait Files: Send {
-    /// The directory, for messages.
+    /// Returns the directory's path, for messages.
     fn path(&self) -> &Path;
-    /// All names.
+    /// Lists all file names.
     fn names(&self) -> io::Result<Vec<String>>;
-    /// A whole file.
+    /// Reads a whole file.
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
-    /// An empty file; one of that name is emptied.
+    /// Creates an empty file, truncating any existing one.
     fn create(&self, name: &str) -> io::Result<Box<dyn OpenFile>>;
-    /// A file to append to.
+    /// Opens a file for appending.
     fn open(&self, name: &str) -> io::Result<Box<dyn OpenFile>>;
-    /// Gives a file another name, and takes that from whichever file had it.
+    /// Renames a file, replacing any existing file named `to`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Deletes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes names durable.
+    /// Syncs the directory, which makes its entries durable.
     fn sync(&self) -> io::Result<()>;
 }
 
 /// A file that is being written.
 pub trait OpenFile: Send {
-    /// Writes at the end.
+    /// Appends bytes to the file.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
     /// Makes the bytes durable.
     fn sync(&mut self) -> io::Result<()>;
 }
 
-/// A directory of the machine's, which no other process opens as one meanwhile.
+/// A directory on the local file system, locked against use by other processes.
 pub(crate) struct Directory {
     path: PathBuf,
     /// Held until this is dropped.
@@ -49,10 +50,10 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Opens a directory, creating it if need be.
+    /// Opens and locks a directory, creating it if necessary.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if another process has it open, `IO`.
+    /// `FAILED_PRECONDITION` if another process has it open, or `IO`.
     pub(crate) fn open(path: &Path) -> Result<Self> {
         weir_durable::create_directories(path)
             .map_err(|error| Error::io(format!("could not create the raft directory {}", path.display()), &error))?;

@@ -32,8 +32,8 @@ pub use machine::{Alone, Command, StateMachine, Transport};
 pub use node::{Config, MemberChange, MemberStatus, Node, NodeId, Role, Status};
 pub use screen::sender;
 
-/// A member without its thread, and what it asks of a file system: whoever drives it decides when what happens. What
-/// [`Node`] runs, the simulation runs as well.
+/// The member logic without its thread, and its file system interface. The caller controls the timing of all events, so
+/// the simulation can run the same code as [`Node`].
 pub mod stepwise {
     pub use crate::files::{Files, OpenFile};
     pub use crate::member::{Member, Reply, Request, Shared};

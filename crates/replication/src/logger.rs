@@ -1,12 +1,12 @@
-//! Forwards the slog records of raft-rs to tracing at one level lower in severity, because elections are routine for
-//! the rest of the system.
+//! Forwards the slog records of raft-rs to tracing. Info and debug records are lowered by one level, because elections
+//! are routine for the rest of the system.
 
 use std::convert::Infallible;
 use std::fmt::{Arguments, Write as _};
 
 use slog::{Drain, KV, Key, Level, Logger, OwnedKVList, Record, Serializer};
 
-/// A logger that writes to this process's log.
+/// Returns a slog logger that forwards to tracing.
 pub(crate) fn logger() -> Logger {
     Logger::root(ToTracing, slog::o!())
 }

@@ -9,42 +9,43 @@ use crate::node::NodeId;
 /// One committed command.
 #[derive(Clone, Copy, Debug)]
 pub struct Command<'a> {
-    /// Its place in the log; grows, with gaps.
+    /// The command's log index. Indexes increase but may have gaps.
     pub index: u64,
-    /// The term it was proposed in.
+    /// The term in which the command was proposed.
     pub term: Term,
-    /// What was proposed.
+    /// The proposed payload.
     pub data: &'a [u8],
 }
 
-/// The replicated state. It lives in memory; the log and its snapshots are what is durable.
+/// The replicated state machine. Its state is in memory, and the log and its snapshots provide durability.
 ///
-/// Every member applies the same commands in the same order, so `apply` must depend on nothing else: no clock, no
-/// randomness, no I/O, no iteration order of hash maps. It cannot fail: what a command asks in vain is part of its result.
+/// Every member applies the same commands in the same order, so `apply` must be deterministic. It must not depend on
+/// clocks, randomness, I/O or hash map iteration order. It also cannot fail: the rejection of a command is part of its
+/// result.
 pub trait StateMachine: Send + Sync + 'static {
     /// Applies a command and returns the result that its proposer gets.
     fn apply(&mut self, command: Command<'_>) -> Bytes;
 
-    /// The whole state, in a versioned encoding.
+    /// Serializes the whole state in a versioned encoding.
     fn snapshot(&self) -> Bytes;
 
-    /// Replaces the state by an earlier snapshot's.
+    /// Replaces the state with that of a snapshot.
     ///
     /// # Errors
-    /// `CORRUPT` for bytes that are not a snapshot of this state machine; the node stops.
+    /// `CORRUPT` if the bytes are not a snapshot of this state machine. The node then stops.
     fn restore(&mut self, snapshot: &[u8]) -> Result<()>;
 }
 
-/// Sends messages to other members; the receiving side hands them to [`Node::step`](crate::Node::step).
+/// Sends messages to other members. The receiver passes them to [`Node::step`](crate::Node::step).
 ///
-/// Messages are opaque, may be lost, doubled and reordered, and must come from a member of the same cluster. `send`
-/// must not block: it queues within bounds, or drops.
+/// Messages are opaque and may be lost, duplicated or reordered, but they must come from a member of the same cluster.
+/// `send` must not block: it either adds the message to a bounded queue or drops it.
 pub trait Transport: Send + 'static {
-    /// Sends `message` to a member, sooner or later or never.
+    /// Sends `message` to a member, with no guarantee of delivery.
     fn send(&self, to: NodeId, message: Bytes);
 }
 
-/// The transport of a group with one member: there is nobody to send to.
+/// The transport for a single-member group. It drops every message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Alone;
 

@@ -27,55 +27,57 @@ use crate::store::{Compaction, Store};
 use crate::transfer::{SNAPSHOT_BYTES_MAX, Transfers};
 use crate::wire::Frame;
 
-/// Marks a proposed entry; the entry with which raft starts a term carries no context and no data.
+/// The context that marks a proposed entry. The entry with which Raft starts a term has no context and no data.
 pub(crate) const PROPOSED: &[u8] = &[1];
-/// Proposals that no majority has yet, in bytes; beyond this, further ones are refused.
+/// Maximum total size of uncommitted proposals. Further proposals are rejected.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
-/// The answer to a proposal.
+/// The channel for the result of a proposal.
 pub type Reply = oneshot::Sender<Result<Bytes>>;
 
-/// What a member is asked to do.
+/// A request to a member.
 pub enum Request {
-    /// Let a command be committed; answered with what applying it returned.
+    /// Commits a command and replies with the result of applying it.
     Propose {
         /// The command.
         data: Bytes,
-        /// Where the answer goes.
+        /// The reply channel.
         reply: Reply,
     },
-    /// The same with several commands, which share one record of the log and one sync.
+    /// Like `Propose`, but for several commands that share one log record and one sync.
     ProposeAll {
-        /// The commands, in the order in which they are to be applied, and where the answer to each goes.
+        /// The commands in application order, each with its reply channel.
         commands: Vec<(Bytes, Reply)>,
     },
-    /// Make sure that it still leads, and has applied everything that was committed before.
+    /// A read barrier, which confirms that this member is still the leader and has applied all previously committed
+    /// entries.
     Barrier {
-        /// Where the answer goes.
+        /// The reply channel.
         reply: oneshot::Sender<Result<()>>,
     },
-    /// Add or remove a member.
+    /// Adds or removes a member.
     ChangeMembers {
-        /// Which.
+        /// The requested change.
         change: MemberChange,
-        /// Where the answer goes.
+        /// The reply channel.
         reply: Reply,
     },
-    /// Say who the members are.
+    /// Lists the members.
     Members {
-        /// Where the answer goes.
+        /// The reply channel.
         reply: oneshot::Sender<Vec<MemberStatus>>,
     },
-    /// Take a message of another member.
+    /// Processes a message from another member.
     Step {
-        /// As it came from the transport.
+        /// The raw message from the transport.
         message: Bytes,
     },
-    /// Hand the leadership over, and stop.
+    /// Transfers leadership and stops.
     Stop,
 }
 
-/// Barriers on their way: asked for, then sent to raft under a number, then confirmed at an index to be applied.
+/// Pending read barriers. Each is first requested, then sent to Raft with a sequence number, then confirmed with an
+/// index that must be applied.
 #[derive(Default)]
 pub(crate) struct Barriers {
     pub(crate) asked: Vec<oneshot::Sender<Result<()>>>,
@@ -84,44 +86,44 @@ pub(crate) struct Barriers {
     pub(crate) next: u64,
 }
 
-/// What a running member shares with the handles that others hold.
+/// The state that a running member shares with its handles.
 pub struct Shared<M> {
     /// The state that commands are applied to.
     pub machine: Arc<RwLock<M>>,
-    /// The member's part in its group.
+    /// The member's current status.
     pub status: watch::Receiver<Status>,
 }
 
-/// A member.
+/// One member of a Raft group.
 pub struct Member<M> {
     pub(crate) raft: RawNode<Store>,
     pub(crate) machine: Arc<RwLock<M>>,
     pub(crate) transport: Box<dyn Transport>,
     pub(crate) status: watch::Sender<Status>,
     pub(crate) compaction: Compaction,
-    /// In the order of their indices.
+    /// The proposals in the log that await their outcome, in index order.
     pub(crate) pending: VecDeque<Pending>,
     pub(crate) held: PendingProposals,
     pub(crate) barriers: Barriers,
     pub(crate) transfers: Transfers,
-    /// A change of the members that is not proposed yet.
+    /// A membership change that has not been proposed yet.
     pub(crate) changing: Option<Changing>,
-    /// Set once it is asked to stop: for so many more ticks it tries to hand over its leadership.
+    /// After a stop request, the number of ticks left for transferring leadership.
     pub(crate) stopping: Option<usize>,
     pub(crate) election_ticks: usize,
-    /// The last entry applied.
+    /// The index of the last applied entry.
     pub(crate) applied: u64,
     /// The term of the last entry applied.
     pub(crate) applied_term: u64,
-    /// Messages that raft was not shown.
+    /// The number of messages dropped before reaching Raft.
     dropped: u64,
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Opens a member's files, restores the newest snapshot, and reads the log.
+    /// Opens a member's files, restores the latest snapshot and reads the log.
     ///
     /// # Errors
-    /// `CORRUPT` naming a damaged file, `IO`, `INVALID_ARGUMENT` for a configuration that raft refuses.
+    /// `CORRUPT` with the name of a damaged file, `IO`, or `INVALID_ARGUMENT` if raft-rs rejects the configuration.
     pub fn open(
         config: &Config,
         files: Box<dyn Files>,
@@ -173,10 +175,10 @@ impl<M: StateMachine> Member<M> {
         Ok((member, shared))
     }
 
-    /// Does everything that can be done without another request or tick.
+    /// Performs all work that is possible without another request or tick.
     ///
     /// # Errors
-    /// If the disk fails: the member ends.
+    /// Fails on a disk error, after which the member must stop.
     pub fn work(&mut self) -> UserResult<()> {
         loop {
             while self.raft.has_ready() {
@@ -198,7 +200,7 @@ impl<M: StateMachine> Member<M> {
         Ok(())
     }
 
-    /// Takes note that time has passed.
+    /// Advances the member's logical clock by one tick.
     pub fn tick(&mut self) {
         self.raft.tick();
         for failed in self.transfers.on_tick() {
@@ -210,12 +212,13 @@ impl<M: StateMachine> Member<M> {
         }
     }
 
-    /// Whether it was asked to stop and leaves nobody without a leader by doing so, as far as that is in its hands.
+    /// Returns whether a requested stop can proceed, because the member is not the leader or its time for a leadership
+    /// transfer has run out.
     pub fn may_stop(&self) -> bool {
         self.stopping.is_some_and(|ticks| ticks == 0 || self.raft.raft.state != StateRole::Leader)
     }
 
-    /// Takes a batch of requests.
+    /// Processes a batch of requests.
     pub fn on_requests(&mut self, requests: impl Iterator<Item = Request>) {
         let mut entries = Vec::new();
         let mut replies = Vec::new();
@@ -245,7 +248,8 @@ impl<M: StateMachine> Member<M> {
         self.propose(entries, replies);
     }
 
-    /// Stops as soon as another member leads, or none can be made to. Until then raft refuses proposals.
+    /// Starts a graceful stop by transferring leadership, if there is a successor. Proposals are rejected during the
+    /// transfer.
     fn hand_over(&mut self) {
         let successor = self.successor();
         if let Some(successor) = successor {
@@ -255,7 +259,7 @@ impl<M: StateMachine> Member<M> {
         self.stopping.get_or_insert(if successor.is_some() { self.election_ticks } else { 0 });
     }
 
-    /// Who would lead best in this leader's place: a voter that answers, the one that has most.
+    /// Returns the best successor for this leader: the recently active voter with the most replicated entries.
     pub(crate) fn successor(&self) -> Option<u64> {
         let raft = &self.raft.raft;
         if raft.state != StateRole::Leader {
@@ -279,7 +283,7 @@ impl<M: StateMachine> Member<M> {
             Some(Frame::Chunk { transfer, total, .. }) if total > SNAPSHOT_BYTES_MAX => {
                 self.drop_message(transfer.from, "its snapshot is larger than 1 GiB");
             }
-            // A leader that is not known yet sends it again, after a heartbeat.
+            // Ignore chunks from a leader that is not yet known. It resends them after a heartbeat.
             Some(Frame::Chunk { transfer, .. }) if (transfer.term, transfer.from) != (raft.term, raft.leader_id) => {}
             Some(Frame::Chunk { transfer, to, total, offset, data }) => {
                 if let Some(message) = self.transfers.on_chunk(transfer, to, total, offset, &data) {
@@ -295,7 +299,8 @@ impl<M: StateMachine> Member<M> {
         }
     }
 
-    /// Lets raft take a message; if that has come in chunks, it has to be of the member that they were `sent_by`.
+    /// Validates a message and passes it to Raft. If it arrived in chunks, its sender must equal `sent_by`, the sender
+    /// of the chunks.
     fn on_raft_message(&mut self, bytes: &[u8], sent_by: Option<u64>) {
         let Ok(message) = Message::parse_from_bytes(bytes) else {
             return self.drop_message(sent_by.unwrap_or(raft::INVALID_ID), "it does not parse");
@@ -319,7 +324,7 @@ impl<M: StateMachine> Member<M> {
         }
     }
 
-    /// Asks raft to confirm the leadership for all barriers asked for since the last time.
+    /// Asks Raft to confirm leadership for all read barriers requested since the last call.
     fn issue_barriers(&mut self) {
         let raft = &self.raft.raft;
         if raft.state != StateRole::Leader {
@@ -331,7 +336,8 @@ impl<M: StateMachine> Member<M> {
                 answer(reply, Err(error.clone()));
             }
         } else if !self.barriers.asked.is_empty() && raft.commit_to_current_term() {
-            // Before that raft would drop the request: a new leader does not know what is committed.
+            // Raft drops read requests until the leader has committed an entry in its term, since it does not know the
+            // commit index before that.
             let number = self.barriers.next;
             self.barriers.next += 1;
             let replies = std::mem::take(&mut self.barriers.asked);
@@ -394,18 +400,18 @@ impl<M: StateMachine> Member<M> {
     }
 }
 
-/// Those that vote, and those that learn.
+/// Returns all voters and learners.
 fn members(store: &Store) -> BTreeSet<NodeId> {
     let conf = store.conf();
     conf.voters.iter().chain(&conf.learners).copied().filter_map(NodeId::new).collect()
 }
 
-/// Whether an entry is one that somebody proposed, rather than the empty one a term starts with.
+/// Returns whether an entry holds a proposed command, as opposed to the empty entry that starts a term.
 pub(crate) fn is_proposed(entry: &Entry) -> bool {
     entry.get_entry_type() == EntryType::EntryNormal && entry.context.as_ref() == PROPOSED
 }
 
-/// Answers somebody who may have stopped waiting.
+/// Sends a reply, ignoring a caller that has stopped waiting.
 pub(crate) fn answer<R>(reply: oneshot::Sender<R>, result: R) {
     let _gone = reply.send(result);
 }
@@ -432,7 +438,8 @@ fn raft_config(config: &Config, store: &Store) -> raft::Config {
         max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
         check_quorum: true,
         pre_vote: true,
-        // A read asks a majority who leads. A lease would save that round and rest on clocks, which nothing here does.
+        // Confirm leadership with a quorum for each read. A lease would save that round trip, but would make safety
+        // depend on clocks.
         read_only_option: raft::ReadOnlyOption::Safe,
         ..raft::Config::default()
     }

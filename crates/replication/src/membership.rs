@@ -16,22 +16,23 @@ use crate::member::{Member, PROPOSED, Reply, answer};
 use crate::node::{MemberChange, MemberStatus, NodeId};
 use crate::store::Store;
 
-/// A member to add catches up within so many election timeouts, or whoever adds it hears that it did not.
+/// The number of election timeouts within which a new member must catch up. Otherwise the request fails.
 const JOIN_ELECTION_TIMEOUTS: usize = 50;
-/// Those that are to remain when one is removed answer within so many. One that was just elected has heard of few yet.
+/// The number of election timeouts within which the remaining members must respond before a removal. A newly elected
+/// leader needs time to hear from them.
 const REMOVE_ELECTION_TIMEOUTS: usize = 4;
 
-/// A change that waits until the group can bear it.
+/// A membership change that is waiting until it is safe.
 pub(crate) struct Changing {
     change: MemberChange,
     reply: Reply,
-    /// What a member to add has to have; known once it learns.
+    /// The log index that a new member must reach. Set once it has become a learner.
     target: Option<u64>,
     ticks_left: usize,
 }
 
 impl Changing {
-    /// Whether a member to add has what it needs, and a majority of those that vote after the change answers.
+    /// Returns whether any new member has caught up and a majority of the resulting voters is responsive.
     fn is_safe(&mut self, raft: &Raft<Store>, conf: &ConfState) -> bool {
         let mut voters = conf.voters.clone();
         match self.change {
@@ -41,7 +42,7 @@ impl Changing {
                     return false;
                 };
                 let target = *self.target.get_or_insert(raft.raft_log.committed);
-                // One that had caught up may be gone since.
+                // A member that has caught up may have failed since.
                 if progress.matched < target || !progress.recent_active {
                     return false;
                 }
@@ -70,7 +71,7 @@ impl<M: StateMachine> Member<M> {
         }
     }
 
-    /// Whether there is anything to change; a member to add begins to learn.
+    /// Validates a change and adds a new member as a learner. Returns false if there is nothing to change.
     fn begin_change(&mut self, change: MemberChange) -> Result<bool, Error> {
         if self.raft.raft.state != StateRole::Leader {
             return Err(self.not_leader());
@@ -105,7 +106,7 @@ impl<M: StateMachine> Member<M> {
             .map_err(|error| Error::ChangeRefused(error.to_string()))
     }
 
-    /// Proposes the change that waits as soon as the group can bear it.
+    /// Proposes the pending membership change once it is safe.
     pub(crate) fn finish_change(&mut self) {
         let Some(changing) = &mut self.changing else { return };
         let raft = &self.raft.raft;
@@ -118,7 +119,8 @@ impl<M: StateMachine> Member<M> {
             _ if !leads => Err(self.not_leader()),
             MemberChange::Add(member) => self.propose_change(ConfChangeType::AddNode, member),
             MemberChange::Remove(member) if member.get() == self.raft.raft.id => {
-                // The others remove it, so that nobody waits for a leader.
+                // Transfer leadership and let the new leader remove this member, so that the group is not left without
+                // a leader.
                 let leader = self.successor();
                 leader.iter().for_each(|successor| self.raft.transfer_leader(*successor));
                 Err(Error::NotLeader { leader: leader.and_then(NodeId::new) })
@@ -148,7 +150,7 @@ impl<M: StateMachine> Member<M> {
         }
     }
 
-    /// All members, as this one knows them.
+    /// Returns this member's view of all members.
     pub fn members(&self) -> Vec<MemberStatus> {
         let raft = &self.raft.raft;
         let conf = self.raft.store().conf();

@@ -21,22 +21,22 @@ use crate::member::{Member, Request, Shared};
 use crate::pulse::Pulse;
 use crate::store::FOUNDED_AT;
 
-/// Requests that wait for the node's thread; beyond this, callers wait.
+/// The capacity of the request queue. Callers wait while it is full.
 const QUEUE_MAX: usize = 4096;
-/// Largest proposal.
+/// The maximum size of a proposal.
 const PROPOSAL_BYTES_MAX: usize = 16 << 20;
 
-/// A member of a group.
+/// The id of a group member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(NonZeroU64);
 
 impl NodeId {
-    /// Member number `id`; there is no member 0.
+    /// Creates an id. Returns `None` for 0, which is not valid.
     pub fn new(id: u64) -> Option<Self> {
         NonZeroU64::new(id).map(Self)
     }
 
-    /// The number.
+    /// Returns the numeric id.
     pub fn get(self) -> u64 {
         self.0.get()
     }
@@ -48,40 +48,41 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// How a member behaves.
+/// The configuration of a member.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This member.
+    /// This member's id.
     pub id: NodeId,
-    /// The founders of the group, this member among them, the same on each; only a new directory looks at them. A member
-    /// that is to be added to an existing group starts with none.
+    /// The initial members of the group, including this one. The list must be the same on all of them and is used only
+    /// for a new directory. It is empty for a member that joins an existing group.
     pub founders: Vec<NodeId>,
-    /// The unit of the next two.
+    /// The duration of one tick, the unit of `heartbeat_ticks` and `election_ticks`.
     pub tick: Duration,
-    /// The leader sends heartbeats this often.
+    /// The interval between the leader's heartbeats.
     pub heartbeat_ticks: usize,
-    /// Without a leader's heartbeat for one to two times this, a member stands for election.
+    /// The minimum election timeout. The actual timeout is random, between one and two times this value.
     pub election_ticks: usize,
-    /// Without the random part of that time, so that a run can be repeated; members then need different ones.
+    /// Disables the randomization of the election timeout, for reproducible runs. Members then need different
+    /// `election_ticks`.
     pub fixed_election_ticks: bool,
-    /// The log is replaced by a snapshot when it has grown by this many entries,
+    /// The log growth, in entries, that triggers compaction into a snapshot.
     pub compact_entries: u64,
-    /// or by this many bytes.
+    /// The log growth, in bytes, that triggers compaction into a snapshot.
     pub compact_bytes: u64,
-    /// Entries kept before the snapshot for members that lag a little.
+    /// The number of entries kept before the snapshot, for members that lag slightly.
     pub trailing_entries: u64,
-    /// Snapshots go to other members in parts of this size.
+    /// The chunk size for sending snapshots to other members.
     pub chunk_bytes: usize,
 }
 
 impl Config {
-    /// The defaults for a member of a group founded by `founders`.
+    /// Returns the default configuration for a member of a group with the initial members `founders`.
     pub fn new(id: NodeId, founders: Vec<NodeId>) -> Self {
         Self {
             id,
             founders,
-            // Without a leader for 0.6 to 1.2 s, a member stands for election: soon enough for people not to notice, and long
-            // enough for a leader on a busy machine to say in time that it is there.
+            // The election timeout is 0.6 to 1.2 s: short enough that users do not notice a failover, and long enough
+            // for a leader on a busy machine to send its heartbeats in time.
             tick: Duration::from_millis(50),
             heartbeat_ticks: 2,
             election_ticks: 12,
@@ -93,80 +94,81 @@ impl Config {
         }
     }
 
-    /// The same with another time without a leader's heartbeat after which, at the earliest, a member stands for election. It has
-    /// the precision of a tick.
+    /// Sets the minimum election timeout, rounded down to whole ticks.
     #[must_use]
     pub fn with_election_timeout(mut self, timeout: Duration) -> Self {
         let ticks = timeout.as_millis() / self.tick.as_millis().max(1);
-        // A leader has to say in time that it is there.
+        // Allow at least two heartbeat intervals.
         self.election_ticks = usize::try_from(ticks).unwrap_or(usize::MAX).max(2 * self.heartbeat_ticks);
         self
     }
 }
 
-/// A member's part in its group.
+/// A member's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Stands for election.
+    /// Is campaigning in an election.
     Candidate,
-    /// Leads.
+    /// Leads the group.
     Leader,
 }
 
-/// What a member knows about its group.
+/// A member's view of its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Its part.
+    /// The member's role.
     pub role: Role,
-    /// The term.
+    /// The current term.
     pub term: Term,
-    /// Who leads, as far as it knows.
+    /// The current leader, if known.
     pub leader: Option<NodeId>,
-    /// It leads and has applied everything committed before its term: decisions may be taken on its state.
+    /// Whether the member is the leader and has applied all entries committed before its term, so that decisions can be
+    /// based on its state.
     pub serving: bool,
-    /// Who belongs to the group, as far as it knows; nobody: it waits to be added to one.
+    /// The known members of the group. Empty while this member waits to be added to one.
     pub members: BTreeSet<NodeId>,
-    /// Set when the node has stopped, with the failure unless it was asked to.
+    /// Set when the node has stopped: `Ok` after a stop request, otherwise the failure.
     pub stopped: Option<std::result::Result<(), UserError>>,
 }
 
 impl Status {
-    /// Whether this member's directory has not seen an election yet.
+    /// Returns whether this member's directory has never recorded an election.
     pub fn is_new(&self) -> bool {
         self.term.0 <= FOUNDED_AT.term
     }
 }
 
-/// A change of the group's membership, one member at a time. What is so already succeeds, so that changes may be repeated.
+/// A change that adds or removes one member. Changes are idempotent, so they can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// Adds a member: first it learns, then it votes.
+    /// Adds a member, first as a learner and then as a voter.
     Add(NodeId),
     /// Removes a member.
     Remove(NodeId),
 }
 
-/// One member of a group, as another one knows it.
+/// The status of one group member, as seen by another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Which one.
+    /// The member's id.
     pub id: NodeId,
-    /// It has a vote; otherwise it learns.
+    /// Whether the member is a voter rather than a learner.
     pub votes: bool,
-    /// It leads.
+    /// Whether the member is the leader.
     pub leads: bool,
-    /// It has answered lately. Only the leader knows.
+    /// Whether the member has responded recently. Only the leader reports this.
     pub active: Option<bool>,
-    /// How many entries of the log it has not confirmed. Only the leader knows.
+    /// The number of log entries that the member has not acknowledged. Only the leader reports this.
     pub lag: Option<u64>,
 }
 
-/// A running member. Clones share it; it stops when [`Node::stop`] is called or the last clone is dropped.
+/// A handle to a running member. The member stops when [`Node::stop`] is called or the last clone of the handle is
+/// dropped.
 ///
-/// The state machine is owned by the node's thread, which alone changes it, under a lock that it holds for one batch of
-/// commands at a time; everybody else reads it through [`Node::read`].
+/// Only the node's thread modifies the state machine, holding its lock for one batch of commands at a time. Other
+/// threads read it through [`Node::read`].
 pub struct Node<M> {
     machine: Arc<RwLock<M>>,
     requests: mpsc::Sender<Request>,
@@ -180,12 +182,12 @@ impl<M> Clone for Node<M> {
 }
 
 impl<M: StateMachine> Node<M> {
-    /// Starts a member on its directory: restores the newest snapshot, reads the log, and joins the group. The only
-    /// member of a group elects itself at once.
+    /// Starts a member in `dir`: restores the latest snapshot, reads the log and joins the group. The sole member of a
+    /// group elects itself immediately.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if another process uses the directory, `CORRUPT` naming a damaged file, `IO`,
-    /// `INVALID_ARGUMENT` for a configuration that raft refuses.
+    /// `FAILED_PRECONDITION` if another process uses the directory, `CORRUPT` with the name of a damaged file, `IO`, or
+    /// `INVALID_ARGUMENT` for an invalid configuration.
     pub fn start(config: Config, dir: &Path, machine: M, transport: impl Transport) -> UserResult<Self> {
         if !config.founders.is_empty() && !config.founders.contains(&config.id) {
             return Err(UserError::invalid(format!(
@@ -206,10 +208,10 @@ impl<M: StateMachine> Node<M> {
         Ok(Self { machine, requests, status })
     }
 
-    /// Proposes a command and returns what applying it returned: it is durable then.
+    /// Proposes a command and returns its result once it is durable and applied.
     ///
     /// # Errors
-    /// See [`Error`]; after [`Error::OutcomeUnknown`] it may yet be applied.
+    /// See [`Error`]. After [`Error::OutcomeUnknown`], the command may still be applied.
     pub async fn propose(&self, data: impl Into<Bytes>) -> Result<Bytes> {
         let data = data.into();
         if data.len() > PROPOSAL_BYTES_MAX {
@@ -218,11 +220,11 @@ impl<M: StateMachine> Node<M> {
         self.ask(|reply| Request::Propose { data, reply }).await?
     }
 
-    /// Proposes commands that are to be applied in this order, and returns what applying each returned: all of them are
-    /// durable then, and have cost one sync of the disk. The commands of others may come between them.
+    /// Proposes several commands with a single disk sync, and returns their results once they are durable and applied.
+    /// They are applied in order, but other callers' commands may be interleaved.
     ///
     /// # Errors
-    /// As [`Node::propose`], for each; after an error, those behind it may have been applied all the same.
+    /// Each command can fail as in [`Node::propose`]. Commands after a failed one may still have been applied.
     pub async fn propose_all(&self, commands: Vec<Bytes>) -> Vec<Result<Bytes>> {
         let mut proposed = Vec::with_capacity(commands.len());
         let mut answers = Vec::with_capacity(commands.len());
@@ -247,8 +249,8 @@ impl<M: StateMachine> Node<M> {
         results
     }
 
-    /// Returns once this node's state holds everything that was committed, by anybody, before the call, and this node
-    /// was still the leader then.
+    /// Confirms that this node is still the leader, and waits until it has applied every entry committed before the
+    /// call.
     ///
     /// # Errors
     /// [`Error::NotLeader`] or [`Error::Stopped`].
@@ -256,34 +258,36 @@ impl<M: StateMachine> Node<M> {
         self.ask(|reply| Request::Barrier { reply }).await?
     }
 
-    /// Reads the state as it is here and now; on a follower or a deposed leader it may be old. `read` must be short:
-    /// nothing is applied meanwhile.
+    /// Reads the local state, which may be stale on a follower or a deposed leader. `read` must be quick, because no
+    /// commands are applied while it runs.
     pub fn read<R>(&self, read: impl FnOnce(&M) -> R) -> R {
         read(&self.machine.read())
     }
 
-    /// Reads the state after a [`Node::barrier`]: linearizable.
+    /// Performs a linearizable read, by reading the state after a [`Node::barrier`].
     ///
     /// # Errors
-    /// As [`Node::barrier`].
+    /// The same as [`Node::barrier`].
     pub async fn read_committed<R>(&self, read: impl FnOnce(&M) -> R) -> Result<R> {
         self.barrier().await?;
         Ok(self.read(read))
     }
 
-    /// Adds or removes a member and returns once the change is applied here. A member to add is already running, with
-    /// no founders and an empty directory; it is given its vote when it has caught up.
+    /// Adds or removes a member, and waits until the change is applied locally. A new member must already be running,
+    /// with no founders and an empty directory. It becomes a voter when it has caught up.
     ///
     /// # Errors
-    /// As [`Node::propose`]; [`Error::ChangeRefused`] while another change is under way, for a member that does not catch
-    /// up (it stays without a vote, and is added again or removed), for one without which there would be no majority of
-    /// members that answer, and for the last one that votes. A leader that is to be removed makes another one lead and
-    /// answers [`Error::NotLeader`].
+    /// The same as [`Node::propose`], and [`Error::ChangeRefused`] in these cases:
+    /// - Another change is in progress.
+    /// - The new member does not catch up in time. It remains a learner until it is added again or removed.
+    /// - The removal would leave no responsive majority, or would remove the last voter.
+    ///
+    /// A leader that is asked to remove itself transfers leadership and returns [`Error::NotLeader`].
     pub async fn change_members(&self, change: MemberChange) -> Result<()> {
         self.ask(|reply| Request::ChangeMembers { change, reply }).await?.map(drop)
     }
 
-    /// The members of the group, as this node knows them.
+    /// Returns this node's view of the group's members.
     ///
     /// # Errors
     /// [`Error::Stopped`].
@@ -291,23 +295,23 @@ impl<M: StateMachine> Node<M> {
         self.ask(|reply| Request::Members { reply }).await
     }
 
-    /// Hands over a message that another member's [`Transport`] sent. When the node is busy the message is dropped,
-    /// which raft makes up for.
+    /// Delivers a message from another member's [`Transport`]. If the node's queue is full, the message is dropped,
+    /// which Raft tolerates.
     pub fn step(&self, message: Bytes) {
         if self.requests.try_send(Request::Step { message }).is_err() {
             tracing::debug!("dropped a raft message: the node is busy or has stopped");
         }
     }
 
-    /// What this node knows about its group; changes wake whoever awaits them.
+    /// Returns a watch channel for this node's status.
     pub fn status(&self) -> watch::Receiver<Status> {
         self.status.clone()
     }
 
-    /// Returns once this node leads and serves, with its term.
+    /// Waits until this node is the leader and is serving, and returns its term.
     ///
     /// # Errors
-    /// [`Error::Stopped`] if it stops first.
+    /// [`Error::Stopped`] if the node stops first.
     pub async fn serving(&self) -> Result<Term> {
         let mut status = self.status();
         let reached = status.wait_for(|status| status.serving || status.stopped.is_some()).await;
@@ -317,11 +321,11 @@ impl<M: StateMachine> Node<M> {
         }
     }
 
-    /// Stops the node and returns once its directory is free for another one. A leader first makes another member lead,
-    /// if one answers within an election timeout, so that nobody waits for one. Proposals under way end in
+    /// Stops the node and waits until its directory is unlocked. A leader first spends up to one election timeout
+    /// transferring leadership, so that the group is not left without a leader. In-flight proposals fail with
     /// [`Error::OutcomeUnknown`].
     pub async fn stop(&self) {
-        // It may have stopped by itself already; either way its end is in the status.
+        // The node may already have stopped. In either case, the status reports it.
         let _asked = self.requests.send(Request::Stop).await;
         let mut status = self.status();
         let _stopped = status.wait_for(|status| status.stopped.is_some()).await;

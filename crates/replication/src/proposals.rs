@@ -9,17 +9,17 @@ use raft::eraftpb::{Entry, Message, MessageType};
 use crate::machine::StateMachine;
 use crate::member::{Member, Reply, answer};
 
-/// Proposals that wait, in bytes; beyond this, all of them are refused.
+/// Maximum total size of held proposals. If it is exceeded, all of them are rejected.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
-/// A proposal in the log whose outcome somebody awaits.
+/// A proposal in the log whose caller is waiting for the outcome.
 pub(crate) struct Pending {
     pub(crate) index: u64,
     pub(crate) term: u64,
     pub(crate) reply: Reply,
 }
 
-/// Proposals that are not in the log yet, and who awaits each.
+/// Proposals that are not yet in the log, with their reply channels.
 #[derive(Default)]
 pub(crate) struct PendingProposals {
     entries: Vec<Entry>,
@@ -27,14 +27,15 @@ pub(crate) struct PendingProposals {
 }
 
 impl<M: StateMachine> Member<M> {
-    /// Appends entries to the leader's log as soon as that takes them.
+    /// Appends entries to the leader's log, or holds them during a leadership transfer.
     pub(crate) fn propose(&mut self, entries: Vec<Entry>, replies: Vec<Reply>) {
         self.held.entries.extend(entries);
         self.held.replies.extend(replies);
         self.propose_held();
     }
 
-    /// Appends what waits to the leader's log and remembers who awaits which, unless another member may be about to lead.
+    /// Appends the held proposals to the leader's log and tracks their replies, unless a leadership transfer is in
+    /// progress.
     pub(crate) fn propose_held(&mut self) {
         if self.held.entries.is_empty() {
             return;
@@ -42,7 +43,7 @@ impl<M: StateMachine> Member<M> {
         let raft = &mut self.raft.raft;
         let leads = raft.state == StateRole::Leader;
         let bytes: usize = self.held.entries.iter().map(|entry| entry.data.len()).sum();
-        // One that stops leads no more in any case.
+        // A stopping member will not remain the leader, so it rejects proposals instead of holding them.
         if leads && raft.lead_transferee.is_some() && self.stopping.is_none() && bytes <= HELD_BYTES_MAX {
             return;
         }
@@ -59,7 +60,7 @@ impl<M: StateMachine> Member<M> {
         }
     }
 
-    /// The last entries of the log are those that `replies` await.
+    /// Associates `replies` with the last entries of the log.
     pub(crate) fn remember(&mut self, replies: Vec<Reply>) {
         let last = self.raft.raft.raft_log.last_index();
         let term = self.raft.raft.term;
@@ -85,7 +86,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Answers with the command itself.
+    /// A state machine that returns each command as its result.
     pub(crate) struct Echo;
 
     impl StateMachine for Echo {
@@ -102,7 +103,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// What members have said to each other and nobody has heard yet.
+    /// A transport that queues messages until the test delivers them.
     #[derive(Clone, Default)]
     struct Wire(Arc<Mutex<Vec<(NodeId, Bytes)>>>);
 
@@ -112,7 +113,7 @@ pub(crate) mod tests {
         }
     }
 
-    /// Three members, of which the first one leads: time passes only for that one.
+    /// Three members. Only the first receives ticks, so it becomes the leader.
     pub(crate) struct Group {
         pub(crate) members: Vec<Member<Echo>>,
         wire: Wire,
@@ -141,7 +142,7 @@ pub(crate) mod tests {
             group
         }
 
-        /// Lets everybody hear what is said until nobody says anything more, but for one who hears nothing.
+        /// Delivers messages until none remain, dropping those addressed to `deaf`.
         pub(crate) fn deliver(&mut self, deaf: Option<u64>) {
             loop {
                 self.members.iter_mut().for_each(|member| member.work().unwrap());
@@ -161,7 +162,7 @@ pub(crate) mod tests {
             answer
         }
 
-        /// The leader is to be removed: the third member is to lead, and is not told yet.
+        /// Requests the leader's removal. This starts a transfer to member 3 but does not deliver its messages.
         fn remove_leader(&mut self) {
             let mut removed = self.ask(|reply| Request::ChangeMembers { change: MemberChange::Remove(id(1)), reply });
             self.members[0].work().unwrap();

@@ -22,17 +22,17 @@ use crate::machine::Transport;
 use crate::node::{Config, NodeId, Role, Status};
 use crate::wire::Frame;
 
-/// Larger messages are no heartbeats, and need not be looked at.
+/// The maximum size of a heartbeat. Larger messages are not parsed.
 const HEARTBEAT_BYTES_MAX: usize = 128;
-/// Heartbeats that wait for the second thread; it misses some if it does not keep up, and hears the next.
+/// The capacity of the queue to the pulse thread. Dropping a heartbeat on overflow is harmless, since another follows.
 const QUEUE_MAX: usize = 64;
-/// For so many election timeouts a leader that says nothing new goes on leading.
+/// The number of election timeouts for which a stalled leader's heartbeats are repeated.
 const STALL_TIMEOUTS: u32 = 5;
 
-/// The way to the other members, shared by both threads.
+/// The transport, shared by both threads.
 type Shared = Arc<Mutex<Box<dyn Transport>>>;
 
-/// A transport that notes heartbeats, so that they can be repeated.
+/// A transport wrapper that records heartbeats so that they can be repeated.
 pub(crate) struct Noting {
     transport: Shared,
     beats: SyncSender<(NodeId, Bytes)>,
@@ -53,18 +53,18 @@ fn is_heartbeat(message: &Bytes) -> bool {
     Message::parse_from_bytes(&message).is_ok_and(|message| message.get_msg_type() == MessageType::MsgHeartbeat)
 }
 
-/// Repeats what goes through a transport; the thread waits for `Pulse::start`, which knows the member.
+/// The heartbeat repeater. Its thread does not run until `Pulse::start` provides the member's status.
 pub(crate) struct Pulse {
     transport: Shared,
     beats: Receiver<(NodeId, Bytes)>,
-    /// After which time the member's thread is late with its next heartbeat.
+    /// The time without a new heartbeat after which the last ones are repeated.
     late: Duration,
-    /// After which time nothing is repeated any more.
+    /// The time without a new heartbeat after which repeating stops.
     given_up: Duration,
 }
 
 impl Pulse {
-    /// The transport for the member, and what repeats its heartbeats.
+    /// Wraps a transport. Returns the wrapper for the member to use, and the repeater for its heartbeats.
     pub(crate) fn new(config: &Config, transport: Box<dyn Transport>) -> (Noting, Self) {
         let transport = Arc::new(Mutex::new(transport));
         let (noted, beats) = sync_channel(QUEUE_MAX);
@@ -74,17 +74,19 @@ impl Pulse {
         (Noting { transport: transport.clone(), beats: noted }, Self { transport, beats, late, given_up })
     }
 
-    /// Repeats heartbeats while the member leads, until its transport is dropped.
+    /// Starts the thread that repeats heartbeats while the member is the leader. The thread exits when the member's
+    /// transport is dropped.
     ///
     /// # Errors
-    /// `IO` if the system has no thread left.
+    /// `IO` if the thread cannot be spawned.
     pub(crate) fn start(self, member: watch::Receiver<Status>) -> Result<()> {
         let thread = std::thread::Builder::new().name("raft-pulse".to_owned());
         let started = thread.spawn(move || while self.accompany(&member) {});
         started.map(drop).map_err(|error| Error::io("could not start the thread for raft's heartbeats", &error))
     }
 
-    /// Waits for a heartbeat, and sees to it that others follow for as long as the member leads; false once it has ended.
+    /// Waits for a first heartbeat, then repeats overdue heartbeats while the member is the leader. Returns false once
+    /// the member has stopped.
     fn accompany(&self, member: &watch::Receiver<Status>) -> bool {
         let Ok(first) = self.beats.recv() else { return false };
         let mut newest = BTreeMap::from([first]);
@@ -96,7 +98,8 @@ impl Pulse {
                     noted = Instant::now();
                 }
                 Err(RecvTimeoutError::Disconnected) => return false,
-                // Its status is as old as its last heartbeat: a leader that steps down says so before it waits for anything.
+                // The status is as recent as the last heartbeat, because a leader that steps down publishes that before
+                // it blocks.
                 Err(RecvTimeoutError::Timeout) => {
                     if member.borrow().role != Role::Leader || noted.elapsed() >= self.given_up {
                         return true;

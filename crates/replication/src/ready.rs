@@ -21,13 +21,13 @@ use crate::node::NodeId;
 use crate::wire::Frame;
 
 impl<M: StateMachine> Member<M> {
-    /// Does what raft has ready.
+    /// Processes one `Ready` from raft-rs.
     pub(crate) fn on_ready(&mut self) -> UserResult<()> {
         let mut ready = self.raft.ready();
         let entries = ready.take_entries();
         let mut hard_state = ready.hs().cloned();
 
-        // Send what only a leader has: raft puts everybody else's messages among the others.
+        // Send a leader's messages early. For other roles, raft-rs returns all messages as persisted messages.
         self.send(ready.take_messages());
 
         // Persist. A snapshot replaces the log, so it comes first; a bare commit index needs no sync.
@@ -45,7 +45,7 @@ impl<M: StateMachine> Member<M> {
         // Send.
         self.send(ready.take_persisted_messages());
 
-        // What persisting has made possible: on a single member, the very entries are committed by it.
+        // Collect the results of persisting. In a single-member group, persisting an entry commits it.
         let read_states = ready.take_read_states();
         let committed = ready.take_committed_entries();
         let mut light = self.raft.advance_append(ready);
@@ -54,7 +54,7 @@ impl<M: StateMachine> Member<M> {
         }
         self.send(light.take_messages());
 
-        // Apply. Only now: raft does not expect that a leader that is removed learns of it before.
+        // Apply last, because raft-rs does not expect a leader to apply its own removal before `advance_append`.
         self.confirm_barriers(read_states);
         self.apply(committed)?;
         self.apply(light.take_committed_entries())?;
@@ -82,14 +82,14 @@ impl<M: StateMachine> Member<M> {
                 self.transfers.start(self.raft.raft.term, self.raft.raft.id, message.to, bytes);
             } else {
                 self.transport.send(to, Frame::Raft(bytes).encode());
-                // Nobody reports whether it arrived: raft probes the member again, and sends another if need be.
+                // There is no delivery receipt. Raft probes the member again and resends the snapshot if necessary.
                 self.raft.report_snapshot(message.to, SnapshotStatus::Finish);
             }
         }
         self.flush_transfers();
     }
 
-    /// Sends the chunks, and the receipts for chunks, that are due.
+    /// Sends the pending snapshot chunks and chunk acknowledgements.
     pub(crate) fn flush_transfers(&mut self) {
         for (to, frame) in self.transfers.outbox.drain(..) {
             if let Some(to) = NodeId::new(to) {
@@ -106,7 +106,7 @@ impl<M: StateMachine> Member<M> {
         Ok(())
     }
 
-    /// Applies committed entries, in order, once, and answers those who proposed them.
+    /// Applies committed entries exactly once and in order, and replies to their proposers.
     fn apply(&mut self, entries: Vec<Entry>) -> UserResult<()> {
         if entries.is_empty() {
             return Ok(());
@@ -134,7 +134,7 @@ impl<M: StateMachine> Member<M> {
             (self.applied, self.applied_term) = (entry.index, entry.term);
             self.complete_proposal(entry, result, &mut answers);
         }
-        // Whoever is answered may read at once.
+        // Release the lock before replying, since a proposer may read the state immediately.
         drop(machine);
         for (reply, result) in answers {
             answer(reply, result);
@@ -142,7 +142,8 @@ impl<M: StateMachine> Member<M> {
         Ok(())
     }
 
-    /// Finds who proposed an applied entry. A proposal at the same index but of another term has been replaced.
+    /// Queues the reply for an applied entry. A pending proposal with the same index but a different term was
+    /// overwritten, and fails.
     fn complete_proposal(
         &mut self,
         entry: &Entry,
@@ -160,7 +161,7 @@ impl<M: StateMachine> Member<M> {
     }
 
     fn apply_members(&mut self, entry: &Entry) -> UserResult<()> {
-        // After a restart the log is applied again, but the membership on disk is the newest: it holds this change.
+        // The log is replayed after a restart, but the stored membership already includes this change.
         if entry.index <= self.raft.store().members_index() {
             return Ok(());
         }
@@ -177,7 +178,8 @@ impl<M: StateMachine> Member<M> {
         tracing::info!(index = entry.index, voters = ?conf.voters, learners = ?conf.learners, "raft members changed");
         let raft = &mut self.raft.raft;
         if raft.state == StateRole::Leader && !conf.voters.contains(&raft.id) {
-            // Elected while its removal was under way. Raft would let it go on, and trip over its missing vote.
+            // This member was elected while its removal was pending. Step down, because raft-rs would keep it as leader
+            // and then fail on its missing vote.
             raft.become_follower(raft.term, raft::INVALID_ID);
         }
         self.raft.mut_store().persist_members(entry.index, conf)
@@ -186,7 +188,7 @@ impl<M: StateMachine> Member<M> {
     fn confirm_barriers(&mut self, states: Vec<ReadState>) {
         for state in states {
             let Ok(number) = state.request_ctx.as_slice().try_into().map(u64::from_le_bytes) else { continue };
-            // A confirmation is one for all barriers before it as well.
+            // A confirmation also covers all earlier read barriers.
             while self.barriers.sent.front().is_some_and(|(sent, _)| *sent <= number) {
                 let Some((_, replies)) = self.barriers.sent.pop_front() else { break };
                 self.barriers.confirmed.push((state.index, replies));
@@ -203,7 +205,7 @@ impl<M: StateMachine> Member<M> {
         }
     }
 
-    /// A deposed leader may never learn what became of its proposals.
+    /// Fails all pending proposals if this member is no longer the leader, since it may never learn their outcome.
     fn abandon_pending_unless_leading(&mut self) {
         if self.raft.raft.state != StateRole::Leader {
             for pending in self.pending.drain(..) {

@@ -15,10 +15,11 @@ use crate::node::NodeId;
 use crate::store::Store;
 use crate::wire::Frame;
 
-/// No term or index gets here by counting, and raft can add to it without overflow.
+/// The limit for terms and indexes. Normal operation never reaches it, and Raft can add to it without overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
-/// The member that a message claims to come from, for a transport that knows from whom it has come; none for what is no message.
+/// Returns the sender that a message claims, so that a transport can compare it with the authenticated peer. Returns
+/// `None` for a malformed message.
 pub fn sender(message: &Bytes) -> Option<NodeId> {
     NodeId::new(match Frame::decode(message.clone())? {
         Frame::Raft(message) => Message::parse_from_bytes(&message).ok()?.from,
@@ -27,7 +28,7 @@ pub fn sender(message: &Bytes) -> Option<NodeId> {
     })
 }
 
-/// Checks a message for `raft`; says what is wrong with it.
+/// Validates a message addressed to `raft`. Returns the reason if it is invalid.
 pub(crate) fn check(raft: &Raft<Store>, message: &Message) -> Result<(), &'static str> {
     let Message { from, to, term, index, log_term, commit, reject, reject_hint, .. } = *message;
     require(to == raft.id, "it is for another member")?;
@@ -39,7 +40,7 @@ pub(crate) fn check(raft: &Raft<Store>, message: &Message) -> Result<(), &'stati
     )?;
     let unused = message.request_snapshot == 0 && message.priority == 0 && message.deprecated_priority == 0;
     require(unused, "it sets unsupported fields")?;
-    // Of an earlier term raft reads nothing but the sender, whom it tells that the term is over.
+    // For a message from an earlier term, Raft reads only the sender, in order to reply with the current term.
     let is_stale = term < raft.term;
     let last = raft.raft_log.last_index();
     match message.get_msg_type() {
@@ -58,13 +59,13 @@ pub(crate) fn check(raft: &Raft<Store>, message: &Message) -> Result<(), &'stati
         | MessageType::MsgRequestPreVote
         | MessageType::MsgRequestPreVoteResponse
         | MessageType::MsgTimeoutNow => Ok(()),
-        // Proposals, reads and handing over are the leader's own business: no member passes them on.
+        // Proposals, reads and leadership transfer requests are handled locally by the leader and never forwarded.
         _ => Err("its message type is unexpected"),
     }
 }
 
 fn check_entries(message: &Message) -> Result<(), &'static str> {
-    // Raft takes 0 for the term of whatever is not in its log.
+    // raft-rs reports term 0 for any index outside its log, so term 0 would match a missing entry.
     require((message.index == 0) == (message.log_term == 0), "its previous log index and term are inconsistent")?;
     let mut earliest = message.log_term.max(1);
     for (index, entry) in (message.index + 1..).zip(&message.entries) {
@@ -94,7 +95,7 @@ fn check_snapshot(raft: &Raft<Store>, message: &Message) -> Result<(), &'static 
     )?;
     let conf = snapshot.get_conf_state();
     let members: BTreeSet<u64> = conf.voters.iter().chain(&conf.learners).copied().filter(|id| *id != 0).collect();
-    // Members change one at a time, never jointly.
+    // Membership changes one member at a time and never uses joint consensus.
     let is_joint = !conf.voters_outgoing.is_empty() || !conf.learners_next.is_empty() || conf.auto_leave;
     let is_group = !conf.voters.is_empty() && members.len() == conf.voters.len() + conf.learners.len() && !is_joint;
     require(is_group, "its snapshot has an invalid membership")

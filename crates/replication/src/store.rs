@@ -10,10 +10,10 @@ use crate::disk::Disk;
 use crate::files::Files;
 use crate::wal::{Base, Members, Position, Record};
 
-/// Where a group's log begins.
+/// The initial log position of a new group.
 pub(crate) const FOUNDED_AT: Position = Position { index: 1, term: 1 };
 
-/// When to replace the log by a snapshot, and how much of it to keep for members that lag.
+/// The thresholds for compacting the log into a snapshot, and the number of entries to keep for lagging members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Compaction {
     pub(crate) entries_max: u64,
@@ -28,20 +28,20 @@ pub(crate) struct Store {
     /// The entries after `base.before`, without gaps.
     entries: Vec<Entry>,
     hard_state: HardState,
-    /// As last changed.
+    /// The latest membership.
     members: Members,
-    /// As of the snapshot.
+    /// The log position of the snapshot.
     snapshot: Position,
-    /// Length of the log file right after it was last rewritten: what compaction could not save.
+    /// The size of the log file right after its last rewrite, which is the baseline for measuring growth.
     bytes_at_rewrite: u64,
 }
 
 impl Store {
-    /// Opens a directory. If it is new, `voters` found the group with `state`; a member that is to join an existing
-    /// group has none, and waits for the leader's snapshot.
+    /// Opens a directory. A new directory is initialized with `voters` and `state`. A member that joins an existing
+    /// group passes no voters and waits for the leader's snapshot.
     ///
     /// # Errors
-    /// As [`Disk::open`]; `CORRUPT` if the log contradicts itself.
+    /// The same as [`Disk::open`], and `CORRUPT` if the log is inconsistent.
     pub(crate) fn open(
         files: Box<dyn Files>,
         voters: Vec<u64>,
@@ -84,13 +84,13 @@ impl Store {
         self.write(Record { hard_state, entries, ..Record::default() })
     }
 
-    /// Remembers how far the log is committed. This needs no sync: a restarted member learns it anew.
+    /// Updates the commit index in memory. It needs no sync, because a restarted member learns it again.
     pub(crate) fn set_commit(&mut self, commit: u64) {
         self.hard_state.commit = commit;
     }
 
-    /// Makes a changed membership durable, with the commit index that it rests on: a restart must not fall back to the
-    /// old members and elect itself among them.
+    /// Persists a membership change together with its commit index. Otherwise a restarted member could revert to the
+    /// old membership and be elected in it.
     pub(crate) fn persist_members(&mut self, index: u64, conf: ConfState) -> Result<()> {
         let mut hard_state = self.hard_state.clone();
         hard_state.commit = hard_state.commit.max(index);
@@ -98,7 +98,7 @@ impl Store {
         self.write(Record { hard_state: Some(hard_state), members, ..Record::default() })
     }
 
-    /// Replaces everything by a leader's snapshot.
+    /// Replaces the log and the snapshot with a snapshot from the leader.
     pub(crate) fn install(&mut self, snapshot: &Snapshot, hard_state: Option<HardState>) -> Result<()> {
         self.disk.write_snapshot(snapshot)?;
         let at = position(snapshot);
@@ -116,18 +116,19 @@ impl Store {
         )
     }
 
-    /// Whether a snapshot at `applied` is due: the log has grown enough for it to pay, or the members have changed. A new
-    /// member starts from a snapshot, which must know it.
+    /// Returns whether a snapshot at `applied` is due, because the log has grown enough or the membership has changed.
+    /// A new member starts from a snapshot, which must include it.
     pub(crate) fn is_due(&self, compaction: &Compaction, applied: u64) -> bool {
         let grown = self.disk.log_bytes().saturating_sub(self.bytes_at_rewrite);
-        // After a restart the log is applied again up to the newest membership; nothing before it goes with it.
+        // During replay after a restart, wait until the latest membership change is applied, since earlier state does
+        // not match that membership.
         applied > self.snapshot.index.max(self.members.index.saturating_sub(1))
             && (applied - self.snapshot.index >= compaction.entries_max
                 || grown >= compaction.bytes_max
                 || self.members.index > self.snapshot.index)
     }
 
-    /// Replaces the log up to `applied` by a snapshot of the state there.
+    /// Replaces the log up to `applied` with a snapshot of the state at that index.
     pub(crate) fn compact(&mut self, applied: u64, commit: u64, data: Bytes, compaction: &Compaction) -> Result<()> {
         let at = Position { index: applied, term: self.term_at(applied).unwrap_or(self.snapshot.term) };
         let mut snapshot = Snapshot { data, ..Snapshot::default() };
@@ -136,7 +137,7 @@ impl Store {
         metadata.set_conf_state(self.members.conf.clone());
         self.disk.write_snapshot(&snapshot)?;
 
-        // Whoever lags further than this gets the snapshot; a single member has nobody to keep entries for.
+        // A member that lags by more than `kept` entries receives the snapshot. A single-member group keeps none.
         let kept = if self.members.conf.voters.len() + self.members.conf.learners.len() > 1 {
             compaction.entries_kept
         } else {
@@ -158,22 +159,22 @@ impl Store {
         )
     }
 
-    /// The index of the snapshot that the state starts from; zero without one.
+    /// Returns the index of the current snapshot, or zero if there is none.
     pub(crate) fn snapshot_index(&self) -> u64 {
         self.snapshot.index
     }
 
-    /// The index at which the membership last changed.
+    /// Returns the index of the last membership change.
     pub(crate) fn members_index(&self) -> u64 {
         self.members.index
     }
 
-    /// The members as of now.
+    /// Returns the current membership.
     pub(crate) fn conf(&self) -> &ConfState {
         &self.members.conf
     }
 
-    /// Length of the log file.
+    /// Returns the size of the log file.
     pub(crate) fn log_bytes(&self) -> u64 {
         self.disk.log_bytes()
     }
@@ -192,7 +193,7 @@ impl Store {
         Ok(())
     }
 
-    /// Takes a record that is durable into memory.
+    /// Applies a durable record to the in-memory state.
     fn take(&mut self, record: Record) {
         let Record { base, hard_state, members, entries } = record;
         if let Some(base) = base {
@@ -215,7 +216,7 @@ impl Store {
         Error::new(Code::Corrupt, format!("the raft log in {} {what}", self.disk.directory().display()))
     }
 
-    /// Whether an entry at `index` follows what is there, or replaces some of it.
+    /// Returns whether an entry at `index` directly follows the log or overwrites one of its entries.
     fn takes(&self, index: u64) -> bool {
         index > self.base.before.index && index <= self.last() + 1
     }
@@ -233,8 +234,8 @@ impl Store {
     }
 }
 
-/// How a log begins. The founders' log starts behind a snapshot, which holds the founders, so that nobody can join by
-/// replaying entries without ever learning of them.
+/// Builds the first record of a new log. A founder's log starts after a snapshot that lists the initial members, so a
+/// joining member cannot miss them by only replaying entries.
 fn found(voters: Vec<u64>, state: impl FnOnce() -> Bytes) -> (Record, Option<Snapshot>) {
     if voters.is_empty() {
         return (Record { base: Some(Base::default()), ..Record::default() }, None);
@@ -300,7 +301,7 @@ impl Storage for Store {
     }
 
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        // A snapshot from before the last change of members would not know the member that needs it.
+        // A snapshot older than the last membership change might not include the member that needs it.
         let knows_members = self.members.index <= self.snapshot.index;
         if self.snapshot.index == 0 || self.snapshot.index < request_index || !knows_members {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());

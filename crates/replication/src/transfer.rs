@@ -10,25 +10,25 @@ use bytes::{Bytes, BytesMut};
 
 use crate::wire::{Frame, TransferId};
 
-/// The largest snapshot that a member takes in, whatever total its sender names.
+/// The maximum size of a snapshot that a member accepts, regardless of the size that the sender declares.
 pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
-/// Chunks under way to one member at a time.
+/// Maximum number of chunks in flight to one member.
 const WINDOW: usize = 4;
-/// After so many ticks without an answer, what is unanswered is sent again,
+/// The number of ticks without progress after which unacknowledged chunks are resent.
 const RESEND_TICKS: u32 = 5;
-/// and after so many the transfer has failed: the leader looks anew at what the member needs.
+/// The number of ticks without progress after which a transfer fails and the leader probes the member again.
 const GIVE_UP_TICKS: u32 = 50;
 
-/// The transfers of one member: any number that it sends, one that it receives.
+/// A member's snapshot transfers: any number outgoing, and at most one incoming.
 #[derive(Debug)]
 pub(crate) struct Transfers {
     chunk_bytes: usize,
     outgoing: BTreeMap<u64, Outgoing>,
     started: u64,
     incoming: Option<Incoming>,
-    /// The last one that arrived whole, and its length: its sender may not have heard of that.
+    /// The id and length of the last completed incoming transfer, in case its sender missed the final acknowledgement.
     arrived: Option<(TransferId, u64)>,
-    /// What is to be sent, and to whom.
+    /// The frames to send, each with its recipient.
     pub(crate) outbox: Vec<(u64, Frame)>,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Transfers {
 struct Outgoing {
     id: TransferId,
     message: Bytes,
-    /// Bytes that have arrived, and bytes sent.
+    /// The number of bytes acknowledged by the receiver. `sent` also counts those in flight.
     received: usize,
     sent: usize,
     idle_ticks: u32,
@@ -61,12 +61,12 @@ impl Transfers {
         }
     }
 
-    /// Whether a message of this length goes in chunks.
+    /// Returns whether a message of this size must be sent in chunks.
     pub(crate) fn splits(&self, bytes: usize) -> bool {
         bytes > self.chunk_bytes
     }
 
-    /// Begins to send an encoded message, instead of whatever is on its way to the same member.
+    /// Starts sending an encoded message, replacing any transfer in progress to the same member.
     pub(crate) fn start(&mut self, term: u64, from: u64, to: u64, message: Bytes) {
         self.started += 1;
         let id = TransferId { term, from, number: self.started };
@@ -74,12 +74,12 @@ impl Transfers {
         self.fill(to);
     }
 
-    /// Forgets what is being sent: this member no longer leads.
+    /// Cancels all outgoing transfers. Called when this member is not the leader.
     pub(crate) fn stop(&mut self) {
         self.outgoing.clear();
     }
 
-    /// Sends again what was not answered; returns the members whose transfers have failed.
+    /// Resends unacknowledged chunks of stalled transfers. Returns the members whose transfers have failed.
     pub(crate) fn on_tick(&mut self) -> Vec<u64> {
         let mut stalled = Vec::new();
         for (to, outgoing) in &mut self.outgoing {
@@ -93,7 +93,8 @@ impl Transfers {
         self.outgoing.extract_if(.., |_, outgoing| outgoing.idle_ticks >= GIVE_UP_TICKS).map(|(to, _)| to).collect()
     }
 
-    /// Goes on with a transfer of which `bytes` have arrived at member `by`; true if that is all of it.
+    /// Handles member `by` acknowledging the first `bytes` of a transfer, and sends more chunks. Returns true if the
+    /// transfer is complete.
     pub(crate) fn on_received(&mut self, transfer: TransferId, by: u64, bytes: u64) -> bool {
         let Some(outgoing) = self.outgoing.get_mut(&by).filter(|outgoing| outgoing.id == transfer) else {
             return false;
@@ -112,7 +113,7 @@ impl Transfers {
         false
     }
 
-    /// Takes a chunk for this member; returns the message when it is whole.
+    /// Handles an incoming chunk. Returns the message once it is complete.
     pub(crate) fn on_chunk(
         &mut self,
         transfer: TransferId,
@@ -124,7 +125,7 @@ impl Transfers {
         let mut whole = None;
         let received = match (&mut self.incoming, self.arrived) {
             (_, Some((arrived, length))) if arrived == transfer => length,
-            // An older leader's, or one that its sender has replaced: nobody waits for an answer.
+            // The transfer is from an older leader or has been superseded, so it needs no acknowledgement.
             (Some(incoming), _) if incoming.id > transfer => return None,
             (incoming, _) => {
                 let incoming = match incoming {
@@ -147,7 +148,7 @@ impl Transfers {
         whole
     }
 
-    /// Sends what the window has room for.
+    /// Sends chunks until the window is full.
     fn fill(&mut self, to: u64) {
         let Some(outgoing) = self.outgoing.get_mut(&to) else { return };
         let total = outgoing.message.len();

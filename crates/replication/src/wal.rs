@@ -26,37 +26,38 @@ const SECTION_HARD_STATE: u8 = 2;
 const SECTION_MEMBERS: u8 = 3;
 const SECTION_ENTRY: u8 = 4;
 
-/// A place in the log: an entry's index and term.
+/// The index and term of a log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) index: u64,
     pub(crate) term: u64,
 }
 
-/// What a log file starts from.
+/// The starting point of a log file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Base {
-    /// The entry before the file's first.
+    /// The position just before the file's first entry.
     pub(crate) before: Position,
-    /// The index of the snapshot that the state starts from, at or after `before`; zero for none.
+    /// The index of the snapshot that the state starts from, which is at or after `before`. Zero if there is no
+    /// snapshot.
     pub(crate) snapshot_index: u64,
 }
 
-/// Who belongs to the group, as of an index of the log.
+/// The group's membership as of a log index.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Members {
     pub(crate) index: u64,
     pub(crate) conf: ConfState,
 }
 
-/// What one frame says; all of it takes effect or none.
+/// The contents of one frame, which take effect atomically.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Record {
-    /// Only in a file's first frame.
+    /// The file's starting point, present only in its first frame.
     pub(crate) base: Option<Base>,
     pub(crate) hard_state: Option<HardState>,
     pub(crate) members: Option<Members>,
-    /// They replace whatever the log holds from the first one's index on.
+    /// The new entries. They replace all existing entries at or after the first one's index.
     pub(crate) entries: Vec<Entry>,
 }
 
@@ -110,10 +111,10 @@ fn section(
     Ok(())
 }
 
-/// The records of a log file, and how many of its bytes they take: less than all of them if the last frame is torn.
+/// Decodes a log file. Returns its records and its valid length, which excludes a torn last frame.
 ///
 /// # Errors
-/// `CORRUPT`, naming the file and the offset of the frame.
+/// `CORRUPT`, with the file name and the offset of the damaged frame.
 pub(crate) fn decode(path: &Path, file: &[u8]) -> Result<(Vec<Record>, usize)> {
     if file.get(..MAGIC.len()) != Some(&MAGIC) {
         return Err(corrupt(path, 0, "it does not start with a raft log header of this version"));
@@ -166,7 +167,7 @@ impl Header {
     }
 }
 
-/// The frame that `rest`, the file from `offset` on, starts with.
+/// Reads and classifies the first frame of `rest`, which starts at `offset` in the file.
 fn frame(rest: &[u8], offset: usize, sequence: u64) -> Frame<'_> {
     if rest.len() < HEADER_BYTES {
         return Frame::Torn;
@@ -191,7 +192,7 @@ fn frame(rest: &[u8], offset: usize, sequence: u64) -> Frame<'_> {
     }
 }
 
-/// Whether what lies in some sector of the file is nothing but zeros; `bytes` start at `offset` in the file.
+/// Returns whether the part of `bytes` within any one disk sector is all zeros. `bytes` starts at `offset` in the file.
 fn has_zero_sector(bytes: &[u8], offset: usize) -> bool {
     let first = (SECTOR_BYTES - offset % SECTOR_BYTES).min(bytes.len());
     let (head, rest) = bytes.split_at(first);
@@ -199,7 +200,7 @@ fn has_zero_sector(bytes: &[u8], offset: usize) -> bool {
     zero(head) || rest.chunks(SECTOR_BYTES).any(zero)
 }
 
-/// Whether a whole frame with a later sequence number starts anywhere behind the first byte.
+/// Returns whether a valid frame with a higher sequence number starts anywhere after the first byte.
 fn later_frame_follows(rest: &[u8], sequence: u64) -> bool {
     (1..rest.len().saturating_sub(HEADER_BYTES)).any(|start| {
         Header::read(&rest[start..]).is_some_and(|header| {

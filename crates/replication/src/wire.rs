@@ -7,7 +7,7 @@ const TAG_RAFT: u8 = 1;
 const TAG_CHUNK: u8 = 2;
 const TAG_RECEIVED: u8 = 3;
 
-/// One transfer of a snapshot: by which leader, in which term of its, and the how many-th.
+/// The id of a snapshot transfer: the term, the sending leader and a sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TransferId {
     pub(crate) term: u64,
@@ -20,14 +20,14 @@ pub(crate) struct TransferId {
 pub(crate) enum Frame {
     /// An encoded raft message.
     Raft(Bytes),
-    /// A part of an encoded raft message of `total` bytes, which are too many to be sent as one.
+    /// A chunk of an encoded Raft message of `total` bytes that is too large to send whole.
     Chunk { transfer: TransferId, to: u64, total: u64, offset: u64, data: Bytes },
-    /// Of a transfer, the first `bytes` have arrived at `by`.
+    /// An acknowledgement that member `by` has received the first `bytes` of a transfer.
     Received { transfer: TransferId, by: u64, bytes: u64 },
 }
 
 impl Frame {
-    /// The bytes to send.
+    /// Encodes the frame.
     pub(crate) fn encode(&self) -> Bytes {
         let mut buffer = BytesMut::new();
         match self {
@@ -50,7 +50,7 @@ impl Frame {
         buffer.freeze()
     }
 
-    /// What was sent; none for bytes that are no message of this version.
+    /// Decodes a frame. Returns `None` if the bytes are not a valid frame of this version.
     pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
         let tag = *bytes.first()?;
         let mut rest = bytes.split_off(1);

@@ -1,7 +1,8 @@
-//! Layered configuration: defaults, then a TOML file, then the environment, then flags; later layers win key by key.
+//! Layered configuration: defaults, then a TOML file, then the environment, then flags. Later layers override earlier
+//! ones key by key.
 //!
-//! Every layer is checked against the configuration's type by itself before they are merged, so that a mistake is
-//! reported with the file and line, the variable or the flag that it is in. Unknown keys are mistakes.
+//! Each layer is validated separately before merging, so that an error can name the file and line, variable or flag
+//! that caused it. Unknown keys are errors.
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -16,8 +17,8 @@ use crate::net;
 
 /// A binary's configuration.
 ///
-/// The struct and every nested table derive `Serialize` and `Deserialize` with `#[serde(default,
-/// deny_unknown_fields)]`, so that each layer may leave out what it does not set and nothing misspelt goes unseen.
+/// The struct and every nested table derive `Serialize` and `Deserialize` with
+/// `#[serde(default, deny_unknown_fields)]`, so that each layer can omit keys and misspelled keys are rejected.
 pub trait Config: Serialize + DeserializeOwned + Default {
     /// Checks relations between keys, after merging.
     ///
@@ -28,13 +29,13 @@ pub trait Config: Serialize + DeserializeOwned + Default {
     }
 }
 
-/// Which program is being configured.
+/// The program being configured.
 #[derive(Clone, Copy, Debug)]
 pub struct Program {
     /// The binary's name, for example `weir-taskmanager`.
     pub name: &'static str,
-    /// What its environment variables start with, for example `WEIR_TASKMANAGER_`; the key follows in capitals, with
-    /// `__` between table and key: `WEIR_TASKMANAGER_HTTP__ADDRESS` is `http.address`.
+    /// The prefix of its environment variables, for example `WEIR_TASKMANAGER_`. The key follows in upper case, with
+    /// `__` between table and key: `WEIR_TASKMANAGER_HTTP__ADDRESS` sets `http.address`.
     pub env_prefix: &'static str,
 }
 
@@ -50,10 +51,10 @@ pub struct ServiceArgs {
     /// Print the effective configuration as TOML and exit
     #[arg(long)]
     pub print_config: bool,
-    /// Write the addresses listened on to this file once they are bound
+    /// Write the listening addresses to this file once they are bound
     #[arg(long, value_name = "FILE")]
     pub address_file: Option<PathBuf>,
-    /// Shut down when the process with this id, which must be the parent, has died
+    /// Shut down when the parent process, which must have this id, exits
     #[arg(long, value_name = "PID")]
     pub exit_with_parent: Option<u32>,
 }
@@ -82,7 +83,7 @@ impl ServiceArgs {
 pub struct Overrides(Vec<(&'static str, String)>);
 
 impl Overrides {
-    /// None.
+    /// Creates an empty set of overrides.
     pub fn new() -> Self {
         Self::default()
     }
@@ -95,17 +96,17 @@ impl Overrides {
     }
 }
 
-/// Loads the effective configuration. With `--print-config` it prints it and returns `None`: there is nothing to run.
+/// Loads the effective configuration. With `--print-config`, prints it and returns `None` so that the caller exits.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` that names the file and line, variable or flag; `IO` or `NOT_FOUND` for an unreadable file.
+/// `INVALID_ARGUMENT` naming the file and line, variable or flag. `IO` or `NOT_FOUND` if the file cannot be read.
 pub fn load<C: Config>(program: Program, args: &ServiceArgs, flags: &Overrides) -> Result<Option<C>> {
     let config: C = merge(program, args, flags, std::env::vars_os())?;
     if !args.print_config {
         return Ok(Some(config));
     }
     match std::io::stdout().write_all(render(&config)?.as_bytes()) {
-        // Whoever has closed the pipe (`| head`) has seen enough.
+        // A closed pipe, as with `| head`, is not an error.
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(Error::io("could not write to standard output", &error))
         }
@@ -113,10 +114,10 @@ pub fn load<C: Config>(program: Program, args: &ServiceArgs, flags: &Overrides) 
     }
 }
 
-/// The configuration as a TOML file that [`load`] would read back.
+/// Renders the configuration as TOML that [`load`] can read.
 ///
 /// # Errors
-/// `INTERNAL` if the type cannot be written as TOML.
+/// `INTERNAL` if the type cannot be serialized as TOML.
 pub fn render<C: Config>(config: &C) -> Result<String> {
     toml::to_string_pretty(config)
         .map_err(|error| Error::internal("could not print the configuration").with_detail(error.to_string()))
@@ -151,10 +152,10 @@ fn merge<C: Config>(
     Ok(config)
 }
 
-/// A configuration file by itself, without any other layer.
+/// Reads a configuration file without applying the environment or flags.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` that names file and line; `IO` or `NOT_FOUND` for an unreadable file.
+/// `INVALID_ARGUMENT` naming the file and line. `IO` or `NOT_FOUND` if the file cannot be read.
 pub fn read<C: Config>(path: &Path) -> Result<C> {
     let config: C = read_file::<C>(path)?.try_into().map_err(|error| wrong(&path.display().to_string(), &error))?;
     config.validate()?;
@@ -174,12 +175,12 @@ fn read_file<C: Config>(path: &Path) -> Result<Table> {
         }
     })?;
     let place = path.display().to_string();
-    // Straight from the text, because only then do errors know their line.
+    // Validate directly from the source text, so that errors include line numbers.
     toml::from_str::<C>(&text).map_err(|error| wrong(&place, &error))?;
     toml::from_str(&text).map_err(|error| wrong(&place, &error))
 }
 
-/// The program's own variables, in the order of their names so that merging is deterministic.
+/// Returns the program's environment variables, sorted by name so that merging is deterministic.
 fn environment(program: Program, env: impl Iterator<Item = (OsString, OsString)>) -> Result<Vec<(String, String)>> {
     let mut found = Vec::new();
     for (name, value) in env {
@@ -193,8 +194,8 @@ fn environment(program: Program, env: impl Iterator<Item = (OsString, OsString)>
     Ok(found)
 }
 
-/// The table that sets just `key`, checked against the configuration's type. The text is read as a TOML value where
-/// that fits, else as a plain string, so that neither `8` nor `debug` needs quotes.
+/// Builds and validates a table that sets only `key`. `text` is parsed as a TOML value if that suits the key, and as a
+/// plain string otherwise, so neither `8` nor `debug` needs quotes.
 fn single<C: Config>(source: &str, key: &str, text: &str) -> Result<Table> {
     let check = |value: Value| {
         let table = nested(key, value);
@@ -218,7 +219,7 @@ fn nested(key: &str, value: Value) -> Table {
     table
 }
 
-/// Puts `upper` over `base`: tables merge key by key, everything else is replaced.
+/// Merges `upper` into `base`. Tables are merged key by key, and other values are replaced.
 fn overlay(base: &mut Table, upper: Table) {
     for (key, value) in upper {
         match (base.get_mut(&key), value) {

@@ -1,8 +1,8 @@
-//! What this process said about each snapshot, so that it can be asked for it.
+//! Records this process's log events about snapshots, so that they can be queried by snapshot id.
 //!
-//! Every event of the log that has a field `snapshot` is kept, down to level debug whatever `log.level` says, in one
-//! ring of bounded length and size; the oldest go first. What is older than the ring, or was said before this process
-//! was started, is looked up in the process's own log files. Like the log itself, the ring belongs to the process.
+//! Every event with a `snapshot` field at debug level or above is recorded, regardless of `log.level`. Events are kept
+//! in one process-wide ring buffer that is bounded in count and bytes and evicts the oldest first. Evicted events and
+//! events from before the process started are looked up in its log files.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -20,14 +20,14 @@ use weir_types::ids::SnapshotId;
 
 use crate::recall;
 
-/// The field that says which snapshot an event is about.
+/// The name of the event field that holds the snapshot id.
 pub(crate) const SNAPSHOT: &str = "snapshot";
 
-/// Events that are kept.
+/// Maximum number of events in the ring buffer.
 const EVENTS_MAX: usize = 16_384;
-/// Bytes of text that are kept.
+/// Maximum total size of the strings in the ring buffer.
 const BYTES_MAX: usize = 8 << 20;
-/// Longer values are cut.
+/// The length at which a field value is truncated.
 const VALUE_BYTES_MAX: usize = 2_048;
 
 static RECORDED: OnceLock<Recorded> = OnceLock::new();
@@ -38,13 +38,13 @@ struct Recorded {
     log_file: Option<PathBuf>,
 }
 
-/// The layer that records; and its filter, which is decided once per place in the code.
+/// Returns the tracing layer that records snapshot events. Its filter is evaluated once per call site.
 pub(crate) fn layer<S>(log_file: Option<PathBuf>) -> impl Layer<S>
 where
     S: Subscriber + for<'a> tracing_subscriber::registry::LookupSpan<'a>,
 {
     let recorded = Recorded { ring: Mutex::new(Ring::new(EVENTS_MAX, BYTES_MAX, now_us())), log_file };
-    // A second subscriber in one process, as tests make it, goes on with the first one's ring.
+    // A second subscriber in the same process, as in tests, reuses the first one's ring buffer.
     let _first_stays = RECORDED.set(recorded);
     Recorder.with_filter(about_snapshots())
 }
@@ -55,7 +55,7 @@ fn about_snapshots() -> FilterFn<fn(&Metadata<'_>) -> bool> {
     filter_fn(wanted).with_max_level_hint(LevelFilter::DEBUG)
 }
 
-/// What this process remembers of a snapshot. Reads log files if the ring does not go back far enough.
+/// Returns this process's events about a snapshot. Events older than the ring buffer are read from the log files.
 pub fn recall(snapshot: &SnapshotId) -> Recollection {
     let now_us = now_us();
     let Some(recorded) = RECORDED.get() else {
@@ -132,7 +132,7 @@ impl Visit for Said {
     }
 }
 
-/// The newest events, in the order in which they were logged.
+/// A ring buffer of the most recent events, in logging order.
 #[derive(Debug)]
 struct Ring {
     events: VecDeque<(String, LogEvent)>,

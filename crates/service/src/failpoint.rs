@@ -1,29 +1,29 @@
-//! Fail points: named places between two steps of a durability order where a test lets a process end as kill −9 ends it.
+//! Fail points: named locations between the steps of a durable operation, at which a test can crash the process as
+//! `kill -9` would.
 //!
-//! `WEIR_FAIL_POINT=NAME=FILE` in the environment of a debug build makes the process create FILE, which proves that the
-//! place was reached, and end at once when it gets to the place called NAME. Release builds have no fail points: there,
-//! [`reach`] is empty.
+//! In a debug build, `WEIR_FAIL_POINT=NAME=FILE` makes the process abort when it reaches the fail point NAME. It first
+//! creates FILE as proof that the point was reached. In release builds, [`reach`] does nothing.
 
 /// The variable that names a fail point and the file that proves it was reached.
 pub const VARIABLE: &str = "WEIR_FAIL_POINT";
 
-/// Ends the process if the environment says so.
+/// Aborts the process if the environment selects the fail point `name`.
 #[cfg(debug_assertions)]
 pub fn reach(name: &str) {
     let Ok(wanted) = std::env::var(VARIABLE) else { return };
     if let Some(proof) = proof(&wanted, name) {
         tracing::error!(fail_point = name, "exiting at a test fail point");
-        // Without the file the test fails: that is all that can be done about an error here.
+        // Ignore a write error, since the missing file makes the test fail.
         let _written = std::fs::write(proof, name);
         std::process::abort();
     }
 }
 
-/// Does nothing: this is a release build.
+/// Does nothing in release builds.
 #[cfg(not(debug_assertions))]
 pub fn reach(_name: &str) {}
 
-/// The file to create, if this is the fail point that is wanted.
+/// Returns the file to create if `wanted` selects the fail point `name`.
 #[cfg(debug_assertions)]
 fn proof<'a>(wanted: &'a str, name: &str) -> Option<&'a str> {
     wanted.split_once('=').filter(|(wanted, _)| *wanted == name).map(|(_, proof)| proof)
@@ -38,7 +38,7 @@ mod tests {
         assert_eq!(proof("delete.files=/tmp/a=b", "delete.files"), Some("/tmp/a=b"));
         assert_eq!(proof("delete.files=/tmp/a", "delete.file"), None);
         assert_eq!(proof("delete.files", "delete.files"), None);
-        // Nothing is named in this process's environment.
+        // No fail point is set in this process's environment.
         reach("delete.files");
     }
 }

@@ -1,7 +1,7 @@
-//! The HTTP side of a process: `/health`, `/ready`, `/metrics`, and whatever routes the binary adds.
+//! A process's HTTP server: `/health`, `/ready`, `/metrics`, and any routes that the binary adds.
 //!
-//! `/health` answers as long as the process lives; `/ready` only while it can do its work. Both answer everybody; a
-//! [`RequestCheck`] stands before `/metrics`, and the binary puts it before its own routes.
+//! `/health` succeeds while the process is alive, and `/ready` only while it can do its work. Neither requires
+//! authentication. A [`RequestCheck`] guards `/metrics`, and the binary applies it to its own routes.
 
 mod request_check;
 
@@ -21,12 +21,12 @@ use crate::metrics::Metrics;
 use crate::shutdown::Shutdown;
 pub use request_check::{RequestCheck, bearer};
 
-/// How long open requests may take after shutdown was requested.
+/// The time that in-flight requests have to finish after shutdown is requested.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often histogram samples are folded into their buckets.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Whether the process can do its work; clones share one state, which starts as not ready.
+/// The readiness state of the process. Clones share the state, which starts as not ready.
 #[derive(Clone, Debug)]
 pub struct Readiness(watch::Sender<Option<String>>);
 
@@ -37,17 +37,17 @@ impl Default for Readiness {
 }
 
 impl Readiness {
-    /// Not ready yet.
+    /// Creates a state that is not ready.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// From now on ready.
+    /// Marks the process as ready.
     pub fn set_ready(&self) {
         self.0.send_replace(None);
     }
 
-    /// From now on not ready, for a reason that `/ready` shows, such as `no leader`.
+    /// Marks the process as not ready, with a reason for `/ready` to show, such as `no leader`.
     pub fn set_waiting(&self, reason: impl Into<String>) {
         self.0.send_replace(Some(reason.into()));
     }
@@ -55,7 +55,7 @@ impl Readiness {
     /// Returns once the process is ready.
     pub async fn ready(&self) {
         let mut state = self.0.subscribe();
-        // The sender is this very value, so waiting cannot end early.
+        // `self` owns the sender, so the channel cannot close while waiting.
         let _ready = state.wait_for(Option::is_none).await;
     }
 }
@@ -123,7 +123,7 @@ async fn scrape(State(common): State<Common>) -> Response {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], common.metrics.render()).into_response()
 }
 
-/// An [`Error`] as the answer to a request: its code's status, and the whole error as JSON under `error`.
+/// An [`Error`] as an HTTP response. The status follows from its code, and the JSON body holds the error under `error`.
 #[derive(Debug)]
 pub struct HttpError(pub Error);
 
@@ -140,7 +140,7 @@ impl IntoResponse for HttpError {
     }
 }
 
-/// The HTTP status for a code, as listed in `docs/operations/errors.md`.
+/// Returns the HTTP status for an error code, as listed in `docs/operations/errors.md`.
 pub fn status(code: Code) -> StatusCode {
     match code {
         Code::InvalidArgument | Code::InvalidSql | Code::MalformedRecord => StatusCode::BAD_REQUEST,

@@ -1,7 +1,7 @@
-//! What every Weir binary needs around its own work: configuration, logs, shutdown, address files, health and metrics, and
-//! errors on stderr. Nothing in here knows what the process is for.
+//! Common infrastructure for every Weir binary: configuration, logging, shutdown, address files, health checks, metrics
+//! and error reporting. Nothing here is specific to one binary.
 //!
-//! A `main.rs` has the same few steps everywhere:
+//! Every `main.rs` follows the same steps:
 //!
 //! ```ignore
 //! fn main() -> ExitCode {

@@ -1,4 +1,4 @@
-//! Where a process's own log goes: one rotating file, or stderr when no directory is configured.
+//! Sets up logging to a rotating file, or to stderr if no directory is configured.
 
 use std::io::IsTerminal;
 use std::panic::PanicHookInfo;
@@ -32,19 +32,19 @@ pub struct LogConfig {
     /// environment variable `WEIR_LOG` overrides it.
     #[serde(deserialize_with = "checked_level")]
     pub level: String,
-    /// How a line looks.
+    /// The format of log lines.
     pub format: LogFormat,
-    /// A file that would grow beyond this is rotated.
+    /// The maximum size of a log file before it is rotated.
     pub file_bytes_max: ByteSize,
     /// Number of files kept, the current one included.
     pub files_max: usize,
 }
 
-/// How a line of the log looks.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Human,
     /// One JSON object per line.
@@ -70,7 +70,8 @@ fn checked_level<'de, D: Deserializer<'de>>(deserializer: D) -> std::result::Res
     Ok(level)
 }
 
-/// A filter as the library takes it: that would read a word that is no level as the name of a module, and log nothing else.
+/// Validates and normalizes a log filter. `EnvFilter` alone would treat a misspelled level as a module name and log
+/// nothing else.
 fn directives(filter: &str) -> Result<String> {
     const LEVELS: [&str; 6] = ["error", "warn", "info", "debug", "trace", "off"];
     let level = |word: &str| -> Option<&'static str> {
@@ -84,7 +85,7 @@ fn directives(filter: &str) -> Result<String> {
         is_name && (has_level || name.starts_with("weir"))
     };
     let read = parts.iter().map(|part| match part.rsplit_once('=') {
-        // Fields of spans have their own `=`.
+        // An `=` inside brackets belongs to a span field filter.
         Some((target, word)) if !word.contains(']') => Some(format!("{target}={}", level(word).unwrap_or(word))),
         _ => match level(part) {
             Some(level) => Some(level.to_owned()),
@@ -100,11 +101,11 @@ fn directives(filter: &str) -> Result<String> {
     })
 }
 
-/// Starts logging for the whole process and sends panics there too. The second call in one process, as tests make it,
-/// keeps the first one's settings.
+/// Initializes process-wide logging, including the logging of panics. A second call, as in tests, keeps the first
+/// call's settings.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a filter that does not parse, `IO` if the file cannot be opened.
+/// `INVALID_ARGUMENT` for an invalid filter, or `IO` if the log file cannot be opened.
 pub fn init(program: &str, config: &LogConfig) -> Result<()> {
     let inherited = std::env::var(FILTER_VARIABLE).ok().filter(|filter| !filter.trim().is_empty());
     let filter = match inherited {
@@ -123,7 +124,7 @@ pub fn init(program: &str, config: &LogConfig) -> Result<()> {
         }
         (None, LogFormat::Json) => layer.json().flatten_event(true).with_writer(std::io::stderr).boxed(),
     };
-    // What is said about snapshots is remembered whatever the file's level is.
+    // Snapshot events are recorded regardless of the log level.
     let events = events::layer(path(program, config));
     if tracing_subscriber::registry().with(layer.with_filter(filter)).with(events).try_init().is_ok() {
         log_panics();
@@ -132,7 +133,7 @@ pub fn init(program: &str, config: &LogConfig) -> Result<()> {
     Ok(())
 }
 
-/// The log file, if there is one.
+/// Returns the path of the log file, if one is configured.
 fn path(program: &str, config: &LogConfig) -> Option<PathBuf> {
     let name = || config.file.clone().unwrap_or_else(|| format!("{program}.log"));
     config.dir.as_ref().map(|dir| dir.join(name()))

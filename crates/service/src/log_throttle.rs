@@ -1,25 +1,26 @@
-//! What is tried until it succeeds may fail for hours, every second or more often. The log says so at once, and then ever less
-//! often, but often enough to show the newest reason.
+//! Throttles the logging of an operation that is retried until it succeeds and may fail every second for hours. The
+//! first failure is logged immediately. Later ones are logged at growing but bounded intervals, so the log still shows
+//! a recent cause.
 
 use weir_types::time::Millis;
 
-/// How long nothing is said after the first failure; it doubles each time …
+/// The initial interval between log messages. It doubles after each message.
 const PAUSE_MS: u64 = 1_000;
-/// … up to this.
+/// The maximum interval between log messages.
 const PAUSE_MS_MAX: u64 = 60_000;
 
-/// What was logged of one thing that fails. Once that succeeds, it is made anew.
+/// The throttling state of one failing operation. The caller resets it when the operation succeeds.
 #[derive(Debug, Default)]
 pub struct LogThrottle {
-    /// Before that nothing is said.
+    /// The earliest time for the next message.
     again_at: Millis,
     pause_ms: u64,
 }
 
 impl LogThrottle {
-    /// Whether to log that it has failed now.
+    /// Returns whether a failure at `now` should be logged, and starts the next interval if so.
     pub fn is_due(&mut self, now: Millis) -> bool {
-        // Whoever goes by a clock that was set back does not keep silent until it is as late again.
+        // A remaining wait above the maximum means that the clock was set back, so log now.
         if (1..=PAUSE_MS_MAX).contains(&self.again_at.since(now)) {
             return false;
         }

@@ -1,8 +1,8 @@
-//! Metrics in Prometheus' text format: whatever the process records through the `metrics` crate, and the process's own
+//! Exports metrics in the Prometheus text format: everything recorded through the `metrics` crate, plus the process's
 //! memory and CPU time.
 //!
-//! Names start with `weir_` and end in their unit; `docs/operations/metrics.md` lists them. The recorder is global to
-//! the process: `metrics` is made that way.
+//! Names start with `weir_` and end with their unit. `docs/operations/metrics.md` lists them. The recorder is
+//! process-wide, by the design of the `metrics` crate.
 
 use std::fmt::Write as _;
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -10,7 +10,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use weir_types::{Error, Result};
 
-/// From 100 µs to 100 s: latencies of calls, fsyncs, checkpoints.
+/// Histogram buckets from 100 µs to 100 s, for the latencies of calls, fsyncs and checkpoints.
 const SECONDS_BUCKETS: [f64; 13] = [0.0001, 0.0003, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 100.0];
 
 /// The kernel's ABI counts CPU time in /proc in hundredths of a second on every architecture that Weir runs on.
@@ -20,7 +20,7 @@ static RECORDER: OnceLock<std::result::Result<PrometheusHandle, String>> = OnceL
 
 static TRANSIENT: Mutex<Vec<TransientGauge>> = Mutex::new(Vec::new());
 
-/// A gauge of something that ends, such as a job. The `metrics` crate would keep its series as long as the process lives.
+/// A gauge for a short-lived entity, such as a job. The `metrics` crate would keep its series until the process exits.
 #[derive(Clone, Debug)]
 pub struct TransientGauge {
     /// The name of the metric.
@@ -49,15 +49,15 @@ fn render_transient(text: &mut String) {
     }
 }
 
-/// Everything recorded in this process.
+/// A handle to all metrics recorded in this process.
 #[derive(Clone, Debug)]
 pub struct Metrics(PrometheusHandle);
 
 impl Metrics {
-    /// Starts recording, once per process; later calls return the same metrics.
+    /// Installs the process-wide recorder. Later calls return the same metrics.
     ///
     /// # Errors
-    /// `INTERNAL` if something else records already.
+    /// `INTERNAL` if another recorder is already installed.
     pub fn install() -> Result<Self> {
         let installed = RECORDER.get_or_init(|| {
             PrometheusBuilder::new()
@@ -71,7 +71,7 @@ impl Metrics {
         }
     }
 
-    /// The text that a scrape gets.
+    /// Renders the response to a scrape.
     pub fn render(&self) -> String {
         let mut text = self.0.render();
         render_transient(&mut text);
@@ -94,19 +94,19 @@ impl Metrics {
     }
 }
 
-/// What a process has used, by the kernel's account.
+/// A process's resource usage, as reported by the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ProcessUsage {
-    /// Memory resident now.
+    /// The current resident memory.
     pub resident_bytes: u64,
-    /// The most that was resident at any time.
+    /// The peak resident memory.
     pub peak_resident_bytes: u64,
     /// User and system time of all threads.
     pub cpu_seconds: f64,
 }
 
 impl ProcessUsage {
-    /// The usage of process `pid`; `None` once it is gone.
+    /// Reads the usage of process `pid`. Returns `None` if it has exited.
     pub fn read(pid: u32) -> Option<Self> {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
@@ -114,8 +114,8 @@ impl ProcessUsage {
             let line = status.lines().find_map(|line| line.strip_prefix(name))?;
             line.split_whitespace().next()?.parse::<u64>().ok()
         };
-        // The command's name, in parentheses, may hold anything; fields count from behind it. utime and stime are
-        // fields 14 and 15 of proc_pid_stat(5), so 11 and 12 after the state.
+        // The parenthesized command name can contain any character, so count fields from its end. utime and stime are
+        // fields 14 and 15 of proc_pid_stat(5), which are 11 and 12 after the state.
         let (_, fields) = stat.rsplit_once(')')?;
         let ticks: u64 = fields.split_whitespace().skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
         Some(Self {

@@ -1,4 +1,5 @@
-//! Telling others where a process listens: port 0 is found through the address file.
+//! The address file, through which a process publishes its listening addresses. Clients need it when the process binds
+//! to port 0.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -8,22 +9,22 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use weir_types::{Code, Error, Result};
 
-/// What a process writes with `--address-file`: its id and the addresses it listens on, by name (`rpc`, `http`).
+/// The contents of the `--address-file`: the process id and the listening addresses by name (`rpc`, `http`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressFile {
-    /// The process that listens; a file of another process is a stale one.
+    /// The id of the listening process, which lets readers detect a stale file.
     pub pid: u32,
     /// The bound addresses.
     pub addresses: BTreeMap<String, SocketAddr>,
 }
 
 impl AddressFile {
-    /// The addresses of this process.
+    /// Creates the file contents for this process.
     pub fn new(addresses: impl IntoIterator<Item = (String, SocketAddr)>) -> Self {
         Self { pid: std::process::id(), addresses: addresses.into_iter().collect() }
     }
 
-    /// Writes the file in one step: readers see all of it or none.
+    /// Writes the file atomically.
     ///
     /// # Errors
     /// `IO`, naming the file.
@@ -37,7 +38,7 @@ impl AddressFile {
             .map_err(|error| Error::io(format!("could not write the address file {}", path.display()), &error))
     }
 
-    /// Reads the file; `None` while it does not exist.
+    /// Reads the file. Returns `None` if it does not exist.
     ///
     /// # Errors
     /// `IO` or `CORRUPT`, naming the file.
@@ -53,7 +54,7 @@ impl AddressFile {
         })
     }
 
-    /// The address listened on under `name`.
+    /// Returns the address of the listener `name`.
     ///
     /// # Errors
     /// `NOT_FOUND` if the process has no such listener.

@@ -1,5 +1,7 @@
-//! What is left out of the log: of checkpoints, which come by themselves all day long, all but their beginning and their end. Savepoints
-//! and failures are told whole, and so is everything at level debug. `weir snapshots explain` knows the rest.
+//! Reduces log noise from periodic checkpoints by logging only their start and completion.
+//!
+//! Savepoints and failures are logged in full, and nothing is suppressed at debug level. `weir snapshots explain` shows
+//! the suppressed events.
 
 use std::fmt::Debug;
 
@@ -9,14 +11,14 @@ use tracing_subscriber::layer::{Context, Filter};
 
 use crate::events::SNAPSHOT;
 
-/// How the ids of checkpoints begin.
+/// The prefix of checkpoint ids.
 const CHECKPOINT: &str = "chk-";
-/// What is told of each, by the one process that decides about it.
+/// The checkpoint steps that are still logged, by the process that coordinates the checkpoint.
 const TOLD: [&str; 2] = ["reserving", "completed"];
 
-/// See the module's documentation.
+/// A log filter that suppresses routine checkpoint events.
 pub(crate) struct Quiet {
-    /// Everything is told.
+    /// Whether suppression is disabled.
     pub(crate) is_whole: bool,
 }
 

@@ -1,7 +1,7 @@
-//! Events about a snapshot out of the process's own log files, in either format.
+//! Extracts the events about a snapshot from the process's own log files, in either log format.
 //!
-//! Whatever does not look like a line that this build would write is passed over: log files are for people, and may have
-//! been edited. How much is read is bounded.
+//! Lines that this build would not have written are skipped, since log files may have been edited. The amount of data
+//! read is bounded.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
@@ -14,18 +14,18 @@ use weir_types::ids::SnapshotId;
 use crate::events::SNAPSHOT;
 use crate::rotate::numbered;
 
-/// Bytes of log that are read at most, the newest ones.
+/// Maximum number of log bytes to read, counted from the newest.
 const BYTES_MAX: u64 = 64 << 20;
-/// Events that are taken at most, the newest ones.
+/// Maximum number of events to return. The newest are kept.
 const EVENTS_MAX: usize = 4_096;
 
-/// What the log file and its predecessors say, oldest first.
+/// Returns a snapshot's events from the current and rotated log files, oldest first.
 pub(crate) fn from_files(path: &Path, snapshot: &SnapshotId) -> Vec<LogEvent> {
     let mut budget = BYTES_MAX;
     let mut found = Vec::new();
     for age in 0.. {
         let file = if age == 0 { path.to_owned() } else { numbered(path, age) };
-        // Predecessors are numbered without gaps: the first that is missing ends the log.
+        // Rotated files are numbered without gaps, so stop at the first missing one.
         let Ok(opened) = File::open(file) else { break };
         let len = opened.metadata().map_or(0, |metadata| metadata.len());
         let mut events = from_file(opened, len.saturating_sub(budget), snapshot);
@@ -59,7 +59,7 @@ fn from_file(mut file: File, start: u64, snapshot: &SnapshotId) -> Vec<LogEvent>
     }
 }
 
-/// The event of a line, if it is about the snapshot.
+/// Parses a log line into an event, if it concerns `snapshot`.
 fn parse(line: &str, snapshot: &SnapshotId) -> Option<LogEvent> {
     if line.starts_with('{') { parse_json(line, snapshot) } else { parse_human(line, snapshot) }
 }
@@ -80,7 +80,7 @@ fn parse_json(line: &str, snapshot: &SnapshotId) -> Option<LogEvent> {
     Some(LogEvent { at_us, level, message, fields: object.into_iter().map(|(name, v)| (name, text(v))).collect() })
 }
 
-/// `2026-01-02T03:04:05.678901Z  INFO target: message name=value name="value"`.
+/// Parses a line such as `2026-01-02T03:04:05.678901Z  INFO target: message name=value name="value"`.
 fn parse_human(line: &str, snapshot: &SnapshotId) -> Option<LogEvent> {
     let (time, rest) = line.split_once(' ')?;
     let (level, rest) = rest.trim_start().split_once(' ')?;
@@ -106,7 +106,7 @@ fn parse_human(line: &str, snapshot: &SnapshotId) -> Option<LogEvent> {
     Some(LogEvent { at_us: micros(time)?, level: level.to_owned(), message: message.trim_end().to_owned(), fields })
 }
 
-/// Where in a text fields begin: at a blank before `name=`.
+/// Returns the offsets at which fields start, which are the spaces before each `name=`.
 fn field_starts(text: &str) -> impl Iterator<Item = usize> + '_ {
     text.match_indices(' ').map(|(at, _)| at).filter(|at| {
         let name = text.get(at + 1..).unwrap_or_default();
@@ -132,7 +132,7 @@ fn unescaped_quote(text: &str) -> Option<usize> {
     })
 }
 
-/// Microseconds since the epoch of `2026-01-02T03:04:05.678901Z`.
+/// Parses a timestamp such as `2026-01-02T03:04:05.678901Z` into microseconds since the epoch.
 fn micros(text: &str) -> Option<u64> {
     let number = |range: std::ops::Range<usize>| text.get(range)?.parse::<u64>().ok();
     let year = number(0..4)?;
@@ -145,7 +145,7 @@ fn micros(text: &str) -> Option<u64> {
     Some(seconds * 1_000_000 + micros)
 }
 
-/// Days from 1970-01-01 to a date of the Gregorian calendar.
+/// Returns the number of days from 1970-01-01 to a Gregorian date.
 fn days(year: u64, month: u64, day: u64) -> Option<u64> {
     // Years are counted from March, so that the leap day is the last one.
     let shifted = if month <= 2 { year.checked_sub(1)? } else { year };

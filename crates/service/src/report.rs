@@ -1,4 +1,4 @@
-//! The last word of a process that fails: the whole error on stderr, and an exit code that scripts can tell apart.
+//! Reports a process's fatal error on stderr and maps it to a distinct exit code for scripts.
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal, Write as _};
@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use weir_types::{Code, Error, Result};
 
-/// The exit code of a process that ended with `code`, as listed in `docs/operations/errors.md`. Success is 0; 2 is also what a
-/// wrong command line gives.
+/// Returns the exit code for an error code, as listed in `docs/operations/errors.md`. Success is 0, and an invalid
+/// command line also exits with 2.
 pub fn exit_code(code: Code) -> u8 {
     match code {
         Code::InvalidArgument => 2,
@@ -39,7 +39,7 @@ pub fn exit_code(code: Code) -> u8 {
     }
 }
 
-/// The result of `main`: reports an error on stderr and in the log, and turns it into its exit code.
+/// Converts the result of `main` to an exit code, reporting any error on stderr and in the log.
 pub fn exit(result: Result<()>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -51,7 +51,7 @@ pub fn exit(result: Result<()>) -> ExitCode {
     }
 }
 
-/// The same for a program that asked for JSON: an error is one line on stderr, as HTTP answers have it.
+/// Like `exit`, but prints the error on stderr as one line of JSON, in the format of HTTP error responses.
 pub fn exit_in_json(result: Result<()>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -62,12 +62,12 @@ pub fn exit_in_json(result: Result<()>) -> ExitCode {
     }
 }
 
-/// An error for programs, as one line.
+/// Formats an error as one line of JSON.
 pub fn json_line(error: &Error) -> String {
     format!("{}\n", serde_json::json!({ "error": error }))
 }
 
-/// Prints an error for people on stderr; the first word is red on a terminal.
+/// Prints a human-readable error on stderr. On a terminal, the first word is red.
 pub fn report(error: &Error) {
     let stderr = std::io::stderr();
     let text = render(error);
@@ -78,12 +78,12 @@ pub fn report(error: &Error) {
     }
 }
 
-/// Prints text on stderr; a closed pipe (`2>&1 | head`) is no failure, as there is nobody left to tell.
+/// Prints text on stderr, ignoring write errors such as a closed pipe (`2>&1 | head`).
 pub fn say(text: &str) {
     let _closed = std::io::stderr().write_all(text.as_bytes());
 }
 
-/// The error as people read it, ending in a newline:
+/// Formats an error in human-readable form, with a trailing newline:
 ///
 /// ```text
 /// error[NOT_FOUND]: stream "a/b" does not exist

@@ -1,8 +1,8 @@
-//! A log file of bounded size with a bounded number of predecessors: `weir-store.log`, `weir-store.log.1`, …
+//! A size-limited log file with a bounded number of rotated files: `weir-store.log`, `weir-store.log.1`, …
 //!
-//! Lines are written through at once, so that nothing is missing after `kill -9`. Logging never fails its caller: what
-//! cannot be written goes to stderr instead, and the next line tries again. While no new file can be begun, the old one goes on, up to
-//! twice its size; no predecessor is lost by that.
+//! Lines are written unbuffered, so none are lost after `kill -9`. Logging never fails the caller: a line that cannot
+//! be written goes to stderr, and the next line tries the file again. If rotation fails, the current file may grow to
+//! twice its limit, and no rotated file is lost.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -20,7 +20,7 @@ struct Inner {
     file: File,
     written: u64,
     bytes_max: u64,
-    /// Files kept, the current one included.
+    /// The number of files to keep, including the current one.
     files_max: usize,
 }
 
@@ -28,18 +28,19 @@ impl RotatingFile {
     /// Opens `path` for appending.
     ///
     /// # Errors
-    /// Whatever the operating system says.
+    /// The operating system's error if the file cannot be opened.
     pub fn open(path: PathBuf, bytes_max: u64, files_max: usize) -> io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(&path)?;
         let written = file.metadata()?.len();
         Ok(Self(Arc::new(Mutex::new(Inner { path, file, written, bytes_max, files_max: files_max.max(1) }))))
     }
 
-    /// Writes a line, to `instead` if the file does not take it: a process that ends for want of disk has said why then.
+    /// Writes a line to the file, falling back to `instead`, so that a process that exits because the disk is full
+    /// still reports why.
     fn write_or(&self, line: &[u8], instead: &mut impl Write) -> io::Result<()> {
         let written = self.0.lock().unwrap_or_else(PoisonError::into_inner).write_line(line);
         if written.is_err() {
-            // If that fails too, there is nobody left to tell.
+            // There is no further fallback if this also fails.
             let _lost = instead.write_all(line);
         }
         written
@@ -63,7 +64,7 @@ impl Inner {
 
     fn rotate(&mut self) -> io::Result<()> {
         let name = |age: usize| if age == 0 { self.path.clone() } else { numbered(&self.path, age) };
-        // Up to the first name that is free: where an attempt has failed half way, the next one goes on from there.
+        // Shift files only up to the first unused name, so that a partly failed rotation resumes where it stopped.
         let mut free = 0;
         while free + 1 < self.files_max && name(free).try_exists()? {
             free += 1;
@@ -71,14 +72,14 @@ impl Inner {
         for age in (1..=free).rev() {
             std::fs::rename(name(age - 1), name(age))?;
         }
-        // With a single file there is no predecessor to move it to: it starts over.
+        // If only one file is kept, nothing was renamed and this truncates it.
         self.file = OpenOptions::new().create(true).write(true).truncate(true).open(&self.path)?;
         self.written = 0;
         Ok(())
     }
 }
 
-/// The name of the predecessor that is so many files old.
+/// Returns the path of the rotated file with number `age`.
 pub(crate) fn numbered(path: &Path, age: usize) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{age}"));

@@ -1,14 +1,14 @@
-//! Small tokio runtimes with explicit thread counts: several Weir processes share few cores.
+//! Builds small tokio runtimes with explicit thread counts, because several Weir processes may share a few cores.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 use weir_types::{Error, Result};
 
-/// Threads that `spawn_blocking` may use at most. Addresses are looked up on them too: what may hold one for long has a thread of
-/// its own.
+/// Maximum number of `spawn_blocking` threads. DNS lookups also use them, so long-running blocking work must have its
+/// own thread.
 const BLOCKING_THREADS_MAX: usize = 8;
 
-/// A runtime with `workers` worker threads (at least one), named after what it does.
+/// Builds a runtime with `workers` worker threads (at least one), all named `name`.
 ///
 /// # Errors
 /// `IO` if the threads cannot be started.
@@ -22,18 +22,20 @@ pub fn build(name: &str, workers: usize) -> Result<Runtime> {
         .map_err(|error| Error::io(format!("could not start the {name} runtime"), &error))
 }
 
-/// Lets other threads go first where cores are short: `niceness` is added to the present thread's, which has that of its
-/// process until then. Where priorities are not to be had, nothing changes but for a warning.
+/// Lowers the calling thread's priority by adding `niceness` to its nice value, which it inherited from the process.
+/// Logs a warning if the priority cannot be changed.
 pub fn yield_cores(niceness: i32) {
-    // On Linux this is the priority of the thread that calls, not of the process.
+    // On Linux, this affects only the calling thread rather than the whole process.
     if let Err(error) = rustix::process::nice(niceness) {
         tracing::warn!(niceness, %error, "could not lower a thread's priority");
     }
 }
 
-/// Whether this process, and those that it starts from now on, may have memory in huge pages. Allocators ask for them where they may:
-/// much memory is read faster then, but whoever needs a few megabytes holds twice as many. Where that cannot be chosen, nothing
-/// changes.
+/// Allows or disables transparent huge pages for this process and its future children. Does nothing where this is
+/// unsupported.
+///
+/// Allocators request huge pages when allowed. They speed up access to large heaps, but double the footprint of a
+/// process that needs only a few megabytes.
 pub fn allow_huge_pages(allowed: bool) {
     #[cfg(target_os = "linux")]
     let _chosen = rustix::thread::disable_transparent_huge_pages(!allowed);
@@ -41,8 +43,8 @@ pub fn allow_huge_pages(allowed: bool) {
     let _ = allowed;
 }
 
-/// Lets this process, and those that it starts, open as many files as they may at all: shells and service managers set the
-/// limit that counts to about a thousand, for the sake of old programs, and the one that it may be raised to far higher.
+/// Raises the soft limit on open files to the hard limit, for this process and its children. Shells and service
+/// managers set the soft limit to about a thousand for the sake of old programs, while the hard limit is much higher.
 pub fn allow_many_files() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, ..limit };

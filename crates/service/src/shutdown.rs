@@ -1,6 +1,8 @@
-//! One token that everybody awaits: it is cancelled by SIGTERM, SIGINT, or the parent's death, and nothing revives it.
+//! Graceful shutdown through one shared cancellation token. SIGTERM, SIGINT or the parent's exit cancels the token
+//! permanently.
 //!
-//! The first signal asks; a second one, or the end of the grace period, ends the process at once.
+//! The first signal requests a graceful shutdown. A second signal, or the end of the grace period, terminates the
+//! process immediately.
 
 use std::time::Duration;
 
@@ -11,26 +13,27 @@ use weir_types::{Error, Result};
 
 use crate::config::ServiceArgs;
 
-/// How long a process may take to end after it was asked to.
+/// The time that a process has to exit after shutdown is requested.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-/// Whether the process, or a part of it, has been asked to end. Clones share one state.
+/// A shutdown token for the process or one of its components. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Shutdown(CancellationToken);
 
 impl Shutdown {
-    /// A token that only [`Shutdown::request`] cancels, for tests and for parts of a process.
+    /// Creates a token that only [`Shutdown::request`] cancels, for tests and for components of a process.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A token that SIGTERM and SIGINT cancel and, with `--exit-with-parent`, the death of the parent; `runtime` waits for them.
+    /// Creates a token that is cancelled by SIGTERM, SIGINT or, with `--exit-with-parent`, the parent's exit. The
+    /// signals are handled on `runtime`.
     ///
-    /// A server asks for it before anything else: the kernel lets the first process of a container ignore what it has no handler
-    /// for yet, and nobody would ask it a second time.
+    /// A server must call this first. For PID 1 in a container, the kernel discards signals that have no handler yet,
+    /// and they are not sent again.
     ///
     /// # Errors
-    /// `IO` if the operating system refuses the handlers, `CANCELLED` if the parent is dead already.
+    /// `IO` if the signal handlers cannot be installed, or `CANCELLED` if the parent has already exited.
     pub fn on_signals(args: &ServiceArgs, runtime: &Runtime) -> Result<Self> {
         let _within = runtime.enter();
         let refused = |error: std::io::Error| Error::io("could not install the signal handlers", &error);
@@ -59,28 +62,28 @@ impl Shutdown {
         Ok(shutdown)
     }
 
-    /// Asks everybody who holds this token, or a child of it, to end.
+    /// Requests shutdown by cancelling this token and its children.
     pub fn request(&self) {
         self.0.cancel();
     }
 
-    /// Whether it has been requested.
+    /// Returns whether shutdown has been requested.
     pub fn is_requested(&self) -> bool {
         self.0.is_cancelled()
     }
 
-    /// Returns once it has been requested.
+    /// Waits until shutdown is requested.
     pub async fn requested(&self) {
         self.0.cancelled().await;
     }
 
-    /// A token for a part of the process: it ends with this one, and ending it ends nothing else.
+    /// Returns a child token for a component. Cancelling this token cancels the child, but not the reverse.
     #[must_use]
     pub fn child(&self) -> Self {
         Self(self.0.child_token())
     }
 
-    /// The token itself, for libraries that take one.
+    /// Returns the underlying `CancellationToken`, for libraries that need one.
     pub fn token(&self) -> &CancellationToken {
         &self.0
     }
@@ -99,8 +102,8 @@ async fn next(terminate: &mut Signal, interrupt: &mut Signal) -> Received {
     }
 }
 
-/// The kernel sends SIGTERM when the thread that started this process ends; a parent that died before this call would
-/// be missed, hence the comparison.
+/// Asks the kernel to send SIGTERM when the thread that spawned this process exits. Then checks the parent id, in case
+/// the parent exited before this call.
 fn follow_parent(parent: u32) -> Result<()> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
         .map_err(|error| Error::io("could not monitor the parent process", &error.into()))?;

@@ -1,5 +1,5 @@
-//! Quantities of configuration files, the environment and flags: `64MiB`, `10s`. The unit is part of the value, never
-//! assumed; `weir_types::units` says how it may be written.
+//! Sizes and durations in configuration files, environment variables and flags, such as `64MiB` and `10s`. The unit is
+//! part of the value rather than implied by the key. `weir_types::units` defines the syntax.
 
 use std::fmt;
 use std::str::FromStr;
@@ -24,13 +24,13 @@ impl ByteSize {
         Self(n << 20)
     }
 
-    /// The number of bytes as a length in memory.
+    /// Returns the size as a `usize`, saturating on overflow.
     pub fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 }
 
-/// Exact: the largest unit that divides the number, or plain bytes.
+/// Formats the size exactly, in the largest binary unit that divides it or else in bytes.
 impl fmt::Display for ByteSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
@@ -73,7 +73,7 @@ impl TimeSpan {
     }
 }
 
-/// Exact to the microsecond: the largest unit that divides the span.
+/// Formats the span with microsecond precision, in the largest unit that divides it.
 impl fmt::Display for TimeSpan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let us = self.0.as_micros();
@@ -107,7 +107,7 @@ impl From<TimeSpan> for String {
     }
 }
 
-/// A plain number counts bytes, as users of TOML expect.
+/// A size in TOML: either an integer number of bytes or a string with a unit.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum NumberOrText {
@@ -126,7 +126,8 @@ impl TryFrom<NumberOrText> for ByteSize {
     }
 }
 
-/// Why a value of a configuration is refused, and what to write: all that its reader passes on is one text.
+/// The error for an invalid configuration value. It displays the message and the hint together, because serde passes on
+/// only one string.
 #[derive(Debug)]
 pub struct Refusal(pub(crate) Error);
 

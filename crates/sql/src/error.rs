@@ -1,4 +1,4 @@
-//! Errors of the planner. Every one names line and column of the script, in its text and as [`Facts::Position`].
+//! Planner errors. Each gives its line and column in the script, both in the message and as [`Facts::Position`].
 
 use sqlparser::parser::ParserError;
 use sqlparser::tokenizer::{Location, Span};
@@ -13,17 +13,17 @@ fn at(code: Code, location: Location, message: &str) -> Error {
         .with_facts(Facts::Position { line: number(line), column: number(column) })
 }
 
-/// `INVALID_SQL` at a place.
+/// Creates an `INVALID_SQL` error at `location`.
 pub(crate) fn invalid(location: Location, message: impl AsRef<str>) -> Error {
     at(Code::InvalidSql, location, message.as_ref())
 }
 
-/// `UNSUPPORTED` at a place: valid in Flink's dialect, or in SQL, but not here.
+/// Creates an `UNSUPPORTED` error at `location`, for valid Flink or standard SQL that Weir does not support.
 pub(crate) fn unsupported(location: Location, what: impl AsRef<str>, hint: impl Into<String>) -> Error {
     at(Code::Unsupported, location, &format!("{} is not supported", what.as_ref())).with_hint(hint)
 }
 
-/// An error of another layer, now with its place.
+/// Adds a script location to an error from another layer.
 pub(crate) fn placed(location: Location, error: Error) -> Error {
     let mut placed = at(error.code, location, &error.message);
     placed.detail = error.detail;
@@ -31,17 +31,17 @@ pub(crate) fn placed(location: Location, error: Error) -> Error {
     placed
 }
 
-/// The start of a span, or `outer` where sqlparser does not know it.
+/// Returns the start of `span`, or `outer` if sqlparser recorded no location.
 pub(crate) fn start(span: Span, outer: Location) -> Location {
     if span.start.line == 0 { outer } else { span.start }
 }
 
-/// Refuses a part of the syntax tree that the planner does not consume.
+/// Fails with `UNSUPPORTED` if `present` is true. Used to reject syntax that the planner would otherwise ignore.
 pub(crate) fn refuse_if(present: bool, location: Location, what: &str, hint: &str) -> Result<()> {
     if present { Err(unsupported(location, what, hint)) } else { Ok(()) }
 }
 
-/// What sqlparser said, with its ` at Line: …, Column: …` turned into our position.
+/// Converts a sqlparser error, taking the location from its ` at Line: …, Column: …` suffix.
 pub(crate) fn syntax(error: ParserError, fallback: Location) -> Error {
     let text = match error {
         ParserError::TokenizerError(text) | ParserError::ParserError(text) => text,
@@ -60,7 +60,7 @@ pub(crate) fn syntax(error: ParserError, fallback: Location) -> Error {
     }
 }
 
-/// A library's message, as ours begin.
+/// Lowercases the first letter of a library's message, to match the style of Weir's messages.
 pub(crate) fn lower_first(text: &str) -> String {
     let mut text = text.to_owned();
     if let Some(first) = text.get_mut(..1) {

@@ -23,7 +23,7 @@ use crate::relations::{Column, Origin, Table};
 use ranks::{over_details, rank_details, rank_line};
 use words::{by, call_text, column_name};
 
-/// The table that a query writes which names none.
+/// Returns the implicit sink table of a query without INSERT INTO.
 pub(crate) fn result_table(columns: &[Column], location: Location) -> Table {
     Table {
         name: "result".to_owned(),
@@ -40,10 +40,10 @@ pub(crate) fn result_table(columns: &[Column], location: Location) -> Table {
     }
 }
 
-/// What is shown of each operator, found for all of them at once.
+/// The chain, inputs and changelog mode of each operator, computed once for the whole graph.
 struct Wiring<'g> {
     graph: &'g JobGraph,
-    /// With their numbers of subtasks.
+    /// Each operator's chain and that chain's parallelism.
     chains: BTreeMap<OperatorId, (ChainId, Parallelism)>,
     inputs: BTreeMap<OperatorId, Vec<&'g Edge>>,
     changelogs: BTreeMap<OperatorId, Changelog>,
@@ -72,14 +72,14 @@ impl<'g> Wiring<'g> {
     }
 }
 
-/// Why joins are where they are.
+/// For each join, the explanation of its position in the join order.
 pub(crate) type Reasons = BTreeMap<OperatorUid, String>;
 
 fn reason<'r>(reasons: &'r Reasons, operator: &Operator) -> Option<&'r String> {
     reasons.get(operator.uid.as_ref()?)
 }
 
-/// The plan for people.
+/// Renders the plan as human-readable text.
 pub(crate) fn text(graph: &JobGraph, reasons: &Reasons) -> String {
     let wiring = Wiring::of(graph);
     let mut out = String::new();
@@ -187,7 +187,7 @@ fn after(time: String) -> String {
     format!("state: forgotten {time} after it was written")
 }
 
-/// How long the state of an operator lives, if not for good.
+/// Describes the state TTL of an operator, or returns `None` if no TTL applies.
 fn lifetime(graph: &JobGraph, operator: &Operator) -> Option<String> {
     let uid = operator.uid.as_deref()?;
     let text = |ttl_ms: u64| duration(i64::try_from(ttl_ms).unwrap_or(i64::MAX));
@@ -209,7 +209,7 @@ fn lifetime(graph: &JobGraph, operator: &Operator) -> Option<String> {
     graph.options.state_ttl_ms(uid).filter(|_| forgets).map(text).map(after)
 }
 
-/// The changes that flow out of an operator, or into a sink. Those that make inserts only need no note, but sinks.
+/// Formats the changelog mode of an operator's output or a sink's input. Insert-only is shown only for sinks.
 fn changelog_note(changelog: Changelog, operator: &Operator) -> String {
     match operator.spec {
         OperatorSpec::Sink(_) => format!(" changelogMode={changelog}"),
@@ -222,7 +222,7 @@ fn columns(schema: &SchemaRef) -> String {
     schema.fields().iter().map(|field| field.name().as_str()).collect::<Vec<_>>().join(", ")
 }
 
-/// Lines below the operator's own.
+/// Returns the detail lines that are printed below an operator.
 fn details(operator: &Operator, input: Option<&SchemaRef>) -> Vec<String> {
     match &operator.spec {
         OperatorSpec::Source(source) => source_details(source, &operator.schema),
@@ -322,13 +322,13 @@ fn window_column(column: &WindowColumn) -> &'static str {
     }
 }
 
-/// The calls of an aggregate, if it has any.
+/// Formats the aggregate calls, or returns `None` if there are none.
 fn calls_text(calls: &[AggregateSpec], input: Option<&SchemaRef>) -> Option<String> {
     let calls: Vec<String> = calls.iter().map(|call| call_text(call, input)).collect();
     (!calls.is_empty()).then(|| format!("aggregates: {}", calls.join(", ")))
 }
 
-/// The plan for programs.
+/// Renders the plan as JSON.
 pub(crate) fn json(graph: &JobGraph, reasons: &Reasons) -> Value {
     let wiring = Wiring::of(graph);
     let operators: Vec<Value> = graph

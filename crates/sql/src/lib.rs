@@ -1,45 +1,48 @@
-//! Flink-dialect SQL to a job graph.
+//! The SQL planner, which compiles a script in Flink's dialect to a job graph.
 //!
-//! Planning is pure: script and options in, graph out; nothing is read, asked or timed. A script is parsed whole, bound
-//! statement by statement (declarations before their use), and its INSERTs become one job, unless `table.dml-sync` divides them. Invariant: no part of the
-//! syntax tree is passed over; what the planner does not support is refused with line, column and a hint.
+//! Planning is a pure function of the script and the options: it performs no I/O and reads no clock. The whole script
+//! is parsed first and then bound statement by statement, so declarations must precede their use. All INSERTs become
+//! one job, unless `table.dml-sync` separates them.
 //!
-//! The modules below are layers: each imports from those above it only.
+//! Invariant: no part of the syntax tree is silently ignored. Unsupported syntax is rejected with a line, a column and
+//! a hint.
+//!
+//! The modules below are layered: each imports only from those listed before it.
 
 mod error;
 
-// `SET`: what a script says about the job as a whole.
+// Job-wide settings from `SET` statements.
 mod settings;
 
-// What a script says: statements, types, and sqlparser's syntax tree.
+// Parsing: statements, types, and sqlparser's syntax tree.
 mod syntax;
 
-// What is asked for: relational algebra over numbered columns, and what always holds for it.
+// The logical plan: relational algebra over numbered columns, and its invariants.
 mod relations;
 
-// Expressions get their types and columns.
+// Resolves the types and column references of expressions.
 mod bind;
 
-// What is declared: tables and views.
+// The catalog of declared tables and views.
 mod tables;
 
-// Queries become relations.
+// Translates queries to relations.
 mod query;
 
-// Relations become nodes of a dataflow, which know the changes that flow between them.
+// Lowers relations to dataflow nodes, and infers the changelog modes between them.
 mod lower;
 
-// Relations are rewritten before that, so that they cost less.
+// Rewrites relations into cheaper equivalents before they are lowered.
 mod optimize;
 
-// Nodes become the job graph.
+// Builds the job graph from the nodes.
 mod graph;
 
-// What people are shown.
+// The output of `EXPLAIN` and `SHOW`.
 mod explain;
 mod show;
 
-// Statement by statement, from the script to the plan.
+// The entry point, which plans a script statement by statement.
 mod planner;
 
 pub use optimize::Joins;

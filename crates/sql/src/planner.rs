@@ -1,4 +1,4 @@
-//! Statement by statement: declarations fill the catalogue, INSERTs become one job.
+//! Plans a script statement by statement. Declarations populate the catalog, and the INSERTs become one job.
 
 mod declare;
 mod inherited;
@@ -36,32 +36,33 @@ use inherited::{DeclaredStatements, Inherited};
 use jobs::{Boundary, Job};
 pub use presentation::Presentation;
 
-/// What a plan depends on beside the script.
+/// The inputs to planning other than the script.
 #[derive(Clone, Debug, Default)]
 pub struct PlanContext {
-    /// Options from flags, by Flink's keys; they win over the script's `SET`.
+    /// Options from command-line flags, with Flink's keys. They override the script's `SET`.
     pub overrides: BTreeMap<String, String>,
-    /// Options from the cluster's configuration, by Flink's keys; the script's `SET` wins over them.
+    /// Options from the cluster's configuration, with Flink's keys. The script's `SET` overrides them.
     pub defaults: BTreeMap<String, String>,
     /// The job's name unless the script or a flag sets `pipeline.name`.
     pub job_name: Option<String>,
-    /// What is declared for all scripts.
+    /// The persistent declarations, which are visible to all scripts.
     pub catalogue: Vec<Declaration>,
-    /// What was said before at the prompt, if the script is a statement from there.
+    /// The state of the SQL shell session, if the script is a statement from the shell.
     pub session: Option<Session>,
-    /// Under which name a client waits for the rows of a query; none: TaskManagers print them.
+    /// The name under which a client fetches a query's rows. If `None`, the TaskManagers print the rows.
     pub client: Option<String>,
     /// How joins are planned.
     pub joins: Joins,
-    /// About how many rows tables have, of those that an earlier plan has [`weighed`](Planned::weighed).
+    /// Estimated row counts of the tables that an earlier plan listed in [`weighed`](Planned::weighed).
     pub sizes: TableRows,
     /// The uids that a restore gives to the operators of tables, keyed by the uids that they have in a new job.
     pub uid_aliases: BTreeMap<OperatorUid, OperatorUid>,
-    /// Which job is wanted of a script that has [several](Planned::jobs), from 0. With `None`, all of them are explained.
+    /// The zero-based index of the job to plan if the script has [several](Planned::jobs). With `None`, all are
+    /// explained.
     pub job_index: Option<usize>,
 }
 
-/// What a script asks for.
+/// The result of planning a script.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Planned {
     /// The job of all INSERTs, or the one that [`PlanContext::job_index`] selects. `None` if the script has no INSERT, or has several
@@ -69,33 +70,33 @@ pub struct Planned {
     pub graph: Option<JobGraph>,
     /// How many jobs the script runs, each after the one before it has finished. Only `table.dml-sync` makes it more than one.
     pub jobs: usize,
-    /// What EXPLAIN statements print, and the plan of the job if there are none.
+    /// The output of the EXPLAIN statements, or the job's plan if there are none.
     pub explain: String,
-    /// The same for programs.
+    /// The same as `explain`, in JSON.
     pub explain_json: serde_json::Value,
-    /// What SHOW and DESCRIBE ask for, for people.
+    /// The text output of SHOW and DESCRIBE statements.
     pub shown: String,
-    /// The same for programs: rows as objects.
+    /// The same as `shown`, with one JSON object per row.
     pub shown_rows: Vec<serde_json::Value>,
     /// Whether the script has an EXPLAIN statement, whose text is to be shown.
     pub is_explain: bool,
-    /// Things to tell the user: options that were ignored.
+    /// Warnings for the user, for example about ignored options.
     pub warnings: Vec<String>,
     /// How many statements the script has.
     pub statements: usize,
-    /// Whose a snapshot is from which the job is restored, if it is.
+    /// Whether a restored job takes ownership of its snapshot.
     pub claim_mode: ClaimMode,
-    /// Whether a job that is restored is to have the joins of its snapshot.
+    /// Whether a restored job keeps the join order of its snapshot.
     pub keeps_joins: bool,
     /// Whether the job is a query whose rows a client waits for.
     pub is_query: bool,
     /// How a client shows the rows of the query.
     pub presentation: Presentation,
-    /// Tables whose sizes might lead to another order of joins.
+    /// The tables whose sizes, if known, might change the join order.
     pub weighed: BTreeMap<String, ConnectorSpec>,
-    /// Of a statement at the prompt: what the session has said by now.
+    /// For a shell statement, the session state after the statement.
     pub session: Session,
-    /// Of a statement at the prompt: what is to be declared for all scripts.
+    /// For a shell statement, the changes to the persistent declarations.
     pub changes: Vec<DeclarationChange>,
 }
 
@@ -104,15 +105,15 @@ pub struct Planned {
 struct Write {
     table: Arc<Table>,
     rel: Arc<Rel>,
-    /// Where the script names the table.
+    /// The location of the table name in the script.
     at: Location,
 }
 
 /// Plans a script.
 ///
 /// # Errors
-/// `INVALID_SQL`, `INVALID_ARGUMENT` or `UNSUPPORTED`, with [`weir_types::error::Facts::Position`] where the cause stands
-/// in the script.
+/// `INVALID_SQL`, `INVALID_ARGUMENT` or `UNSUPPORTED`, with the location of the cause in the script as
+/// [`weir_types::error::Facts::Position`].
 pub fn plan(script: &str, context: &PlanContext) -> Result<Planned> {
     let failed = |what: &str| Error::internal(format!("the planner {what}"));
     std::thread::scope(|scope| {
@@ -124,14 +125,14 @@ pub fn plan(script: &str, context: &PlanContext) -> Result<Planned> {
     })
 }
 
-/// Syntax trees are walked recursively, also by sqlparser and DataFusion: deep ones need more than a default stack.
+/// The planner thread's stack size. Weir, sqlparser and DataFusion recurse over syntax trees, which can be deep.
 const STACK_BYTES: usize = 64 << 20;
 
 fn plan_here(script: &str, context: &PlanContext) -> Result<Planned> {
     let named = Inherited::named_in(script, context);
     let is_all = named.is_all;
     match plan_after(script, context, named) {
-        // Something else may be what is meant.
+        // Retry with all declarations, because the script may mean one that it does not name exactly.
         Err(_) if !is_all => plan_after(script, context, Inherited::all(script, context)),
         planned => planned,
     }
@@ -175,9 +176,9 @@ struct Planner<'a> {
     writes: Vec<Write>,
     explained: Vec<(String, serde_json::Value)>,
     shown: show::Answer,
-    /// What was declared before the script.
+    /// The declarations that existed before the script.
     before: DeclaredStatements,
-    /// The tables and views that temporary ones hide.
+    /// The tables and views that are shadowed by temporary ones.
     hidden: Catalog,
     /// See [`table_like::built_upon`].
     built_upon: BTreeSet<String>,
@@ -219,7 +220,7 @@ impl<'a> Planner<'a> {
             StatementKind::CreateTable(definition) => {
                 self.create_table(definition, at)?;
             }
-            // `create_function::resolve` has seen to their calls.
+            // `create_function::resolve` has already resolved the calls of these functions.
             StatementKind::CreateFunction(function) => {
                 self.catalog.functions.insert(function.name.value.clone(), function.written());
             }
@@ -276,7 +277,7 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    /// What `SHOW …` asks for.
+    /// Returns the result of a `SHOW` statement.
     fn answer(&self, show: &Show) -> Result<show::Answer> {
         let Show { what, like } = show;
         let unknown =
@@ -291,7 +292,7 @@ impl<'a> Planner<'a> {
                 show::columns(&name.value, &found, like)
             }
             Shown::Definition(name) => {
-                // What was dropped is remembered there.
+                // `written` also holds the definitions of dropped tables and views.
                 let written = self.catalog.written.get(&name.value);
                 let written = written.filter(|_| self.catalog.entries.contains_key(&name.value));
                 let text = written.map(|written| written.shown.clone()).ok_or_else(|| unknown(name))?;
@@ -310,7 +311,7 @@ impl<'a> Planner<'a> {
         Settings::of(self.context.defaults.iter().chain(&self.set).chain(&self.context.overrides))
     }
 
-    /// The table of this name, which an INSERT writes.
+    /// Looks up the target table of an INSERT and checks that it is writable.
     fn written_table(&self, name: &Ident) -> Result<Arc<Table>> {
         let at = name.span.start;
         let table = match self.catalog.find(name)? {
@@ -380,7 +381,7 @@ impl<'a> Planner<'a> {
                 ColumnSource::Given(expr) => (constants.bind(expr)?, "the value", start(expr.span(), query_at)),
                 ColumnSource::Nothing => (Value::literal(datafusion::common::ScalarValue::Null), "NULL", query_at),
             };
-            // Keys that were cut would be those of other rows.
+            // Never truncate primary key columns, because truncated keys could collide.
             let is_uncut = self.settings.has_legacy_types || table.primary_key.contains(index);
             let target = &Column { length: target.length.filter(|_| !is_uncut), ..Column::clone(target) };
             let value = Context { at, ..cx }.assign(Assignment { value, name, target })?;
@@ -400,14 +401,14 @@ impl<'a> Planner<'a> {
         Ok(Write { table, rel, at })
     }
 
-    /// A query by itself: as an INSERT INTO a table that shows its rows.
+    /// Plans a standalone query as an INSERT into an implicit result table.
     fn result(&self, query: &Query, at: Location) -> Result<Write> {
         let rel = self.as_shown(Binder::new(&self.catalog, self.time_zone()).query(query, at)?, at)?;
         let table = Arc::new(explain::result_table(&rel.columns, at));
         Ok(Write { table, rel, at })
     }
 
-    /// The same for a query whose rows a client waits for: it sorts them itself where no watermark does.
+    /// Plans a query whose rows go to a client. The client sorts them unless the job sorts them by event time.
     fn asked(&mut self, query: &Query, at: Location) -> Result<Write> {
         let sorted = Binder::new(&self.catalog, self.time_zone()).within().sorted_query(query, at)?;
         let (rel, presentation) = Presentation::of(sorted.with_final_rows(at)?)?;
@@ -418,7 +419,8 @@ impl<'a> Planner<'a> {
         Ok(Write { table: Arc::new(table), rel, at })
     }
 
-    /// The same for a query that runs. Rows of the second one and those behind it begin with the name of their table.
+    /// Plans a query whose rows the TaskManagers print. From the second query on, rows are prefixed with their table's
+    /// name.
     fn shown(&self, query: &Query, at: Location) -> Result<Write> {
         let mut write = self.result(query, at)?;
         let mut table = (*write.table).clone();
@@ -454,7 +456,7 @@ impl<'a> Planner<'a> {
         let claim_mode = self.settings.claim_mode;
         let keeps_joins = !self.settings.plans_anew;
         let said = self.catalog.remarks.take();
-        // A session hears of its settings when it makes them.
+        // Warn about a session's settings only when they change.
         let is_known = self.context.session.as_ref().is_some_and(|session| session.settings == self.set);
         let of_settings = self.settings.warnings.into_iter().filter(|_| !is_known);
         let warnings = of_settings.chain(said).chain(remarks).collect();
@@ -495,7 +497,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// A value for a column that is NOT NULL without the check for NULLs, and whether it had none to begin with.
+/// Removes the NOT NULL check from a value. Also returns `true` if the value had no such check.
 fn unchecked(value: Value) -> (Value, bool) {
     match &value.expr {
         Expr::ScalarFunction(call) if call.func.name() == "$not_null" => {
@@ -506,18 +508,18 @@ fn unchecked(value: Value) -> (Value, bool) {
     }
 }
 
-/// What goes into a column.
+/// The source of the value that an INSERT writes to a column.
 #[derive(Clone, Copy, Debug)]
 enum ColumnSource<'e> {
     /// A column of the query.
     Selected(usize),
-    /// What `PARTITION (column = value)` says.
+    /// A constant from `PARTITION (column = value)`.
     Given(&'e ast::Expr),
     /// NULL.
     Nothing,
 }
 
-/// What goes into each written column.
+/// Returns the source of each writable column.
 fn targets<'e>(insert: &'e Insert, writable: &[&Column]) -> Result<Vec<ColumnSource<'e>>> {
     let mut sources = vec![ColumnSource::Nothing; writable.len()];
     let given = insert.partition.iter().map(|(name, value)| (name, ColumnSource::Given(value)));

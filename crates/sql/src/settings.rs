@@ -1,4 +1,4 @@
-//! `SET 'key' = 'value'`: Flink's keys as options of the job.
+//! Translates `SET 'key' = 'value'` statements, which use Flink's keys, to job options.
 
 mod restart;
 
@@ -13,43 +13,45 @@ use weir_types::{Error, Result, units};
 
 use crate::error::nearest;
 
-/// Settings in force, and what there is to say about them.
+/// The effective settings, and the warnings about them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
     pub(crate) options: JobOptions,
     pub(crate) name: Option<String>,
     pub(crate) warnings: Vec<String>,
-    /// Whether aggregates are split into a local and a global one; none: if there is more than one subtask.
+    /// Whether aggregates are split into a local and a global phase. If `None`, they are split at a parallelism above
+    /// 1.
     pub(crate) two_phases: Option<bool>,
-    /// Whose a snapshot is from which the job is restored.
+    /// Whether a restored job takes ownership of its snapshot.
     pub(crate) claim_mode: ClaimMode,
-    /// Rows with a NULL in a column that is NOT NULL are left out, and do not fail the job.
+    /// Whether rows with NULL in a NOT NULL column are dropped instead of failing the job.
     pub(crate) drops_nulls: bool,
-    /// Changes are written to tables with a PRIMARY KEY as they come, in whatever order.
+    /// Whether upsert materialization is disabled, so that changes reach PRIMARY KEY sinks in arrival order.
     pub(crate) as_they_come: bool,
     /// See [`LEGACY_TYPES`].
     pub(crate) has_legacy_types: bool,
-    /// Joins stay in the order of the script.
+    /// Whether join reordering is disabled.
     pub(crate) keeps_order: bool,
-    /// A job that is restored has the joins that a new one would have, whatever its snapshot has.
+    /// Whether a restored job chooses its join order like a new job, ignoring the order in its snapshot.
     pub(crate) plans_anew: bool,
     /// See [`DML_SYNC`].
     pub(crate) is_dml_sync: bool,
     restart: restart::Restart,
 }
 
-/// The key that makes a statement wait until the job of the INSERT before it has finished.
+/// The option that makes each statement wait until the job of the preceding INSERT has finished.
 const DML_SYNC: &str = "table.dml-sync";
 
-/// The key by which some decimals have the narrower types that earlier releases gave them, and values are written to tables uncut.
+/// The option that restores the behaviour of earlier releases: some decimals are narrower, and writes are not
+/// truncated.
 pub const LEGACY_TYPES: &str = "table.legacy-types";
 
-/// A key, what it takes, and what it does with a text; none, if that does not fit.
+/// A string option: its key, a description of valid values, and a setter that returns `None` for an invalid value.
 type TextKey = (&'static str, &'static str, fn(&mut Settings, &str) -> Option<()>);
-/// The same with a duration in milliseconds.
+/// A duration option. It is like `TextKey`, but the setter takes milliseconds.
 type SpanKey = (&'static str, &'static str, fn(&mut Settings, u64) -> Option<()>);
 
-/// Keys that take a text, beside those of restart strategies.
+/// The string options, except those of restart strategies.
 const TEXTS: &[TextKey] = &[
     ("parallelism.default", "a positive integer", |settings, value| {
         settings.options.parallelism = Parallelism::new(value.parse().ok()?).ok()?;
@@ -83,7 +85,7 @@ const TEXTS: &[TextKey] = &[
         }
         Some(())
     }),
-    // Exactly once is at least once.
+    // Both modes are accepted, because exactly-once also satisfies at-least-once.
     ("execution.checkpointing.mode", "'EXACTLY_ONCE' or 'AT_LEAST_ONCE'", |_, value| {
         is_one_of(&value.replace('-', "_"), &["EXACTLY_ONCE", "AT_LEAST_ONCE"])
     }),
@@ -103,7 +105,7 @@ const TEXTS: &[TextKey] = &[
     }),
     ("table.optimizer.join-reorder-enabled", "'true' or 'false'", |settings, value| {
         settings.keeps_order = value.eq_ignore_ascii_case("false");
-        // Scripts that ran while it was ignored may say anything.
+        // Accept any value, for compatibility with scripts from when this option was ignored.
         Some(())
     }),
     ("execution.state-recovery.joins", "'KEEP' or 'PLAN_ANEW'", |settings, value| {
@@ -134,7 +136,7 @@ const TEXTS: &[TextKey] = &[
         settings.has_legacy_types = value.to_lowercase().parse().ok()?;
         Some(())
     }),
-    // These choose between results, or between what is kept: only what Weir does is taken.
+    // These options affect results or retained data, so only the values that Weir implements are accepted.
     (
         "execution.checkpointing.externalized-checkpoint-retention",
         "'NO_EXTERNALIZED_CHECKPOINTS', 'DELETE_ON_CANCELLATION' or 'RETAIN_ON_CANCELLATION'",
@@ -180,7 +182,7 @@ const TEXTS: &[TextKey] = &[
     ("table.optimizer.ignore-query-hints", "'false'; remove the hints", |_, value| is_one_of(value, &["false"])),
 ];
 
-/// Keys that take a duration, beside those of restart strategies.
+/// The duration options, except those of restart strategies.
 const SPANS: &[SpanKey] = &[
     ("execution.checkpointing.interval", "a duration such as '10 s', or '0' for none", |settings, ms| {
         settings.options.checkpoint_interval_ms = positive(ms);
@@ -212,8 +214,8 @@ const SPANS: &[SpanKey] = &[
     }),
 ];
 
-/// Keys that say how Flink does things that Weir does in its own way, with the same results; those that end in a dot or a
-/// dash stand for all that begin so. What would change results, or what is kept, is a key above.
+/// Flink options that are ignored because they tune Flink's implementation and do not affect results. An entry that
+/// ends in a dot or a dash is a prefix. Options that affect results or retained data are listed above.
 const IGNORED: &[&str] = &[
     "table.exec.mini-batch.",
     "table.optimizer.",
@@ -257,12 +259,12 @@ const IGNORED: &[&str] = &[
     "sql-client.",
 ];
 
-/// The keys that have an effect, but for those of restart strategies.
+/// Returns the keys of the supported options, except those of restart strategies.
 pub fn names() -> impl Iterator<Item = &'static str> {
     TEXTS.iter().map(|(key, ..)| *key).chain(SPANS.iter().map(|(key, ..)| *key))
 }
 
-/// Keys that say where Flink puts snapshots.
+/// The options that set Flink's snapshot directories.
 const DIRECTORIES: &[&str] = &[
     "state.checkpoints.dir",
     "state.savepoints.dir",
@@ -299,7 +301,7 @@ fn claim_mode(settings: &mut Settings, value: &str) -> Option<()> {
 }
 
 impl Settings {
-    /// The settings that these keys and values make.
+    /// Builds the settings from key-value pairs. A later value overrides an earlier one with the same key.
     pub(crate) fn of<'a>(pairs: impl Iterator<Item = (&'a String, &'a String)>) -> Result<Self> {
         let mut settings = Self::default();
         let mut seen = BTreeMap::new();

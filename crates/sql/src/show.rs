@@ -1,4 +1,4 @@
-//! What `DESCRIBE` and `SHOW …` answer: what a script has declared so far. They do not keep it from running.
+//! The output of `DESCRIBE` and `SHOW`, which report the declarations so far. A script that contains them still runs.
 
 use std::collections::BTreeSet;
 
@@ -14,17 +14,17 @@ use crate::relations::{Column, Origin, Role, Table};
 use crate::syntax::{CreateTable, NamePattern};
 use crate::tables::{Catalog, Entry};
 
-/// Which names are asked for.
+/// An optional LIKE filter on names.
 type Like = Option<NamePattern>;
 
-/// An answer for people, and its rows for programs: objects with the names that Flink's columns have.
+/// A statement's result, as text and as JSON rows whose keys are Flink's column names.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answer {
     pub(crate) text: String,
     pub(crate) rows: Vec<Value>,
 }
 
-/// The names that are asked for, a line for each, in a column of this name.
+/// Lists the names that match `like`, one per row, in a column called `column`.
 pub(crate) fn names<'n>(column: &str, names: impl IntoIterator<Item = &'n str>, like: &Like) -> Answer {
     let mut answer = Answer::default();
     for name in names.into_iter().filter(|name| is_asked(name, like)) {
@@ -34,11 +34,11 @@ pub(crate) fn names<'n>(column: &str, names: impl IntoIterator<Item = &'n str>, 
     answer
 }
 
-/// The names of a database's views, and of its tables if they are wanted.
+/// Lists the views of a database and, if `with_tables` is set, its tables.
 pub(crate) fn tables(catalog: &Catalog, (database, with_tables): (&str, bool), like: &Like) -> Answer {
     let shown = catalog.entries.iter().filter(|(_, entry)| with_tables || matches!(entry, Entry::View(_)));
     let own = |name: &String| match database {
-        // Names of the first database have none before them.
+        // Names in the default database have no database prefix.
         "" => !catalog.places.databases().any(|other| name.starts_with(&format!("{other}."))),
         database => name.starts_with(database),
     };
@@ -49,7 +49,7 @@ pub(crate) fn tables(catalog: &Catalog, (database, with_tables): (&str, bool), l
     names(column, shown.map(|name| name.strip_prefix(database).unwrap_or(name)), like)
 }
 
-/// The columns of a table or view that are asked for, a line for each.
+/// Describes the columns of a table or view that match `like`, one per row.
 pub(crate) fn columns(name: &str, entry: &Entry, like: &Like) -> Answer {
     let (columns, table) = match entry {
         Entry::View(rel) => (&rel.columns, None),
@@ -68,7 +68,7 @@ pub(crate) fn columns(name: &str, entry: &Entry, like: &Like) -> Answer {
     answer
 }
 
-/// The key that a column belongs to, what else it is declared as, and its watermark, as Flink describes them.
+/// Returns the `key`, `extras` and `watermark` fields of a column, as in Flink's DESCRIBE.
 fn details(table: &Table, index: usize) -> [Option<String>; 3] {
     let name = |index: usize| table.columns[index].name.clone();
     let is_key = table.primary_key.contains(&index);
@@ -99,7 +99,7 @@ fn type_of(column: &Column) -> String {
     }
 }
 
-/// What is declared about a column beside its type.
+/// Returns the annotations that follow a column's type in the text output.
 fn notes(table: &Table, index: usize) -> String {
     let origin = match &table.origins[index] {
         Origin::Physical => "",
@@ -111,12 +111,12 @@ fn notes(table: &Table, index: usize) -> String {
     format!("{origin}{}{}", if is_key { ", primary key" } else { "" }, if is_time { ", event time" } else { "" })
 }
 
-/// A script as it may be shown to others: without the secrets in its tables' options.
+/// Returns the script with the secrets in its table options masked.
 pub fn without_secrets(script: &str) -> String {
     secrets::masked(script)
 }
 
-/// The statement that declares a table, with all that it has taken over and that has been altered; for people, without secrets.
+/// Returns a table's CREATE TABLE statement, with LIKE and ALTER applied. `for_people` masks the secrets.
 pub(crate) fn definition(table: &CreateTable, for_people: bool) -> String {
     let name = |name: &str| format!("`{}`", name.replace('`', "``"));
     let listed =
@@ -156,10 +156,10 @@ fn is_asked(name: &str, like: &Like) -> bool {
     })
 }
 
-/// `LIKE`: `%` is any text, `_` any letter.
+/// Matches a LIKE pattern, in which `%` matches any string and `_` any character.
 fn is_like(name: &str, pattern: &str) -> bool {
     let letters: Vec<char> = name.chars().collect();
-    // After so many letters, the pattern up to here holds.
+    // `holds[n]` is true if the pattern so far matches the first `n` characters.
     let mut holds = vec![false; letters.len() + 1];
     holds[0] = true;
     for part in pattern.chars() {

@@ -25,7 +25,7 @@ impl Footprint {
         self.add_data(&array.to_data());
     }
 
-    /// The total in bytes.
+    /// Returns the total size in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -45,7 +45,7 @@ impl Footprint {
     }
 }
 
-/// The bytes that these batches keep alive together.
+/// Returns the total memory that these batches keep alive, in bytes.
 pub fn batch_bytes<'a>(batches: impl IntoIterator<Item = &'a RecordBatch>) -> usize {
     let mut footprint = Footprint::default();
     batches.into_iter().for_each(|batch| footprint.add_batch(batch));

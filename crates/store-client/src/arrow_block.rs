@@ -1,7 +1,8 @@
-//! Blocks of Arrow rows: one IPC record batch message each, without its schema, which the stream has registered.
+//! Encodes and decodes blocks of Arrow rows. Each block is one IPC record batch message. The schema is registered with
+//! the stream and is not part of the block.
 //!
-//! A payload is an encapsulated message: continuation marker, metadata length, metadata, body. Dictionaries have no
-//! place in a block that must be readable alone, so schemas with dictionary types are refused when a stream is made.
+//! A payload is an encapsulated message: continuation marker, metadata length, metadata and body. Each block must be
+//! readable on its own, so schemas with dictionary types are rejected when a stream is created.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -23,10 +24,10 @@ fn malformed(message: impl Into<String>) -> Error {
     Error::new(Code::MalformedRecord, message)
 }
 
-/// The schema as a stream registers it (`StreamOptions::arrow_schema`).
+/// Encodes a schema for registration with a stream (`StreamOptions::arrow_schema`).
 ///
 /// # Errors
-/// `UNSUPPORTED` if the schema holds dictionary types; `INTERNAL` if Arrow cannot encode it.
+/// `UNSUPPORTED` if the schema contains dictionary types; `INTERNAL` if Arrow cannot encode it.
 pub fn encode_schema(schema: &Schema) -> Result<Vec<u8>> {
     refuse_dictionaries(schema)?;
     let options = IpcWriteOptions::default();
@@ -38,10 +39,10 @@ pub fn encode_schema(schema: &Schema) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-/// The schema that [`encode_schema`] encoded.
+/// Decodes a schema that [`encode_schema`] produced.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the bytes are no schema message, `UNSUPPORTED` if it holds dictionary types.
+/// `INVALID_ARGUMENT` if the bytes are not a schema message; `UNSUPPORTED` if the schema contains dictionary types.
 pub fn decode_schema(bytes: &[u8]) -> Result<SchemaRef> {
     let schema = arrow_ipc::convert::try_schema_from_ipc_buffer(bytes)
         .map_err(|error| Error::invalid("these bytes are not an Arrow schema").with_detail(error.to_string()))?;
@@ -61,10 +62,10 @@ fn refuse_dictionaries(schema: &Schema) -> Result<()> {
     }
 }
 
-/// A block of `batch`'s rows. Slice large batches first: a block holds at most [`MAX_BLOCK_BYTES`].
+/// Encodes `batch` as a block. Slice large batches first, because a block holds at most [`MAX_BLOCK_BYTES`].
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for an empty or too large batch; `INTERNAL` if Arrow cannot encode it.
+/// `INVALID_ARGUMENT` if the batch is empty or too large; `INTERNAL` if Arrow cannot encode it.
 pub fn encode_batch(batch: &RecordBatch, max_event_time_ms: Option<i64>) -> Result<RecordBlock> {
     if batch.num_rows() == 0 {
         return Err(Error::invalid("a block needs at least one row"));
@@ -88,10 +89,10 @@ pub fn encode_batch(batch: &RecordBatch, max_event_time_ms: Option<i64>) -> Resu
     Ok(RecordBlock::from_checked_parts(RecordFormat::Arrow, rows, max_event_time_ms, crc, payload))
 }
 
-/// The rows of a block, all columns or those of `projection`, in its order.
+/// Decodes the rows of a block. With a `projection`, returns only those columns, in that order.
 ///
 /// # Errors
-/// `MALFORMED_RECORD` if the payload does not fit the schema; `INVALID_ARGUMENT` for a block of bytes records.
+/// `MALFORMED_RECORD` if the payload does not match the schema; `INVALID_ARGUMENT` if the block is in the bytes format.
 pub fn decode_batch(block: &RecordBlock, schema: &SchemaRef, projection: Option<&[usize]>) -> Result<RecordBatch> {
     if block.format() != RecordFormat::Arrow {
         return Err(Error::invalid("the block holds bytes records, not Arrow rows"));
@@ -106,7 +107,7 @@ pub fn decode_batch(block: &RecordBlock, schema: &SchemaRef, projection: Option<
         let schema = SchemaRef::clone(schema);
         arrow_ipc::reader::read_record_batch(&body, batch, schema, &dictionaries, projection, &version)
     };
-    // Arrow's decoder asserts what it should check in a message from a peer.
+    // Arrow's decoder panics on some malformed messages, and this message comes from a peer.
     match std::panic::catch_unwind(AssertUnwindSafe(decode)) {
         Ok(Ok(batch)) => Ok(batch),
         Ok(Err(error)) => Err(malformed("the rows do not match the stream's schema").with_detail(error.to_string())),
@@ -122,7 +123,7 @@ pub fn check_rows(block: &RecordBlock, schema: &SchemaRef) -> Result<()> {
     decode_batch(block, schema, None).map(drop)
 }
 
-/// Number of rows of an encoded batch.
+/// Returns the row count of an encoded batch, after checking that its buffers are within the message body.
 pub(crate) fn row_count(payload: &Bytes) -> Result<u32> {
     let (metadata, body) = split(payload)?;
     let message = arrow_ipc::root_as_message(metadata).map_err(|error| malformed(error.to_string()))?;
@@ -142,7 +143,7 @@ pub(crate) fn row_count(payload: &Bytes) -> Result<u32> {
     u32::try_from(batch.length()).map_err(|_| malformed("the message's row count is invalid"))
 }
 
-/// The metadata, and where the body begins.
+/// Returns the metadata of an encapsulated message and the offset of its body.
 fn split(payload: &[u8]) -> Result<(&[u8], usize)> {
     let [m0, m1, m2, m3, l0, l1, l2, l3, rest @ ..] = payload else {
         return Err(malformed("the message is too short"));

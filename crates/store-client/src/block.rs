@@ -1,10 +1,10 @@
-//! Blocks of records: the unit that is appended, stored, and read.
+//! Record blocks, the unit in which records are appended, stored and read.
 //!
 //! A block of the `bytes` format is columnar: fixed-width event times and end positions come first, then all keys, then
-//! all values, each back to back. Reading a record is two loads and a slice, nothing is allocated per record, and all
-//! values of a block are one contiguous slice. `docs/internals/stream-store-format.md` gives the layout.
+//! all values. Reading a record takes two loads and a slice, without allocation, and the values of a block form one
+//! contiguous slice. `docs/internals/stream-store-format.md` specifies the layout.
 //!
-//! A block in memory has been checked: its checksum, its counts and its positions. Only then does it exist.
+//! Invariant: a block is constructed only after its checksum, counts and positions are known to be valid.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use weir_types::store::RecordFormat;
@@ -17,10 +17,10 @@ const FLAG_SPARSE_KEYS: u8 = 2;
 const FLAG_TIMES: u8 = 4;
 const NO_TIME: i64 = i64::MIN;
 
-/// The largest block that a store takes, in bytes of payload.
+/// The maximum payload size of a block that the store accepts, in bytes.
 pub const MAX_BLOCK_BYTES: usize = 8 << 20;
 
-/// A checked block of records; cheap to clone.
+/// A validated block of records. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordBlock {
     format: RecordFormat,
@@ -31,10 +31,11 @@ pub struct RecordBlock {
 }
 
 impl RecordBlock {
-    /// Checks a block that came from a peer: checksum, record count, positions.
+    /// Validates the checksum, record count and positions of a block received from a peer.
     ///
     /// # Errors
-    /// `CORRUPT` if the checksum does not match, `MALFORMED_RECORD` if the payload is not such a block.
+    /// `CORRUPT` if the checksum does not match; `MALFORMED_RECORD` if the payload does not match the format or record
+    /// count.
     pub fn check(
         format: RecordFormat,
         record_count: u32,
@@ -59,7 +60,7 @@ impl RecordBlock {
         Ok(Self { format, record_count, max_event_time_ms, crc, payload })
     }
 
-    /// A block whose bytes this process made or has checked already.
+    /// Creates a block from bytes that this process has produced or already validated.
     pub(crate) fn from_checked_parts(
         format: RecordFormat,
         record_count: u32,
@@ -70,7 +71,7 @@ impl RecordBlock {
         Self { format, record_count, max_event_time_ms, crc, payload }
     }
 
-    /// How the payload is encoded.
+    /// Returns the payload's encoding.
     pub fn format(&self) -> RecordFormat {
         self.format
     }
@@ -80,7 +81,7 @@ impl RecordBlock {
         self.record_count
     }
 
-    /// The greatest event time of its records, if any has one.
+    /// Returns the maximum event time of the records, or `None` if no record has one.
     pub fn max_event_time_ms(&self) -> Option<i64> {
         self.max_event_time_ms
     }
@@ -95,10 +96,10 @@ impl RecordBlock {
         &self.payload
     }
 
-    /// The records of a block of the `bytes` format, borrowed from it.
+    /// Returns a borrowed view of the records of a block in the `bytes` format.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a block of Arrow rows; `MALFORMED_RECORD` if the producer wrote nonsense.
+    /// `INVALID_ARGUMENT` for a block of Arrow rows; `MALFORMED_RECORD` if the producer wrote a malformed payload.
     pub fn records(&self) -> Result<Records<'_>> {
         match self.format {
             RecordFormat::Bytes => Records::parse(&self.payload),
@@ -111,15 +112,15 @@ impl RecordBlock {
 /// One record, borrowed from its block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Its key.
+    /// The record's key, if it has one.
     pub key: Option<&'a [u8]>,
-    /// Its value.
+    /// The record's value.
     pub value: &'a [u8],
-    /// Its event time in milliseconds since the epoch.
+    /// The event time in milliseconds since the Unix epoch.
     pub event_time_ms: Option<i64>,
 }
 
-/// The records of a block of the `bytes` format: random access without copying.
+/// A zero-copy, random-access view of the records of a block in the `bytes` format.
 #[derive(Clone, Copy, Debug)]
 pub struct Records<'a> {
     times: Option<&'a [[u8; 8]]>,
@@ -161,7 +162,7 @@ impl<'a> Records<'a> {
         self.value_ends.len()
     }
 
-    /// Whether there are none, which a checked block never has.
+    /// Returns whether there are no records. This is never true for a validated block.
     pub fn is_empty(&self) -> bool {
         self.value_ends.is_empty()
     }
@@ -189,19 +190,19 @@ impl<'a> Records<'a> {
         (time != NO_TIME).then_some(time)
     }
 
-    /// Where the value of the record at `index` lies in [`Records::values`].
+    /// Returns the byte range in [`Records::values`] of the value of the record at `index`.
     pub fn value_range(&self, index: usize) -> Option<std::ops::Range<usize>> {
         let end = u32::from_le_bytes(*self.value_ends.get(index)?) as usize;
         let start = index.checked_sub(1).map_or(0, |before| u32::from_le_bytes(self.value_ends[before]) as usize);
         Some(start..end)
     }
 
-    /// All values, back to back.
+    /// Returns the concatenated values of all records.
     pub fn values(&self) -> &'a [u8] {
         self.values
     }
 
-    /// The records of `range`, in order.
+    /// Iterates over the records in `range`, in order.
     pub fn iter_range(self, range: std::ops::Range<usize>) -> impl ExactSizeIterator<Item = Record<'a>> + use<'a> {
         let range = range.start.min(self.len())..range.end.min(self.len());
         range.map(move |index| {
@@ -210,7 +211,7 @@ impl<'a> Records<'a> {
         })
     }
 
-    /// All records, in order.
+    /// Iterates over all records, in order.
     pub fn iter(self) -> impl ExactSizeIterator<Item = Record<'a>> + use<'a> {
         self.iter_range(0..self.len())
     }
@@ -261,8 +262,8 @@ impl RecordBlockBuilder {
     /// Adds a record.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the block would exceed [`MAX_BLOCK_BYTES`]; the block is unchanged then, so that a caller
-    /// may finish it and try again. A record that fails with an empty block is too large.
+    /// `INVALID_ARGUMENT` if the block would exceed [`MAX_BLOCK_BYTES`]. The builder is unchanged, so the caller can
+    /// finish the block and retry. If the builder is empty, the record itself is too large.
     pub fn push(&mut self, key: Option<&[u8]>, value: &[u8], event_time_ms: Option<i64>) -> Result<()> {
         let key_bytes = key.unwrap_or_default();
         if self.encoded_len() + key_bytes.len() + value.len() + 17 > MAX_BLOCK_BYTES {
@@ -293,17 +294,17 @@ impl RecordBlockBuilder {
         self.value_ends.len()
     }
 
-    /// Whether nothing was added yet.
+    /// Returns whether the builder has no records.
     pub fn is_empty(&self) -> bool {
         self.value_ends.is_empty()
     }
 
-    /// An upper bound of the encoded length so far.
+    /// Returns an upper bound on the encoded size of the records added so far.
     pub fn encoded_len(&self) -> usize {
         HEADER_LEN + self.keys.len() + self.values.len() + self.value_ends.len() * 16 + self.key_bits.len()
     }
 
-    /// Encodes what was added and begins anew. An empty block may not be appended.
+    /// Encodes the added records as a block and resets the builder. An empty block must not be appended to a stream.
     pub fn finish(&mut self) -> RecordBlock {
         let count = self.value_ends.len();
         let mut flags = 0;

@@ -1,4 +1,4 @@
-//! The connection to a store, and the calls about streams, their pins and their blocks.
+//! The connection to a stream store, and the RPCs for streams, pins and single appends.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,12 +32,12 @@ use crate::wire::{
     CLUSTER_HEADER, CONNECTION_WINDOW_BYTES, MAX_MESSAGE_BYTES, STORE_HEADER, STREAM_WINDOW_BYTES, TERM_HEADER,
 };
 
-/// Short calls are answered within this time or fail with `TIMEOUT`.
+/// The deadline for short calls, after which they fail with `TIMEOUT`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// No stream can have this scope: all that is asked for is an answer.
+/// A scope that no stream can have. Listing it probes the store without returning any streams.
 const NO_SCOPE: &str = ".ready";
 
-/// A connection to a store, made when it is first used.
+/// A client of a stream store. It connects on first use.
 #[derive(Clone, Debug)]
 pub struct StoreClient {
     dial: Dial,
@@ -45,11 +45,11 @@ pub struct StoreClient {
     pub(crate) authority: Authority,
 }
 
-/// In whose name calls are made, and for which store: metadata that the store looks at.
+/// Request metadata that identifies the calling leader and the expected store. The store checks it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Authority(Vec<(&'static str, AsciiMetadataValue)>);
 
-/// A channel whose calls say so.
+/// A channel that attaches the [`Authority`] metadata to every call.
 pub(crate) type Calls = InterceptedService<Channel, Authority>;
 
 impl Interceptor for Authority {
@@ -62,9 +62,9 @@ impl Interceptor for Authority {
 }
 
 impl StoreClient {
-    /// A client for the store at `address`: `host:port`, or a URI.
+    /// Creates a client for the store at `address`, which is `host:port` or a URI.
     ///
-    /// Nothing is connected yet, but this must be called within a tokio runtime.
+    /// The client connects lazily, but must be created within a tokio runtime.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the address is malformed.
@@ -72,7 +72,7 @@ impl StoreClient {
         Self::connect_as(address, Credentials::own())
     }
 
-    /// The same with other credentials than those of this process.
+    /// Like [`StoreClient::connect`], but uses `credentials` instead of the credentials of this process.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the address is malformed.
@@ -84,7 +84,8 @@ impl StoreClient {
         Ok(Self { channel: dial.lazy(), dial, authority: Authority::default() })
     }
 
-    /// A client for the streams of a job: see [`StoreClient::connect`] and [`StoreClient::only`].
+    /// Creates a client for the store that holds a job's streams. See [`StoreClient::connect`] and
+    /// [`StoreClient::only`].
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the address is malformed.
@@ -96,26 +97,26 @@ impl StoreClient {
         Self::connect_as(&address.address, credentials)?.only(address.id.as_ref())
     }
 
-    /// A client for this store only: another one that answers in its place refuses every call as `UNAVAILABLE`. One that was
-    /// started where nothing is mounted has no streams, and that says nothing of the streams of another. With none, whichever
-    /// store answers is right.
+    /// Returns a client that is bound to the id `store`. Any other store at the same address rejects its calls with
+    /// `UNAVAILABLE`. Otherwise, a store that was started without its volume mounted would make all streams appear
+    /// deleted. `None` adds no restriction.
     ///
     /// # Errors
-    /// None for an id that is valid; the check of the metadata is passed on.
+    /// Fails if the id cannot be sent as request metadata, which never happens for a valid id.
     pub fn only(&self, store: Option<&StoreId>) -> Result<Self> {
         self.saying(store.map(|store| (STORE_HEADER, store.to_string())))
     }
 
-    /// A client whose commands are those of a cluster's leader: the store refuses them as `FENCED` once it has taken one of a
-    /// leader of a higher term.
+    /// Returns a client that sends commands as the leader of `cluster` in `term`. The store rejects them with `FENCED`
+    /// once it has accepted a command with a higher term.
     ///
     /// # Errors
-    /// None for an id that is valid; the check of the metadata is passed on.
+    /// Fails if the id cannot be sent as request metadata, which never happens for a valid id.
     pub fn leading(&self, cluster: &ClusterId, term: Term) -> Result<Self> {
         self.saying([(CLUSTER_HEADER, cluster.to_string()), (TERM_HEADER, term.0.to_string())])
     }
 
-    /// A client that says more with every call; what is said last under a name counts.
+    /// Returns a client that adds `more` to the metadata of every call. The last value for a name wins.
     fn saying(&self, more: impl IntoIterator<Item = (&'static str, String)>) -> Result<Self> {
         let mut client = self.clone();
         for (name, text) in more {
@@ -127,7 +128,7 @@ impl StoreClient {
         Ok(client)
     }
 
-    /// A client with a connection of its own, so that bulk data on one does not hold up the other.
+    /// Returns a client with its own connection, so that bulk data on one connection does not delay calls on the other.
     pub(crate) fn separate(&self) -> Self {
         Self { channel: self.dial.lazy(), ..self.clone() }
     }
@@ -138,16 +139,16 @@ impl StoreClient {
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    /// Tells the store who may come in, as a leading JobManager does.
+    /// Sends the store the keyring with which it authenticates clients. The leading JobManager calls this.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED` for others; `FENCED`, `UNAVAILABLE`.
+    /// `PERMISSION_DENIED` for other callers; `FENCED`, `UNAVAILABLE`.
     pub async fn set_keyring(&self, json: String) -> Result<()> {
         let mut keyrings = KeyringsClient::new(Calls::new(self.channel.clone(), self.authority.clone()));
         call(keyrings.set_keyring(Keyring { json })).await.map(drop)
     }
 
-    /// Waits until the store answers, for `patience` at most.
+    /// Waits up to `patience` for the store to respond.
     ///
     /// # Errors
     /// `UNAVAILABLE` if it does not.
@@ -164,7 +165,7 @@ impl StoreClient {
         }
     }
 
-    /// Makes a stream. With `if_not_exists`, one that was made with the same options is fine.
+    /// Creates a stream. With `if_not_exists`, also succeeds if the stream already exists with the same options.
     ///
     /// # Errors
     /// `ALREADY_EXISTS`, `INVALID_ARGUMENT`.
@@ -179,16 +180,16 @@ impl StoreClient {
         call(self.streams().create_stream(request)).await?.try_into()
     }
 
-    /// Deletes a stream with everything in it.
+    /// Deletes a stream and all its data.
     ///
     /// # Errors
-    /// `NOT_FOUND`; `FAILED_PRECONDITION` if pins or groups hold it and `force` is not given.
+    /// `NOT_FOUND`; `FAILED_PRECONDITION` if the stream has pins or reader groups and `force` is not set.
     pub async fn delete_stream(&self, name: &StreamName, force: bool) -> Result<()> {
         let request = pb::DeleteStreamRequest { stream: name.to_string(), force };
         call(self.streams().delete_stream(request)).await.map(drop)
     }
 
-    /// All streams, or those of one scope; one that the store could not open is its error.
+    /// Lists all streams, or those in `scope`. A stream that the store could not open is listed with its error.
     ///
     /// # Errors
     /// `UNAVAILABLE`.
@@ -199,7 +200,7 @@ impl StoreClient {
         )
     }
 
-    /// Which store answers; none, if it is of an older build or has no id.
+    /// Returns the store's id, or `None` if the store runs an older release or has no id.
     ///
     /// # Errors
     /// `UNAVAILABLE`.
@@ -208,7 +209,7 @@ impl StoreClient {
         call(self.streams().list_streams(nothing)).await?.store.map(StoreId::new).transpose()
     }
 
-    /// One stream, with the head and end of every partition as of now.
+    /// Describes a stream, including the current head and end of every partition.
     ///
     /// # Errors
     /// `NOT_FOUND`.
@@ -216,12 +217,13 @@ impl StoreClient {
         call(self.streams().describe_stream(stream_ref(name))).await?.try_into()
     }
 
-    /// Appends one block and waits until it is durable. For more than a few blocks use a [`Producer`](crate::Producer): it batches,
-    /// keeps several blocks under way, and retries.
+    /// Appends one block and waits until it is durable. For more than a few blocks, use a
+    /// [`Producer`](crate::Producer), which batches, keeps several blocks in flight, and retries.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if the connection was lost: without a stamp the block may or may not have been appended then, with
-    /// one it can be sent again. `SEQUENCE_GAP`, `FENCED`, `RESOURCE_EXHAUSTED` (full disk), `NOT_FOUND`.
+    /// - `UNAVAILABLE` if the connection was lost. The block may or may not have been appended, and is safe to resend
+    ///   only if it has a producer stamp.
+    /// - `SEQUENCE_GAP`, `FENCED`, `RESOURCE_EXHAUSTED` (disk full), `NOT_FOUND`.
     pub async fn append(
         &self,
         name: &StreamName,
@@ -230,7 +232,7 @@ impl StoreClient {
         producer: Option<&ProducerStamp>,
     ) -> Result<Appended> {
         let (sender, requests) = mpsc::channel(1);
-        // There is room for one.
+        // Cannot fail: the channel has capacity for one request.
         let _ = sender.try_send(append_request(0, name, partition, block, producer));
         let mut replies = call(self.streams().append(ReceiverStream::new(requests))).await?;
         match replies.message().await.map_err(|status| from_status(&status))? {
@@ -239,46 +241,49 @@ impl StoreClient {
         }
     }
 
-    /// Makes everything before `cut` unreadable and frees whole segments; partitions that the cut leaves out stay.
+    /// Makes all records before `cut` unreadable and frees whole segments. Partitions that are not in the cut are
+    /// unchanged.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` naming the holders of pins in the way, unless `force` is given: then the report has them.
+    /// `FAILED_PRECONDITION` if pins block the truncation; the error names their holders. With `force`, the truncation
+    /// proceeds and the report lists them instead.
     pub async fn truncate(&self, name: &StreamName, cut: &StreamCut, force: bool) -> Result<TruncateReport> {
         let request = pb::TruncateRequest { stream: name.to_string(), cut: cut_to_pb(cut), force };
         call(self.streams().truncate(request)).await?.try_into()
     }
 
-    /// Fences off lower epochs of `producer` and of all producers whose names begin with it and a dot: once this has
-    /// returned, no partition of the stream takes their appends any more.
+    /// Fences all epochs below `epoch` of `producer` and of every producer whose name starts with `<producer>.`. After
+    /// this returns, no partition of the stream accepts their appends.
     ///
     /// # Errors
-    /// `FENCED` if a higher epoch was fenced for; `NOT_FOUND`, `UNAVAILABLE`.
+    /// `FENCED` if a fence with a higher epoch exists; `NOT_FOUND`, `UNAVAILABLE`.
     pub async fn fence_producers(&self, name: &StreamName, producer: &ProducerId, epoch: Epoch) -> Result<()> {
         let request =
             pb::FenceProducersRequest { stream: name.to_string(), producer: producer.to_string(), epoch: epoch.0 };
         call(self.streams().fence_producers(request)).await.map(drop)
     }
 
-    /// Holds the stream at `cut` until [`StoreClient::unpin`]. A holder has one pin per stream; pinning again moves it.
+    /// Retains the records from `cut` onwards until [`StoreClient::unpin`] is called. A holder has one pin per stream,
+    /// so pinning again moves it.
     ///
     /// # Errors
-    /// `OFFSET_TRUNCATED` if the cut lies before the head, `INVALID_ARGUMENT` if past the end, `NOT_FOUND`.
+    /// `OFFSET_TRUNCATED` if the cut is before the head; `INVALID_ARGUMENT` if it is past the end; `NOT_FOUND`.
     pub async fn pin(&self, name: &StreamName, holder: &PinHolder, cut: &StreamCut) -> Result<Pin> {
         let request =
             pb::CreatePinRequest { stream: name.to_string(), holder: holder.to_string(), cut: cut_to_pb(cut) };
         call(self.streams().create_pin(request)).await?.try_into()
     }
 
-    /// Drops the holder's pin; none is fine.
+    /// Removes the holder's pin. Succeeds if there is none.
     ///
     /// # Errors
-    /// `NOT_FOUND` for the stream.
+    /// `NOT_FOUND` if the stream does not exist.
     pub async fn unpin(&self, name: &StreamName, holder: &PinHolder) -> Result<()> {
         let request = pb::DeletePinRequest { stream: name.to_string(), holder: holder.to_string() };
         call(self.streams().delete_pin(request)).await.map(drop)
     }
 
-    /// The stream's pins, by holder.
+    /// Lists the stream's pins, ordered by holder.
     ///
     /// # Errors
     /// `NOT_FOUND`.
@@ -286,7 +291,7 @@ impl StoreClient {
         Ok(self.holds(name).await?.into_iter().map(|(pin, _)| pin).collect())
     }
 
-    /// The stream's pins, by holder, with what each keeps from being deleted.
+    /// Lists the stream's pins, ordered by holder, with the amount of data that each one retains.
     ///
     /// # Errors
     /// `NOT_FOUND`.
@@ -298,10 +303,10 @@ impl StoreClient {
         pins.into_iter().zip(holds).map(|(pin, hold)| Ok((pin.try_into()?, hold))).collect()
     }
 
-    /// Pins of all streams that forced truncations have passed and whose holders have not dropped them.
+    /// Lists the pins in all streams that a forced truncation has broken and that their holders have not removed.
     ///
     /// # Errors
-    /// If the store does not answer.
+    /// Fails if the store does not respond.
     pub async fn broken_pins(&self) -> Result<Vec<(StreamName, Pin)>> {
         let reply = listed(
             self.streams().list_broken_pins_in_parts(pb::Empty {}),
@@ -320,7 +325,8 @@ pub(crate) fn stream_ref(name: &StreamName) -> pb::StreamRef {
     pb::StreamRef { stream: name.to_string() }
 }
 
-/// A list that may be longer than a message; a store of an earlier release has all of it in one. Boxed, as two calls are large.
+/// Fetches a list that may exceed the message size limit, using the streaming call `in_parts`. Falls back to the unary
+/// call `whole` for a store of an earlier release. The future is boxed because the two calls make it large.
 pub(crate) fn listed<'a, L: List + Send + 'a>(
     in_parts: impl Future<Output = Result<tonic::Response<Streaming<L>>, tonic::Status>> + Send + 'a,
     whole: impl Future<Output = Result<tonic::Response<L>, tonic::Status>> + Send + 'a,
@@ -341,7 +347,7 @@ pub(crate) fn listed<'a, L: List + Send + 'a>(
     }))
 }
 
-/// One short call: its answer, or the error that the store meant.
+/// Awaits a short call with a timeout, and converts a gRPC status back into the store's error.
 pub(crate) async fn call<T>(response: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> Result<T> {
     match tokio::time::timeout(CALL_TIMEOUT, response).await {
         Ok(Ok(response)) => Ok(response.into_inner()),

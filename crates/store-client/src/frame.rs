@@ -1,10 +1,11 @@
-//! Frames: how a block of records lies in a segment file, and how it travels to readers, unchanged.
+//! Frames, the format in which record blocks are stored in segment files and sent unchanged to readers.
 //!
-//! A frame's header has a CRC32C of its own and holds the payload's, so that every bit of a frame is covered; the
-//! padding that rounds it up to eight bytes must be zero. `docs/internals/stream-store-format.md` gives the layout. The producer's
-//! stamp and the kind are in the header so that recovery, idempotence and transactions need headers only.
+//! A frame header contains one CRC32C for itself and one for the payload, and the padding to a multiple of eight bytes
+//! must be zero, so every bit of a frame is verified. `docs/internals/stream-store-format.md` specifies the layout. The
+//! header includes the producer stamp and the frame kind, so recovery, idempotence and transactions only need to read
+//! headers.
 //!
-//! A marker is a frame without records: it says in one partition how a transaction ended.
+//! A marker is a frame without records. It stores the outcome of a transaction in one partition.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use weir_types::ids::{Epoch, ProducerId, TransactionNumber};
@@ -18,26 +19,26 @@ use crate::block::RecordBlock;
 pub const FRAME_MAGIC: u32 = u32::from_le_bytes(*b"WFR1");
 /// Length of a header without the producer's name.
 pub const FIXED_HEADER_LEN: usize = 72;
-/// Length of a transaction's number, which follows the fixed part in frames that belong to one.
+/// The length of the transaction number, which follows the fixed header in transactional frames and markers.
 const TRANSACTION_LEN: usize = 8;
-/// No header is longer: a name has at most 128 characters.
+/// The maximum length of a header. A producer name has at most 128 characters.
 pub const MAX_HEADER_LEN: usize = FIXED_HEADER_LEN + TRANSACTION_LEN + 128;
 const CRC_FROM: usize = 8;
 const NO_EVENT_TIME: i64 = i64::MIN;
 
-/// What a frame is for. Readers refuse kinds that they do not know: nothing is skipped silently.
+/// The kind of a frame with non-transactional records. Readers reject unknown kinds instead of silently skipping them.
 const KIND_DATA: u8 = 0;
-/// Records of a transaction.
+/// The kind of a frame with transactional records.
 const KIND_TRANSACTION: u8 = 1;
 const KIND_COMMIT: u8 = 2;
 const KIND_ABORT: u8 = 3;
 
-/// How a transaction ended in one partition.
+/// The outcome of a transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
-    /// Which transaction.
+    /// The transaction's number.
     pub transaction: TransactionNumber,
-    /// Whether it was committed; aborted otherwise.
+    /// `true` if the transaction was committed, `false` if it was aborted.
     pub committed: bool,
 }
 
@@ -46,38 +47,39 @@ pub struct Marker {
 pub struct FrameHeader {
     /// Offset of the first record.
     pub base_offset: Offset,
-    /// Number of records, at least one; none in a marker.
+    /// The number of records: zero in a marker, and at least one otherwise.
     pub record_count: u32,
-    /// How the payload is encoded.
+    /// The payload's encoding.
     pub format: RecordFormat,
     /// Length of the payload.
     pub payload_len: u32,
     /// CRC32C of the payload.
     pub payload_crc: u32,
-    /// The greatest event time of its records.
+    /// The maximum event time of the frame's records.
     pub max_event_time_ms: Option<i64>,
-    /// When the store took it.
+    /// The time at which the store appended the frame.
     pub appended_at: Millis,
-    /// So many bytes right before the frame had not been fsynced when it was written: a crash of the machine may take them
-    /// and leave the frame.
+    /// The number of bytes immediately before the frame that had not been fsynced when it was written. A machine crash
+    /// can lose these bytes while the frame survives.
     pub unsynced_before: u32,
-    /// Which producer appended it, if an idempotent one did, and within which transaction.
+    /// The stamp of the idempotent producer that appended the frame, if any. It includes the transaction.
     pub producer: Option<ProducerStamp>,
-    /// Set in a marker, which has nothing else but its time and place.
+    /// The transaction outcome, if the frame is a marker. Apart from this, a marker has only a timestamp and a
+    /// position.
     pub marker: Option<Marker>,
 }
 
-/// What is wrong with bytes that should be a frame.
+/// The reason why bytes could not be parsed as a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FrameProblem {
-    /// The bytes end before the frame does; the frame needs this many.
+    /// The input is truncated. The value is the number of bytes required.
     Incomplete(usize),
-    /// The bytes are not what was written.
+    /// The bytes are corrupt.
     Damaged(&'static str),
 }
 
 impl FrameHeader {
-    /// A header for `block` at `base_offset`.
+    /// Creates the header for `block` at `base_offset`.
     pub fn new(block: &RecordBlock, base_offset: Offset, now: Millis, producer: Option<ProducerStamp>) -> Self {
         Self {
             base_offset,
@@ -93,7 +95,7 @@ impl FrameHeader {
         }
     }
 
-    /// A marker's frame at the end of a log, after the last record.
+    /// Creates the header of a marker at `end`, the offset after the log's last record.
     pub fn of_marker(marker: Marker, end: Offset, now: Millis) -> Self {
         Self {
             base_offset: end,
@@ -109,7 +111,7 @@ impl FrameHeader {
         }
     }
 
-    /// The transaction that the frame's records belong to, if they do to one.
+    /// Returns the transaction that the frame's records belong to, if any.
     pub fn transaction(&self) -> Option<TransactionNumber> {
         self.producer.as_ref().and_then(|stamp| stamp.transaction)
     }
@@ -128,10 +130,10 @@ impl FrameHeader {
         self.base_offset.plus(u64::from(self.record_count))
     }
 
-    /// How much of the log had been fsynced when the frame was written at `position`, as far as it says.
+    /// Returns how many bytes of the log are known to have been fsynced when this frame was written at `position`.
     pub fn synced_before(&self, position: u64) -> u64 {
         match self.unsynced_before {
-            // There were more than it can say.
+            // The count saturated, so nothing is known to be synced.
             u32::MAX => 0,
             unsynced => position.saturating_sub(u64::from(unsynced)),
         }
@@ -148,7 +150,7 @@ impl FrameHeader {
         self.header_len() + (self.payload_len as usize).next_multiple_of(8)
     }
 
-    /// Zero bytes after the payload.
+    /// Returns the number of padding bytes after the payload.
     pub fn padding_len(&self) -> usize {
         (self.payload_len as usize).next_multiple_of(8) - self.payload_len as usize
     }
@@ -190,7 +192,7 @@ impl FrameHeader {
     /// Reads and checks the header at the beginning of `bytes`.
     pub fn parse(bytes: &[u8]) -> Result<Self, FrameProblem> {
         let Some(fixed) = bytes.first_chunk::<FIXED_HEADER_LEN>() else {
-            // A wrong start is damage even where the rest is missing.
+            // A wrong magic number indicates corruption even if the rest of the header is missing.
             let magic = FRAME_MAGIC.to_le_bytes();
             let known = bytes.len().min(magic.len());
             return Err(match bytes[..known] == magic[..known] {
@@ -287,7 +289,8 @@ impl FrameHeader {
         Ok(header)
     }
 
-    /// The block of the frame that begins at `bytes`, which [`FrameHeader::parse_frame`] has checked; shares memory.
+    /// Returns the block of the frame at the start of `bytes`, without copying. [`FrameHeader::parse_frame`] must have
+    /// validated the frame.
     pub fn block(&self, bytes: &Bytes) -> RecordBlock {
         let payload = bytes.slice(self.header_len()..self.header_len() + self.payload_len as usize);
         RecordBlock::from_checked_parts(

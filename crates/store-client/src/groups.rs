@@ -1,4 +1,4 @@
-//! Reader groups over gRPC, and watching them.
+//! The gRPC calls that manage and watch reader groups.
 
 use std::collections::BTreeMap;
 
@@ -16,30 +16,32 @@ use weir_types::{Error, Result};
 use crate::client::{Calls, StoreClient, call, listed};
 use crate::wire::MAX_MESSAGE_BYTES;
 
-/// Pushes a reader's view: at once, and after every change. Ends with an error: `FENCED` when the registration is over,
-/// `UNAVAILABLE` when the store was lost (watch again then; views are whole, nothing is missed).
+/// A subscription to a reader's view of its group. The store sends the view immediately and after every change.
+///
+/// The watch always ends with an error: `FENCED` if the reader's registration has ended, or `UNAVAILABLE` if the
+/// connection was lost. In the latter case, start a new watch; each view is complete, so nothing is missed.
 #[derive(Debug)]
 pub struct MemberWatch(Streaming<pb::MemberView>);
 
 impl MemberWatch {
-    /// The next view. May be cancelled without losing anything.
+    /// Waits for the next view. Cancel safe.
     ///
     /// # Errors
-    /// `FENCED`, `NOT_FOUND` when the group was deleted, `UNAVAILABLE`.
+    /// `FENCED`; `NOT_FOUND` if the group was deleted; `UNAVAILABLE`.
     pub async fn next(&mut self) -> Result<MemberView> {
         next(&mut self.0).await?.try_into()
     }
 }
 
-/// Pushes a group: at once, and after every change.
+/// A subscription to a group's state. The store sends the state immediately and after every change.
 #[derive(Debug)]
 pub struct GroupWatch(Streaming<pb::GroupInfo>);
 
 impl GroupWatch {
-    /// The group as it stands now. May be cancelled without losing anything.
+    /// Waits for the next update and returns the group's state. Cancel safe.
     ///
     /// # Errors
-    /// `NOT_FOUND` when the group was deleted, `UNAVAILABLE`.
+    /// `NOT_FOUND` if the group was deleted; `UNAVAILABLE`.
     pub async fn next(&mut self) -> Result<GroupInfo> {
         next(&mut self.0).await?.try_into()
     }
@@ -50,39 +52,41 @@ async fn next<T>(pushed: &mut Streaming<T>) -> Result<T> {
     message.ok_or_else(|| Error::unavailable("the store ended the watch"))
 }
 
-/// Reader groups.
+/// Calls for reader groups.
 ///
-/// **Free readers** join, heartbeat well within the lease (a third of it), release what their view says is `revoking`,
-/// acknowledge the `checkpoints` of their view with their positions, and leave. **A job** creates a managed group,
-/// assigns partitions once per attempt, starts and acknowledges checkpoints, commits positions when a snapshot has
-/// completed, and releases what was superseded.
+/// A **free reader** is one that no job manages. It joins a group, sends a heartbeat every third of the lease, releases
+/// the partitions that its view lists as `revoking`, acknowledges the view's `checkpoints` with its positions, and
+/// finally leaves.
+///
+/// A **job** creates a managed group, assigns partitions once per attempt, starts and acknowledges checkpoints, commits
+/// positions when a snapshot has completed, and releases superseded checkpoints.
 impl StoreClient {
     fn groups(&self) -> GroupsClient<Calls> {
         GroupsClient::new(Calls::new(self.channel.clone(), self.authority.clone()))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    /// Makes a group. If there is one of this name for the same stream and, if managed, the same job, it is returned
-    /// as it stands: its limits and positions stay.
+    /// Creates a group. If a group with this name exists for the same stream (and the same job, if it is managed),
+    /// returns it with its limits and positions unchanged.
     ///
     /// # Errors
-    /// `GROUP_IN_USE` if it belongs to another job, `ALREADY_EXISTS`, `NOT_FOUND` for the stream, `OFFSET_TRUNCATED`
-    /// for a start before the head.
+    /// `GROUP_IN_USE` if the group belongs to another job; `ALREADY_EXISTS`; `NOT_FOUND` if the stream does not exist;
+    /// `OFFSET_TRUNCATED` if the start position is before the head.
     pub async fn create_group(&self, spec: &GroupSpec) -> Result<GroupInfo> {
         call(self.groups().create_group(pb::GroupSpec::from(spec))).await?.try_into()
     }
 
-    /// Deletes a group. Pins on the stream stay.
+    /// Deletes a group. The stream's pins are not affected.
     ///
     /// # Errors
-    /// `NOT_FOUND`; unless forced, `GROUP_IN_USE` if it belongs to another job than `job`, and `FAILED_PRECONDITION`
-    /// if it has readers.
+    /// `NOT_FOUND`. Without `force`, also `GROUP_IN_USE` if the group belongs to a job other than `job`, and
+    /// `FAILED_PRECONDITION` if it has readers.
     pub async fn delete_group(&self, group: &GroupName, job: Option<&JobId>, force: bool) -> Result<()> {
         let request = pb::DeleteGroupRequest { group: group.to_string(), job: job.map(ToString::to_string), force };
         call(self.groups().delete_group(request)).await.map(drop)
     }
 
-    /// All groups, or those that read one stream.
+    /// Lists all groups, or those that read `stream`.
     ///
     /// # Errors
     /// `UNAVAILABLE`.
@@ -93,7 +97,7 @@ impl StoreClient {
         reply.groups.into_iter().map(TryInto::try_into).collect()
     }
 
-    /// One group.
+    /// Describes a group.
     ///
     /// # Errors
     /// `NOT_FOUND`.
@@ -101,20 +105,21 @@ impl StoreClient {
         call(self.groups().describe_group(pb::GroupRef { group: group.to_string() })).await?.try_into()
     }
 
-    /// A free reader joins; an older registration of the same name is fenced. The view's epoch goes with every further
-    /// command. Partitions may follow later, when others have released theirs: watch.
+    /// Adds a free reader to a group and fences any older registration with the same name. The reader must send the
+    /// returned view's epoch with every later command. It should watch its view, because it may receive partitions only
+    /// after other readers have released them.
     ///
     /// # Errors
-    /// `GROUP_IN_USE` for a job's group, `NOT_FOUND`.
+    /// `GROUP_IN_USE` if a job manages the group; `NOT_FOUND`.
     pub async fn join_group(&self, group: &GroupName, reader: &ReaderId) -> Result<MemberView> {
         let request = pb::JoinRequest { group: group.to_string(), reader: reader.to_string() };
         call(self.groups().join(request)).await?.try_into()
     }
 
-    /// A free reader leaves, with its positions in the partitions that it owns.
+    /// Removes a free reader from a group, and stores its final positions in the partitions that it owns.
     ///
     /// # Errors
-    /// `FENCED` if it is not a member under this epoch.
+    /// `FENCED` if the reader is not a member with this epoch.
     pub async fn leave_group(
         &self,
         group: &GroupName,
@@ -125,11 +130,11 @@ impl StoreClient {
         call(self.groups().leave(member(group, reader, epoch, positions))).await.map(drop)
     }
 
-    /// A free reader renews its lease and reports positions in partitions that it owns; they become durable.
+    /// Renews a free reader's lease and durably stores its positions in the partitions that it owns.
     ///
     /// # Errors
-    /// `FENCED`: the lease has expired, or somebody else has joined under the name. Join again.
-    /// `RESOURCE_EXHAUSTED`, `IO`: the positions could not be kept; the lease is renewed all the same.
+    /// - `FENCED` if the lease has expired or another reader has joined with the same name. The reader must join again.
+    /// - `RESOURCE_EXHAUSTED` or `IO` if the positions could not be stored. The lease is still renewed.
     pub async fn heartbeat(
         &self,
         group: &GroupName,
@@ -140,7 +145,7 @@ impl StoreClient {
         call(self.groups().heartbeat(member(group, reader, epoch, positions))).await?.try_into()
     }
 
-    /// A free reader gives partitions back: those of `positions`, at these positions.
+    /// Releases the partitions in `positions` from a free reader, at the given offsets.
     ///
     /// # Errors
     /// `FENCED`.
@@ -154,12 +159,14 @@ impl StoreClient {
         call(self.groups().release_partitions(member(group, reader, epoch, positions))).await?.try_into()
     }
 
-    /// The job divides its group's partitions among its readers, for a new attempt, and sets the positions of
-    /// `rewinds`. Readers of the attempt have its number as their epoch. Outstanding checkpoints of the job are
-    /// cancelled: offsets of two attempts do not make one. The same call again (a lost answer) changes nothing.
+    /// Assigns the partitions of a job's group to the readers of a new attempt, and sets the positions in `rewinds`.
+    /// The readers use the attempt number as their epoch. The job's outstanding checkpoints are cancelled, because a
+    /// checkpoint must not mix offsets from two attempts. The call is idempotent, so it can be retried after a lost
+    /// response.
     ///
     /// # Errors
-    /// `FENCED` for an attempt that is not newer, `GROUP_IN_USE`, `OFFSET_TRUNCATED` for a rewind before the head.
+    /// `FENCED` if the attempt is not newer than the current one; `GROUP_IN_USE`; `OFFSET_TRUNCATED` for a rewind to
+    /// before the head.
     pub async fn assign_partitions(
         &self,
         group: &GroupName,
@@ -182,13 +189,16 @@ impl StoreClient {
         call(self.groups().assign(request)).await?.try_into()
     }
 
-    /// Starts a checkpoint, or returns the one that has this id, whatever has become of it. Partitions without an owner
-    /// get their position at once. `deadline` is absolute; at it, the store drops the checkpoint if it has not
-    /// completed. `supersedes` are retained checkpoints that will be released once this one has completed: they do not
-    /// count against the limit of retained ones.
+    /// Starts a checkpoint, or returns the existing checkpoint with this id, in any state. The positions of partitions
+    /// without an owner are recorded immediately. The store drops the checkpoint if it has not completed by `deadline`,
+    /// which is an absolute time.
+    ///
+    /// `supersedes` lists retained checkpoints that will be released once this one has completed. They do not count
+    /// towards the limit on retained checkpoints.
     ///
     /// # Errors
-    /// `GROUP_LIMIT_EXCEEDED` with the blockers as facts, `GROUP_IN_USE`, `TIMEOUT` for a deadline in the past.
+    /// `GROUP_LIMIT_EXCEEDED`, with the blocking checkpoints in the error's facts; `GROUP_IN_USE`; `TIMEOUT` if the
+    /// deadline has passed.
     pub async fn start_checkpoint(
         &self,
         group: &GroupName,
@@ -207,11 +217,11 @@ impl StoreClient {
         call(self.groups().start_checkpoint(request)).await?.try_into()
     }
 
-    /// Gives a checkpoint the offsets of partitions: a reader those it owns, the job any. It completes when all have
-    /// one. Repetitions are fine.
+    /// Reports partition offsets for a checkpoint. A reader can report the partitions that it owns, and the job can
+    /// report any. The checkpoint completes when every partition has an offset. The call is idempotent.
     ///
     /// # Errors
-    /// `FENCED` for an older epoch or attempt, and once the checkpoint has ended without completing; `NOT_FOUND`.
+    /// `FENCED` for a stale epoch or attempt, or if the checkpoint has ended without completing; `NOT_FOUND`.
     pub async fn ack_checkpoint(
         &self,
         group: &GroupName,
@@ -228,10 +238,11 @@ impl StoreClient {
         call(self.groups().ack_checkpoint(request)).await?.try_into()
     }
 
-    /// Drops an outstanding checkpoint; one that has been dropped already is fine. A job's needs its `job`.
+    /// Cancels an outstanding checkpoint. Succeeds if it was already dropped. For a job's checkpoint, `job` must name
+    /// that job.
     ///
     /// # Errors
-    /// `NOT_FOUND`, `GROUP_IN_USE`, `FAILED_PRECONDITION` if it has completed.
+    /// `NOT_FOUND`; `GROUP_IN_USE`; `FAILED_PRECONDITION` if the checkpoint has completed.
     pub async fn cancel_checkpoint(
         &self,
         group: &GroupName,
@@ -241,10 +252,11 @@ impl StoreClient {
         call(self.groups().cancel_checkpoint(end(group, id, job))).await?.try_into()
     }
 
-    /// No longer keeps a completed checkpoint; one that has ended otherwise is fine. A job's needs its `job`.
+    /// Stops retaining a completed checkpoint. Succeeds if the checkpoint has ended in another way. For a job's
+    /// checkpoint, `job` must name that job.
     ///
     /// # Errors
-    /// `NOT_FOUND`, `GROUP_IN_USE`, `FAILED_PRECONDITION` if it is outstanding.
+    /// `NOT_FOUND`; `GROUP_IN_USE`; `FAILED_PRECONDITION` if the checkpoint is outstanding.
     pub async fn release_checkpoint(
         &self,
         group: &GroupName,
@@ -254,10 +266,11 @@ impl StoreClient {
         call(self.groups().release_checkpoint(end(group, id, job))).await?.try_into()
     }
 
-    /// Sets positions: a reader those of its partitions, the job any. A job does this when a snapshot has completed.
+    /// Commits positions. A reader can commit the partitions that it owns, and the job can commit any. A job calls this
+    /// when a snapshot has completed.
     ///
     /// # Errors
-    /// `FENCED`, `GROUP_IN_USE`, `INVALID_ARGUMENT` for positions past the end.
+    /// `FENCED`; `GROUP_IN_USE`; `INVALID_ARGUMENT` for positions past the end.
     pub async fn commit_positions(&self, group: &GroupName, by: &GroupActor, positions: &StreamCut) -> Result<()> {
         let request = pb::CommitPositionsRequest {
             group: group.to_string(),
@@ -267,7 +280,7 @@ impl StoreClient {
         call(self.groups().commit_positions(request)).await.map(drop)
     }
 
-    /// Has the store's log say that a snapshot was refused before any group was asked.
+    /// Asks the store to log that a snapshot was rejected before any group checkpoint was requested.
     ///
     /// # Errors
     /// `UNAVAILABLE`.
@@ -276,21 +289,22 @@ impl StoreClient {
         call(self.groups().note_refusal(note)).await.map(drop)
     }
 
-    /// Sets the positions of a group to a cut or to one of its checkpoints, which is validated against the stream's
-    /// head and end first. Fences all readers and cancels what is outstanding.
+    /// Resets a group's positions to a cut or to one of its checkpoints, after validating the target against the
+    /// stream's head and end. Fences all readers and cancels outstanding checkpoints.
     ///
     /// # Errors
-    /// `OFFSET_TRUNCATED`, `INVALID_ARGUMENT`, `NOT_FOUND`, `GROUP_IN_USE` for a managed group without its `job`.
+    /// `OFFSET_TRUNCATED`; `INVALID_ARGUMENT`; `NOT_FOUND`; `GROUP_IN_USE` if the group is managed and `job` does not
+    /// name its job.
     pub async fn reset_group(&self, group: &GroupName, job: Option<&JobId>, target: &ResetTarget) -> Result<GroupInfo> {
         let request =
             pb::ResetRequest { group: group.to_string(), job: job.map(ToString::to_string), to: Some(target.into()) };
         call(self.groups().reset(request)).await?.try_into()
     }
 
-    /// Watches what a reader has to know.
+    /// Watches a reader's view of its group.
     ///
     /// # Errors
-    /// `NOT_FOUND` for the group.
+    /// `NOT_FOUND` if the group does not exist.
     pub async fn watch_member(&self, group: &GroupName, reader: &ReaderId, epoch: Epoch) -> Result<MemberWatch> {
         let request = pb::WatchMemberRequest { group: group.to_string(), reader: reader.to_string(), epoch: epoch.0 };
         call(self.groups().watch_member(request)).await.map(MemberWatch)

@@ -1,15 +1,16 @@
-//! Records of JSON before they are sent: whether they are objects, and what their keys are.
+//! Validates JSON records and extracts their keys before they are sent.
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-/// Checks that a record is one JSON object, and gives the last value of the member with this name, as it is written.
+/// Checks that `record` is a single JSON object, and returns the raw JSON value of its member `name`. If the member
+/// occurs more than once, the last value wins.
 ///
 /// # Errors
-/// What the parser says of anything else.
+/// The parser's error if the record is not a JSON object.
 pub fn json_member<'r>(record: &'r [u8], name: Option<&str>) -> serde_json::Result<Option<&'r str>> {
     let Ok(text) = simdutf8::basic::from_utf8(record) else {
-        // The parser says where.
+        // Let the parser report the position of the invalid UTF-8.
         return serde_json::from_slice::<&RawValue>(record).map(|_| None);
     };
     let mut text = serde_json::Deserializer::from_str(text);
@@ -17,7 +18,7 @@ pub fn json_member<'r>(record: &'r [u8], name: Option<&str>) -> serde_json::Resu
     text.end().map(|()| found.map(RawValue::get))
 }
 
-/// Goes through an object, and keeps nothing but the last value of the member with this name.
+/// A visitor that scans an object and keeps only the last value of the named member.
 #[derive(Clone, Copy)]
 struct Member<'a>(Option<&'a str>);
 
@@ -41,7 +42,7 @@ impl<'de> Visitor<'de> for Member<'_> {
     }
 }
 
-/// Compares a member's name, without a copy of it.
+/// A visitor that compares a member's name without copying it.
 struct IsNamed<'a>(Option<&'a str>);
 
 impl<'de> DeserializeSeed<'de> for IsNamed<'_> {

@@ -1,8 +1,8 @@
-//! The client of Weir's stream store for tokio programs, and the formats that it shares with the store.
+//! The tokio client of Weir's stream store, and the formats that it shares with the store.
 //!
-//! A [`StoreClient`] is cheap to clone and connects when it is first used, and again whenever the connection was lost;
-//! while the store cannot be reached, calls fail with `UNAVAILABLE`, which is worth a retry. [`Producer`] and [`Reader`]
-//! do that by themselves and go on without duplicates or gaps: a restart of the store costs them a pause.
+//! A [`StoreClient`] is cheap to clone. It connects on first use and reconnects after a lost connection. While the
+//! store is unreachable, calls fail with the retryable error `UNAVAILABLE`. [`Producer`] and [`Reader`] retry
+//! automatically and resume without duplicates or gaps, so a restart of the store only pauses them.
 //!
 //! ```no_run
 //! # async fn example() -> weir_types::Result<()> {
@@ -30,8 +30,8 @@
 //! # }
 //! ```
 //!
-//! Records travel and lie in [`RecordBlock`]s, which are built with [`RecordBlockBuilder`] or, for streams of Arrow rows,
-//! with [`arrow_block`]. The store itself, which can also be embedded, is the crate `weir-stream-store`.
+//! Records are sent and stored in [`RecordBlock`]s, which are built with [`RecordBlockBuilder`] or, for streams of
+//! Arrow rows, with [`arrow_block`]. The store itself is in the crate `weir-stream-store` and can also be embedded.
 
 pub mod arrow_block;
 pub mod block;

@@ -1,8 +1,8 @@
-//! Reading a stream: blocks of several partitions, pushed by the store as they appear.
+//! Reads blocks from several partitions of a stream. The store pushes them as they are appended.
 //!
-//! A reader delivers every record of its partitions from where it began, once and in order per partition, or fails. It
-//! reconnects by itself; what was not delivered yet is read again. With committed isolation, which is the default,
-//! records of transactions are delivered once they are committed, and aborted ones never.
+//! A reader either delivers every record from its start offsets exactly once, in order within each partition, or fails.
+//! It reconnects automatically and rereads undelivered records. With committed isolation, which is the default,
+//! transactional records are delivered after their commit, and aborted records are skipped.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -31,17 +31,17 @@ use crate::block::{Record, RecordBlock};
 use crate::client::StoreClient;
 use crate::frame::{FrameHeader, FrameProblem};
 
-/// How a reader reads.
+/// The settings of a reader.
 #[derive(Clone, Debug)]
 pub struct ReaderOptions {
-    /// Stop before these offsets; [`Reader::next`] returns `None` once every partition read has one and got there.
-    /// Without it the reader tails the stream for ever.
+    /// The exclusive end offsets. [`Reader::next`] returns `None` once every partition being read has an end offset and
+    /// has reached it. Without end offsets, the reader tails the stream indefinitely.
     pub until: Option<StreamCut>,
-    /// Bytes that the store may send ahead of what was taken: bounds the reader's memory.
+    /// The number of bytes that the store may send ahead of consumption. This bounds the reader's memory.
     pub credit_bytes: u64,
-    /// What is shown of transactions.
+    /// The isolation level, which determines the transactional records that are visible.
     pub isolation: Isolation,
-    /// How long to keep trying to reach a store before `next` fails; `None` is for ever.
+    /// How long to retry an unreachable store before `next` fails. `None` retries indefinitely.
     pub give_up_after: Option<Duration>,
 }
 
@@ -51,34 +51,34 @@ impl Default for ReaderOptions {
     }
 }
 
-/// A block as it was appended, and which of its records were asked for.
+/// A block as it was appended, with the range of its records that the reader requested.
 #[derive(Clone, Debug)]
 pub struct ReadBlock {
-    /// Where it comes from.
+    /// The block's partition.
     pub partition: PartitionId,
-    /// Offset of the first record asked for.
+    /// The offset of the first requested record.
     pub first: Offset,
     /// The whole block.
     pub block: RecordBlock,
-    /// The records asked for; all of them except at the reader's start and end.
+    /// The indexes of the requested records. They cover the whole block, except at the reader's start and end offsets.
     pub rows: Range<u32>,
-    /// The partition's end when the block was read, after what is not decided yet: nothing more is there if it equals
-    /// [`ReadBlock::next_offset`].
+    /// The partition's end when the block was read, including records of undecided transactions. The reader is caught
+    /// up if this equals [`ReadBlock::next_offset`].
     pub end: Offset,
 }
 
 impl ReadBlock {
-    /// Number of records asked for; at least one.
+    /// Returns the number of requested records, which is at least one.
     pub fn record_count(&self) -> u32 {
         self.rows.end - self.rows.start
     }
 
-    /// The offset after the last of them: a position to resume from.
+    /// Returns the offset after the last requested record, from which reading can resume.
     pub fn next_offset(&self) -> Offset {
         self.first.plus(u64::from(self.record_count()))
     }
 
-    /// The records asked for, of a stream of bytes records, borrowed from the block.
+    /// Returns the requested records of a block in the bytes format, without copying.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the stream holds Arrow rows.
@@ -86,55 +86,56 @@ impl ReadBlock {
         Ok(self.block.records()?.iter_range(self.rows.start as usize..self.rows.end as usize))
     }
 
-    /// The rows asked for, of a stream of Arrow rows: all columns or those of `projection`.
+    /// Decodes the requested rows of an Arrow block, with all columns or those in `projection`.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the stream holds bytes records; `MALFORMED_RECORD` if `schema` is not the stream's.
+    /// `INVALID_ARGUMENT` if the stream is in the bytes format; `MALFORMED_RECORD` if `schema` is not the stream's
+    /// schema.
     pub fn to_batch(&self, schema: &SchemaRef, projection: Option<&[usize]>) -> Result<RecordBatch> {
         let batch = decode_batch(&self.block, schema, projection)?;
         Ok(batch.slice(self.rows.start as usize, self.record_count() as usize))
     }
 }
 
-/// What a reader comes upon.
+/// An event that [`Reader::step`] returns.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Records.
+    /// A block of records.
     Block(ReadBlock),
-    /// Those partitions are caught up: everything that is there was delivered, and nothing waits to be decided. None is
-    /// while the store is away.
+    /// The partitions that are caught up: all their records were delivered, and none belongs to an undecided
+    /// transaction. The set is empty while the store is unreachable.
     CaughtUp(BTreeSet<PartitionId>),
 }
 
-/// Reads partitions of one stream. [`Reader::next`] may be cancelled (used in `select!`) without losing anything.
+/// Reads partitions of one stream. [`Reader::next`] is cancel safe, so it can be used in `select!`.
 pub struct Reader {
     client: StoreClient,
     stream: StreamName,
     options: ReaderOptions,
-    /// Next offset per partition, after what is in `ready`.
+    /// The next offset to fetch for each partition, after the blocks in `ready`.
     fetched: BTreeMap<PartitionId, Offset>,
-    /// Next offset per partition, after what `next` has returned.
+    /// The next offset to deliver to the caller for each partition.
     delivered: BTreeMap<PartitionId, Offset>,
-    /// The partitions' ends, as far as the store has told them since it was reached.
+    /// The end offsets that the store has reported on the current connection.
     ends: BTreeMap<PartitionId, Offset>,
-    /// Blocks with the credit that taking them gives back, and what lies between them.
+    /// Fetched but undelivered blocks, each with the credit to return on delivery, and the skipped ranges between them.
     ready: VecDeque<Ready>,
     session: Option<Session>,
     retry: Option<Retry>,
-    /// The store that it has begun to read from: no other one is asked any more.
+    /// The id of the store that the reader first connected to. The reader accepts no other store afterwards.
     store: Option<StoreId>,
 }
 
 enum Ready {
     Block(ReadBlock, u64),
-    /// The partition goes on at this offset: what comes before it was aborted.
+    /// The partition continues at this offset, because the preceding records were aborted.
     Skip(PartitionId, Offset),
 }
 
 struct Session {
     requests: mpsc::Sender<pb::ReadRequest>,
     replies: Streaming<pb::ReadReply>,
-    /// Taken, but not given back yet.
+    /// The bytes that were consumed but not yet returned to the store as credit.
     credit: u64,
 }
 
@@ -147,7 +148,8 @@ struct Retry {
 }
 
 impl Reader {
-    /// Reads the partitions of `from`, each from its offset on. Nothing is connected before the first `next`.
+    /// Creates a reader for the partitions in `from`, starting at their offsets. It connects on the first call of
+    /// `next`.
     pub fn open(client: &StoreClient, stream: &StreamName, from: StreamCut, options: ReaderOptions) -> Self {
         Self {
             client: client.separate(),
@@ -163,16 +165,16 @@ impl Reader {
         }
     }
 
-    /// Where this reader would have to begin to deliver nothing twice and miss nothing.
+    /// Returns the offsets from which to resume without duplicates or gaps.
     pub fn positions(&self) -> StreamCut {
         StreamCut(self.delivered.clone())
     }
 
-    /// The next block of any partition; waits for one if nothing is there. `None` once `until` is reached everywhere.
+    /// Waits for the next block of any partition. Returns `None` once all partitions have reached `until`.
     ///
     /// # Errors
-    /// `OFFSET_TRUNCATED` if a position lies before the head, `NOT_FOUND`, `CORRUPT`; `UNAVAILABLE` only after
-    /// `give_up_after`. The reader may be asked again afterwards.
+    /// `OFFSET_TRUNCATED` if a position is before the head; `NOT_FOUND`; `CORRUPT`; `UNAVAILABLE` only after
+    /// `give_up_after`. The reader remains usable after an error.
     pub async fn next(&mut self) -> Result<Option<ReadBlock>> {
         loop {
             match self.step().await? {
@@ -183,11 +185,11 @@ impl Reader {
         }
     }
 
-    /// As [`Reader::next`], but says also which partitions are caught up, whenever that may have changed without a
-    /// block; a block tells it of its own partition by [`ReadBlock::end`].
+    /// Like [`Reader::next`], but also reports the caught-up partitions whenever that set may have changed without a
+    /// new block. For the partition of a returned block, use [`ReadBlock::end`].
     ///
     /// # Errors
-    /// As [`Reader::next`].
+    /// Same as [`Reader::next`].
     pub async fn step(&mut self) -> Result<Option<Step>> {
         if self.is_finished() {
             return Ok(None);
@@ -264,7 +266,7 @@ impl Reader {
             isolation: isolation_to_pb(self.options.isolation).into(),
         };
         let (requests, outgoing) = mpsc::channel(16);
-        // There is room for the first.
+        // Cannot fail: the channel is empty.
         let _ = requests.try_send(pb::ReadRequest { kind: Some(Kind::Open(open)) });
         let response = self.client.streams().read(ReceiverStream::new(outgoing)).await;
         let replies = response.map_err(|status| from_status(&status))?.into_inner();
@@ -300,7 +302,7 @@ impl Reader {
                 skip(&mut next, &mut self.ready);
             }
             if until.is_some_and(|until| next >= until) {
-                // Frames are sent whole, and further than was asked for.
+                // The store sends whole frames, which can extend past the requested end.
                 unreturned += frames.len() as u64;
                 break;
             }
@@ -325,14 +327,14 @@ impl Reader {
         Ok(())
     }
 
-    /// Lets the store send more, in steps, so that not every block costs a message.
+    /// Returns credit to the store. Credit is batched to avoid one message per block.
     fn give_back(&mut self, bytes: u64) {
         let step = self.options.credit_bytes / 4;
         if let Some(session) = &mut self.session {
             session.credit += bytes;
             if session.credit > step {
                 let request = pb::ReadRequest { kind: Some(Kind::Credit(session.credit)) };
-                // With no room now, the next block gives it back.
+                // If the channel is full, the credit is returned with the next block.
                 if session.requests.try_send(request).is_ok() {
                     session.credit = 0;
                 }
@@ -340,7 +342,7 @@ impl Reader {
         }
     }
 
-    /// Plans the next attempt after a lost connection; what no attempt would mend is passed on.
+    /// Schedules the next connection attempt. Returns the error if it is not retryable or `give_up_after` has elapsed.
     fn back_off(&mut self, error: Error) -> Result<()> {
         if !error.code.is_retryable() {
             return Err(error);

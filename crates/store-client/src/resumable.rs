@@ -1,9 +1,8 @@
-//! Appending from a source that can be read again, such as a file: nothing is lost and nothing is there twice, whoever is
-//! killed meanwhile.
+//! Appends records exactly once from a replayable source, such as a file, even if the producer or the store crashes.
 //!
-//! The store remembers how far the source has been appended in the very step that shows its records: the position is the
-//! mark of the producer's last committed transaction, whose outcome is kept until there is a later one, for 90 days at
-//! most.
+//! The store records the source position in the same atomic step that makes the records visible: the position is the
+//! mark of the producer's last committed transaction. The store keeps that transaction's outcome until a later one
+//! commits, for at most 90 days.
 
 use std::future::Future;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -18,10 +17,11 @@ use weir_types::{Code, Error, Result};
 
 use crate::{LiveTransaction, Producer, ProducerOptions, StoreClient};
 
-/// An open transaction that nobody renews for so long is aborted; until then committed readers wait.
+/// The time after which the store aborts an open transaction that is not renewed. Until then, the transaction blocks
+/// readers with committed isolation.
 const LEASE_MS: u64 = 60_000;
 
-/// A producer that goes on where its predecessor of the same name was.
+/// A producer that resumes from the position committed by the previous producer with the same name.
 pub struct ResumableProducer {
     client: StoreClient,
     stream: StreamName,
@@ -31,17 +31,18 @@ pub struct ResumableProducer {
     open: Option<LiveTransaction>,
     begun: u64,
     position: u64,
-    /// Committed ones whose outcomes the store still remembers, oldest first; the last one holds the position.
+    /// The committed transactions whose outcomes the store still retains, oldest first. The last one holds the
+    /// position.
     remembered: Vec<TransactionId>,
 }
 
 impl ResumableProducer {
-    /// Takes over from whoever had the name: that one can append and commit no more, and what it has left undone is given up.
-    /// While the store does not answer, this waits.
+    /// Opens the producer. Any previous producer with this name is fenced, and its uncommitted transactions are
+    /// aborted. Waits while the store is unavailable.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a name with a dot, which would be one of a family; `FENCED` if somebody takes over from this one
-    /// meanwhile; `NOT_FOUND` for the stream.
+    /// `INVALID_ARGUMENT` if the name contains a dot, which denotes a member of a producer family; `FENCED` if another
+    /// producer takes over concurrently; `NOT_FOUND` if the stream does not exist.
     pub async fn open(client: &StoreClient, stream: &StreamName, name: ProducerId) -> Result<Self> {
         if name.as_str().contains('.') {
             return Err(Error::invalid(format!("{name} is not a valid name for a resumable producer"))
@@ -49,7 +50,7 @@ impl ResumableProducer {
         }
         let last = committed(client, stream, &name).await?.last().map_or(Epoch(0), |known| known.spec.epoch);
         let epoch = take_over(client, stream, &name, last).await?;
-        // What the predecessor had committed by then counts; it commits nothing more.
+        // List again: the predecessor may have committed before it was fenced, but it cannot commit any more.
         let committed = committed(client, stream, &name).await?;
         let options = ProducerOptions { id: Some(name.clone()), epoch, ..ProducerOptions::default() };
         let producer = patiently(stream, || Producer::open(client, stream, options.clone())).await?;
@@ -66,24 +67,24 @@ impl ResumableProducer {
         })
     }
 
-    /// How far the producer of this name has got; 0 if there was none within 90 days.
+    /// Returns the committed position of the producer `name`, or 0 if it has not committed in the last 90 days.
     ///
     /// # Errors
-    /// `NOT_FOUND` for the stream.
+    /// `NOT_FOUND` if the stream does not exist.
     pub async fn position_of(client: &StoreClient, stream: &StreamName, name: &ProducerId) -> Result<u64> {
         Ok(committed(client, stream, name).await?.last().and_then(|known| known.mark).unwrap_or_default())
     }
 
-    /// How far the source has been appended, as last given to [`ResumableProducer::commit`] by this one or a predecessor.
+    /// Returns the source position that this producer or a predecessor last passed to [`ResumableProducer::commit`].
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// Adds a record, which nobody sees before it is committed.
+    /// Adds a record, which becomes visible at the next commit.
     ///
     /// # Errors
-    /// As [`Producer::send`]; `FENCED` if somebody has taken over; `UNAVAILABLE` if what was sent since the last commit
-    /// is lost though nobody has: a new producer of the name can send it again.
+    /// Those of [`Producer::send`]; `FENCED` if another producer has taken over; `UNAVAILABLE` if the records since the
+    /// last commit were lost without a takeover. In that case, a new producer with the same name can resend them.
     pub async fn send(&mut self, key: Option<&[u8]>, value: &[u8], event_time_ms: Option<i64>) -> Result<()> {
         match self.add(key, value, event_time_ms).await {
             Ok(()) => Ok(()),
@@ -109,12 +110,12 @@ impl ResumableProducer {
         Ok(())
     }
 
-    /// Shows all that was sent since the last commit, and remembers how far the source has been appended: both or neither.
-    /// The position may also go back, as when the source begins anew.
+    /// Atomically commits the records sent since the last commit and stores the source `position`. The position may
+    /// decrease, for example when the source restarts from its beginning.
     ///
     /// # Errors
-    /// As [`ResumableProducer::send`]; `RESOURCE_EXHAUSTED` for a full disk. A new producer of the name finds out how
-    /// far this one got.
+    /// Those of [`ResumableProducer::send`]; `RESOURCE_EXHAUSTED` if the disk is full. After an error, open a new
+    /// producer with the same name to find the committed position.
     pub async fn commit(&mut self, position: u64) -> Result<()> {
         match self.show(position).await {
             Ok(()) => Ok(()),
@@ -143,8 +144,8 @@ impl ResumableProducer {
         Ok(())
     }
 
-    /// If the transaction is over, or has lost records, somebody has taken over, or its lease ran out while the store
-    /// could not be reached: that is worth another try.
+    /// Determines why the transaction has ended or lost records. Returns `FENCED` if another producer has taken over.
+    /// Otherwise the lease expired while the store was unreachable, and the result is a retryable error.
     async fn explain(&self, error: Error) -> Error {
         let of_transactions = [Code::FailedPrecondition, Code::NotFound, Code::AlreadyExists, Code::SequenceGap];
         if !of_transactions.contains(&error.code) {
@@ -160,7 +161,8 @@ impl ResumableProducer {
     }
 }
 
-/// Fences off whoever had the name, and aborts what they have left: with an epoch above theirs, whatever their clock said.
+/// Fences earlier producers named `name` and aborts their undecided transactions. Returns an epoch above theirs, even
+/// if their clocks were ahead.
 async fn take_over(client: &StoreClient, stream: &StreamName, name: &ProducerId, mut last: Epoch) -> Result<Epoch> {
     loop {
         let epoch = epoch_above(last, now_us());
@@ -175,8 +177,11 @@ async fn take_over(client: &StoreClient, stream: &StreamName, name: &ProducerId,
     }
 }
 
-/// Two that are started at once must not have one epoch: the store would take the blocks of one for those of the other.
-/// Milliseconds are too long for that. Above that of a clock that was ahead, the microseconds of this second tell them apart.
+/// Returns an epoch greater than `last`, normally the current time in microseconds.
+///
+/// Producers that start concurrently need distinct epochs, or the store would mistake one's blocks for the other's;
+/// milliseconds are too coarse for that. If `last` came from a clock that was ahead, the microseconds within the
+/// current second are added to it to keep the epochs distinct.
 fn epoch_above(last: Epoch, now_us: u64) -> Epoch {
     if now_us > last.0 { Epoch(now_us) } else { Epoch(last.0.saturating_add(1 + now_us % 1_000_000)) }
 }
@@ -186,17 +191,17 @@ fn now_us() -> u64 {
     u64::try_from(elapsed.as_micros()).unwrap_or_default()
 }
 
-/// What the store remembers of a producer's committed transactions, oldest first.
+/// Returns the producer's committed transactions that the store still retains, oldest first.
 async fn committed(client: &StoreClient, stream: &StreamName, name: &ProducerId) -> Result<Vec<TransactionInfo>> {
     let mut known = patiently(stream, || client.transactions(stream)).await?;
     known.retain(|known| known.spec.producer == *name && known.state == TransactionState::Committed);
     Ok(known)
 }
 
-/// Asks until the store answers. All that is asked here may be asked twice.
+/// Retries `call` with backoff until the store responds. The call must be idempotent.
 ///
 /// # Errors
-/// What the store has answered.
+/// The first error that is not retryable.
 pub async fn patiently<T, F: Future<Output = Result<T>>>(
     stream: &StreamName,
     mut call: impl FnMut() -> F,

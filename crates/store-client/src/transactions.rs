@@ -1,4 +1,4 @@
-//! Transactions over the wire: the calls, and what keeps an open one alive.
+//! The RPCs for transactions, and automatic lease renewal for open transactions.
 
 use std::time::Duration;
 
@@ -15,29 +15,32 @@ use weir_types::stream::{StreamCut, StreamName};
 use crate::client::{StoreClient, call, listed, stream_ref};
 
 impl StoreClient {
-    /// Begins a transaction, or finds the open one of that name and incarnation of the producer and renews its lease.
+    /// Begins a transaction. If one with the same id is already open for the same producer and epoch, returns it and
+    /// renews its lease.
     ///
     /// # Errors
-    /// `ALREADY_EXISTS` for a name that is taken, `FENCED`, `RESOURCE_EXHAUSTED`, `INVALID_ARGUMENT`, `NOT_FOUND`.
+    /// `ALREADY_EXISTS` if the id is taken; `FENCED`, `RESOURCE_EXHAUSTED`, `INVALID_ARGUMENT`, `NOT_FOUND`.
     pub async fn begin_transaction(&self, stream: &StreamName, spec: &TransactionSpec) -> Result<TransactionInfo> {
         call(self.streams().begin_transaction(spec_to_pb(stream, spec))).await?.try_into()
     }
 
-    /// Gives an open transaction a full lease.
+    /// Renews the lease of an open transaction.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if it was aborted, saying why; `NOT_FOUND`.
+    /// `FAILED_PRECONDITION` with the reason if the transaction was aborted; `NOT_FOUND`.
     pub async fn renew_transaction(&self, stream: &StreamName, id: &TransactionId) -> Result<()> {
         let request = pb::TransactionRef { stream: stream.to_string(), id: id.to_string() };
         call(self.streams().renew_transaction(request)).await.map(drop)
     }
 
-    /// Prepares a transaction: it takes no more appends, its records are durable, and nothing but a decision ends it any
-    /// more. `ends` are the offsets after its last records, as [`crate::Producer::flush`] returns them; `mark` is what a
-    /// decision about the producer's family selects it by.
+    /// Prepares a transaction. Afterwards it accepts no appends, its records are durable, and only an explicit commit
+    /// or abort can end it. The call is idempotent.
+    ///
+    /// `ends` are the offsets after its last records, as returned by [`crate::Producer::flush`]. `mark` is the value by
+    /// which a decision for the producer's family selects the transaction.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if it was aborted or has lost records; `FENCED`, `NOT_FOUND`. May be repeated.
+    /// `FAILED_PRECONDITION` if the transaction was aborted or has lost records; `FENCED`, `NOT_FOUND`.
     pub async fn prepare_transaction(
         &self,
         stream: &StreamName,
@@ -51,29 +54,30 @@ impl StoreClient {
         call(self.streams().prepare_transaction(request)).await.map(drop)
     }
 
-    /// Commits what a family of producers has prepared up to a mark, and gives up what older epochs have left. May be
-    /// repeated.
+    /// Commits the transactions that a producer family has prepared up to a mark, and aborts the remaining transactions
+    /// of older epochs. The call is idempotent.
     ///
     /// # Errors
-    /// `FENCED` if a higher epoch was fenced for: then nothing is decided. `NOT_FOUND` for the stream.
+    /// `FENCED` if a fence with a higher epoch exists, in which case nothing is decided; `NOT_FOUND` if the stream does
+    /// not exist.
     pub async fn decide_family(&self, stream: &StreamName, decision: &FamilyDecision) -> Result<FamilyDecided> {
         let reply = call(self.streams().decide_family(decision_to_pb(stream, decision))).await?;
         let pb::FamilyDecided { committed, aborted } = reply;
         Ok(FamilyDecided { committed, aborted })
     }
 
-    /// Commits prepared transactions, all of them or none. May be repeated until they are acknowledged.
+    /// Commits prepared transactions atomically. The call is idempotent until the transactions are acknowledged.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if one is open or aborted; `NOT_FOUND` if one is not known.
+    /// `FAILED_PRECONDITION` if a transaction is open or aborted; `NOT_FOUND` if one is unknown.
     pub async fn commit_transactions(&self, stream: &StreamName, ids: &[TransactionId]) -> Result<()> {
         self.decide(stream, ids, true, "").await
     }
 
-    /// Aborts open and prepared transactions; those that are not known or aborted already are fine.
+    /// Aborts open and prepared transactions. Ignores transactions that are unknown or already aborted.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if one is committed; `NOT_FOUND` for the stream.
+    /// `FAILED_PRECONDITION` if a transaction is committed; `NOT_FOUND` if the stream does not exist.
     pub async fn abort_transactions(&self, stream: &StreamName, ids: &[TransactionId], reason: &str) -> Result<()> {
         self.decide(stream, ids, false, reason).await
     }
@@ -88,20 +92,20 @@ impl StoreClient {
         call(self.streams().decide_transactions(request)).await.map(drop)
     }
 
-    /// Lets the store forget how transactions ended.
+    /// Allows the store to discard the outcomes of these transactions.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if one has no outcome yet; `NOT_FOUND` for the stream.
+    /// `FAILED_PRECONDITION` if a transaction is undecided; `NOT_FOUND` if the stream does not exist.
     pub async fn acknowledge_transactions(&self, stream: &StreamName, ids: &[TransactionId]) -> Result<()> {
         let ids = ids.iter().map(ToString::to_string).collect();
         let request = pb::AcknowledgeTransactionsRequest { stream: stream.to_string(), ids };
         call(self.streams().acknowledge_transactions(request)).await.map(drop)
     }
 
-    /// The stream's transactions that are not over or whose outcome is remembered, oldest first.
+    /// Lists the stream's undecided transactions and those whose outcome is still retained, oldest first.
     ///
     /// # Errors
-    /// `NOT_FOUND` for the stream.
+    /// `NOT_FOUND` if the stream does not exist.
     pub async fn transactions(&self, stream: &StreamName) -> Result<Vec<TransactionInfo>> {
         let reply = listed(
             self.streams().list_transactions_in_parts(stream_ref(stream)),
@@ -112,7 +116,7 @@ impl StoreClient {
     }
 }
 
-/// An open transaction that is kept alive for as long as this is.
+/// An open transaction whose lease is renewed until this handle is dropped.
 #[derive(Debug)]
 pub struct LiveTransaction {
     id: TransactionId,
@@ -121,23 +125,24 @@ pub struct LiveTransaction {
 }
 
 impl LiveTransaction {
-    /// Begins a transaction and renews its lease in the background, from within a tokio runtime, until this is dropped.
+    /// Begins a transaction and renews its lease in the background until the handle is dropped. Requires a tokio
+    /// runtime.
     ///
     /// # Errors
-    /// As [`StoreClient::begin_transaction`].
+    /// Same as [`StoreClient::begin_transaction`].
     pub async fn begin(client: &StoreClient, stream: &StreamName, spec: &TransactionSpec) -> Result<Self> {
         let info = client.begin_transaction(stream, spec).await?;
         let client = client.clone();
         let stream = stream.clone();
         let id = spec.id.clone();
-        // Two renewals may get lost before the lease runs out.
+        // At this interval, the lease survives two lost renewals.
         let pause = Duration::from_millis(spec.lease_ms / 4);
         let renewal = tokio::spawn(async move {
             loop {
                 tokio::time::sleep(pause).await;
                 match client.renew_transaction(&stream, &id).await {
                     Ok(()) => {}
-                    // Leases stand still while the store is down.
+                    // Leases do not expire while the store is down.
                     Err(error) if error.code.is_retryable() => {}
                     Err(error) => {
                         warn!(%stream, transaction = %id, %error, "could not renew the transaction's lease");
@@ -149,12 +154,12 @@ impl LiveTransaction {
         Ok(Self { id: spec.id.clone(), number: info.number, renewal })
     }
 
-    /// Its name.
+    /// Returns the transaction's id.
     pub fn id(&self) -> &TransactionId {
         &self.id
     }
 
-    /// What appends to it are marked with.
+    /// Returns the number with which the transaction's appends are tagged.
     pub fn number(&self) -> TransactionNumber {
         self.number
     }

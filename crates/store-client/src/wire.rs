@@ -1,18 +1,19 @@
-//! What a store and its clients agree on beyond the messages: their sizes, and the metadata of calls.
+//! Protocol constants that the store and its clients share: size limits and the names of request metadata.
 
-/// The largest message either side takes: a block of the greatest size with everything around it.
+/// The maximum message size that either side accepts. It fits the largest block plus overhead.
 pub const MAX_MESSAGE_BYTES: usize = 32 << 20;
-/// Bytes that may be under way on one HTTP/2 stream.
+/// The flow-control window of one HTTP/2 stream, in bytes.
 pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-/// Bytes that may be under way on a connection.
+/// The flow-control window of a connection, in bytes.
 pub const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 
-/// Blocks that a partition remembers per producer: of more unacknowledged ones, a repetition would not be recognised.
+/// The number of recent blocks per producer that a partition tracks for deduplication. With more unacknowledged blocks,
+/// a resent block would not be recognised.
 pub const REMEMBERED_BLOCKS: usize = 16;
 
-/// The cluster whose leader gives a command, as metadata of the call.
+/// The metadata key for the cluster whose leader sends a command.
 pub const CLUSTER_HEADER: &str = "weir-cluster";
-/// The leader's term.
+/// The metadata key for the leader's term.
 pub const TERM_HEADER: &str = "weir-term";
-/// The store that a call is meant for.
+/// The metadata key for the id of the store that a call is intended for.
 pub const STORE_HEADER: &str = "weir-store";

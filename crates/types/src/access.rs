@@ -1,6 +1,6 @@
-//! Who may do what: roles by namespace, tokens as they are kept, and what the audit says.
+//! Access control types: roles per namespace, stored tokens, and audit records.
 //!
-//! Invariant: nothing here shows a secret, neither in a log nor in JSON.
+//! Invariant: no type in this module exposes a secret in logs or in JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,28 +15,28 @@ use crate::{Code, Error, Result};
 /// The grant of all rights.
 const ADMIN: &str = "admin";
 
-/// In a grant: every namespace, those to come too.
+/// The wildcard in a grant that matches all current and future namespaces.
 const EVERY: &str = "*";
 
-/// Digits of its hash that a token is called by.
+/// The number of leading hash digits that form a token's id.
 const ID_DIGITS: usize = 12;
 
-/// What somebody may do in a namespace; each role may do what those before it may.
+/// A level of access to a namespace. Each role includes the permissions of the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Lists, describes and explains.
+    /// Can list, describe and explain.
     Viewer,
-    /// Takes snapshots; stops, rescales and cancels jobs.
+    /// Can take snapshots, and stop, rescale and cancel jobs.
     Operator,
-    /// Submits jobs, reads and writes records, and deletes what is their own.
+    /// Can submit jobs, read and write records, and delete resources that the user owns.
     Developer,
 }
 
 impl Role {
-    /// All of them, the weakest first.
+    /// All roles, from least to most privileged.
     pub const ALL: [Self; 3] = [Self::Viewer, Self::Operator, Self::Developer];
 
-    /// As people write it.
+    /// Returns the role's name as it is written in a grant.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -52,7 +52,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// All that somebody may do, written as grants: `admin`, `developer:shop`, `viewer:*`.
+/// A user's permissions, written as a list of grants such as `admin`, `developer:shop` and `viewer:*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct Rights {
@@ -61,13 +61,13 @@ pub struct Rights {
 }
 
 impl Rights {
-    /// Everything, in the whole cluster.
+    /// Full access to the whole cluster.
     pub const ADMIN: Self = Self { is_admin: true, roles: BTreeMap::new() };
 
-    /// Adds a grant; of two in one namespace the stronger counts.
+    /// Adds a grant. If a namespace has two grants, the more privileged one applies.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if it is none.
+    /// `INVALID_ARGUMENT` if the grant is malformed.
     pub fn grant(&mut self, grant: &str) -> Result<()> {
         if grant == ADMIN {
             self.is_admin = true;
@@ -87,33 +87,33 @@ impl Rights {
         Ok(())
     }
 
-    /// The grants that make them.
+    /// Returns the rights as a list of grants.
     pub fn grants(&self) -> Vec<String> {
         let roles = self.roles.iter().map(|(namespace, role)| format!("{role}:{namespace}"));
         self.is_admin.then(|| ADMIN.to_owned()).into_iter().chain(roles).collect()
     }
 
-    /// Whether they are all there are.
+    /// Returns whether the rights include the `admin` grant.
     pub fn is_admin(&self) -> bool {
         self.is_admin
     }
 
-    /// Whether they have this role in a namespace, or a stronger one.
+    /// Returns whether the rights include at least `role` in `namespace`.
     pub fn has(&self, role: Role, namespace: &str) -> bool {
         self.is_admin || [namespace, EVERY].iter().any(|of| self.roles.get(*of).is_some_and(|held| *held >= role))
     }
 
-    /// The same in any namespace.
+    /// Returns whether the rights include at least `role` in some namespace.
     pub fn has_somewhere(&self, role: Role) -> bool {
         self.is_admin || self.roles.values().any(|held| *held >= role)
     }
 
-    /// Whether what lies in a namespace exists for them.
+    /// Returns whether the resources in `namespace` are visible with these rights.
     pub fn sees(&self, namespace: &str) -> bool {
         self.has(Role::Viewer, namespace)
     }
 
-    /// The namespace that they have a role in, if there is just one.
+    /// Returns the namespace if the rights apply to exactly one.
     pub fn only_namespace(&self) -> Option<&str> {
         let only = self.roles.keys().next().filter(|_| !self.is_admin && self.roles.len() == 1);
         only.map(String::as_str).filter(|namespace| *namespace != EVERY)
@@ -136,17 +136,17 @@ impl From<Rights> for Vec<String> {
     }
 }
 
-/// A text that lets in whoever knows it.
+/// A credential string that is masked in debug output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// Keeps a text from being shown by mistake.
+    /// Wraps a string to prevent its accidental disclosure.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text, for whom it is meant.
+    /// Returns the plain string, which must be passed only to its intended recipient.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -158,18 +158,18 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The SHA-256 of a token, as 64 hex digits: all that is kept of it.
+/// The SHA-256 hash of a token, as 64 hex digits. The token itself is never stored.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TokenHash(String);
 
 impl TokenHash {
-    /// A digest in its written form.
+    /// Hex-encodes a digest.
     pub fn of_digest(digest: &[u8; 32]) -> Self {
         Self(digest.iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
-    /// What people call the token.
+    /// Returns the token's user-visible id, which is a prefix of the hash.
     pub fn id(&self) -> &str {
         &self.0[..ID_DIGITS]
     }
@@ -180,7 +180,7 @@ impl TryFrom<String> for TokenHash {
 
     fn try_from(text: String) -> Result<Self> {
         if text.len() != 64 || !text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f')) {
-            // Not shown: it may be the token itself.
+            // The error omits the input, because it may be the token itself.
             return Err(Error::invalid("the hash of a token is not 64 hex digits in lower case"));
         }
         Ok(Self(text))
@@ -193,51 +193,51 @@ impl From<TokenHash> for String {
     }
 }
 
-/// Whom a token stands for, and for how long.
+/// The user, rights and validity period of a token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// Owns what is made with it.
+    /// The token's user, who owns the resources that are created with it.
     pub user: String,
-    /// What it may do.
+    /// The rights that the token grants.
     pub rights: Rights,
-    /// What it is for, in its maker's words.
+    /// The creator's description of the token's purpose.
     pub note: String,
-    /// When it was made.
+    /// The creation time.
     pub created_at: Millis,
-    /// By whom.
+    /// The user who created the token.
     pub created_by: String,
-    /// From when on it is refused; none: never.
+    /// The expiry time, or `None` if the token never expires.
     pub expires_at: Option<Millis>,
-    /// When it was revoked.
+    /// The time at which the token was revoked, if it was.
     pub revoked_at: Option<Millis>,
 }
 
 impl Token {
-    /// Whether it lets in.
+    /// Returns whether the token is neither revoked nor expired at `now`.
     pub fn is_good(&self, now: Millis) -> bool {
         self.revoked_at.is_none() && self.expires_at.is_none_or(|end| now < end)
     }
 }
 
-/// What has become of a call.
+/// The outcome of an audited call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// It was let in, and no end is known.
+    /// The call was authorised, but no result has been recorded.
     Begun,
-    /// It was carried out.
+    /// The call succeeded.
     Done,
-    /// It was let in, and went wrong.
+    /// The call was authorised, but failed.
     Failed,
-    /// It was not let in.
+    /// The call was rejected by authentication or authorisation.
     Refused,
 }
 
 impl Outcome {
-    /// All of them.
+    /// All outcomes.
     pub const ALL: [Self; 4] = [Self::Begun, Self::Done, Self::Failed, Self::Refused];
 
-    /// As it is shown.
+    /// Returns the outcome's display name.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Begun => "begun",
@@ -247,7 +247,7 @@ impl Outcome {
         }
     }
 
-    /// That of a call which has ended with this code.
+    /// Returns the outcome of a call that failed with `code`.
     pub fn of_error(code: Code) -> Self {
         if matches!(code, Code::Unauthenticated | Code::PermissionDenied) { Self::Refused } else { Self::Failed }
     }
@@ -262,32 +262,32 @@ impl FromStr for Outcome {
     }
 }
 
-/// Who did what to which thing, or tried to.
+/// An audit log entry for an action that a user performed or attempted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct AuditRecord {
-    /// Drawn at random: the end of a call takes the place of its beginning by it.
+    /// A random id. The record of a call's end replaces the record of its start, which has the same id.
     #[serde(skip)]
     pub id: u64,
-    /// When it was asked for.
+    /// The time of the request.
     #[serde(rename = "at_ms")]
     pub at: Millis,
-    /// Who asked; empty: nobody knows.
+    /// The calling user, or an empty string if unknown.
     pub user: String,
-    /// How that was proved: `token ID`, `oidc`, `local` …
+    /// The authentication method, such as `token ID`, `oidc` or `local`.
     pub login: String,
-    /// The address that it came from.
+    /// The caller's network address.
     pub from: String,
     /// The name of the call.
     pub action: String,
-    /// Where the thing lies; empty: in no namespace, or that is not known.
+    /// The target's namespace, or an empty string if it has none or it is unknown.
     pub namespace: String,
     /// The job, snapshot, level, member, token, stream or group.
     pub target: String,
-    /// What has become of it.
+    /// The outcome of the call.
     pub outcome: Outcome,
-    /// The error, or what was made.
+    /// The error, or the resource that the call created.
     pub detail: String,
-    /// How many calls it stands for: refusals that come too fast are only counted.
+    /// The number of calls that this record represents. Rejections that arrive too quickly are only counted.
     pub count: u64,
 }
 

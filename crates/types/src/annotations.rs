@@ -1,4 +1,4 @@
-//! What people say about snapshots, what of it may be said, and how it is changed.
+//! Validates and updates the user-supplied annotations of snapshots: name, note, labels and pinned flag.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,33 +8,33 @@ use crate::error::{Error, Result};
 use crate::ids::check_name;
 use crate::snapshot::Annotations;
 
-/// Labels that one snapshot may have.
+/// The maximum number of labels on one snapshot.
 pub const LABELS_MAX: usize = 64;
 /// Longest value of a label, in bytes.
 pub const LABEL_VALUE_BYTES_MAX: usize = 256;
 /// Longest note, in bytes.
 pub const NOTE_BYTES_MAX: usize = 4096;
 
-/// A change of annotations; what it does not name stays as it is.
+/// A partial update of annotations. Anything that it does not specify is unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnnotationChange {
-    /// The new name; empty: none.
+    /// The new name. An empty string removes the name.
     pub name: Option<String>,
-    /// The new note; empty: none.
+    /// The new note. An empty string removes the note.
     pub note: Option<String>,
-    /// Labels that are set, instead of those of the same keys.
+    /// The labels to add or overwrite.
     pub set_labels: BTreeMap<String, String>,
-    /// Keys of labels that are removed; those that are not there do not matter.
+    /// The keys of the labels to remove. Missing keys are ignored.
     pub remove_labels: BTreeSet<String>,
-    /// Whether it is pinned from now on.
+    /// The new value of the snapshot's pinned flag.
     pub pinned: Option<bool>,
 }
 
 impl Annotations {
-    /// Whether all of it may be said.
+    /// Validates the annotations.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`, naming what may not.
+    /// `INVALID_ARGUMENT`, naming the invalid part.
     pub fn check(&self) -> Result<()> {
         let Self { name, note, labels, pinned: _ } = self;
         if let Some(name) = name {
@@ -53,10 +53,10 @@ impl Annotations {
         Ok(())
     }
 
-    /// These annotations after a change.
+    /// Returns the annotations with `change` applied.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the change asks for what may not be said.
+    /// `INVALID_ARGUMENT` if the change or the resulting annotations are invalid.
     pub fn changed(&self, change: &AnnotationChange) -> Result<Self> {
         let AnnotationChange { name, note, set_labels, remove_labels, pinned } = change;
         if let Some(key) = remove_labels.iter().find(|key| set_labels.contains_key(*key)) {
@@ -78,7 +78,8 @@ impl Annotations {
     }
 }
 
-/// Text that is short and shows on one line of a terminal as it is.
+/// Checks that `text` has at most `bytes_max` bytes and no control characters, so that it prints safely on one terminal
+/// line.
 fn check_text(what: &str, text: &str, bytes_max: usize) -> Result<()> {
     if text.len() > bytes_max {
         return Err(Error::invalid(format!(

@@ -1,36 +1,35 @@
-//! How long to wait before something that has failed is tried again, and which of the failures are worth a line in the log: one rule for
-//! whoever tries until it succeeds.
+//! The common backoff policy for retry loops: how long to wait before the next attempt, and which failures to log.
 
 use std::time::Duration;
 
-/// After the first failure …
+/// The delay after the first failure.
 const FIRST: Duration = Duration::from_millis(20);
-/// … and after any later one at most: mostly a peer or a disk was away, and is soon back.
+/// The maximum delay. It is short because most failures are brief outages of a peer or a disk.
 const MOST: Duration = Duration::from_secs(1);
-/// It may fail for hours. The log says so at once, then ever less often, but after so many failures again at the latest: so that the
-/// newest reason is there.
+/// The maximum number of failures between two log messages. An outage can last for hours, so failures are logged at
+/// growing intervals. This cap keeps a recent cause in the log.
 const UNSAID_MAX: u32 = 64;
 
-/// The failures of something since it last succeeded.
+/// The backoff state of an operation, which counts the failures since its last success.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
-    /// It has failed once more: after this time it is tried again.
+    /// Records a failure and returns the delay before the next attempt.
     pub fn failed(&mut self) -> Duration {
         let pause = FIRST.saturating_mul(1 << self.failures.min(16)).min(MOST);
         self.failures = self.failures.saturating_add(1);
         pause
     }
 
-    /// Whether the newest failure is to be logged.
+    /// Returns whether the latest failure should be logged.
     pub fn is_news(self) -> bool {
         self.failures.is_power_of_two() || (self.failures > 0 && self.failures.is_multiple_of(UNSAID_MAX))
     }
 
-    /// Whether it has failed since it last succeeded.
+    /// Returns whether the operation has failed since its last success.
     pub fn has_failed(self) -> bool {
         self.failures > 0
     }

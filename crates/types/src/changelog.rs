@@ -1,26 +1,27 @@
-//! Which changes a stream of rows may hold.
+//! Changelog modes, which describe the kinds of row changes that a stream can contain.
 
 use std::fmt;
 
 use crate::connector::{CHANGELOG_MODE, UPSERT};
 use crate::graph::{ConnectorSpec, GroupAggregateSpec, JoinSpec, OverMode, OverSpec, RankSpec, RowChanges};
 
-/// The changes other than inserts that a stream may hold. Displays as in Flink's plans: `[I,UB,UA,D]`.
+/// The kinds of changes, in addition to inserts, that a stream can contain. Displayed as in Flink's plans:
+/// `[I,UB,UA,D]`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Changelog {
-    /// `-U`: the old version of a row that changes.
+    /// `-U`: the old version of an updated row.
     pub update_before: bool,
-    /// `+U`: its new version.
+    /// `+U`: the new version of an updated row.
     pub update_after: bool,
-    /// `-D`
+    /// `-D`: a deleted row.
     pub delete: bool,
 }
 
 impl Changelog {
-    /// Nothing but inserts.
+    /// Inserts only.
     pub const INSERTS: Self = Self { update_before: false, update_after: false, delete: false };
 
-    /// All there are.
+    /// All kinds of changes.
     pub const ALL: Self = Self { update_before: true, update_after: true, delete: true };
 
     /// Whether there are inserts only.
@@ -28,7 +29,7 @@ impl Changelog {
         self == Self::INSERTS
     }
 
-    /// What either of two streams may hold.
+    /// Returns the union of two changelog modes.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self {
@@ -39,66 +40,66 @@ impl Changelog {
     }
 }
 
-/// Which changes a table takes when it is written.
+/// The kinds of changes that a sink table accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Takes {
     /// Inserts only.
     Inserts,
-    /// All, and what a row was before an update is of no use to it.
+    /// All changes, but the sink does not need `-U` rows.
     AllButUpdateBefore,
-    /// All.
+    /// All changes, including `-U` rows.
     All,
 }
 
 impl ConnectorSpec {
-    /// The changes that the table takes.
+    /// Returns the kinds of changes that the table accepts as a sink.
     pub fn takes(&self) -> Takes {
         self.kind.takes(self)
     }
 
-    /// The changes that the table brings when it is read.
+    /// Returns the kinds of changes that the table produces as a source.
     pub fn brings(&self) -> Changelog {
         self.kind.brings(self)
     }
 
-    /// Whether a record is the newest version of the row of its key.
+    /// Returns whether each record is an upsert, which replaces the row with the same key.
     pub fn is_upsert(&self) -> bool {
         self.kind.descriptor().is_upsert || self.options.get(CHANGELOG_MODE).is_some_and(|mode| mode == UPSERT)
     }
 
-    /// Whether its format tells updates and deletes from inserts.
+    /// Returns whether the table's format distinguishes inserts, updates and deletes.
     pub fn has_change_format(&self) -> bool {
         self.format().is_some_and(|format| format.has_changes)
     }
 }
 
 impl GroupAggregateSpec {
-    /// What it emits.
+    /// Returns the kinds of changes that the aggregation emits.
     pub fn changelog(&self) -> Changelog {
         if self.window_end.is_some() {
             return Changelog::INSERTS;
         }
-        // Without aggregates there is nothing that could change about a group.
+        // Without aggregate functions, a group's output row is never updated.
         let updates = !self.aggregates.is_empty();
         Changelog { update_before: updates && self.update_before, update_after: updates, delete: self.retracting }
     }
 }
 
 impl RankSpec {
-    /// What it emits.
+    /// Returns the kinds of changes that the rank operator emits.
     pub fn changelog(&self) -> Changelog {
         if self.is_final() {
             return Changelog::INSERTS;
         }
         let updates = self.updates_places();
-        // Places that are filled stay so, unless rows are taken back.
+        // An occupied rank stays occupied unless input rows are retracted.
         let delete = !updates || self.input != RowChanges::Inserts;
         Changelog { update_before: updates && self.update_before, update_after: updates, delete }
     }
 }
 
 impl OverSpec {
-    /// What it emits.
+    /// Returns the kinds of changes that the `OVER` aggregation emits.
     pub fn changelog(&self) -> Changelog {
         match &self.mode {
             OverMode::EventTime | OverMode::ProcessingTime => Changelog::INSERTS,
@@ -110,7 +111,7 @@ impl OverSpec {
 }
 
 impl JoinSpec {
-    /// What it emits.
+    /// Returns the kinds of changes that the join emits.
     pub fn changelog(&self) -> Changelog {
         Changelog { delete: self.retracts(), ..Changelog::INSERTS }
     }

@@ -1,7 +1,9 @@
-//! What planner and coordinator know of a connector: a trait, and the words that the tables of several connectors share.
+//! The interface through which the planner and the coordinator use connectors, and the option names that connectors
+//! share.
 //!
-//! The connectors themselves are in `crates/connectors`, each in a folder of its own. A [`ConnectorKind`] leads to one of them, so
-//! that nobody who has a job graph needs a list of them; names become kinds where scripts are planned and graphs are read.
+//! The implementations are in `crates/connectors`, one directory each. A [`ConnectorKind`] refers directly to an
+//! implementation, so code that has a job graph needs no connector registry. Names are resolved to kinds when scripts
+//! are planned and graphs are decoded.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -18,42 +20,45 @@ use crate::output::OutputTarget;
 use crate::snapshot::SplitPosition;
 use crate::time::Millis;
 
-/// What a connector says of itself and of its tables. All of it is pure: no file, no socket, no clock.
+/// Describes a connector and its tables for planning. All methods are pure: they use no files, sockets or clocks.
 pub trait Connector: Send + Sync {
-    /// Its name, what it can do, and its options.
+    /// Returns the connector's name, capabilities and options.
     fn descriptor(&self) -> &'static Descriptor;
 
-    /// The changes that a table takes when it is written.
+    /// Returns the kinds of changes that the table accepts as a sink.
     fn takes(&self, _table: &ConnectorSpec) -> Takes {
         Takes::Inserts
     }
 
-    /// The changes that a table brings when it is read.
+    /// Returns the kinds of changes that the table produces as a source.
     fn brings(&self, table: &ConnectorSpec) -> Changelog {
         if table.has_change_format() && !table.is_upsert() { Changelog::ALL } else { Changelog::INSERTS }
     }
 
-    /// Whether one subtask must read all of a table, because the changes of a row may be in several splits.
+    /// Returns whether a single subtask must read the whole table, because the changes to one row may be spread over
+    /// several splits.
     fn is_read_in_order(&self, _table: &ConnectorSpec) -> bool {
         false
     }
 
-    /// Whether a source goes on by itself, as its table says, where the records at its position are gone.
+    /// Returns whether the table's options let the source continue automatically when the records at its position have
+    /// been deleted.
     fn goes_on_behind_gaps(&self, _table: &ConnectorSpec) -> bool {
         false
     }
 
-    /// Whether the planner may leave columns, and rows that a pushed filter does not want, to the connector.
+    /// Returns whether the planner may push projections and filters down into the connector.
     fn pushes_down(&self, _table: &ConnectorSpec) -> bool {
         true
     }
 
-    /// How many rows a table has at most, if that is known.
+    /// Returns an upper bound on the table's row count, if one is known.
     fn rows_max(&self, _table: &ConnectorSpec) -> Option<u64> {
         None
     }
 
-    /// Whether reading the table comes to an end. The default covers generators and Flink's option `scan.bounded.mode`.
+    /// Returns whether the table is bounded. The default implementation handles generators and Flink's option
+    /// `scan.bounded.mode`.
     fn is_bounded(&self, table: &ConnectorSpec) -> bool {
         match self.generator() {
             Some(generator) => generator
@@ -63,29 +68,32 @@ pub trait Connector: Send + Sync {
         }
     }
 
-    /// What is known of the rows in which a column has this value, where a table has rows of several kinds.
+    /// Returns statistics for the rows in which a column has the given value, for tables that mix several kinds of
+    /// rows.
     fn subset(&self, _table: &ConnectorSpec, _column: &str, _value: i64) -> Option<Subset> {
         None
     }
 
-    /// Where the output of a sink goes that is committed with snapshots; none: its rows are seen as they are written.
+    /// Returns the destination of a sink that commits its output with snapshots, or `None` if rows are visible as soon
+    /// as they are written.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the table does not say where that is.
+    /// `INVALID_ARGUMENT` if the table does not specify the destination.
     fn output(&self, _table: &ConnectorSpec) -> Result<Option<OutputTarget>> {
         Ok(None)
     }
 
-    /// For a source whose splits follow from its options alone. Those of others have to be looked for, as partitions and files are.
+    /// Returns the split generator if the source's splits depend only on its options. Other sources must discover their
+    /// splits, such as partitions or files.
     fn generator(&self) -> Option<&dyn Generator> {
         None
     }
 
-    /// Checks what no option says by itself, when a table is declared or a hint changes its options; it may add options that follow from
-    /// the columns.
+    /// Validates constraints that go beyond individual options. Called when a table is declared or a hint changes its
+    /// options. May add options that are derived from the columns.
     ///
     /// # Errors
-    /// What is wrong, and with which option or column.
+    /// The problem, with the option or column that caused it.
     fn check(&self, _table: &mut Declared<'_>) -> Result<(), Refusal> {
         Ok(())
     }
@@ -109,36 +117,37 @@ pub trait Connector: Send + Sync {
     }
 }
 
-/// Makes the splits of a source up. They are fixed when a job is created, and go on as its snapshots know them.
+/// Computes a source's splits from its options. The splits are fixed when the job is created and are later restored
+/// from its snapshots.
 pub trait Generator {
-    /// All splits at their beginnings, for a job that is created now.
+    /// Returns all splits at their start positions, for a job that is created at `now`.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for options out of range.
+    /// `INVALID_ARGUMENT` if an option is out of range.
     fn splits(&self, table: &ConnectorSpec, parallelism: Parallelism, now: Millis) -> Result<Vec<SplitPosition>>;
 
-    /// Where the table's options let one of its splits end; none: nowhere.
+    /// Returns the end position of `split` according to the table's options, or `None` if it is unbounded.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for options out of range, or if it is no split of such a table.
+    /// `INVALID_ARGUMENT` if an option is out of range or `split` is not a split of this kind of table.
     fn end(&self, table: &ConnectorSpec, split: &str) -> Result<Option<u64>>;
 }
 
-/// See [`Connector::subset`]. It decides about costs alone.
+/// The statistics that [`Connector::subset`] returns. They affect only cost estimates.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Subset {
-    /// Of all rows of the table.
+    /// The fraction of the table's rows that are in the subset.
     pub share: f64,
-    /// A column, and fields within it, in which no two of these rows are equal.
+    /// The path of a column or nested field whose values are unique within the subset.
     pub key: Option<&'static [&'static str]>,
 }
 
-/// One of the connectors: all that a graph has of it is its name.
+/// A reference to a connector. A job graph stores only the connector's name.
 #[derive(Clone, Copy)]
 pub struct ConnectorKind(&'static dyn Connector);
 
 impl ConnectorKind {
-    /// The kind of the tables of a connector.
+    /// Creates the kind that refers to `connector`.
     pub const fn new(connector: &'static dyn Connector) -> Self {
         Self(connector)
     }
@@ -189,60 +198,61 @@ impl Serialize for ConnectorKind {
     }
 }
 
-/// What a connector can do, and its options.
+/// A connector's capabilities and options.
 #[derive(Clone, Copy, Debug)]
 pub struct Descriptor {
     /// The name in `'connector' = '…'`.
     pub name: &'static str,
-    /// Options that it knows; any other is an error. Those of every source need not be named.
+    /// The supported options. Any other option is an error. Options that all sources support need not be listed.
     pub options: &'static [OptionSpec],
-    /// The options that say which rows a table has, such as a path. Tables that differ in one of them never take over each other's
-    /// state. As uids are made of them, they are never changed, nor put in another order.
+    /// The options that identify a table's data, such as a path. Tables that differ in one of them never restore each
+    /// other's state. Operator uids are derived from this list, so it must never be changed or reordered.
     pub identity: &'static [&'static str],
-    /// Can be read.
+    /// Whether tables can be read.
     pub source: bool,
-    /// Can be written.
+    /// Whether tables can be written.
     pub sink: bool,
-    /// Can be asked by lookup joins.
+    /// Whether tables can be used in lookup joins.
     pub lookup: bool,
-    /// Produces only the columns, and nested fields, that are read.
+    /// Whether the source produces only the columns and nested fields that the query reads.
     pub projection_push_down: bool,
     /// Top-level integer columns on which `IN` filters are pushed into the source.
     pub filter_push_down: &'static [&'static str],
-    /// Metadata columns that it offers: key, SQL type.
+    /// The available metadata columns, as pairs of key and SQL type.
     pub metadata: &'static [(&'static str, &'static str)],
-    /// Keys of those that a sink can write.
+    /// The keys of the metadata columns that a sink can write.
     pub metadata_written: &'static [&'static str],
-    /// How its records can be written.
+    /// The supported record formats.
     pub formats: &'static [&'static Format],
-    /// What stands before the options of formats. Where keys have a format of their own, theirs are behind `key.`.
+    /// The prefixes of format options. If record keys have their own format, its options use the prefix `key.`.
     pub format_prefixes: &'static [&'static str],
-    /// Every record is the newest version of the row of its key, and nothing else can be said of its tables.
+    /// Whether all tables of this connector are upsert tables, regardless of their options.
     pub is_upsert: bool,
-    /// The formats in which a record can be the newest version of the row of its key, the default first if it is one.
+    /// The formats that support upsert records. The default format comes first if it is one of them.
     pub upsert_formats: &'static [&'static str],
-    /// What `PARTITIONED BY` means.
+    /// The meaning of `PARTITIONED BY`.
     pub partitions: Partitions,
-    /// Its tables are streams of the cluster's own store, which a job then needs.
+    /// Whether the tables are streams in the cluster's stream store, so that a job using them requires the store.
     pub in_store: bool,
-    /// The planner alone uses it: no table names it.
+    /// Whether the connector is reserved for the planner and cannot be named in a table definition.
     pub is_internal: bool,
 }
 
-/// What `PARTITIONED BY` means to a connector.
+/// The meaning of `PARTITIONED BY` for a connector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Partitions {
-    /// Nothing; the planner warns about it if the table can be written.
+    /// The clause has no effect. The planner warns about it if the table is writable.
     None,
-    /// Nothing, as rows are not stored: but such a table may be LIKE one whose rows are.
+    /// The clause is silently ignored. The connector stores no rows, but its tables may be declared `LIKE` a
+    /// partitioned table.
     Ignored,
-    /// Rows lie in folders named by the values of these columns. To the connector they are metadata columns, see
-    /// [`crate::partition`].
+    /// Rows are stored in directories named after the values of the partition columns. The connector sees these as
+    /// metadata columns; see [`crate::partition`].
     Folders,
 }
 
 impl Descriptor {
-    /// A connector that can do nothing yet: the rest follows as `Descriptor { source: true, ..Descriptor::new(…) }`.
+    /// Creates a descriptor without capabilities, for use as in `Descriptor { source: true, ..Descriptor::new(…) }`.
     pub const fn new(name: &'static str, options: &'static [OptionSpec], identity: &'static [&'static str]) -> Self {
         Self {
             name,
@@ -265,7 +275,7 @@ impl Descriptor {
         }
     }
 
-    /// All options of its tables. Those that formats share come once.
+    /// Returns all table options, including format options. An option that several formats share is listed once.
     pub fn options(&self) -> impl Iterator<Item = &'static OptionSpec> + use<> {
         let formats = self.formats;
         let of_formats = formats.iter().enumerate().flat_map(move |(place, format)| {
@@ -276,13 +286,13 @@ impl Descriptor {
         self.options.iter().chain(of_formats).chain(self.source.then_some(&LATE_ROWS))
     }
 
-    /// The option that a key names.
+    /// Returns the option that matches `key`.
     pub fn option(&self, key: &str) -> Option<&'static OptionSpec> {
         let mut own = self.options.iter().chain(self.source.then_some(&LATE_ROWS));
         own.find(|option| option.is_named(key)).or_else(|| self.of_format(key).map(|(_, option)| option))
     }
 
-    /// An option of formats, and what stands before its name.
+    /// Returns the prefix and the format option that match `key`.
     fn of_format(&self, key: &str) -> Option<(&'static str, &'static OptionSpec)> {
         self.format_prefixes.iter().find_map(|prefix| {
             let key = key.strip_prefix(prefix)?;
@@ -290,12 +300,13 @@ impl Descriptor {
         })
     }
 
-    /// The format of this name.
+    /// Returns the supported format named `name`.
     pub fn format(&self, name: &str) -> Option<&'static Format> {
         self.formats.iter().copied().find(|format| format.name == name)
     }
 
-    /// For an option that says nothing about records as the table's options let them be written: which option says so, and how they are.
+    /// Checks whether `key` is an option of a format that the table does not use. If so, returns the option that
+    /// selects the format and the name of the selected format. `given` looks up the table's options.
     pub fn written_otherwise<'a>(
         &self,
         key: &str,
@@ -309,16 +320,16 @@ impl Descriptor {
     }
 }
 
-/// A way to write records, as far as planning needs to know it.
+/// The properties of a record format that planning needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Format {
     /// The name in `'format' = '…'`.
     pub name: &'static str,
-    /// Its options, by their whole keys.
+    /// The format's options, with their full keys.
     pub options: &'static [OptionSpec],
-    /// A record says how a row has changed, and not only what it is.
+    /// Whether records carry a change kind (insert, update or delete) in addition to the row.
     pub has_changes: bool,
-    /// Columns are known by their places only, so that whoever reads needs all of them, in order.
+    /// Whether columns are identified only by position, so that a reader needs all columns, in order.
     pub is_positional: bool,
     /// The read-only metadata columns that the format provides, as pairs of key and SQL type. A connector whose keys have their
     /// own format offers them with the prefix `value.`.
@@ -326,12 +337,12 @@ pub struct Format {
 }
 
 impl Format {
-    /// A format of rows whose columns have names.
+    /// Creates an insert-only format that identifies columns by name.
     pub const fn new(name: &'static str, options: &'static [OptionSpec]) -> Self {
         Self { name, options, has_changes: false, is_positional: false, metadata: &[] }
     }
 
-    /// The option of this key.
+    /// Returns the option that matches `key`.
     pub fn option(&self, key: &str) -> Option<&'static OptionSpec> {
         self.options.iter().find(|option| option.is_named(key))
     }
@@ -340,35 +351,36 @@ impl Format {
 /// One option of a connector.
 #[derive(Clone, Copy, Debug)]
 pub struct OptionSpec {
-    /// The key in `WITH (…)`; `#` stands for any column, or any other name.
+    /// The key in `WITH (…)`. A `#` is a wildcard for a column name or any other name.
     pub key: &'static str,
-    /// What values it takes.
+    /// The type of the option's value.
     pub kind: OptionKind,
-    /// Must be given.
+    /// Whether the option is mandatory.
     pub required: bool,
-    /// For people.
+    /// The user-facing description.
     pub doc: &'static str,
-    /// Whoever knows the value could act in the user's name: it is never shown. `'secret:env:NAME'` and `'secret:file:PATH'` name it instead.
+    /// Whether the value is a credential, which is never displayed. It can also be given by reference, as
+    /// `'secret:env:NAME'` or `'secret:file:PATH'`.
     pub secret: bool,
 }
 
 impl OptionSpec {
-    /// An option that may be left out.
+    /// Defines an option that may be omitted.
     pub const fn optional(key: &'static str, kind: OptionKind, doc: &'static str) -> Self {
         Self { key, kind, required: false, doc, secret: false }
     }
 
-    /// An option that must be given.
+    /// Defines a mandatory option.
     pub const fn required(key: &'static str, kind: OptionKind, doc: &'static str) -> Self {
         Self { key, kind, required: true, doc, secret: false }
     }
 
-    /// A text that is a secret, and may be left out.
+    /// Defines an optional string option whose value is a secret.
     pub const fn secret(key: &'static str, doc: &'static str) -> Self {
         Self { key, kind: OptionKind::Text, required: false, doc, secret: true }
     }
 
-    /// Whether a key names it.
+    /// Returns whether `key` matches this option.
     pub fn is_named(&self, key: &str) -> bool {
         match self.key.split_once('#') {
             None => self.key == key,
@@ -379,14 +391,14 @@ impl OptionSpec {
     }
 }
 
-/// What values an option takes.
+/// The type of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OptionKind {
-    /// Any text.
+    /// Any string.
     Text,
-    /// One of these words.
+    /// One of the listed values.
     Choice(&'static [&'static str]),
-    /// An integer, zero or more.
+    /// A non-negative integer.
     Integer,
     /// `true` or `false`.
     Boolean,
@@ -401,75 +413,78 @@ pub enum OptionKind {
 /// A table as a script declares it, for [`Connector::check`].
 #[derive(Debug)]
 pub struct Declared<'a> {
-    /// The columns that are stored, in their order.
+    /// The physical columns, in declaration order.
     pub columns: Vec<DeclaredColumn>,
-    /// Those of the PRIMARY KEY, by their names.
+    /// The names of the `PRIMARY KEY` columns.
     pub primary_key: Vec<String>,
     /// The connector with the options that were given.
     pub connector: &'a mut ConnectorSpec,
 }
 
-/// A stored column of a table.
+/// A physical column of a table.
 #[derive(Clone, Debug)]
 pub struct DeclaredColumn {
     /// Name and type.
     pub field: Field,
-    /// The length in a type such as `VARCHAR(5)`, and whether all values have it, as in `CHAR(5)`.
+    /// The declared length of a type such as `VARCHAR(5)`, and whether that length is fixed, as in `CHAR(5)`.
     pub length: Option<(u32, bool)>,
 }
 
-/// Why a table cannot be as it is declared.
+/// The reason why a connector rejects a table definition.
 #[derive(Clone, Debug)]
 pub struct Refusal {
-    /// The option that is wrong.
+    /// The invalid option, if any.
     pub option: Option<String>,
-    /// It should not be there at all, whatever its value.
+    /// Whether the option must be removed, regardless of its value.
     pub is_unwanted: bool,
-    /// The column that it is about.
+    /// The column that the error concerns, if any.
     pub column: Option<String>,
-    /// What is wrong; apart, so that a refusal is small.
+    /// The error, boxed to keep this struct small.
     pub error: Box<Error>,
 }
 
 impl Refusal {
-    /// Something is wrong with the value of an option.
+    /// Creates a rejection of the value of option `key`.
     pub fn of_option(key: impl Into<String>, error: Error) -> Self {
         Self { option: Some(key.into()), is_unwanted: false, column: None, error: Box::new(error) }
     }
 
-    /// Something is wrong with the table.
+    /// Creates a rejection of the table as a whole.
     pub fn of_table(error: Error) -> Self {
         Self { option: None, is_unwanted: false, column: None, error: Box::new(error) }
     }
 }
 
-/// What the value of a secret begins with if it only says where the secret is.
+/// The prefix of an option value that refers to a secret stored elsewhere.
 pub const SECRET: &str = "secret:";
 
-/// What is shown in place of a secret.
+/// The placeholder that is displayed instead of a secret.
 pub const MASK: &str = "******";
 
-/// Whether a value has an address with a login in it, as schema registries often have: `https://name:password@host`.
+/// Returns whether `value` contains a URL with credentials, such as `https://name:password@host`. This is common for
+/// schema registries.
 pub fn has_login(value: &str) -> bool {
     value.split("://").skip(1).any(|rest| rest.split('/').next().is_some_and(|host| host.contains('@')))
 }
 
-/// The format of changes as Debezium writes them, in JSON.
+/// The name of Debezium's JSON changelog format.
 pub const DEBEZIUM_JSON: &str = "debezium-json";
 
-/// The option that says what a record of a stream is to the rows before it.
+/// The option that specifies how a stream's records are interpreted as row changes.
 pub const CHANGELOG_MODE: &str = "changelog.mode";
 
-/// Its value for records that each are the newest version of the row of their key; empty ones delete it.
+/// The [`CHANGELOG_MODE`] in which each record replaces the row with the same key, and an empty record deletes that
+/// row.
 pub const UPSERT: &str = "upsert";
 
-/// The option that names the columns of records' keys.
+/// The option that lists the columns of the record key.
 pub const KEY_FIELDS: &str = "key.fields";
 
-/// The column that is true in what is read of an empty record, and NULL in all others. No column of a script has this name.
+/// The internal column that is true for rows read from an empty record (a tombstone) and NULL otherwise. No user column
+/// has this name.
 pub const DELETED_COLUMN: &str = "$deleted";
 
-/// The option that names the table which receives late rows; every source knows it.
+/// The option that names the table that receives late rows. Every source supports it.
 pub const LATE_ROWS_TABLE: &str = "late-rows.table";
 
 static LATE_ROWS: OptionSpec = OptionSpec::optional(

@@ -1,5 +1,6 @@
-//! What JobManager and TaskManagers say to each other. Everything that changes a job names term and attempt, so that a
-//! message from the past can be told from one that counts.
+//! The control messages between the JobManager and the TaskManagers.
+//!
+//! Every command that changes a job carries a term and an attempt number, so the receiver can detect stale messages.
 
 use std::collections::BTreeSet;
 
@@ -11,72 +12,74 @@ use crate::ids::{
 use crate::snapshot::{Barrier, SubtaskSnapshot};
 use crate::transaction::SinkTransaction;
 
-/// From a TaskManager to the JobManager. The first message of a session is always [`FromTaskManager::Register`].
+/// A message from a TaskManager to the JobManager. The first message of a session is always
+/// [`FromTaskManager::Register`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum FromTaskManager {
     /// Opens the session.
     Register(Registration),
-    /// Still alive.
+    /// A heartbeat, with the progress of the TaskManager's subtasks.
     Heartbeat(Vec<SubtaskProgress>),
     /// A subtask has changed its state.
     Status(SubtaskStatus),
     /// A subtask's part of a snapshot is durable.
     SnapshotAcked(SubtaskSnapshot),
-    /// A subtask cannot take part in a snapshot; the job goes on.
+    /// A subtask declines a snapshot. The job keeps running.
     SnapshotDeclined(SnapshotDeclined),
-    /// A subtask wants to write more for a snapshot than it may.
+    /// A subtask requests a larger write allowance for a snapshot.
     GrantWanted(GrantRequest),
-    /// Nobody here writes a snapshot any more that was given up.
+    /// The TaskManager has stopped writing an aborted snapshot.
     WritersStopped(WritersStopped),
 }
 
-/// From the JobManager to a TaskManager. The first message of a session is always [`ToTaskManager::Registered`].
+/// A message from the JobManager to a TaskManager. The first message of a session is always
+/// [`ToTaskManager::Registered`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum ToTaskManager {
-    /// Answers the registration.
+    /// Confirms the registration.
     Registered(Registered),
-    /// Start the TaskManager's share of an attempt.
+    /// Starts the TaskManager's subtasks of an attempt.
     Deploy(Box<Deployment>),
-    /// Stop an attempt, and any lower one.
+    /// Stops an attempt and all earlier attempts.
     Cancel(CancelAttempt),
-    /// Stop an attempt, and any lower one, but for some subtasks.
+    /// Stops an attempt and all earlier attempts, except for the listed subtasks.
     Retain(RetainSubtasks),
-    /// Let a barrier into the sources.
+    /// Injects a barrier at the sources.
     Trigger(TriggerBarrier),
-    /// Splits have come that sources of the attempt read from now on.
+    /// Assigns newly discovered splits to the attempt's sources.
     AddSplits(AddSplits),
-    /// Every source subtask of the attempt is drained: end.
+    /// Ends an attempt whose source subtasks are all drained.
     Finish(FinishAttempt),
-    /// A snapshot has ended.
+    /// Reports that a snapshot has completed or failed.
     SnapshotOutcome(SnapshotOutcome),
-    /// A subtask may write more for a snapshot.
+    /// Raises a subtask's write allowance for a snapshot.
     Grant(Grant),
-    /// Still alive, in this term.
+    /// A heartbeat, with the leader's term.
     Heartbeat(Term),
 }
 
-/// A TaskManager introduces itself.
+/// A TaskManager's registration request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Registration {
-    /// The cluster it means; none: whatever cluster answers.
+    /// The cluster that the TaskManager expects, or `None` to accept any cluster.
     pub cluster: Option<ClusterId>,
-    /// Itself.
+    /// The TaskManager's id.
     pub task_manager: TaskManagerId,
     /// `host:port` for exchanges.
     pub data_address: String,
-    /// `host:port` of its metrics.
+    /// The `host:port` of the metrics endpoint.
     pub http_address: String,
-    /// How many slots it has.
+    /// The number of slots.
     pub slots: u32,
-    /// For people who look for the process.
+    /// The operating system's process id, for diagnostics.
     pub process_id: u32,
-    /// Subtasks that it runs already, after a lost connection.
+    /// The subtasks that the TaskManager is already running, if it is reconnecting.
     pub running: Vec<SubtaskStatus>,
-    /// Its [`RELEASE`](crate::release::RELEASE); empty: one that does not say so yet.
+    /// The TaskManager's [`RELEASE`](crate::release::RELEASE). Empty for older releases that do not report it.
     pub release: String,
 }
 
-/// The JobManager takes a TaskManager in.
+/// The JobManager's response to a successful registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registered {
     /// The cluster.
@@ -85,16 +88,16 @@ pub struct Registered {
     pub term: Term,
     /// How often both sides send heartbeats.
     pub heartbeat_interval_ms: u64,
-    /// After what silence either side gives the session up.
+    /// The time without messages after which either side closes the session.
     pub heartbeat_timeout_ms: u64,
 }
 
 /// A subtask and the state it is in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubtaskStatus {
-    /// Which.
+    /// The subtask.
     pub subtask: SubtaskId,
-    /// Its state.
+    /// The subtask's state.
     pub state: SubtaskState,
     /// For a finished subtask, the transactions that its sinks have prepared and that are not known to be committed.
     pub transactions: Vec<SinkTransaction>,
@@ -110,38 +113,38 @@ impl SubtaskStatus {
 /// Counters of a subtask since it started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubtaskProgress {
-    /// Which.
+    /// The subtask.
     pub subtask: SubtaskId,
-    /// Rows that came in: for a source, those it read.
+    /// The number of input rows. For a source, these are the rows that it read.
     pub rows_in: u64,
-    /// Rows that went out: for a sink, those it wrote.
+    /// The number of output rows. For a sink, these are the rows that it wrote.
     pub rows_out: u64,
-    /// Rows that came behind the watermark.
+    /// The number of late rows.
     pub late_rows: u64,
-    /// Its event time; `i64::MIN` before the first watermark.
+    /// The subtask's watermark, or `i64::MIN` before the first one.
     pub watermark_ms: i64,
-    /// State in memory.
+    /// The size of the in-memory state.
     pub state_bytes: u64,
-    /// State that memory has no room for.
+    /// Statistics for the state that is spilled to disk.
     pub spill: SpillProgress,
-    /// For a source, records that it has left to read for now; none: it cannot tell.
+    /// For a source, the number of records that are available but not yet read. `None` if unknown.
     pub lag: Option<u64>,
-    /// For a source, splits that are behind or silent; of many, the worst.
+    /// For a source, the lagging or silent splits. If there are many, only the worst are listed.
     pub splits: Vec<SplitProgress>,
     /// For a source, the problems that it reports while it keeps running.
     pub warnings: Vec<Error>,
 }
 
-/// What lies on a TaskManager's disk of a subtask's state, and what that costs.
+/// The size of a subtask's spilled state and the cost of reading it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpillProgress {
-    /// Bytes that lie there.
+    /// The size of the state on the TaskManager's disk.
     pub disk_bytes: u64,
-    /// Rows and timers that came while some state was there, …
+    /// The number of rows and timers that were processed while some state was spilled.
     pub lookups: u64,
-    /// … and those for whose keys it was read.
+    /// The number of those lookups that required a disk read.
     pub misses: u64,
-    /// Bytes that were read for them.
+    /// The number of bytes read for these misses.
     pub read_bytes: u64,
 }
 
@@ -154,147 +157,152 @@ impl std::ops::AddAssign for SpillProgress {
     }
 }
 
-/// Where a split of a source stands.
+/// The progress of one source split.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitProgress {
-    /// Its name, such as that of a topic's partition.
+    /// The split's name, for example that of a topic partition.
     pub split: String,
-    /// Records that are left to read for now; none: the source cannot tell.
+    /// The number of records that are available but not yet read, or `None` if unknown.
     pub lag: Option<u64>,
-    /// Its event time; `i64::MIN` before its first row.
+    /// The split's watermark, or `i64::MIN` before its first row.
     pub watermark_ms: i64,
-    /// For how long it has brought nothing while event time waits for it; none: not for long.
+    /// How long the split has held back the watermark without delivering records, or `None` if it has not been silent
+    /// for long.
     pub silent_ms: Option<u64>,
 }
 
-/// Stop an attempt.
+/// A command to stop an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CancelAttempt {
     /// The leader's term.
     pub term: Term,
     /// The job.
     pub job: JobId,
-    /// This attempt and any lower one.
+    /// The attempt to stop, together with all earlier attempts.
     pub attempt: Attempt,
 }
 
-/// Of a job, these subtasks run on and no others. They belong to `attempt` from now on: either they do already, or they did to
-/// the one before it, of which everything else has ended, and which is deployed next.
+/// A command to stop all subtasks of a job except the listed ones, which belong to `attempt` from now on.
+///
+/// Either they already belong to `attempt`, or they are carried over from the previous attempt. In the latter case, the
+/// rest of the previous attempt has ended, and `attempt` is deployed next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetainSubtasks {
     /// The leader's term.
     pub term: Term,
     /// The job.
     pub job: JobId,
-    /// Whose they are.
+    /// The attempt that owns the retained subtasks.
     pub attempt: Attempt,
-    /// The subtasks, wherever they run.
+    /// The subtasks to keep running, on all TaskManagers.
     pub subtasks: BTreeSet<(ChainId, SubtaskIndex)>,
 }
 
-/// Let a barrier into the sources of an attempt.
+/// A command to inject a barrier at the sources of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TriggerBarrier {
     /// The leader's term.
     pub term: Term,
     /// The job.
     pub job: JobId,
-    /// The attempt that is meant.
+    /// The target attempt.
     pub attempt: Attempt,
     /// The barrier.
     pub barrier: Barrier,
 }
 
-/// Splits have come to the tables that an attempt reads. Each of its subtasks takes those that it does not know yet: this may be said again.
+/// A command that assigns newly discovered splits to an attempt's source subtasks. It is idempotent, because subtasks
+/// ignore the splits that they already know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddSplits {
     /// The leader's term.
     pub term: Term,
     /// The job.
     pub job: JobId,
-    /// The attempt that is meant.
+    /// The target attempt.
     pub attempt: Attempt,
-    /// Who reads what, and from where.
+    /// The splits, each with its subtask and start position.
     pub splits: Vec<SplitAssignment>,
-    /// They are not read before this is said again without it: until then event time only waits for them, everywhere.
+    /// If set, the splits only hold back the watermark, on every subtask that receives one. They are not read until the
+    /// command is repeated without this flag.
     pub are_held: bool,
 }
 
-/// Every source subtask of an attempt is drained: they end now, and with them everything behind them. No barrier is
-/// triggered afterwards; a snapshot still in flight is declined by the sources.
+/// A command that ends an attempt whose source subtasks are all drained. The sources finish, followed by all downstream
+/// subtasks. No barrier is triggered afterwards, and the sources decline any snapshot that is still in flight.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinishAttempt {
     /// The leader's term.
     pub term: Term,
     /// The job.
     pub job: JobId,
-    /// The attempt that is meant.
+    /// The target attempt.
     pub attempt: Attempt,
 }
 
-/// A snapshot has ended, one way or the other.
+/// A notification that a snapshot has completed or failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotOutcome {
     /// The leader's term.
     pub term: Term,
     /// The job.
     pub job: JobId,
-    /// The attempt that is meant.
+    /// The target attempt.
     pub attempt: Attempt,
     /// The snapshot's barrier.
     pub barrier: BarrierId,
     /// The snapshot.
     pub snapshot: SnapshotId,
-    /// Why it failed; none: it completed.
+    /// The cause of the failure, or `None` if the snapshot completed.
     pub failure: Option<Error>,
 }
 
-/// A subtask cannot take part in a snapshot.
+/// A subtask's report that it cannot take part in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotDeclined {
-    /// Who declines.
+    /// The declining subtask.
     pub subtask: SubtaskId,
     /// The snapshot's barrier.
     pub barrier: BarrierId,
     /// The snapshot.
     pub snapshot: SnapshotId,
-    /// Why.
+    /// The reason for declining.
     pub error: Error,
 }
 
-/// A subtask wants to write more for a snapshot than it may.
+/// A subtask's request for a larger write allowance for a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GrantRequest {
-    /// Who wants to write.
+    /// The requesting subtask.
     pub subtask: SubtaskId,
     /// The snapshot.
     pub snapshot: SnapshotId,
-    /// What it will have written for the snapshot in total, if it may: a repeated request asks for nothing more.
+    /// The requested allowance in bytes. It is a total for the snapshot, so repeating a request is idempotent.
     pub bytes: u64,
-    /// Of which so much, in total, it cannot do without; the rest spares it the next request.
+    /// The minimum total allowance that the subtask needs. The rest of `bytes` is headroom that avoids another request.
     pub needed: u64,
 }
 
-/// A subtask may write more for a snapshot.
+/// An increase of a subtask's write allowance for a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// The leader's term.
     pub term: Term,
-    /// Who may write.
+    /// The subtask that receives the allowance.
     pub subtask: SubtaskId,
     /// The snapshot.
     pub snapshot: SnapshotId,
-    /// What it may write for the snapshot in total.
+    /// The total number of bytes that the subtask may write for the snapshot.
     pub bytes: u64,
 }
 
-/// Answers the [`SnapshotOutcome`] of a snapshot that failed: on this TaskManager nobody writes it any more, nobody will, and
-/// what was not acknowledged is deleted.
+/// The response to the [`SnapshotOutcome`] of a failed snapshot. It confirms that this TaskManager has permanently
+/// stopped writing the snapshot and has deleted its unacknowledged files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WritersStopped {
     /// The job.
     pub job: JobId,
-    /// The attempt that is meant.
+    /// The attempt that took the snapshot.
     pub attempt: Attempt,
     /// The snapshot.
     pub snapshot: SnapshotId,

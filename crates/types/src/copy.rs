@@ -1,15 +1,17 @@
-//! Copies short texts, of which operators move millions a second.
+//! Fast copying of short strings, of which operators move millions per second.
 //!
-//! A copy of the exact length is a call that branches on the length, and lengths vary within a column: the processor guesses wrong
-//! for every other text. So a whole block is copied, and what is too much is cut off again. For longer texts that does not pay.
+//! An exact-length copy is a call that branches on the length. Lengths vary within a column, so the CPU mispredicts
+//! that branch for about every other string. This module instead copies a fixed-size block and truncates the excess.
+//! Longer strings do not benefit and are copied normally.
 
-/// Bytes of a block.
+/// The size in bytes of the fixed block.
 pub const BLOCK: usize = 32;
 
-/// Appends the first `len` of these bytes. It is fast where they are few, others follow them, and there is room for a block.
+/// Appends the first `len` bytes of `from`. The fast path applies if `len` is at most [`BLOCK`], `from` contains a
+/// whole block, and `into` has spare capacity for one.
 ///
 /// # Panics
-/// If there are fewer.
+/// If `from` is shorter than `len`.
 #[inline(always)]
 pub fn append(into: &mut Vec<u8>, from: &[u8], len: usize) {
     let end = into.len() + len;
@@ -17,7 +19,8 @@ pub fn append(into: &mut Vec<u8>, from: &[u8], len: usize) {
         && into.capacity() - into.len() >= BLOCK
         && let Some(block) = from.first_chunk::<BLOCK>()
     {
-        // By value: the compiler would make one call of two copies of slices.
+        // Copy the array by value. With a slice in both branches, the compiler would merge the two copies into one
+        // call.
         into.extend(*block);
         into.truncate(end);
     } else {

@@ -1,30 +1,31 @@
-//! What is declared for all scripts, and not by one of them: databases, functions, tables and views, as the SQL that makes them.
+//! Persistent SQL objects that scripts share: databases, functions, tables and views. Each is stored as the statement
+//! that creates it.
 //!
-//! A later release reads that SQL anew, as it reads users' scripts.
+//! A later release parses these statements again, as it does with users' scripts.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What a name stands for. What comes later may need what comes earlier.
+/// The kind of a named SQL object. Objects of later kinds can depend on objects of earlier kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ObjectKind {
-    /// A database, by its name alone.
+    /// A database, which consists only of a name.
     Database,
     /// A function.
     Function,
     /// A table.
     Table,
-    /// A view; a table cannot bear the same name.
+    /// A view. A table and a view cannot have the same name.
     View,
 }
 
 impl ObjectKind {
-    /// All of them.
+    /// All kinds, in dependency order.
     pub const ALL: [Self; 4] = [Self::Database, Self::Function, Self::Table, Self::View];
 
-    /// Whether two kinds share their names.
+    /// Returns whether objects of the two kinds conflict if they have the same name.
     pub fn shares_names_with(self, other: Self) -> bool {
         let is_table = |kind| matches!(kind, Self::Table | Self::View);
         self == other || (is_table(self) && is_table(other))
@@ -42,41 +43,42 @@ impl fmt::Display for ObjectKind {
     }
 }
 
-/// Something that is declared.
+/// The definition of a named SQL object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Declaration {
-    /// What it is.
+    /// The object's kind.
     pub kind: ObjectKind,
-    /// Its name, behind that of its database and a dot unless that is the first one.
+    /// The object's name, qualified as `database.name` unless it is in the default database.
     pub name: String,
-    /// The statement that declares it; empty for a database.
+    /// The statement that creates the object. Empty for a database.
     pub text: String,
-    /// The database that was in use: names without one mean its tables.
+    /// The current database at the time of the declaration. Unqualified table names in the statement are resolved in
+    /// it.
     pub database: String,
 }
 
-/// What a statement changes about what is declared.
+/// A change that a statement makes to the declared objects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeclarationChange {
-    /// Something new.
+    /// Creates an object.
     Create(Declaration),
-    /// Something is declared otherwise than before.
+    /// Replaces the definition of an object.
     Replace(Declaration),
-    /// It is there no more.
+    /// Drops an object.
     Drop {
-        /// What it was.
+        /// The object's kind.
         kind: ObjectKind,
-        /// Its name.
+        /// The object's name.
         name: String,
     },
 }
 
-/// What a session at the prompt has said so far, apart from what it has declared for all.
+/// The state of an interactive SQL session, excluding the persistent objects that it has declared.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Session {
-    /// Options, by `SET`.
+    /// The options that were assigned with `SET`.
     pub settings: std::collections::BTreeMap<String, String>,
-    /// The database in use; empty: the first one.
+    /// The current database, or an empty string for the default database.
     pub database: String,
     /// Temporary tables, views and functions.
     pub temporary: Vec<Declaration>,

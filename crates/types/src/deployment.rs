@@ -1,4 +1,4 @@
-//! One attempt of a job as it is sent to a TaskManager: who runs what where, and from which state.
+//! The deployment of a job attempt to a TaskManager: subtask placements, split assignments and the state to restore.
 
 use std::fmt;
 
@@ -10,48 +10,50 @@ use crate::ids::{Attempt, ChainId, JobId, OperatorUid, SubtaskIndex, TaskManager
 use crate::snapshot::{OperatorSnapshot, SplitPosition};
 use crate::store::StoreAddress;
 
-/// What one TaskManager needs to run its share of an attempt. Sent once per TaskManager and attempt.
+/// The information that a TaskManager needs to run its subtasks of an attempt. Sent once per TaskManager and attempt.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Deployment {
-    /// The leader's term; a lower one than seen before is refused.
+    /// The leader's term. The TaskManager rejects the deployment if it has seen a higher term.
     pub term: Term,
     /// The job.
     pub job: JobId,
-    /// Which deployment of it; a lower one than seen before is refused, a higher one replaces the running attempt.
+    /// The attempt number. A number below one already seen is rejected, and a higher one replaces the running attempt.
     pub attempt: Attempt,
     /// The job graph.
     pub graph: JobGraph,
     /// All subtasks of the attempt, on every TaskManager.
     pub placements: Vec<Placement>,
-    /// Which splits each source subtask reads, and from where.
+    /// The splits of each source subtask, with their start positions.
     pub splits: Vec<SplitAssignment>,
-    /// State to start from; none: empty.
+    /// The state to restore, or `None` to start with empty state.
     pub restore: Option<Restore>,
-    /// Directory under which snapshot directories lie: `<root>/<job>/<snapshot>`; a savepoint names its own.
+    /// The root of the snapshot directories, which are `<root>/<job>/<snapshot>`. A savepoint specifies its own
+    /// directory.
     pub checkpoint_root: String,
     /// The stream store.
     pub store_address: StoreAddress,
-    /// The attempt's marker file lies in the directories that it writes to: whoever does not see it there must not write. Older
-    /// builds put none there.
+    /// Whether the attempt has a marker file in each directory that it writes to. If so, a TaskManager that cannot see
+    /// the marker must not write there. Older releases create no markers.
     pub markers: bool,
-    /// The roots of the job's namespace: a snapshot that is named as below one must lie there on every machine, wherever links lead.
+    /// The permitted roots of the job's namespace. A snapshot path under one of them must still be under it on every
+    /// machine after symbolic links are resolved.
     pub roots: Vec<String>,
 }
 
-/// Where a subtask runs.
+/// The location at which a subtask runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     /// The chain.
     pub chain: ChainId,
-    /// Which subtask of it.
+    /// The subtask's index within the chain.
     pub index: SubtaskIndex,
-    /// On which TaskManager …
+    /// The TaskManager that runs the subtask.
     pub task_manager: TaskManagerId,
-    /// … in which of its slots: one subtask of every chain shares a slot …
+    /// The slot on that TaskManager. A slot is shared by one subtask of each chain.
     pub slot: u32,
-    /// … reachable for exchanges at this address (`host:port`).
+    /// The TaskManager's `host:port` for exchanges.
     pub data_address: String,
-    /// The older attempt that has started it, if this one has taken it over.
+    /// The earlier attempt that started the subtask, if this attempt has taken it over.
     pub started_in: Option<Attempt>,
 }
 
@@ -62,7 +64,7 @@ pub struct SplitAssignment {
     pub uid: OperatorUid,
     /// The subtask that reads it.
     pub index: SubtaskIndex,
-    /// The split, and where to go on.
+    /// The split and the position from which to resume.
     pub position: SplitPosition,
 }
 
@@ -71,7 +73,8 @@ pub struct SplitAssignment {
 pub struct Restore {
     /// Directory of the snapshot; the files' paths are relative to it.
     pub directory: String,
-    /// For each operator, what every subtask contributed; a subtask loads the blocks that overlap its key range.
+    /// The state that each former subtask wrote for each operator. A subtask loads the blocks that overlap its key
+    /// range.
     pub operators: Vec<OperatorSnapshot>,
 }
 
@@ -82,11 +85,11 @@ pub struct ChannelId {
     pub job: JobId,
     /// The attempt that both subtasks belong to.
     pub attempt: Attempt,
-    /// The edge, by its position in the job graph's list.
+    /// The index of the edge in the job graph.
     pub edge: u32,
-    /// The subtask that sends, of the chain that holds the edge's `from` operator.
+    /// The sending subtask, in the chain that contains the edge's `from` operator.
     pub from: SubtaskIndex,
-    /// The subtask that receives, of the chain that holds the edge's `to` operator.
+    /// The receiving subtask, in the chain that contains the edge's `to` operator.
     pub to: SubtaskIndex,
 }
 
@@ -97,28 +100,28 @@ impl fmt::Display for ChannelId {
     }
 }
 
-/// Life of a subtask on its TaskManager. `Finished`, `Failed` and `Cancelled` absorb.
+/// The lifecycle state of a subtask on its TaskManager. `Finished`, `Failed` and `Cancelled` are terminal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SubtaskState {
     /// Restoring state, connecting exchanges.
     Starting,
     /// Processing.
     Running,
-    /// A source subtask has read all of its splits to their ends and has sent the maximum watermark. It stays, with its
-    /// channels open, and answers barriers with its final positions, so that snapshots of the others go on. When every
-    /// source subtask of the attempt is in this state, the JobManager sends `FinishAttempt`: then all of them end, and
-    /// everything behind them.
+    /// A source subtask has read all its splits to the end and has emitted the maximum watermark. It keeps its channels
+    /// open and acknowledges barriers with its final positions, so that snapshots can still complete. Once all source
+    /// subtasks of the attempt are drained, the JobManager sends `FinishAttempt`, which ends them and all downstream
+    /// subtasks.
     Drained,
     /// All inputs ended and all output is durable.
     Finished,
-    /// Broken; the job restarts.
+    /// The subtask has failed, which restarts the job.
     Failed(Error),
     /// Stopped on command.
     Cancelled,
 }
 
 impl SubtaskState {
-    /// Whether nothing follows.
+    /// Returns whether the state is final.
     pub fn is_terminal(&self) -> bool {
         matches!(self, Self::Finished | Self::Failed(_) | Self::Cancelled)
     }

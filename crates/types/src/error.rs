@@ -1,7 +1,7 @@
-//! The error that users see: a code to look up, a message, a detail, and a hint that says what to do next.
+//! The user-facing error type, with a documented code, a message, a detail and a hint for what to do next.
 //!
-//! Crates have their own error enums; whatever leaves a process (gRPC, HTTP, exit code) is turned into this type, and
-//! `weir-proto` carries it over the wire unchanged.
+//! Crates have their own error enums. Every error that leaves a process (through gRPC, HTTP or an exit code) is
+//! converted to this type, and `weir-proto` transmits it unchanged.
 
 use std::fmt;
 
@@ -14,7 +14,8 @@ use crate::stream::Offset;
 /// `Result` with Weir's [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What went wrong, by remedy. Each code is listed in `docs/operations/errors.md` and has one gRPC status and one exit code.
+/// The category of an error. Errors with the same remedy share a code. Each code is listed in
+/// `docs/operations/errors.md` and maps to one gRPC status and one exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[non_exhaustive]
@@ -27,21 +28,21 @@ pub enum Code {
     Unsupported,
     /// A record could not be decoded.
     MalformedRecord,
-    /// The named thing does not exist.
+    /// The named resource does not exist.
     NotFound,
-    /// The named thing exists already.
+    /// The named resource already exists.
     AlreadyExists,
     /// The operation is valid but not in the present state (a job that is not running, a stream with readers).
     FailedPrecondition,
-    /// A command of an older epoch, term or attempt: somebody newer is in charge.
+    /// The command carries an epoch, term or attempt that a newer one has superseded.
     Fenced,
-    /// The offset asked for lies before the head of the partition.
+    /// The requested offset is before the head of the partition.
     OffsetTruncated,
     /// A producer skipped a sequence number.
     SequenceGap,
-    /// A quota refused it.
+    /// The operation would exceed a quota.
     QuotaExceeded,
-    /// The reader group has as many checkpoints outstanding or retained as it may have.
+    /// The reader group has reached its limit of outstanding or retained checkpoints.
     GroupLimitExceeded,
     /// The reader group belongs to another job.
     GroupInUse,
@@ -49,28 +50,28 @@ pub enum Code {
     ResourceExhausted,
     /// The deadline passed.
     Timeout,
-    /// A peer cannot be reached; worth retrying.
+    /// A peer is unreachable. The request can be retried.
     Unavailable,
-    /// Another JobManager leads, at the address in the detail, or none at the moment; worth retrying there, with the same
-    /// request id.
+    /// This JobManager is not the leader. The detail has the leader's address, if there is a leader. The request can be
+    /// retried there with the same request id.
     NotLeader,
     /// The operation was cancelled.
     Cancelled,
     /// Stored bytes are damaged.
     Corrupt,
-    /// A snapshot cannot be restored any more, or none that a job could go on from is left.
+    /// A snapshot can no longer be restored, or a job has no restorable snapshot left.
     Unrestorable,
-    /// Output that is committed already would be written to the same place again.
+    /// Output that is already committed would be written to the same destination again.
     DuplicateOutput,
     /// Rows that a completed snapshot or a finished job covers can no longer be committed.
     OutputLost,
-    /// Nobody knows who asks: there is no login, or it is not good.
+    /// The caller's credentials are missing or invalid.
     Unauthenticated,
-    /// Who asks is known, and may not do this.
+    /// The caller is authenticated but not authorised for this operation.
     PermissionDenied,
-    /// The operating system refused an I/O operation.
+    /// An I/O operation failed in the operating system.
     Io,
-    /// A broken invariant of Weir's own.
+    /// An internal invariant of Weir was violated.
     Internal,
 }
 
@@ -137,7 +138,7 @@ impl Code {
         }
     }
 
-    /// The code with this name, as [`Code::as_str`] writes it.
+    /// Parses a name that [`Code::as_str`] returns.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|code| code.as_str() == name)
     }
@@ -154,7 +155,7 @@ impl fmt::Display for Code {
     }
 }
 
-/// Facts about an error that a program needs, beside the prose.
+/// Machine-readable details of an error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum Facts {
@@ -169,86 +170,87 @@ pub enum Facts {
     GroupLimit {
         /// The limit in force.
         limit: u32,
-        /// The ids of the checkpoints that use it up, oldest first.
+        /// The ids of the checkpoints that count towards the limit, oldest first.
         blockers: Vec<String>,
     },
-    /// With [`Code::SequenceGap`]: the sequence number the store waits for.
+    /// With [`Code::SequenceGap`]: the sequence number that the store expects.
     SequenceGap {
         /// The next sequence number the store would accept.
         expected: u64,
     },
-    /// With [`Code::Fenced`], of a producer: who wants to take its place needs a higher epoch than this.
+    /// With [`Code::Fenced`] for a producer: the epoch that a new producer must exceed to take over.
     Fenced {
-        /// Lower ones are refused.
+        /// The store rejects epochs below this one.
         below: Epoch,
     },
-    /// With [`Code::Corrupt`] and [`Code::NotFound`]: a part of the snapshot that an attempt was to start from could not be
-    /// read back. Whether the snapshot is to blame is for the JobManager to find out.
+    /// With [`Code::Corrupt`] and [`Code::NotFound`]: an attempt could not read part of the snapshot that it was
+    /// restoring. The JobManager determines whether the snapshot itself is damaged.
     StateUnreadable {
         /// The snapshot's directory.
         directory: String,
-        /// The operator whose state it is; none: it is the manifest.
+        /// The operator whose state is unreadable, or `None` if the manifest is unreadable.
         operator: Option<OperatorUid>,
     },
-    /// With [`Code::InvalidSql`] and [`Code::Unsupported`]: where in the script.
+    /// With [`Code::InvalidSql`] and [`Code::Unsupported`]: the position of the error in the script.
     Position {
-        /// Line, from 1.
+        /// The 1-based line number.
         line: u32,
-        /// Column in characters, from 1.
+        /// The 1-based column, in characters.
         column: u32,
     },
 }
 
-/// An error for people (message, detail, hint) and programs (code, facts).
+/// An error with human-readable parts (message, detail, hint) and machine-readable parts (code, facts).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Error {
-    /// What kind of error, to look up and to decide on.
+    /// The error's category, which users can look up and programs can match on.
     pub code: Code,
-    /// One sentence, lower case, without a full stop: what could not be done.
+    /// A description of the failure: one sentence in lower case, without a full stop.
     pub message: String,
-    /// What exactly was found, if there is more to say.
+    /// Further information about the cause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// What the user can do about it.
+    /// A suggested remedy for the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// The same for programs.
+    /// Machine-readable details.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub facts: Option<Box<Facts>>,
 }
 
 impl Error {
-    /// An error with a code and a message.
+    /// Creates an error with a code and a message.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), detail: None, hint: None, facts: None }
     }
 
-    /// [`Code::Internal`]: one of Weir's own invariants does not hold.
+    /// Creates a [`Code::Internal`] error for a violated invariant.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(Code::Internal, message)
     }
 
-    /// [`Code::InvalidArgument`].
+    /// Creates a [`Code::InvalidArgument`] error.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Code::InvalidArgument, message)
     }
 
-    /// [`Code::NotFound`].
+    /// Creates a [`Code::NotFound`] error.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(Code::NotFound, message)
     }
 
-    /// [`Code::Unavailable`].
+    /// Creates a [`Code::Unavailable`] error.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(Code::Unavailable, message)
     }
 
-    /// [`Code::Fenced`].
+    /// Creates a [`Code::Fenced`] error.
     pub fn fenced(message: impl Into<String>) -> Self {
         Self::new(Code::Fenced, message)
     }
 
-    /// [`Code::Io`], with what the operating system said as detail; a full disk gets its own code and hint.
+    /// Creates a [`Code::Io`] error with the operating system's message as its detail. A full disk instead gives
+    /// [`Code::ResourceExhausted`] with a hint.
     pub fn io(message: impl Into<String>, error: &std::io::Error) -> Self {
         if matches!(error.kind(), std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded) {
             return Self::new(Code::ResourceExhausted, message)
@@ -258,21 +260,21 @@ impl Error {
         Self::new(Code::Io, message).with_detail(error.to_string())
     }
 
-    /// The same error with a detail.
+    /// Sets the detail.
     #[must_use]
     pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
         self.detail = Some(detail.into());
         self
     }
 
-    /// The same error with a hint.
+    /// Sets the hint.
     #[must_use]
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// The same error with facts for programs.
+    /// Sets the machine-readable details.
     #[must_use]
     pub fn with_facts(mut self, facts: Facts) -> Self {
         self.facts = Some(Box::new(facts));
@@ -280,7 +282,7 @@ impl Error {
     }
 }
 
-/// As one line, for logs: `CODE: message (detail)`.
+/// Formats the error on one line for logs: `CODE: message (detail)`.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.code, self.message)?;

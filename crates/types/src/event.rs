@@ -1,17 +1,17 @@
-//! What processes say about snapshots in their logs, as data.
+//! Structured log events about snapshots.
 
 use serde::{Deserialize, Serialize};
 
-/// One line of a process's log that is about a snapshot.
+/// One log event that a process recorded about a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEvent {
-    /// When, in microseconds since the epoch by the process's own clock.
+    /// The event's time in microseconds since the Unix epoch, on the process's own clock.
     pub at_us: u64,
     /// `ERROR`, `WARN`, `INFO`, `DEBUG` or `TRACE`.
     pub level: String,
-    /// What happened.
+    /// The log message.
     pub message: String,
-    /// The facts that belong to it, in the order in which they were logged; the snapshot's id is left out.
+    /// The event's fields in logging order, excluding the snapshot id.
     pub fields: Vec<(String, String)>,
 }
 
@@ -22,13 +22,13 @@ impl LogEvent {
     }
 }
 
-/// What one process remembers of a snapshot.
+/// The log events that one process has retained for a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recollection {
-    /// The process's clock as it answers, in microseconds since the epoch.
+    /// The process's clock at the time of the response, in microseconds since the Unix epoch.
     pub now_us: u64,
-    /// Nothing that was said since then is missing.
+    /// The time since which the list of events is complete.
     pub complete_since_us: u64,
-    /// In the order in which it was said.
+    /// The events, in logging order.
     pub events: Vec<LogEvent>,
 }

@@ -1,7 +1,7 @@
-//! Reader groups of the stream store as they are described to clients, members and the JobManager.
+//! The types that describe the stream store's reader groups to clients, group members and the JobManager.
 //!
-//! A group reads one stream. In a **free** group readers join and leave, and the store divides the partitions among
-//! them. A **managed** group belongs to one job, whose JobManager assigns the partitions, once per attempt.
+//! A group reads one stream. In a **free** group, readers join and leave, and the store divides the partitions among
+//! them. A **managed** group belongs to one job, and the JobManager assigns its partitions once per attempt.
 
 use std::fmt;
 
@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{Attempt, Epoch, GroupName, JobId, PartitionId, ReaderId, SnapshotId};
 use crate::stream::{StreamCut, StreamName};
 
-/// Who divides the partitions among the readers.
+/// The party that assigns a group's partitions to its readers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "mode", rename_all = "snake_case")]
 pub enum GroupMode {
-    /// The store; readers come and go, with leases.
+    /// The store assigns partitions. Readers join and leave, and hold leases.
     #[default]
     Free,
-    /// The JobManager of this job; everybody else is refused with `GROUP_IN_USE`.
+    /// The JobManager assigns partitions on behalf of this job. Other callers are rejected with `GROUP_IN_USE`.
     Managed {
         /// The job.
         job: JobId,
@@ -47,11 +47,11 @@ impl fmt::Display for GroupMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupLimits {
-    /// Checkpoints that may be under way at once. In a managed group one of these places is kept for the job.
+    /// The maximum number of concurrent checkpoints. In a managed group, one of them is reserved for the job.
     pub max_outstanding_checkpoints: u32,
-    /// Checkpoints, completed and not yet released, that may be kept at once.
+    /// The maximum number of completed checkpoints that have not been released.
     pub max_retained_checkpoints: u32,
-    /// How long a reader of a free group owns its partitions without a sign of life.
+    /// How long a reader of a free group keeps its partitions without a heartbeat.
     pub lease_ms: u64,
 }
 
@@ -61,41 +61,41 @@ impl Default for GroupLimits {
     }
 }
 
-/// Where a new group begins.
+/// The start position of a new group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "start", content = "cut", rename_all = "snake_case")]
 pub enum GroupStart {
     /// At the head of every partition.
     #[default]
     Earliest,
-    /// At the end of every partition, as of now.
+    /// At the current end of every partition.
     Latest,
-    /// At this cut; partitions that it leaves out begin at their head.
+    /// At this cut. Partitions that are not in the cut start at their head.
     Cut(StreamCut),
 }
 
-/// What a group is made from.
+/// The parameters for creating a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupSpec {
-    /// Its name, unique in the store.
+    /// The group's name, which is unique in the store.
     pub name: GroupName,
     /// The stream that it reads.
     pub stream: StreamName,
-    /// Who assigns partitions.
+    /// Whether the group is free or managed.
     pub mode: GroupMode,
-    /// Its limits.
+    /// The group's limits.
     pub limits: GroupLimits,
-    /// Where it begins.
+    /// The start position.
     pub start: GroupStart,
 }
 
-/// Who asked for a group checkpoint.
+/// The requester of a group checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "owner", content = "name", rename_all = "snake_case")]
 pub enum CheckpointOwner {
     /// The job that the managed group belongs to.
     Job(JobId),
-    /// A user, by any name.
+    /// A user, identified by an arbitrary name.
     User(String),
 }
 
@@ -108,7 +108,7 @@ impl fmt::Display for CheckpointOwner {
     }
 }
 
-/// Life of a group checkpoint; the last three are final.
+/// The lifecycle state of a group checkpoint. `Expired`, `Cancelled` and `Released` are final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupCheckpointState {
@@ -116,11 +116,11 @@ pub enum GroupCheckpointState {
     Outstanding,
     /// Every partition has an offset; kept until released.
     Completed,
-    /// Its deadline passed first.
+    /// The deadline passed before the checkpoint completed.
     Expired,
-    /// It was cancelled, or the group was reset or reassigned under it.
+    /// The checkpoint was cancelled, or the group was reset or reassigned while it was outstanding.
     Cancelled,
-    /// It had completed and was released.
+    /// The checkpoint completed and was later released.
     Released,
 }
 
@@ -139,17 +139,17 @@ impl fmt::Display for GroupCheckpointState {
 /// A named checkpoint of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupCheckpoint {
-    /// Its name: a snapshot's id, or what a user chose.
+    /// The checkpoint's id: a snapshot id, or a name that a user chose.
     pub id: SnapshotId,
-    /// Who asked for it.
+    /// The requester.
     pub owner: CheckpointOwner,
-    /// When, in milliseconds since the epoch.
+    /// The start time, in milliseconds since the Unix epoch.
     pub started_at_ms: u64,
-    /// When the store drops it if it has not completed.
+    /// The time at which the store drops the checkpoint if it has not completed.
     pub deadline_ms: u64,
-    /// How far it is.
+    /// The lifecycle state.
     pub state: GroupCheckpointState,
-    /// The offsets known so far; all of them once completed.
+    /// The offsets reported so far. A completed checkpoint has one for every partition.
     pub offsets: StreamCut,
     /// The partitions whose offset is missing.
     pub missing: Vec<PartitionId>,
@@ -158,81 +158,82 @@ pub struct GroupCheckpoint {
 /// A reader of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberInfo {
-    /// Its name.
+    /// The reader's name.
     pub reader: ReaderId,
-    /// Its registration; in a managed group, the attempt's number.
+    /// The epoch of the reader's registration. In a managed group, this is the attempt number.
     pub epoch: Epoch,
-    /// When its lease ends; readers of managed groups have none.
+    /// The expiry time of the reader's lease. `None` in a managed group.
     pub lease_until_ms: Option<u64>,
-    /// What it owns.
+    /// The partitions that the reader owns.
     pub partitions: Vec<PartitionId>,
 }
 
-/// A group as it stands.
+/// The current state of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupInfo {
-    /// Its name.
+    /// The group's name.
     pub name: GroupName,
     /// The stream that it reads.
     pub stream: StreamName,
-    /// Who assigns partitions.
+    /// Whether the group is free or managed.
     pub mode: GroupMode,
-    /// Its limits.
+    /// The group's limits.
     pub limits: GroupLimits,
-    /// Grows with every change.
+    /// A number that increases with every change to the group.
     pub version: u64,
-    /// Managed groups: the attempt that partitions are assigned for.
+    /// For a managed group, the attempt that the partitions are assigned to.
     pub attempt: Option<Attempt>,
-    /// Its readers.
+    /// The group's readers.
     pub members: Vec<MemberInfo>,
-    /// Partitions that nobody owns.
+    /// The partitions without an owner.
     pub unowned: Vec<PartitionId>,
-    /// The position of every partition: where a reader without anything newer begins.
+    /// The committed position of every partition. A reader starts there unless it has a newer position.
     pub positions: StreamCut,
-    /// Its checkpoints in the order in which they were started, with the last few that ended without being kept.
+    /// The group's checkpoints in start order, including the most recent ones that have ended and are no longer
+    /// retained.
     pub checkpoints: Vec<GroupCheckpoint>,
 }
 
-/// What one reader has to know. Views are whole, not differences, so that only the latest one counts.
+/// One reader's view of its group. Each view is complete rather than a delta, so only the latest one matters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// The reader's registration; a different one than its own means that the reader is fenced.
+    /// The epoch of the current registration. If it differs from the reader's own epoch, the reader is fenced.
     pub epoch: Epoch,
-    /// Grows with every change of the group.
+    /// A number that increases with every change to the group.
     pub version: u64,
-    /// The partitions it owns, each with the group's position in it.
+    /// The partitions that the reader owns, each with the group's position.
     pub owned: StreamCut,
-    /// Those of them that it should stop reading and release, with its position in each.
+    /// The owned partitions that the reader must stop reading and release, reporting its position in each.
     pub revoking: Vec<PartitionId>,
-    /// Outstanding checkpoints that wait for this reader, in order.
+    /// The outstanding checkpoints that this reader must acknowledge, in order.
     pub checkpoints: Vec<SnapshotId>,
 }
 
-/// Who acts on a group: a reader under its registration, or the job that owns the group.
+/// The sender of a group command: a registered reader, or the job that owns the group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "actor", rename_all = "snake_case")]
 pub enum GroupActor {
-    /// A reader, with the epoch that joining (or, in a managed group, the attempt's assignment) gave it.
+    /// A reader, with the epoch that it received on joining or, in a managed group, from the attempt's assignment.
     Reader {
-        /// Its name.
+        /// The reader's name.
         reader: ReaderId,
-        /// Its registration.
+        /// The epoch of the reader's registration.
         epoch: Epoch,
     },
-    /// The JobManager of a managed group, for all partitions.
+    /// The JobManager of a managed group, which can act on all partitions.
     Job {
         /// The job.
         job: JobId,
-        /// The attempt in whose name it acts; a lower one than the group's is fenced.
+        /// The attempt on whose behalf the JobManager acts. An attempt below the group's current one is fenced.
         attempt: Attempt,
     },
 }
 
-/// Where a group is reset to.
+/// The position to which a group is reset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "to", content = "value", rename_all = "snake_case")]
 pub enum ResetTarget {
-    /// These offsets; partitions left out stay where they are.
+    /// The given offsets. Partitions that are not in the cut keep their positions.
     Cut(StreamCut),
     /// The offsets of a completed checkpoint of this group.
     Checkpoint(SnapshotId),

@@ -1,4 +1,4 @@
-//! Typed ids. A signature never takes a bare integer or string where one of these is meant.
+//! Typed ids. Function signatures use these types instead of bare integers or strings.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -16,7 +16,7 @@ macro_rules! number_id {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// The next one.
+            /// Returns the next number.
             #[must_use]
             pub fn next(self) -> Self {
                 Self(self.0 + 1)
@@ -87,10 +87,10 @@ macro_rules! name_id {
     };
 }
 
-/// Refuses names that would be unsafe as a file name or unreadable in a table.
+/// Rejects names that would be unsafe as a file name or unreadable in tabular output.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT`, naming what was wrong.
+/// `INVALID_ARGUMENT`, quoting the invalid name.
 pub fn check_name(what: &str, name: &str) -> Result<()> {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if name.is_empty() || name.len() > 128 || name.starts_with('.') || !name.chars().all(legal) {
@@ -101,17 +101,18 @@ pub fn check_name(what: &str, name: &str) -> Result<()> {
 }
 
 name_id!(
-    /// The cluster: everything with another cluster id belongs to somebody else and is never touched.
+    /// The id of a cluster. Weir never modifies data that has another cluster's id.
     ClusterId,
     "cluster id"
 );
 name_id!(
-    /// A stream store, as its data directory has it: one that is started elsewhere is another, whatever its address.
+    /// The id of a stream store, which is kept in its data directory. A store that is started with another directory
+    /// has a different id, even at the same address.
     StoreId,
     "store id"
 );
 name_id!(
-    /// A job, for its whole life: attempts and restarts keep it. 32 hex digits, as in Flink.
+    /// The id of a job, which stays the same across attempts and restarts. It has 32 hex digits, as in Flink.
     JobId,
     "job id"
 );
@@ -126,7 +127,7 @@ name_id!(
     "snapshot id"
 );
 name_id!(
-    /// A client's name for one request, so that a retry is recognised and never applied twice.
+    /// A client-chosen request id, which ensures that a retry is recognised and never applied twice.
     RequestId,
     "request id"
 );
@@ -141,35 +142,36 @@ name_id!(
     "reader id"
 );
 name_id!(
-    /// An idempotent producer: sequence numbers of one producer id only grow, per partition.
+    /// The id of an idempotent producer. Its sequence numbers increase monotonically in each partition.
     ProducerId,
     "producer id"
 );
 name_id!(
-    /// A transaction of one stream, named by whoever began it.
+    /// The id of a transaction in one stream, chosen by the client that begins it.
     TransactionId,
     "transaction id"
 );
 name_id!(
-    /// Who holds a pin on a stream: a snapshot's id, or a name that a user chose.
+    /// The holder of a stream pin: a snapshot id, or a name that a user chose.
     PinHolder,
     "pin holder"
 );
 
 number_id!(
-    /// How often a job has been deployed; commands of a lower attempt are refused.
+    /// The number of a job's deployment. Commands of an earlier attempt are rejected.
     Attempt(u32)
 );
 number_id!(
-    /// A leader's term (raft): commands of a lower term are refused.
+    /// A leader's Raft term. Commands of an earlier term are rejected.
     Term(u64)
 );
 number_id!(
-    /// A reader's registration in its group: an older epoch is fenced.
+    /// The number that distinguishes successive registrations of a reader or instances of a producer. Older epochs are
+    /// fenced.
     Epoch(u64)
 );
 number_id!(
-    /// Number of a snapshot within its job, from 1: barriers carry it, and they only grow.
+    /// The number of a snapshot within its job, which barriers carry. It starts at 1 and only increases.
     BarrierId(u64)
 );
 number_id!(
@@ -177,7 +179,7 @@ number_id!(
     OperatorId(u32)
 );
 number_id!(
-    /// An operator chain (a vertex of the job graph as deployed): the chain's head operator's number.
+    /// The id of an operator chain (a vertex of the deployed job graph), which is the id of its head operator.
     ChainId(u32)
 );
 number_id!(
@@ -189,16 +191,16 @@ number_id!(
     PartitionId(u32)
 );
 number_id!(
-    /// A transaction as the log of its stream knows it: given out once, never again.
+    /// The number that identifies a transaction in its stream's log. It is never reused.
     TransactionNumber(u64)
 );
 
-/// What a snapshot's nonce proves: that a manifest was written under this very reservation.
+/// A value that proves that a manifest was written under a specific snapshot reservation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Nonce(pub String);
 
-/// How many subtasks run side by side.
+/// The number of parallel subtasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Parallelism(pub NonZeroU32);
@@ -207,15 +209,15 @@ impl Parallelism {
     /// One subtask.
     pub const ONE: Self = Self(NonZeroU32::MIN);
 
-    /// Parallelism from a number that may be zero.
+    /// Creates a parallelism from a plain number.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for zero.
+    /// `INVALID_ARGUMENT` if `value` is zero.
     pub fn new(value: u32) -> Result<Self> {
         NonZeroU32::new(value).map(Self).ok_or_else(|| Error::invalid("parallelism must be at least 1"))
     }
 
-    /// As a plain number.
+    /// Returns the parallelism as a plain number.
     pub fn get(self) -> u32 {
         self.0.get()
     }
@@ -236,11 +238,11 @@ pub type OperatorUid = String;
 pub struct SubtaskId {
     /// The job.
     pub job: JobId,
-    /// The chain that runs.
+    /// The chain that the subtask runs.
     pub chain: ChainId,
-    /// Which of its parallel copies.
+    /// The subtask's index within the chain.
     pub index: SubtaskIndex,
-    /// Of which deployment.
+    /// The attempt that the subtask belongs to.
     pub attempt: Attempt,
 }
 

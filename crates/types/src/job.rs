@@ -1,4 +1,4 @@
-//! Life of a job. [`JobState::next`] is the only transition function; terminal states absorb.
+//! The job lifecycle. [`JobState::next`] is the only transition function, and a job never leaves a terminal state.
 
 use std::fmt;
 
@@ -8,32 +8,33 @@ use crate::error::Error;
 use crate::ids::{Attempt, ChainId, SubtaskIndex, TaskManagerId};
 use crate::time::Millis;
 
-/// An attempt that broke: where, why, and what followed.
+/// The record of a failed attempt: the location, the cause and the consequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobFailure {
-    /// When the JobManager heard of it.
+    /// The time at which the JobManager learned of the failure.
     pub at: Millis,
     /// The attempt.
     pub attempt: Attempt,
-    /// The subtask that broke first; none: the cause lies outside of the subtasks.
+    /// The subtask that failed first, or `None` if the cause is outside the subtasks.
     pub subtask: Option<(ChainId, SubtaskIndex)>,
     /// The TaskManager that the subtask ran on, or that was lost.
     pub task_manager: Option<TaskManagerId>,
     /// The root cause.
     pub error: Error,
-    /// What followed.
+    /// The consequence for the job.
     pub followed: Followed,
 }
 
-/// What follows when an attempt breaks.
+/// The consequence of a failed attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Followed {
-    /// The job restarts after so many milliseconds, given slots.
+    /// The job restarts after a delay, once slots are available.
     Restart {
         /// The delay.
         delay_ms: u64,
     },
-    /// The same, but it is no failure of the job: what its attempts begin with does not answer, and it waits for that.
+    /// The job restarts after a delay, but this does not count as a failure. It is waiting for an unavailable service
+    /// that an attempt needs in order to start.
     Wait {
         /// The delay.
         delay_ms: u64,
@@ -43,7 +44,7 @@ pub enum Followed {
 }
 
 impl Followed {
-    /// After which time the job restarts; none: it does not.
+    /// Returns the delay before the job restarts, or `None` if it does not restart.
     pub fn restart_after_ms(self) -> Option<u64> {
         match self {
             Self::Restart { delay_ms } | Self::Wait { delay_ms } => Some(delay_ms),
@@ -51,7 +52,7 @@ impl Followed {
         }
     }
 
-    /// Whether it counts as a failure of the job.
+    /// Returns whether the attempt counts as a failure of the job.
     pub fn is_failure(self) -> bool {
         !matches!(self, Self::Wait { .. })
     }
@@ -63,13 +64,13 @@ impl Followed {
 pub enum JobState {
     /// Accepted, waiting for slots.
     Created,
-    /// Deployed, not all subtasks run yet.
+    /// Deployed, but not all subtasks are running yet.
     Starting,
-    /// All subtasks run.
+    /// All subtasks are running.
     Running,
-    /// Broken; the next attempt waits for its delay and for slots.
+    /// An attempt has failed. The next one is waiting for the restart delay and for slots.
     Restarting,
-    /// A stop with savepoint is under way.
+    /// A stop with savepoint is in progress.
     Stopping,
     /// Being cancelled.
     Cancelling,
@@ -79,24 +80,24 @@ pub enum JobState {
     Finished,
     /// Ended by a stop with savepoint.
     Stopped,
-    /// Ended by its user.
+    /// Cancelled by a user.
     Cancelled,
     /// Ended by an error.
     Failed,
 }
 
-/// What may happen to a job.
+/// An event that can change a job's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum JobChange {
     /// An attempt is deployed.
     Deploy,
-    /// All subtasks run; also: a stop was given up while they did.
+    /// All subtasks are running, or a stop was aborted while they kept running.
     Run,
-    /// The attempt broke.
+    /// The attempt has failed.
     Restart,
     /// A stop with savepoint begins.
     Stop,
-    /// The user wants it gone.
+    /// A user has requested cancellation.
     Cancel,
     /// All subtasks have finished.
     Finish,
@@ -104,12 +105,12 @@ pub enum JobChange {
     EndStopped,
     /// All subtasks of a cancelled job have ended.
     EndCancelled,
-    /// It cannot go on.
+    /// The job has failed permanently.
     Fail,
 }
 
 impl JobState {
-    /// The state after `change`, or none if the change does not apply: it came too late, or too early.
+    /// Returns the state after `change`, or `None` if the change is not valid in this state.
     pub fn next(self, change: JobChange) -> Option<Self> {
         use JobState::{
             Cancelled, Cancelling, Created, Failed, Failing, Finished, Restarting, Running, Starting, Stopped, Stopping,
@@ -129,7 +130,7 @@ impl JobState {
         }
     }
 
-    /// Whether nothing follows.
+    /// Returns whether the state is final.
     pub fn is_terminal(self) -> bool {
         matches!(self, Self::Finished | Self::Stopped | Self::Cancelled | Self::Failed)
     }

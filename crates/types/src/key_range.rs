@@ -1,4 +1,5 @@
-//! Contiguous ranges of the 64-bit key hash space. A subtask owns one; together the subtasks of a chain own all of it.
+//! Contiguous ranges of the 64-bit key hash space. Each subtask owns one range, and the ranges of a chain's subtasks
+//! cover the whole space.
 
 use std::fmt;
 
@@ -19,7 +20,7 @@ impl KeyRange {
     /// The whole hash space.
     pub const FULL: Self = Self { start: 0, end: u64::MAX };
 
-    /// The range from `start` to `end`, both included.
+    /// Creates the inclusive range from `start` to `end`.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if `start` is greater than `end`.
@@ -30,7 +31,7 @@ impl KeyRange {
         Ok(Self { start, end })
     }
 
-    /// The range that subtask `index` of `parallelism` owns: the hashes that [`subtask_of`] sends to it.
+    /// Returns the range that subtask `index` owns at `parallelism`: the hashes that [`subtask_of`] maps to it.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if `index` is not below `parallelism`.
@@ -47,33 +48,34 @@ impl KeyRange {
         Ok(Self { start, end })
     }
 
-    /// First hash.
+    /// Returns the first hash in the range.
     pub fn start(self) -> u64 {
         self.start
     }
 
-    /// Last hash, included.
+    /// Returns the last hash in the range.
     pub fn end(self) -> u64 {
         self.end
     }
 
-    /// Whether `hash` lies in the range.
+    /// Returns whether the range contains `hash`.
     pub fn contains(self, hash: u64) -> bool {
         self.start <= hash && hash <= self.end
     }
 
-    /// Whether both have a hash in common.
+    /// Returns whether the two ranges have a hash in common.
     pub fn overlaps(self, other: Self) -> bool {
         self.start <= other.end && other.start <= self.end
     }
 
-    /// The hashes that both have in common, if there are any.
+    /// Returns the intersection of two ranges, or `None` if they are disjoint.
     pub fn common(self, other: Self) -> Option<Self> {
         self.overlaps(other).then(|| Self { start: self.start.max(other.start), end: self.end.min(other.end) })
     }
 }
 
-/// The subtask that owns `hash` when the space is divided evenly over `parallelism` subtasks: `hash * p >> 64`.
+/// Returns the subtask that owns `hash` when the hash space is divided evenly among `parallelism` subtasks:
+/// `hash * p >> 64`.
 #[inline]
 pub fn subtask_of(hash: u64, parallelism: Parallelism) -> SubtaskIndex {
     SubtaskIndex(((u128::from(hash) * u128::from(parallelism.get())) >> 64) as u32)

@@ -1,5 +1,7 @@
-//! The vocabulary of Weir: typed ids, key ranges, stream cuts, errors, job graphs, connector descriptors, and the
-//! snapshot and quota types. No I/O, no clock, no randomness: every other crate may depend on this one.
+//! Weir's shared domain types: typed ids, key ranges, stream cuts, errors, job graphs, connector descriptors, snapshots
+//! and quotas.
+//!
+//! This crate performs no I/O, reads no clock and uses no randomness, so every other crate can depend on it.
 
 pub mod access;
 pub mod annotations;

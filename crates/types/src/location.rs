@@ -1,11 +1,11 @@
-//! Where files are, as users write it: a path, or the same as a `file://` URL. Nothing behind this knows of URLs.
+//! Parses user-supplied file locations, which are paths or `file://` URLs. The rest of the code handles only paths.
 
 use crate::{Code, Error, Result};
 
-/// The path that a location means; one without a scheme is a path already.
+/// Returns the path that `location` refers to. A location without a scheme is returned unchanged.
 ///
 /// # Errors
-/// `UNSUPPORTED` for other schemes; `INVALID_ARGUMENT` for a `file://` URL that names a host.
+/// `UNSUPPORTED` for schemes other than `file`; `INVALID_ARGUMENT` for a `file://` URL with a host.
 pub fn path(location: &str) -> Result<&str> {
     match location.split_once("://") {
         Some(("file", path)) if path.starts_with('/') => Ok(path),

@@ -1,5 +1,7 @@
-//! Option values of connectors, typed. The planner checks them with [`OptionSpec::check`] when it plans, connectors read
-//! them with the methods of [`ConnectorSpec`]; both parse here, so that what was accepted can be read.
+//! Parses the typed values of connector options.
+//!
+//! The planner validates values with [`OptionSpec::check`], and connectors read them with the methods of
+//! [`ConnectorSpec`]. Both use the same parsers, so every accepted value can be read.
 
 use crate::connector::{Format, OptionKind, OptionSpec};
 use crate::error::{Error, Result};
@@ -7,11 +9,11 @@ use crate::graph::ConnectorSpec;
 use crate::units;
 
 impl OptionSpec {
-    /// Whether the option takes this value, under the key that it was given with. Whether a table of that name exists is
-    /// for the planner to say.
+    /// Checks that `value` is valid for this option. `key` is the key as the user wrote it. For a table name, the
+    /// planner must check that the table exists.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` that names the option, the value and what it takes.
+    /// `INVALID_ARGUMENT`, naming the option, the value and the expected values.
     pub fn check(&self, key: &str, value: &str) -> Result<()> {
         let (fits, takes) = match self.kind {
             OptionKind::Text | OptionKind::Table => return Ok(()),
@@ -31,13 +33,13 @@ impl OptionSpec {
     }
 }
 
-/// An option does not take a value, because its text is wrong by itself.
+/// Returns the error for an option value that could not be parsed. `why` is the parser's error.
 pub fn refused(key: &str, value: &str, why: Error) -> Error {
     let error = Error::invalid(format!("option '{key}' does not take the value '{value}'")).with_detail(why.message);
     Error { hint: why.hint, ..error }
 }
 
-/// `true` or `false`, in any case.
+/// Parses `true` or `false`, ignoring letter case.
 pub fn parse_boolean(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" => Some(true),
@@ -47,36 +49,36 @@ pub fn parse_boolean(text: &str) -> Option<bool> {
 }
 
 impl ConnectorSpec {
-    /// The value of an option, if it is given.
+    /// Returns the value of an option, or `None` if it is not set.
     pub fn text(&self, key: &str) -> Option<&str> {
         self.options.get(key).map(String::as_str)
     }
 
-    /// The value of an option that must be given.
+    /// Returns the value of a required option.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if it is not.
+    /// `INVALID_ARGUMENT` if the option is not set.
     pub fn required(&self, key: &str) -> Result<&str> {
         self.text(key).ok_or_else(|| Error::invalid(format!("connector '{}' needs the option '{key}'", self.kind)))
     }
 
-    /// How its records are written, if the connector has a choice.
+    /// Returns the table's record format, if the connector supports formats.
     pub fn format(&self) -> Option<&'static Format> {
         self.kind.descriptor().format(self.text("format").unwrap_or("json"))
     }
 
-    /// Whether the planner may prune the scan's columns to those that are read. Where they are known by their place only, as in CSV, a
-    /// scan's schema is the table's physical columns, all of them and in their order.
+    /// Returns whether the planner may prune unused columns from the scan. With a positional format such as CSV, the
+    /// scan must have all of the table's physical columns, in order.
     pub fn prunes_columns(&self) -> bool {
         let descriptor = self.kind.descriptor();
         let of_keys = self.text("key.format").and_then(|name| descriptor.format(name));
         descriptor.projection_push_down && !self.format().into_iter().chain(of_keys).any(|format| format.is_positional)
     }
 
-    /// Whether a record of JSON must have every column.
+    /// Returns whether a JSON record must contain every column.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if values that do not fit are to be NULL, as missing ones would be.
+    /// `INVALID_ARGUMENT` if `json.ignore-parse-errors` is also set, because that option reads missing values as NULL.
     pub fn needs_all_fields(&self) -> Result<bool> {
         let needs = self.boolean("json.fail-on-missing-field", false)?;
         if needs && self.boolean("json.ignore-parse-errors", false)? {
@@ -96,34 +98,34 @@ impl ConnectorSpec {
         })
     }
 
-    /// An integer option.
+    /// Returns the value of an integer option, or `default` if it is not set.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the value is none.
+    /// `INVALID_ARGUMENT` if the value is not a non-negative integer.
     pub fn integer(&self, key: &str, default: u64) -> Result<u64> {
         self.typed(key, default, |text| text.trim().parse().ok())
     }
 
-    /// A boolean option.
+    /// Returns the value of a boolean option, or `default` if it is not set.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the value is none.
+    /// `INVALID_ARGUMENT` if the value is not a boolean.
     pub fn boolean(&self, key: &str, default: bool) -> Result<bool> {
         self.typed(key, default, parse_boolean)
     }
 
-    /// A duration option, in milliseconds.
+    /// Returns the value of a duration option in milliseconds, or `default` if it is not set.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the value is none.
+    /// `INVALID_ARGUMENT` if the value is not a duration.
     pub fn duration_ms(&self, key: &str, default: u64) -> Result<u64> {
         self.typed(key, default, |text| units::option_duration_ms(text).ok())
     }
 
-    /// A size option, in bytes.
+    /// Returns the value of a size option in bytes, or `default` if it is not set.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the value is none.
+    /// `INVALID_ARGUMENT` if the value is not a size.
     pub fn size(&self, key: &str, default: u64) -> Result<u64> {
         self.typed(key, default, |text| units::option_size(text).ok())
     }

@@ -1,10 +1,11 @@
-//! Output that is decided together with snapshots: which sinks take part, where their output goes, how what they prepare
-//! is named, and what is decided about it.
+//! Types for exactly-once output, which is committed with snapshots: the participating sinks, their destinations, the
+//! naming of prepared output, and commit decisions.
 //!
-//! A sink prepares at a barrier, and what it prepares bears the attempt in which its subtask was started and the barrier's
-//! number. A decision names no single transaction: it commits whatever the subtasks of an attempt have prepared up to a barrier,
-//! and gives up what those have left that were replaced. So it may be repeated, needs nobody who still knows them, and names
-//! subtasks only if they have outlived the attempt that started them.
+//! A sink prepares its output at a barrier, and tags it with the barrier's number and the attempt that started the
+//! subtask. A decision does not list individual transactions. It commits everything that an attempt's subtasks have
+//! prepared up to a barrier, and aborts the remaining output of replaced subtasks. A decision is therefore idempotent
+//! and does not need a process that still knows the transactions. It lists subtasks only if they have outlived the
+//! attempt that started them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,27 +14,27 @@ use crate::deployment::Placement;
 use crate::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec};
 use crate::ids::{Attempt, BarrierId, ChainId, OperatorUid, Parallelism, SubtaskIndex};
 
-/// The number that is prepared under at the end of all input: behind every barrier.
+/// The barrier id for output that is prepared at the end of the input. It is greater than that of every real barrier.
 pub const END_OF_INPUT: BarrierId = BarrierId(u64::MAX);
 
-/// The option that chooses what a sink guarantees.
+/// The option that selects a sink's delivery guarantee.
 pub const DELIVERY_GUARANTEE: &str = "sink.delivery-guarantee";
 
-/// Its value for output that is committed with snapshots.
+/// The [`DELIVERY_GUARANTEE`] for output that is committed with snapshots.
 pub const EXACTLY_ONCE: &str = "exactly-once";
 
-/// Its value for output that is visible at once, and written again after a failure.
+/// The [`DELIVERY_GUARANTEE`] for output that is visible immediately and is written again after a failure.
 pub const AT_LEAST_ONCE: &str = "at-least-once";
 
-/// Characters of a uid that go into a name.
+/// The maximum number of characters of a uid that are used in a name.
 const UID_LENGTH_MAX: usize = 64;
 
-/// Who writes in an attempt.
+/// The subtasks that write output in an attempt, identified by the attempts that started them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Writers {
-    /// The attempt. It has started all of its subtasks, but for these.
+    /// The attempt. It started all of its subtasks except those in `taken_over`.
     pub attempt: Attempt,
-    /// Subtasks that it has taken over from older attempts, and which of these has started each.
+    /// The subtasks that were taken over from earlier attempts, each with the attempt that started it.
     pub taken_over: BTreeMap<(ChainId, SubtaskIndex), Attempt>,
 }
 
@@ -44,19 +45,19 @@ impl From<Attempt> for Writers {
 }
 
 impl Writers {
-    /// The subtasks of an attempt.
+    /// Derives the writers of an attempt from its placements.
     pub fn of(attempt: Attempt, placements: &[Placement]) -> Self {
         let started = |at: &Placement| Some(((at.chain, at.index), at.started_in?));
         Self { attempt, taken_over: placements.iter().filter_map(started).collect() }
     }
 
-    /// The attempt that the output of a subtask bears.
+    /// Returns the attempt that started `subtask`, with which its output is tagged.
     pub fn started(&self, subtask: (ChainId, SubtaskIndex)) -> Attempt {
         self.taken_over.get(&subtask).copied().unwrap_or(self.attempt)
     }
 }
 
-/// What an attempt has prepared at a barrier and at those before.
+/// Identifies the output that an attempt has prepared up to and including a barrier.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CommitMark {
     /// The attempt's subtasks.
@@ -65,28 +66,30 @@ pub struct CommitMark {
     pub barrier: BarrierId,
 }
 
-/// What is to become of a job's output. Carrying it out again changes nothing.
+/// An idempotent instruction to commit or abort a job's output.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Settlement {
-    /// Commits this.
+    /// The output to commit.
     pub commit: Option<CommitMark>,
-    /// Then fences everybody off whom these have replaced, and gives up what they have left undecided.
+    /// The current writers. After the commit, the writers that they replaced are fenced, and their undecided output is
+    /// aborted.
     pub below: Option<Writers>,
 }
 
-/// What a settlement says of a piece of output.
+/// The effect of a [`Settlement`] on one unit of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// It becomes visible.
+    /// The output becomes visible.
     Committed,
-    /// It never will.
+    /// The output is discarded.
     Aborted,
-    /// Nothing yet.
+    /// The output stays undecided.
     Undecided,
 }
 
 impl Settlement {
-    /// What becomes of a subtask's output that bears this attempt, and that was prepared under this barrier, if it was at all.
+    /// Returns the decision for output of `subtask` that is tagged with the attempt `bears`. `prepared` is the barrier
+    /// at which the output was prepared, if it was.
     pub fn decision(&self, subtask: (ChainId, SubtaskIndex), bears: Attempt, prepared: Option<BarrierId>) -> Decision {
         let covers =
             |to: &CommitMark| bears == to.writers.started(subtask) && prepared.is_some_and(|at| at <= to.barrier);
@@ -98,24 +101,25 @@ impl Settlement {
     }
 }
 
-/// Where a sink's output goes: what tells one sink's output from another's.
+/// The destination of a sink, which distinguishes its output from that of other sinks.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OutputTarget {
-    /// What it is: `stream`, `directory`.
+    /// The kind of destination, such as `stream` or `directory`.
     pub what: &'static str,
-    /// Which one, written in one way only.
+    /// The destination's name, in canonical form.
     pub name: String,
     /// The addresses of the system that holds it. Empty for the cluster's own store and file system.
     pub servers: Vec<String>,
 }
 
 impl OutputTarget {
-    /// Returns a place in the cluster's own store or file system.
+    /// Creates a destination in the cluster's own store or file system.
     pub fn local(what: &'static str, name: String) -> Self {
         Self { what, name, servers: Vec::new() }
     }
 
-    /// Whether both are known to be the same place. Two lists of servers name the same system if they share an address.
+    /// Returns whether both are known to be the same destination. Two server lists refer to the same system if they
+    /// share an address.
     pub fn is_same(&self, other: &Self) -> bool {
         let shares_server =
             self.servers == other.servers || self.servers.iter().any(|server| other.servers.contains(server));
@@ -138,23 +142,23 @@ impl fmt::Display for OutputTarget {
 pub struct CommittedSink {
     /// The operator.
     pub uid: OperatorUid,
-    /// The table that it writes …
+    /// The sink's table.
     pub table: ConnectorSpec,
-    /// … and where that is.
+    /// The destination of the output.
     pub place: OutputTarget,
-    /// The chain that it is part of …
+    /// The chain that contains the sink.
     pub chain: ChainId,
-    /// … and how many subtasks that has.
+    /// The parallelism of that chain.
     pub parallelism: Parallelism,
 }
 
 impl CommittedSink {
-    /// The sinks of a graph whose output is committed with snapshots.
+    /// Returns the sinks in `graph` whose output is committed with snapshots.
     pub fn of(graph: &JobGraph) -> Vec<Self> {
         let chains = graph.chains();
         let sink = |operator: &Operator| {
             let OperatorSpec::Sink(SinkSpec { connector: table, .. }) = &operator.spec else { return None };
-            // A place that makes no sense fails the sink before it writes anything.
+            // Skip a sink with an invalid destination, because it fails before it writes anything.
             let place = table.kind.output(table).ok()??;
             let chain = chains.iter().find(|chain| chain.operators.contains(&operator.id))?;
             let uid = operator.uid.clone()?;
@@ -165,7 +169,8 @@ impl CommittedSink {
     }
 }
 
-/// A uid as part of a name: users' hints may hold characters that file names and ids may not.
+/// Sanitises a uid for use in file names and ids. A uid from a user's hint can contain characters that these do not
+/// allow.
 pub fn name_of(uid: &str) -> String {
     let legal = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_') { c } else { '_' };
     uid.chars().take(UID_LENGTH_MAX).map(legal).collect()

@@ -1,14 +1,16 @@
-//! Columns that rows are divided by among the folders of their table, as `PARTITIONED BY` says. They are not stored beside the others:
-//! to planner and connectors each is a metadata column, whose key says its name and its place among them.
+//! Metadata keys for `PARTITIONED BY` columns, whose values determine the directory of a row.
+//!
+//! These columns are not stored with the other columns. The planner and the connectors treat each as a metadata column
+//! whose key encodes its name and its position in the clause.
 
 const KEY: &str = "partition.";
 
-/// The metadata key of the column `name`, the `place`th in `PARTITIONED BY`, from 0.
+/// Returns the metadata key of the column `name`, which has the 0-based index `place` in `PARTITIONED BY`.
 pub fn key(place: usize, name: &str) -> String {
     format!("{KEY}{place}.{name}")
 }
 
-/// Place and name of a partition column, if the metadata key is that of one.
+/// Returns the index and name of a partition column, or `None` if `key` is another metadata key.
 pub fn parse_key(key: &str) -> Option<(usize, &str)> {
     let (place, name) = key.strip_prefix(KEY)?.split_once('.')?;
     Some((place.parse().ok()?, name))

@@ -1,4 +1,4 @@
-//! Quota levels, dimensions and limits, and the one refusal that every interface reports alike.
+//! Quota levels, dimensions and limits, and the quota error that all interfaces report.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,15 +8,16 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Code, Error, Facts, Result};
 use crate::ids::check_name;
 
-/// The owner and the namespace of whatever does not name one.
+/// The default owner and the default namespace.
 const DEFAULT_NAME: &str = "default";
 
-/// `name`, or `default` if it is empty: the one place where owners and namespaces get their default.
+/// Returns `name`, or `default` if it is empty. This is the only place that applies the default for owners and
+/// namespaces.
 pub fn or_default(name: String) -> String {
     if name.is_empty() { DEFAULT_NAME.to_owned() } else { name }
 }
 
-/// Refuses owners that a level could not name: an owner is 1 to 128 letters, digits or `. _ - @ +`.
+/// Checks that an owner name is valid in a quota level: 1 to 128 letters, digits or `. _ - @ +`.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`.
@@ -29,7 +30,7 @@ pub fn check_owner(owner: &str) -> Result<()> {
     Ok(())
 }
 
-/// Refuses namespaces that a level could not name.
+/// Checks that a namespace name is valid in a quota level.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`.
@@ -37,9 +38,10 @@ pub fn check_namespace(namespace: &str) -> Result<()> {
     check_name("namespace", namespace)
 }
 
-/// At which level a limit applies; limits of all levels apply together.
+/// The scope of a quota. The limits of all matching levels apply together.
 ///
-/// Written `cluster`, `namespace:NAME`, `owner:NAME` and `job:NAMESPACE/NAME`; `job:NAME` means the default namespace.
+/// A level is written as `cluster`, `namespace:NAME`, `owner:NAME` or `job:NAMESPACE/NAME`. `job:NAME` refers to the
+/// default namespace.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum QuotaLevel {
@@ -49,7 +51,7 @@ pub enum QuotaLevel {
     Namespace(String),
     /// One owner.
     Owner(String),
-    /// One job, by name rather than by id: the level outlives its single runs.
+    /// One job, identified by name instead of by id, so that the level covers all submissions of the job.
     Job {
         /// The job's namespace.
         namespace: String,
@@ -59,7 +61,7 @@ pub enum QuotaLevel {
 }
 
 impl QuotaLevel {
-    /// The levels that apply to something of this namespace, owner and job name, from the widest to the narrowest.
+    /// Returns the levels that apply to a namespace, owner and job name, from the widest to the narrowest.
     pub fn of(namespace: &str, owner: &str, job_name: &str) -> [Self; 4] {
         [
             Self::Cluster,
@@ -69,7 +71,7 @@ impl QuotaLevel {
         ]
     }
 
-    /// The namespace that the level lies in; none for levels that span several.
+    /// Returns the level's namespace, or `None` if the level spans namespaces.
     pub fn namespace(&self) -> Option<&str> {
         match self {
             Self::Cluster | Self::Owner(_) => None,
@@ -77,10 +79,10 @@ impl QuotaLevel {
         }
     }
 
-    /// The level that a user of this namespace means: `job:NAME` is a job of it.
+    /// Parses a level, resolving `job:NAME` in `namespace`.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the text is no level.
+    /// `INVALID_ARGUMENT` if `text` is not a valid level.
     pub fn parse_in(namespace: Option<&str>, text: &str) -> Result<Self> {
         match (namespace, text.strip_prefix("job:")) {
             (Some(namespace), Some(name)) if !name.contains('/') => format!("job:{namespace}/{name}").parse(),
@@ -88,7 +90,7 @@ impl QuotaLevel {
         }
     }
 
-    /// Whether something of this namespace, owner and job name falls under the level.
+    /// Returns whether the level applies to the given namespace, owner and job name.
     pub fn covers(&self, namespace: &str, owner: &str, job_name: &str) -> bool {
         match self {
             Self::Cluster => true,
@@ -156,7 +158,7 @@ impl From<QuotaLevel> for String {
     }
 }
 
-/// What is limited.
+/// A quantity that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaDimension {
@@ -166,16 +168,16 @@ pub enum QuotaDimension {
     RetainedCheckpoints,
     /// Bytes on storage.
     Bytes,
-    /// Snapshots under way.
+    /// Number of snapshots in flight.
     InFlight,
-    /// Least milliseconds between two savepoints.
+    /// Minimum time between two savepoints, in milliseconds.
     MinimumInterval,
-    /// Greatest age of a savepoint in milliseconds.
+    /// Maximum age of a savepoint, in milliseconds.
     Age,
 }
 
 impl QuotaDimension {
-    /// Every dimension, in the order of tables.
+    /// All dimensions, in display order.
     pub const ALL: [QuotaDimension; 6] = [
         QuotaDimension::Savepoints,
         QuotaDimension::RetainedCheckpoints,
@@ -198,32 +200,32 @@ impl QuotaDimension {
     }
 }
 
-/// Limits of one level; none: no limit, or that of the defaults.
+/// The limits of one level. `None` falls back to the default limit, or to no limit if there is no default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct QuotaLimits {
-    /// Savepoints kept at the same time, those under way and those being deleted included.
+    /// The maximum number of savepoints, including those that are in flight or being deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub savepoints: Option<u64>,
-    /// Completed checkpoints kept at the same time.
+    /// The maximum number of retained completed checkpoints.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retained_checkpoints: Option<u64>,
-    /// Bytes on storage, those granted to snapshots under way included.
+    /// The maximum number of stored bytes, including those granted to snapshots in flight.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// Snapshots under way at the same time; more of them wait.
+    /// The maximum number of snapshots in flight. Further snapshots are queued.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_flight: Option<u64>,
-    /// Least milliseconds from one savepoint to the next.
+    /// The minimum time between savepoints, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minimum_interval_ms: Option<u64>,
-    /// While there are savepoints older than this, in milliseconds, no new one is taken.
+    /// The maximum savepoint age in milliseconds. No new savepoint is taken while an older one exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub age_ms: Option<u64>,
 }
 
 impl QuotaLimits {
-    /// The largest value: set at a level, it lifts a default.
+    /// The value that overrides a default limit with no limit.
     pub const UNLIMITED: u64 = u64::MAX;
 
     /// The limit of one dimension.
@@ -238,7 +240,7 @@ impl QuotaLimits {
         }
     }
 
-    /// These limits, and those of `other` where these have none.
+    /// Returns these limits, with the unset ones taken from `other`.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self {
@@ -252,22 +254,22 @@ impl QuotaLimits {
     }
 }
 
-/// Limits that apply where none are set: to the cluster, and to each single namespace, owner and job.
+/// The default limits for the cluster and for each individual namespace, owner and job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct QuotaDefaults {
-    /// Of the cluster.
+    /// The defaults for the cluster.
     pub cluster: QuotaLimits,
-    /// Of each namespace.
+    /// The defaults for each namespace.
     pub namespace: QuotaLimits,
-    /// Of each owner.
+    /// The defaults for each owner.
     pub owner: QuotaLimits,
-    /// Of each job.
+    /// The defaults for each job.
     pub job: QuotaLimits,
 }
 
 impl QuotaDefaults {
-    /// The limits of a level for which none are set.
+    /// Returns the default limits for `level`.
     pub fn of(&self, level: &QuotaLevel) -> QuotaLimits {
         match level {
             QuotaLevel::Cluster => self.cluster,
@@ -278,24 +280,26 @@ impl QuotaDefaults {
     }
 }
 
-/// A quota's refusal: `used + requested` would exceed `limit`. For `minimum_interval`, `used` is the time since the last
-/// savepoint, which the limit exceeds; for `age`, it is the age of the oldest savepoint; nothing is requested then.
+/// A quota violation: `used + requested` would exceed `limit`.
+///
+/// For `minimum_interval`, `used` is the time since the last savepoint and is below the limit. For `age`, it is the age
+/// of the oldest savepoint. In both cases `requested` is zero.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaExceeded {
-    /// Where the limit applies.
+    /// The level that has the limit.
     pub level: QuotaLevel,
-    /// What is limited.
+    /// The limited quantity.
     pub dimension: QuotaDimension,
     /// The limit, in the dimension's unit.
     pub limit: u64,
-    /// What is in use already.
+    /// The current usage.
     pub used: u64,
-    /// What was asked for on top.
+    /// The additional amount that was requested.
     pub requested: u64,
 }
 
 impl QuotaExceeded {
-    /// The refusal as everybody sees it.
+    /// Converts the violation to the user-facing error.
     pub fn into_error(self) -> Error {
         let Self { level, dimension, limit, used, requested } = &self;
         Error::new(Code::QuotaExceeded, format!("{level} has reached its limit of {}", dimension.as_str()))

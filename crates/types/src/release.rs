@@ -1,12 +1,12 @@
-//! Which release this is: what the processes of a cluster tell each other apart by.
+//! The release identifier that the processes of a cluster compare.
 //!
-//! Invariant: two builds that say the same understand each other's messages, log and jobs in the same way.
+//! Invariant: builds with the same identifier interpret messages, log entries and jobs identically.
 
-/// The release of this program: the package's version, and which one it is of those that bore it. It counts up with each release,
-/// before the first change after it that another process could misunderstand.
+/// This program's release: the package version, plus a number that distinguishes releases with the same version. After
+/// each release, increment the number before making any change that another process could misinterpret.
 pub const RELEASE: &str = concat!(env!("CARGO_PKG_VERSION"), "+3");
 
-/// How a release is called by which a process introduced itself; the first ones said nothing.
+/// Returns the display name of a release that a process reported. The earliest releases report an empty string.
 pub fn called(release: &str) -> &str {
     if release.is_empty() { "an older one" } else { release }
 }

@@ -1,25 +1,25 @@
-//! Restart strategies, with Flink's names: whether and when a job whose attempt broke is started again.
+//! Restart strategies, which determine whether and when a job restarts after a failed attempt. They use Flink's names.
 
 use serde::{Deserialize, Serialize};
 
-/// What follows when an attempt of a job breaks. Times are in milliseconds, factors in thousandths.
+/// The response to a failed attempt. Times are in milliseconds, and factors are in thousandths.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "type")]
 pub enum RestartStrategy {
     /// `none`: the job fails.
     None,
-    /// `fixed-delay`: so many restarts, each after the same time.
+    /// `fixed-delay`: restarts up to a given number of times, with a constant delay.
     FixedDelay {
-        /// `attempts`: how many restarts in the job's whole life; none: without limit.
+        /// `attempts`: the maximum number of restarts in the job's lifetime, or `None` for no limit.
         attempts_max: Option<u32>,
         /// `delay`.
         delay_ms: u64,
     },
-    /// `exponential-delay`: longer and longer delays, until the job has run for a while.
+    /// `exponential-delay`: restarts with increasing delays, which are reset once the job has run for a while.
     ExponentialDelay(Backoff),
-    /// `failure-rate`: restarts, as long as there are not too many in a time.
+    /// `failure-rate`: restarts unless there are too many failures within an interval.
     FailureRate {
-        /// `max-failures-per-interval`: with one failure more within the interval, the job fails.
+        /// `max-failures-per-interval`: the job fails if it has more failures than this within the interval.
         failures_max: u32,
         /// `failure-rate-interval`.
         interval_ms: u64,
@@ -28,22 +28,22 @@ pub enum RestartStrategy {
     },
 }
 
-/// Delays that grow.
+/// The parameters of the `exponential-delay` strategy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backoff {
     /// `initial-backoff`: the delay after the first failure.
     pub initial_ms: u64,
-    /// `max-backoff`: no delay is longer, its jitter left aside.
+    /// `max-backoff`: the maximum delay, before jitter is applied.
     pub max_ms: u64,
     /// `backoff-multiplier`, in thousandths.
     pub multiplier_permille: u32,
-    /// `reset-backoff-threshold`: an attempt that has run for so long begins anew with the first delay.
+    /// `reset-backoff-threshold`: how long an attempt must run for the delay to be reset to its initial value.
     pub reset_threshold_ms: u64,
-    /// `jitter-factor`, in thousandths: by how much of itself a delay may be longer or shorter, so that jobs which broke
-    /// together do not start together.
+    /// `jitter-factor`, in thousandths: the fraction by which a delay may vary in either direction, so that jobs that
+    /// failed together do not restart together.
     pub jitter_permille: u32,
-    /// `attempts-before-reset-backoff`: how many restarts before the job fails, counted anew when the delay is; none: without
-    /// limit.
+    /// `attempts-before-reset-backoff`: the number of restarts before the job fails, or `None` for no limit. The count
+    /// is reset together with the delay.
     pub attempts_max: Option<u32>,
 }
 
@@ -67,7 +67,7 @@ impl Default for RestartStrategy {
 }
 
 impl RestartStrategy {
-    /// As it is configured.
+    /// Returns the strategy's name in the configuration.
     pub fn name(&self) -> &'static str {
         match self {
             Self::None => "none",

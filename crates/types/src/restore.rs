@@ -1,4 +1,5 @@
-//! What restoring a snapshot would do: the plan that is shown, and that the restore itself follows.
+//! The restore plan, which describes the effects of restoring a snapshot. The plan that users see is the one that the
+//! restore executes.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,19 +9,21 @@ use crate::quota::{QuotaDimension, QuotaLevel};
 use crate::snapshot::SnapshotKind;
 use crate::time::Millis;
 
-/// Whose the snapshot is once a job has been restored from it, as in Flink.
+/// The ownership of a snapshot after a job has been restored from it, as in Flink.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClaimMode {
-    /// It stays as it is: the new job never touches it, and its first checkpoint refers to none of its files.
+    /// Ownership is unchanged. The new job never modifies the snapshot, and its first checkpoint refers to none of the
+    /// snapshot's files.
     #[default]
     NoClaim,
-    /// The new job owns it: it is charged to that job, and deleted once the job's own checkpoints supersede it.
+    /// The new job owns the snapshot. It counts towards that job's quotas and is deleted once the job's own checkpoints
+    /// supersede it.
     Claim,
 }
 
 impl ClaimMode {
-    /// The mode of this name, in Weir's spelling or in Flink's (`NO_CLAIM`); none: there is none of this name.
+    /// Parses a mode in Weir's spelling (`no-claim`) or Flink's (`NO_CLAIM`). Returns `None` for an unknown name.
     pub fn parse(name: &str) -> Option<Self> {
         let name = name.to_lowercase().replace('_', "-");
         [ClaimMode::NoClaim, ClaimMode::Claim].into_iter().find(|mode| mode.as_str() == name)
@@ -35,54 +38,54 @@ impl ClaimMode {
     }
 }
 
-/// A state table of an operator, as a snapshot holds it or as the operator wants it.
+/// The schema of a state table, as a snapshot stores it or as an operator expects it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateTable {
-    /// Its name within the operator.
+    /// The table's name within the operator.
     pub table: String,
-    /// Its columns in order, the key hash left out.
+    /// The columns in order, excluding the key hash.
     pub columns: Vec<StateColumn>,
 }
 
 /// A column of a state table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateColumn {
-    /// What it is, whatever it is called: state is matched by this.
+    /// The stable id by which state is matched, regardless of the column's name.
     pub id: String,
-    /// What it is called; empty: the query has no name for it.
+    /// The column's name, or an empty string if the query does not name it.
     pub name: String,
-    /// Its type as SQL has it, for example `BIGINT`.
+    /// The SQL type, for example `BIGINT`.
     pub data_type: String,
 }
 
-/// What restoring a snapshot into a job would do.
+/// The effects of restoring a job from a snapshot.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RestorePlan {
-    /// What is restored.
+    /// The snapshot to restore.
     pub snapshot: Lineage,
-    /// Whose it is afterwards.
+    /// The ownership of the snapshot after the restore.
     pub claim: ClaimMode,
-    /// How many subtasks took the snapshot, and how many will run.
+    /// The parallelism of the snapshot and of the new job.
     pub parallelism: Rescale,
-    /// Slots that the job needs, and those that are free now. Too few delay the job, they do not refuse it.
+    /// The required and the currently free slots. A shortage delays the job but does not reject it.
     pub slots: Slots,
     /// Every operator of the job that keeps state, positions or output of its own, in the job graph's order.
     pub operators: Vec<OperatorPlan>,
-    /// State of the snapshot that no operator of the job takes.
+    /// The state in the snapshot that matches no operator of the job.
     pub dropped: Vec<DroppedState>,
-    /// Where every source goes on.
+    /// The positions from which the sources resume.
     pub sources: Vec<SourcePlan>,
-    /// What the restore takes from quotas at once, and what the job's first checkpoint will.
+    /// The quota usage of the restore itself and of the job's first checkpoint.
     pub quota: Vec<QuotaNeed>,
-    /// Why it would be refused; empty: it would be accepted.
+    /// The reasons for rejecting the restore. Empty if it would be accepted.
     pub refusals: Vec<Error>,
 }
 
 impl RestorePlan {
-    /// Whether the restore would be accepted.
+    /// Checks whether the restore would be accepted.
     ///
     /// # Errors
-    /// The first refusal, with the others in its detail.
+    /// The first reason for rejection, with the others in its detail.
     pub fn check(&self) -> Result<()> {
         let Some((first, others)) = self.refusals.split_first() else { return Ok(()) };
         let mut error = first.clone();
@@ -94,28 +97,28 @@ impl RestorePlan {
     }
 }
 
-/// Where a snapshot comes from.
+/// The origin of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
-    /// Its id in this cluster's catalogue; none: a directory that the catalogue does not know.
+    /// The snapshot's id in this cluster's catalogue, or `None` if its directory is not in the catalogue.
     pub entry: Option<SnapshotId>,
-    /// The id that it was taken under.
+    /// The snapshot's original id.
     pub id: SnapshotId,
     /// Checkpoint or savepoint.
     pub kind: SnapshotKind,
-    /// Where its files are.
+    /// The directory that contains the snapshot's files.
     pub directory: String,
     /// The cluster that took it.
     pub cluster: ClusterId,
-    /// The job that it was taken of.
+    /// The job whose state the snapshot contains.
     pub job: JobId,
     /// That job's name.
     pub job_name: String,
-    /// When it was complete.
+    /// The completion time.
     pub taken_at: Millis,
-    /// Bytes of its files.
+    /// The total size of the snapshot's files.
     pub bytes: u64,
-    /// Rows of its state.
+    /// The number of state rows.
     pub rows: u64,
     /// The snapshot or directory that its own job was restored from.
     pub restored_from: Option<String>,
@@ -124,77 +127,78 @@ pub struct Lineage {
 /// A change of parallelism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rescale {
-    /// Of the snapshot.
+    /// The snapshot's parallelism.
     pub from: Parallelism,
-    /// Of the job.
+    /// The new job's parallelism.
     pub to: Parallelism,
 }
 
-/// Slots.
+/// The demand for slots and their availability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slots {
-    /// What the job needs.
+    /// The number of slots that the job needs.
     pub needed: u32,
-    /// What is free.
+    /// The number of free slots.
     pub free: u32,
 }
 
-/// What an operator of the job starts with.
+/// The restore plan for one operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorPlan {
-    /// Its uid, under which the snapshot is searched.
+    /// The uid by which the operator's state is looked up in the snapshot.
     pub uid: OperatorUid,
-    /// For people.
+    /// The operator's display name.
     pub name: String,
-    /// What becomes of it.
+    /// The state with which the operator starts.
     pub start: OperatorStart,
-    /// Subtasks that contributed to the snapshot; 0: none.
+    /// The number of subtasks that contributed to the snapshot, which can be zero.
     pub subtasks_before: u32,
-    /// Subtasks that will run.
+    /// The number of subtasks after the restore.
     pub subtasks: u32,
     /// Its state tables in the snapshot.
     pub tables: Vec<TablePlan>,
 }
 
-/// What an operator starts with.
+/// The initial state of an operator after a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperatorStart {
-    /// The snapshot holds its state or positions, and it takes them.
+    /// The operator restores its state or positions from the snapshot.
     Restored,
-    /// The snapshot knows nothing of it, or held nothing for it: it starts empty.
+    /// The operator starts empty, because it is not in the snapshot or has no state there.
     Empty,
-    /// A sink: it writes on, and takes nothing from a snapshot. Output that another job prepared is that job's to commit.
+    /// A sink, which restores nothing from the snapshot. Output that another job prepared must be committed by that
+    /// job.
     Stateless,
 }
 
-/// A state table of the snapshot and how it fits the operator.
+/// A state table in the snapshot, and its compatibility with the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TablePlan {
-    /// Its name within the operator.
+    /// The table's name within the operator.
     pub table: String,
     /// Rows in the snapshot.
     pub rows: u64,
-    /// Their bytes in files.
+    /// The size of the table's files.
     pub bytes: u64,
-    /// Columns that differ; those that are merely called otherwise are no hindrance.
+    /// The columns that differ. Renamed columns do not prevent a restore.
     pub changes: Vec<ColumnChange>,
 }
 
-/// A column of a state table that differs.
+/// A difference in a state column between the snapshot and the job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub enum ColumnChange {
-    /// Called otherwise: compatible.
+    /// The column was renamed, which is compatible.
     Renamed {
-        /// In the snapshot.
+        /// The name in the snapshot.
         from: String,
-        /// In the job.
+        /// The name in the job.
         to: String,
     },
-    /// Of another type.
+    /// The column's type has changed.
     Retyped {
-        /// What the job calls it.
+        /// The name in the job.
         column: String,
         /// Its type in the snapshot.
         from: String,
@@ -203,44 +207,44 @@ pub enum ColumnChange {
     },
     /// The job has no such column.
     Removed {
-        /// In the snapshot.
+        /// The name in the snapshot.
         column: String,
     },
     /// The snapshot has no such column.
     Added {
-        /// In the job.
+        /// The name in the job.
         column: String,
     },
 }
 
 impl ColumnChange {
-    /// Whether the state can be restored in spite of it.
+    /// Returns whether the state can be restored despite this change.
     pub fn is_compatible(&self) -> bool {
         matches!(self, ColumnChange::Renamed { .. })
     }
 }
 
-/// State that no operator takes.
+/// State in the snapshot that matches no operator of the job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DroppedState {
-    /// Under which the snapshot holds it.
+    /// The operator's uid in the snapshot.
     pub uid: OperatorUid,
-    /// What the operator was called, if its job is still known.
+    /// The operator's display name, if its job is still known.
     pub name: Option<String>,
-    /// Its state tables.
+    /// The names of the operator's state tables.
     pub tables: Vec<String>,
-    /// Their rows.
+    /// The number of rows in these tables.
     pub rows: u64,
-    /// Their bytes in files.
+    /// The size of the tables' files.
     pub bytes: u64,
-    /// Positions of a source.
+    /// The number of split positions, if the operator was a source.
     pub splits: u64,
 }
 
-/// Where a source goes on.
+/// The positions from which a source resumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourcePlan {
-    /// Its uid.
+    /// The source's uid.
     pub uid: OperatorUid,
     /// The table's name.
     pub table: String,
@@ -250,44 +254,44 @@ pub struct SourcePlan {
     pub splits: Vec<SplitPlan>,
 }
 
-/// Where a split goes on.
+/// The position from which a split resumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitPlan {
-    /// Its name.
+    /// The split's name.
     pub split: String,
-    /// The next record that is read.
+    /// The offset of the next record to read.
     pub offset: u64,
-    /// How that comes about.
+    /// The effect of the restore on the split.
     #[serde(flatten)]
     pub fate: SplitFate,
 }
 
-/// What is known of a split.
+/// The effect of a restore on a split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fate", rename_all = "snake_case")]
 pub enum SplitFate {
-    /// It goes on where the snapshot left off.
+    /// The split resumes at the snapshot's position.
     Continues {
-        /// Records that are there to be read now; none: unknown.
+        /// The current lag in records, or `None` if unknown.
         behind: Option<u64>,
     },
-    /// The snapshot had read it to its end.
+    /// The split had been read to its end when the snapshot was taken.
     Finished,
-    /// The snapshot does not know it: it is read from its beginning.
+    /// The split is not in the snapshot and is read from its beginning.
     Added,
-    /// Refused: records that were not read yet are gone.
+    /// Rejected: unread records have been deleted.
     Truncated {
-        /// The oldest record that is left.
+        /// The offset of the oldest remaining record.
         head: u64,
-        /// How many are gone.
+        /// The number of unread records that were deleted.
         lost: u64,
     },
-    /// Refused: it is shorter than what was read of it.
+    /// Rejected: the split ends before the snapshot's position.
     TooShort {
-        /// Where it ends.
+        /// The split's current end.
         end: u64,
     },
-    /// Refused: there is no such split any more.
+    /// Rejected: the split no longer exists.
     Missing,
     /// The table no longer subscribes to the split, so its position is discarded.
     Removed,
@@ -297,19 +301,19 @@ pub enum SplitFate {
     Recreated,
 }
 
-/// What a restore takes from one quota.
+/// A restore's usage of one quota.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaNeed {
-    /// Where the quota applies.
+    /// The quota's level.
     pub level: QuotaLevel,
-    /// What it limits.
+    /// The limited quantity.
     pub dimension: QuotaDimension,
-    /// The limit, in the dimension's unit; none: there is none.
+    /// The limit in the dimension's unit, or `None` if there is no limit.
     pub limit: Option<u64>,
-    /// What is in use.
+    /// The current usage.
     pub used: u64,
-    /// What the restore takes at once: with `claim` what moves to this level.
+    /// The amount that the restore uses immediately. With `claim`, this is the usage that moves to this level.
     pub at_once: u64,
-    /// What the job's first checkpoint will take on top, which is full.
+    /// The additional amount for the job's first checkpoint, which is a full checkpoint.
     pub first_checkpoint: u64,
 }

@@ -1,4 +1,4 @@
-//! Retention policies: which savepoints are kept, and when savepoints are taken by themselves.
+//! Retention policies, which determine the savepoints to keep and the schedule for automatic savepoints.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,26 +11,26 @@ use crate::snapshot::Annotations;
 /// The shortest interval between two scheduled savepoints, in milliseconds.
 pub const INTERVAL_MS_MIN: u64 = 1_000;
 
-/// What happens to the savepoints of a job, or of every job of a namespace that has no policy of its own.
+/// The savepoint policy of a job, or the default for the jobs of a namespace that have no policy of their own.
 ///
-/// A savepoint is kept as long as *any* rule keeps it. A policy without a rule on count or age deletes nothing.
+/// A savepoint is kept as long as *any* rule keeps it. A policy without a count or age rule deletes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetentionPolicy {
-    /// The newest so many completed savepoints of a job are kept.
+    /// The number of most recent completed savepoints to keep per job.
     pub keep_last: Option<u32>,
-    /// Savepoints are kept for so many milliseconds after they completed.
+    /// How long to keep a savepoint after its completion, in milliseconds.
     pub keep_for_ms: Option<u64>,
-    /// Savepoints that bear one of these labels are kept.
+    /// Savepoints with any of these labels are kept.
     pub keep_labels: BTreeMap<String, String>,
-    /// When savepoints are taken by themselves.
+    /// The schedule for automatic savepoints.
     pub schedule: Option<Schedule>,
 }
 
-/// When savepoints are taken.
+/// A schedule for automatic savepoints.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Schedule {
-    /// So many milliseconds after the last one.
+    /// A fixed interval after the previous savepoint, in milliseconds.
     EveryMs(u64),
     /// A cron expression of five fields (six with seconds first), in UTC.
     Cron(String),
@@ -46,10 +46,11 @@ impl fmt::Display for Schedule {
 }
 
 impl RetentionPolicy {
-    /// Whether the policy makes sense. That a cron expression is one, whoever evaluates it has to check.
+    /// Validates the policy. The syntax of a cron expression is not checked here, but must be checked by the code that
+    /// evaluates it.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`, naming what does not.
+    /// `INVALID_ARGUMENT`, naming the invalid rule.
     pub fn check(&self) -> Result<()> {
         if self.keep_last == Some(0) {
             return Err(Error::invalid("keeping the last 0 savepoints would keep none")
@@ -80,12 +81,13 @@ impl RetentionPolicy {
         Ok(())
     }
 
-    /// Whether it ever deletes anything.
+    /// Returns whether the policy can delete savepoints.
     pub fn deletes(&self) -> bool {
         self.keep_last.is_some() || self.keep_for_ms.is_some()
     }
 
-    /// Whether the policy keeps a savepoint that completed `age_ms` ago and has so many `newer` completed ones of the same job.
+    /// Returns whether the policy keeps a savepoint that completed `age_ms` ago. `newer` is the number of more recent
+    /// completed savepoints of the same job.
     pub fn keeps(&self, newer: usize, age_ms: u64, annotations: &Annotations) -> bool {
         !self.deletes()
             || annotations.pinned

@@ -1,4 +1,4 @@
-//! Checkpoints and savepoints as the catalogue knows them, and the positions of sources that they hold.
+//! Types for checkpoints and savepoints: their catalogue attributes, barriers, source positions and state files.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::ids::{BarrierId, ChainId, OperatorUid, SnapshotId, SubtaskId, Subtask
 use crate::key_range::KeyRange;
 use crate::time::Millis;
 
-/// Who asked for a snapshot, and who owns it.
+/// The kind of a snapshot, which determines who triggers and owns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotKind {
@@ -39,24 +39,25 @@ impl fmt::Display for SnapshotKind {
     }
 }
 
-/// Life of a snapshot. Terminal states absorb: nothing leaves `Failed` or `Deleted`.
+/// The lifecycle state of a snapshot. Failure and deletion are irreversible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotState {
-    /// Admitted but for a limit on snapshots in flight: waits for its turn, and charges nothing but its place.
+    /// Waiting because of a limit on snapshots in flight. The snapshot holds a position in the queue but uses no quota
+    /// yet.
     Queued,
-    /// Reserved; barriers may be under way.
+    /// Reserved. Barriers may be in flight.
     InProgress,
     /// Durable and restorable.
     Completed,
-    /// Refused or aborted.
+    /// Rejected or aborted.
     Failed,
-    /// Marked for deletion; files may still be there.
+    /// Marked for deletion. Its files may still exist.
     Deleting,
 }
 
 impl SnapshotState {
-    /// As users see it.
+    /// Returns the state's display name.
     pub fn as_str(self) -> &'static str {
         match self {
             SnapshotState::Queued => "QUEUED",
@@ -74,39 +75,39 @@ impl fmt::Display for SnapshotState {
     }
 }
 
-/// What people say about a snapshot; all of it may be changed at any time.
+/// User-supplied metadata of a snapshot. Every field can be changed at any time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotations {
-    /// Name for people.
+    /// The display name.
     pub name: Option<String>,
-    /// A sentence for people.
+    /// A free-form description.
     pub note: Option<String>,
-    /// Keys and values to select by.
+    /// Key-value labels for selecting snapshots.
     pub labels: BTreeMap<String, String>,
-    /// Whoever pinned it wants it kept: neither a retention policy nor an unforced delete takes it.
+    /// Whether the snapshot is protected from retention policies and from deletion without force.
     pub pinned: bool,
 }
 
 /// The outcome of comparing a snapshot with its checksums.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verification {
-    /// When it ended.
+    /// The time at which the verification ended.
     pub at: Millis,
-    /// What made somebody look.
+    /// The trigger of the verification.
     pub by: Verifier,
-    /// How much was found wrong; a restore looks no further than the first.
+    /// The number of problems found. A restore stops at the first one.
     pub findings: u64,
-    /// The first damage found; none: it is whole.
+    /// The first problem found, or `None` if the snapshot is intact.
     pub damage: Option<Error>,
 }
 
-/// What made somebody compare a snapshot with its checksums.
+/// The trigger of a snapshot verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verifier {
-    /// Somebody asked for it: every byte was read.
+    /// An explicit request. The whole snapshot was read.
     Request,
-    /// A job could not be restored from it: what it had stumbled upon was read again.
+    /// A failed restore. Only the part that failed was read again.
     Restore,
 }
 
@@ -120,7 +121,7 @@ impl Verifier {
     }
 }
 
-/// A barrier as it travels with the data.
+/// A checkpoint barrier, which flows through the job with the rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Barrier {
     /// Position in the job's order of snapshots.
@@ -131,21 +132,21 @@ pub struct Barrier {
     pub kind: SnapshotKind,
     /// When the JobManager triggered it, in milliseconds since the epoch; a subtask's start delay counts from here.
     pub triggered_at_ms: u64,
-    /// Sources end after this barrier: a stop with savepoint.
+    /// Whether and how the sources stop after this barrier, for a stop with savepoint.
     pub stop: StopMode,
-    /// Directory that receives the snapshot's files; it travels along, so that every subtask that sees the barrier
-    /// knows it.
+    /// The directory for the snapshot's files. The barrier carries it so that every subtask knows where to write.
     pub directory: String,
-    /// The completed checkpoint of this job whose files a checkpoint may build on; none: everything is written anew. It is
-    /// also the notice that this one has completed, and that those between it and this barrier have not.
+    /// The job's completed checkpoint whose files an incremental checkpoint may reuse, or `None` for a full snapshot.
+    /// This also notifies subtasks that the base has completed, and that the checkpoints between it and this barrier
+    /// have not.
     pub base: Option<SnapshotId>,
 }
 
-/// Whether the job goes on after a barrier.
+/// Whether a job continues after a barrier.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StopMode {
-    /// It goes on.
+    /// The job keeps running.
     #[default]
     Continue,
     /// Sources emit nothing more; open windows stay in the snapshot and are not fired.
@@ -154,19 +155,19 @@ pub enum StopMode {
     Drain,
 }
 
-/// Where one split of a source stands: a partition of a stream, a file, a share of a generator.
+/// The read position in one source split, such as a stream partition, a file, or a part of a generator's rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitPosition {
     /// The split's stable name within its source, see [`crate::splits`]: `p-0`, `file-…`, `split-3-of-8`.
     pub split: String,
     /// The next record to read, counted from the split's beginning.
     pub offset: u64,
-    /// Where a bounded split ends: the first record that does not belong to it, pinned when the job is created. None: the
-    /// split has no end, or ends where its file does.
+    /// The exclusive end of a bounded split, which is fixed when the job is created. `None` if the split is unbounded
+    /// or ends at the end of its file.
     pub end: Option<u64>,
     /// The largest watermark the split had reached, in milliseconds since the epoch; `i64::MIN` before the first.
     pub watermark_ms: i64,
-    /// Nothing follows: a bounded split that has been read to its end.
+    /// Whether the split is bounded and has been read to its end.
     pub finished: bool,
     /// Identifies the history that `offset` refers to. Snapshots of earlier releases do not have it.
     #[serde(default, skip_serializing_if = "OffsetContext::is_empty")]
@@ -199,7 +200,8 @@ impl OffsetContext {
     }
 }
 
-/// The watermark of a split that has come to a running job and has no event time yet: as long as nothing is in it, nobody waits for it.
+/// The sentinel watermark of a split that was added to a running job and has no event time yet. Such a split does not
+/// hold back the watermark while it is empty.
 const JOINING_MS: i64 = i64::MIN + 1;
 
 impl SplitPosition {
@@ -208,24 +210,24 @@ impl SplitPosition {
         Self { split, offset, end, watermark_ms: i64::MIN, finished: false, context: OffsetContext::default() }
     }
 
-    /// The same position, of a split that comes to a job which reads others already.
+    /// Marks the position as that of a split that is added to a job that already reads other splits.
     #[must_use]
     pub fn joining(self) -> Self {
         Self { watermark_ms: self.watermark_ms.max(JOINING_MS), ..self }
     }
 
-    /// Whether the split came to a running job, and nothing in it has had an event time yet.
+    /// Returns whether the split was added to a running job and has not produced an event time yet.
     pub fn is_joining(&self) -> bool {
         self.watermark_ms == JOINING_MS
     }
 
-    /// The event time that the split has come to; `i64::MIN` before the first.
+    /// Returns the split's watermark, or `i64::MIN` if it has none yet.
     pub fn event_time_ms(&self) -> i64 {
         if self.is_joining() { i64::MIN } else { self.watermark_ms }
     }
 
-    /// The same position in a split that ends here: a snapshot says where a job goes on, its own options how far. What had been
-    /// read to its end goes on as well, if that lies further ahead now.
+    /// Replaces the split's end. A restored job takes its offsets from the snapshot, but its ends from its own options.
+    /// A finished split resumes if the new end is later.
     #[must_use]
     pub fn until(self, end: Option<u64>) -> Self {
         let end = end.map(|end| end.max(self.offset));
@@ -238,31 +240,32 @@ impl SplitPosition {
 pub struct SourcePositions {
     /// The source operator.
     pub uid: OperatorUid,
-    /// Every split, the unowned and finished ones too.
+    /// All splits, including unassigned and finished ones.
     pub splits: Vec<SplitPosition>,
 }
 
-/// How long the parts of one subtask's snapshot took, in microseconds.
+/// The duration of each phase of one subtask's snapshot, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotTimings {
     /// From the trigger on the JobManager to the first barrier at the subtask.
     pub start_delay_us: u64,
     /// From the first barrier to the last.
     pub alignment_us: u64,
-    /// The synchronous part: nothing was processed meanwhile.
+    /// The synchronous part, during which no rows are processed.
     pub sync_us: u64,
     /// The asynchronous part: writing files and flushing sinks.
     pub async_us: u64,
 }
 
-/// One immutable file of a snapshot: rows of one state table, sorted by key hash, in blocks.
+/// An immutable snapshot file with rows of one state table, sorted by key hash and divided into blocks.
 ///
-/// Of one subtask and table, the files stand in the order in which they were written: a row in a later one replaces the row
-/// of the same key and map key in an earlier one.
+/// The files of one subtask and table are listed in the order in which they were written. A row in a later file
+/// replaces the row with the same key and map key in an earlier file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateFile {
-    /// Path relative to the snapshot's directory: a plain name, or `../shared/` with a plain name for a file that other
-    /// checkpoints of the job may refer to as well. Written once, under a name no other attempt uses.
+    /// The path relative to the snapshot's directory. It is a plain file name, prefixed with `../shared/` if other
+    /// checkpoints of the job may also refer to the file. The file is written once, under a name that no other attempt
+    /// uses.
     pub path: String,
     /// The operator's state table.
     pub table: String,
@@ -272,29 +275,29 @@ pub struct StateFile {
     pub rows: u64,
     /// CRC32C of the whole file.
     pub crc32c: u32,
-    /// The rows are tombstones: keys and map keys that earlier files may have and that are gone.
+    /// Whether the rows are tombstones: the keys and map keys of removed rows that earlier files may contain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletes: bool,
-    /// First and last segment in it, of a table that is dropped by segments (the slices of windows).
+    /// The range of segments in the file, for a table whose rows are dropped by segment (such as window slices).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub segments: Option<Segments>,
-    /// Rows of lower segments have gone since the file was written.
+    /// The first live segment. Rows of lower segments have been removed since the file was written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live_from: Option<i64>,
     /// The blocks, in file order and so in order of key hash.
     pub blocks: Vec<StateBlock>,
 }
 
-/// The segments of a file, by their order; both are included.
+/// The inclusive range of segments in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segments {
-    /// The lowest.
+    /// The lowest segment.
     pub first: i64,
-    /// The highest.
+    /// The highest segment.
     pub last: i64,
 }
 
-/// A file that several checkpoints of a job may refer to. It goes with the last of them.
+/// A file that several checkpoints of a job may refer to. It is deleted with the last of them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SharedFile {
     /// Its name in the job's directory of shared files.
@@ -303,52 +306,53 @@ pub struct SharedFile {
     pub bytes: u64,
 }
 
-/// What the paths of shared files begin with, seen from a snapshot's directory.
+/// The path prefix of shared files, relative to a snapshot's directory.
 pub const SHARED_PREFIX: &str = "../shared/";
-/// What the names of all state files begin with, but for the writer of a shared one.
+/// The prefix of all state file names. In a shared file's name, it follows the id of the snapshot that wrote the file.
 const STATE_FILE: &str = "state-";
-/// Between the id of the snapshot that wrote a shared file and the rest of its name; no id holds it.
+/// The separator between the snapshot id and the rest of a shared file's name. Ids cannot contain it.
 const WRITER_END: char = '+';
 
 impl SharedFile {
-    /// Whether this snapshot wrote it, and not one before.
+    /// Returns whether `snapshot` wrote the file, as opposed to reusing it from an earlier snapshot.
     pub fn is_written_by(&self, snapshot: &SnapshotId) -> bool {
         shared_file_writer(&self.name).is_some_and(|writer| writer == snapshot.as_str())
     }
 }
 
 impl StateFile {
-    /// The file's name in the job's directory of shared files, if it is one.
+    /// Returns the file's name in the job's shared directory, or `None` if the file is not shared.
     pub fn shared_name(&self) -> Option<&str> {
         self.path.strip_prefix(SHARED_PREFIX)
     }
 
-    /// The subtask that wrote it, by its name; none: it has another one than [`state_file_prefix`] gives.
+    /// Parses the subtask that wrote the file from its name. Returns `None` if the name does not follow
+    /// [`state_file_prefix`].
     pub fn subtask(&self) -> Option<(ChainId, SubtaskIndex)> {
         let name = self.shared_name().and_then(|name| Some(name.split_once(WRITER_END)?.1)).unwrap_or(&self.path);
         let mut numbers = name.strip_prefix(STATE_FILE)?.split('-');
         Some((ChainId(numbers.next()?.parse().ok()?), SubtaskIndex(numbers.next()?.parse().ok()?)))
     }
 
-    /// Whether this snapshot wrote it, and not one before.
+    /// Returns whether `snapshot` wrote the file, as opposed to reusing it from an earlier snapshot.
     pub fn is_written_by(&self, snapshot: &SnapshotId) -> bool {
         self.shared_name().is_none_or(|name| shared_file_writer(name).is_some_and(|writer| writer == snapshot.as_str()))
     }
 }
 
-/// What the names of a subtask's files begin with, for the operator in this place of its chain. They hold the attempt, so that no
-/// attempt ever writes another's file.
+/// Returns the file name prefix for the operator at index `place` in a subtask's chain. It includes the attempt, so
+/// that attempts never overwrite each other's files.
 pub fn state_file_prefix(subtask: &SubtaskId, place: usize) -> String {
     let SubtaskId { chain, index, attempt, .. } = subtask;
     format!("{STATE_FILE}{chain}-{index}-a{attempt}-o{place}")
 }
 
-/// The path of a shared file that a snapshot writes, up to what tells its files apart.
+/// Returns the path of a shared file that `snapshot` writes. `rest` distinguishes the snapshot's files from each other.
 pub fn shared_path(snapshot: &SnapshotId, rest: &str) -> String {
     format!("{SHARED_PREFIX}{snapshot}{WRITER_END}{rest}")
 }
 
-/// The id of the snapshot that wrote a shared file, by the file's name.
+/// Parses a shared file's name and returns the id of the snapshot that wrote it.
 pub fn shared_file_writer(name: &str) -> Option<&str> {
     name.split_once(WRITER_END).map(|(writer, _)| writer)
 }
@@ -368,16 +372,16 @@ pub struct StateBlock {
     pub crc32c: u32,
 }
 
-/// Up to where an operator had released the results of some keys: all that were due at this time or before it.
+/// The time up to which an operator had emitted all due results for a range of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Released {
-    /// The keys, by their hashes.
+    /// The range of key hashes.
     pub hashes: KeyRange,
-    /// In milliseconds since the epoch; `i64::MIN` before the first watermark.
+    /// The inclusive time in milliseconds since the Unix epoch, or `i64::MIN` before the first watermark.
     pub until_ms: i64,
 }
 
-/// What one subtask contributes to a snapshot for one operator.
+/// One subtask's part of an operator's snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OperatorSnapshot {
     /// The operator.
@@ -385,8 +389,8 @@ pub struct OperatorSnapshot {
     /// The operator's event time at the barrier; equal on all of its subtasks, unless inputs were idle. `i64::MIN`
     /// before the first watermark.
     pub watermark_ms: i64,
-    /// Up to where results were released, if they wait for a time: first for all keys of the subtask, then for those
-    /// that were further. Snapshots of earlier versions do not have it.
+    /// The times up to which results were emitted, for operators that emit by time. The first element covers all keys
+    /// of the subtask, and the others cover key ranges that were further ahead. Empty in snapshots of earlier releases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub released: Vec<Released>,
     /// Keyed state.
@@ -398,18 +402,18 @@ pub struct OperatorSnapshot {
     pub prepared: Option<Vec<u8>>,
 }
 
-/// A subtask's acknowledgement: all of it is durable.
+/// A subtask's acknowledgement that its part of a snapshot is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubtaskSnapshot {
-    /// Who acknowledges.
+    /// The acknowledging subtask.
     pub subtask: SubtaskId,
-    /// Which barrier.
+    /// The snapshot's barrier.
     pub barrier: BarrierId,
-    /// Which snapshot.
+    /// The snapshot.
     pub snapshot: SnapshotId,
-    /// Its operators that have anything to say.
+    /// The parts of those operators that have anything to store.
     pub operators: Vec<OperatorSnapshot>,
-    /// How long it took.
+    /// The duration of each phase.
     pub timings: SnapshotTimings,
 }
 

@@ -1,25 +1,28 @@
-//! Splits of sources: a partition, a file, a share of a generator's rows. They are kept in a job's snapshots, so that a rescaled job
-//! hands the same splits to other subtasks; tables whose connector looks for them get new ones while the job runs.
+//! Names of source splits. A split is a partition, a file, or a part of a generator's rows.
 //!
-//! Each connector names its own. Here is how partitions are named, whichever system has them: restores speak of them by number.
+//! Snapshots store a job's splits, so a rescaled job assigns the same splits to other subtasks. Connectors that
+//! discover splits can add new ones while the job runs.
+//!
+//! Each connector names its own splits. This module defines the common names for partitions in any system, because
+//! restores refer to partitions by number.
 
 use crate::error::{Error, Result};
 use crate::ids::PartitionId;
 use crate::snapshot::SplitPosition;
 use crate::stream::Offset;
 
-/// More splits than anybody needs: every snapshot holds a position for each.
+/// A generous limit on the number of splits. It exists because every snapshot stores a position for each split.
 pub const SPLITS_MAX: u64 = 4096;
 
-/// The name of the split that reads one partition of a stream.
+/// Returns the name of the split that reads `partition`.
 pub fn partition_split(partition: PartitionId) -> String {
     format!("p-{partition}")
 }
 
-/// The partition that a split of this name reads.
+/// Parses the partition from a split name.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if it is not a name that [`partition_split`] gives.
+/// `INVALID_ARGUMENT` if the name is not in the format of [`partition_split`].
 pub fn parse_partition(split: &str) -> Result<PartitionId> {
     split
         .strip_prefix("p-")
@@ -28,8 +31,8 @@ pub fn parse_partition(split: &str) -> Result<PartitionId> {
         .ok_or_else(|| Error::invalid(format!("{split:?} is not a split of a stream")))
 }
 
-/// One partition as a split: where to start, and with `scan.bounded.mode` = `latest` where the partition ended when the
-/// job was created.
+/// Creates the split for a partition, starting at `start`. With `scan.bounded.mode` = `latest`, `end` is the
+/// partition's end when the job was created.
 pub fn stream_partition(partition: PartitionId, start: Offset, end: Option<Offset>) -> SplitPosition {
     SplitPosition::new(partition_split(partition), start.0, end.map(|offset| offset.0))
 }

@@ -1,4 +1,4 @@
-//! What the stream store tells about streams, and what it is told: options, partitions, pins, producer stamps.
+//! The types of the stream store's API: stream options, partitions, pins, transactions and producer stamps.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,14 +10,14 @@ use crate::error::{Error, Result};
 use crate::ids::{Epoch, PartitionId, PinHolder, ProducerId, StoreId, TransactionId, TransactionNumber};
 use crate::stream::{Offset, StreamCut, StreamName};
 
-/// Where a job finds its streams.
+/// The connection details of the store that holds a job's streams.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreAddress {
     /// `host:port`, or a URI.
     pub address: String,
-    /// The store that is meant: another one that answers there has nothing to say. None: whichever answers.
+    /// The expected store id, so that a different store at the same address is not used. `None` accepts any store.
     pub id: Option<StoreId>,
-    /// What the job proves itself with there; none: security is off.
+    /// The token with which the job authenticates, or `None` if security is disabled.
     #[serde(skip)]
     pub token: Option<Secret>,
 }
@@ -54,14 +54,14 @@ impl FromStr for RecordFormat {
     }
 }
 
-/// What an acknowledged append survives.
+/// The durability guarantee of an acknowledged append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Durability {
-    /// A power failure: the record was fsynced.
+    /// The record is fsynced and survives a power failure.
     #[default]
     Fsync,
-    /// A crash of the store's process, but not of the machine: the record is in the operating system's cache and is
+    /// The record survives a crash of the store's process, but not of the machine. It is in the page cache and is
     /// synced in the background.
     Os,
 }
@@ -87,27 +87,28 @@ impl FromStr for Durability {
     }
 }
 
-/// What a partition keeps at most; whole segments go, oldest first, and never past a pin. `None` keeps everything.
+/// The retention limits of a partition. Whole segments are deleted, oldest first, and never beyond a pin. `None` means
+/// no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Retention {
-    /// Bytes per partition.
+    /// The maximum size of a partition in bytes.
     pub max_bytes: Option<u64>,
-    /// Milliseconds since a segment's last append.
+    /// The maximum time since a segment's last append, in milliseconds.
     pub max_age_ms: Option<u64>,
 }
 
-/// How a stream is made; fixed for its life.
+/// The options of a stream, which are fixed at its creation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamOptions {
     /// Number of partitions, at least one.
     pub partitions: u32,
-    /// How its records are stored.
+    /// The record format.
     #[serde(default)]
     pub format: RecordFormat,
-    /// What acknowledged appends survive.
+    /// The durability of acknowledged appends.
     #[serde(default)]
     pub durability: Durability,
-    /// What is kept.
+    /// The retention limits.
     #[serde(default)]
     pub retention: Retention,
     /// With [`RecordFormat::Arrow`]: the schema as an encapsulated Arrow IPC schema message.
@@ -116,7 +117,8 @@ pub struct StreamOptions {
 }
 
 impl StreamOptions {
-    /// Bytes records, fsynced, kept for ever, over `partitions` partitions.
+    /// Returns the default options for `partitions` partitions: the bytes format, fsync durability and unlimited
+    /// retention.
     pub fn new(partitions: u32) -> Self {
         Self {
             partitions,
@@ -128,52 +130,53 @@ impl StreamOptions {
     }
 }
 
-/// One partition as it stands.
+/// The current state of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionInfo {
-    /// Which one.
+    /// The partition's number.
     pub partition: PartitionId,
     /// The oldest offset that can be read.
     pub head: Offset,
     /// The offset that the next record will get; everything below it is durable as the stream's options promise.
     pub end: Offset,
-    /// How far committed readers get: the first record of a transaction that is not decided yet, or the end.
+    /// The limit for readers with committed isolation (Kafka's last stable offset): the first record of an undecided
+    /// transaction, or else the end.
     pub stable_end: Offset,
     /// Bytes on disk.
     pub bytes: u64,
-    /// Segment files.
+    /// The number of segment files.
     pub segments: u32,
     /// The greatest event time of any record kept, in milliseconds since the epoch.
     pub max_event_time_ms: Option<i64>,
-    /// Why the partition takes no appends, if it does not: damage found, or a failed fsync.
+    /// The reason why the partition rejects appends, if it does: corruption or a failed fsync.
     pub fault: Option<String>,
 }
 
-/// A stream as it stands.
+/// The current state of a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StreamInfo {
-    /// Its full name.
+    /// The stream's full name.
     pub name: StreamName,
-    /// How it was made.
+    /// The options with which the stream was created.
     pub options: StreamOptions,
-    /// When, in milliseconds since the epoch.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_at_ms: u64,
     /// Its partitions, in order.
     pub partitions: Vec<PartitionInfo>,
 }
 
 impl StreamInfo {
-    /// The oldest readable offset of every partition.
+    /// Returns the oldest readable offset of every partition.
     pub fn heads(&self) -> StreamCut {
         StreamCut(self.partitions.iter().map(|p| (p.partition, p.head)).collect())
     }
 
-    /// The end of every partition: a read from the heads up to this cut is bounded.
+    /// Returns the end of every partition, for a bounded read of the current contents.
     pub fn ends(&self) -> StreamCut {
         StreamCut(self.partitions.iter().map(|p| (p.partition, p.end)).collect())
     }
 
-    /// How far readers of this isolation get as of now: a read up to this cut waits for nothing.
+    /// Returns the offsets up to which a reader with `isolation` can currently read without waiting.
     pub fn readable_ends(&self, isolation: Isolation) -> StreamCut {
         match isolation {
             Isolation::Committed => StreamCut(self.partitions.iter().map(|p| (p.partition, p.stable_end)).collect()),
@@ -182,56 +185,55 @@ impl StreamInfo {
     }
 }
 
-/// A named hold on a stream: nothing at or behind its cut is truncated, unless somebody forces it. Pins outlive reader
-/// groups.
+/// A named hold that protects the records at or after its cut from truncation, unless the truncation is forced. Pins
+/// outlive reader groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
-    /// Who holds it; one pin per holder and stream.
+    /// The holder, which has at most one pin per stream.
     pub holder: PinHolder,
-    /// From where on the stream must stay readable.
+    /// The offsets from which the stream must stay readable.
     pub cut: StreamCut,
-    /// Since when, in milliseconds since the epoch.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_at_ms: u64,
-    /// When a forced truncation passed it, in milliseconds since the epoch: it holds nothing any more, and is remembered
-    /// for its holder. None: it holds.
+    /// The time at which a forced truncation broke the pin, in milliseconds since the Unix epoch, or `None` if the pin
+    /// is intact. A broken pin retains no records and is kept only to inform its holder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broken_at_ms: Option<u64>,
 }
 
 impl Pin {
-    /// Whether it still holds.
+    /// Returns whether the pin is intact.
     pub fn holds(&self) -> bool {
         self.broken_at_ms.is_none()
     }
 }
 
-/// What a pin keeps from being deleted, from its cut to the end of the stream; nothing if it is broken.
+/// The amount of data that a pin retains, from its cut to the end of the stream. Zero for a broken pin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PinHold {
-    /// Records.
+    /// The number of retained records.
     pub records: u64,
-    /// Bytes on disk of the segments that they are in: a segment is deleted as a whole.
+    /// The size on disk of the segments that contain these records. Segments are only deleted whole.
     pub bytes: u64,
 }
 
-/// What a truncation did.
+/// The result of a truncation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TruncateReport {
-    /// The oldest readable offset of every partition, now.
+    /// The oldest readable offset of every partition after the truncation.
     pub heads: StreamCut,
-    /// Forced truncation only: the pins that can no longer be honoured. They stay, as broken ones, until their holders drop
-    /// them.
+    /// The pins that a forced truncation has broken. They remain as broken pins until their holders remove them.
     pub overrun: Vec<Pin>,
 }
 
-/// What a reader is shown of transactions. Records outside of transactions count as committed.
+/// A reader's isolation level. Records outside of transactions count as committed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Isolation {
-    /// Nothing but committed records, in order: reading waits at the first record of a transaction that is not decided.
+    /// Only committed records, in order. The reader waits at the first record of an undecided transaction.
     #[default]
     Committed,
-    /// Everything that is in the log, aborted records too.
+    /// All records in the log, including aborted ones.
     Uncommitted,
 }
 
@@ -257,19 +259,19 @@ impl FromStr for Isolation {
     }
 }
 
-/// Where a transaction stands. The last two are for good.
+/// The state of a transaction. `Committed` and `Aborted` are final.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransactionState {
-    /// It takes appends, until its lease runs out.
+    /// The transaction accepts appends until its lease expires.
     Open,
-    /// Its records are durable; it waits for a decision, for ever if need be.
+    /// The records are durable, and the transaction waits indefinitely for a commit or an abort.
     Prepared,
-    /// Its records are part of the stream.
+    /// The records are visible to all readers.
     Committed,
-    /// Committed readers never see its records.
+    /// Readers with committed isolation never see the records.
     Aborted {
-        /// Who or what ended it.
+        /// The cause of the abort.
         reason: String,
     },
 }
@@ -292,76 +294,78 @@ impl fmt::Display for TransactionState {
     }
 }
 
-/// What a transaction is begun with.
+/// The parameters for beginning a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionSpec {
-    /// Its name; unique among the stream's transactions that are known.
+    /// The transaction's id, which must be unique among the transactions that the stream retains.
     pub id: TransactionId,
     /// The only producer that may append to it, subject to the stream's fences.
     pub producer: ProducerId,
-    /// The producer's incarnation.
+    /// The producer's epoch.
     pub epoch: Epoch,
-    /// An open transaction is aborted when it has not been renewed for so many milliseconds.
+    /// The lease in milliseconds. An open transaction is aborted if it is not renewed within this time.
     pub lease_ms: u64,
 }
 
-/// A decision about all transactions of a family of producers at once: those of the producer of that name, and of all whose
-/// names begin with it and a dot. It names no transaction, and deciding again changes nothing.
+/// An idempotent decision for all transactions of a producer family. It does not list individual transactions.
+///
+/// The family consists of the producer named `family` and all producers whose names start with `<family>.`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FamilyDecision {
-    /// What the producers' names begin with.
+    /// The family's name.
     pub family: ProducerId,
-    /// Commits what producers of this epoch, and older ones that are not fenced off, have prepared under this mark or a lower
-    /// one.
+    /// An epoch and a mark. Commits the transactions that producers of this epoch, or of older unfenced epochs, have
+    /// prepared with this mark or a lower one.
     pub commit: Option<(Epoch, u64)>,
-    /// Then fences lower epochs off, and aborts all that they have left open or prepared.
+    /// After the commit, fences the epochs below this one and aborts their open and prepared transactions.
     pub below: Option<Epoch>,
 }
 
-/// What came of a decision about a family.
+/// The result of a [`FamilyDecision`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FamilyDecided {
-    /// Transactions that it has committed.
+    /// The number of transactions that were committed.
     pub committed: u64,
-    /// Transactions that it has aborted.
+    /// The number of transactions that were aborted.
     pub aborted: u64,
 }
 
-/// A transaction as it stands. It spans any number of partitions of one stream.
+/// The current state of a transaction, which can span any number of partitions of one stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionInfo {
-    /// What it was begun with.
+    /// The parameters with which the transaction began.
     pub spec: TransactionSpec,
-    /// What appends to it are marked with.
+    /// The number with which the transaction's appends are tagged.
     pub number: TransactionNumber,
-    /// Where it stands.
+    /// The transaction's state.
     pub state: TransactionState,
-    /// What it was prepared under, if its producer gave a mark.
+    /// The mark with which the transaction was prepared, if the producer gave one.
     pub mark: Option<u64>,
-    /// Since when, in milliseconds since the epoch.
+    /// The start time, in milliseconds since the Unix epoch.
     pub began_at_ms: u64,
-    /// Its first offset in every partition that it has appended to, until it is decided there.
+    /// The transaction's first offset in each partition in which it has records and is still undecided.
     pub begins: StreamCut,
 }
 
-/// Marks an append of an idempotent producer. Sequence numbers count blocks per partition, from 0 in each epoch.
+/// Identifies an append by an idempotent producer. Sequence numbers count blocks per partition and start at 0 in each
+/// epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerStamp {
-    /// Which producer.
+    /// The producer's id.
     pub producer: ProducerId,
-    /// Its incarnation: a partition refuses lower epochs than it has seen.
+    /// The producer's epoch. A partition rejects epochs below the highest that it has seen.
     pub epoch: Epoch,
-    /// The block's number.
+    /// The block's sequence number.
     pub sequence: u64,
-    /// The transaction that the block belongs to, if it does to one.
+    /// The transaction that the block belongs to, if any.
     pub transaction: Option<TransactionNumber>,
 }
 
-/// Where an append went.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Appended {
     /// The offset of the block's first record.
     pub base_offset: Offset,
-    /// The same block had been appended before; this is where.
+    /// Whether the block had already been appended. `base_offset` then refers to the original append.
     pub duplicate: bool,
 }

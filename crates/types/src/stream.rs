@@ -15,7 +15,7 @@ use crate::ids::{PartitionId, check_name};
 pub struct Offset(pub u64);
 
 impl Offset {
-    /// This offset moved on by `records`.
+    /// Returns this offset advanced by `records`.
     #[must_use]
     pub fn plus(self, records: u64) -> Self {
         Self(self.0 + records)
@@ -28,7 +28,7 @@ impl fmt::Display for Offset {
     }
 }
 
-/// A stream by its full name, `scope/stream`.
+/// The full name of a stream, `scope/stream`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct StreamName {
@@ -37,7 +37,7 @@ pub struct StreamName {
 }
 
 impl StreamName {
-    /// A checked name.
+    /// Validates both parts and creates the name.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if either part is not a valid name.
@@ -66,7 +66,7 @@ impl fmt::Display for StreamName {
     }
 }
 
-/// Parses `scope/stream`; a name without a slash lies in scope `default`.
+/// Parses `scope/stream`. A name without a slash is in the scope `default`.
 impl FromStr for StreamName {
     type Err = Error;
 
@@ -103,13 +103,13 @@ impl StreamCut {
         self.0.get(&partition).copied()
     }
 
-    /// Whether every partition of this cut is at or after its place in `other`.
+    /// Returns whether this cut is at or after `other` in every partition of `other`.
     pub fn is_at_or_after(&self, other: &Self) -> bool {
         other.0.iter().all(|(partition, offset)| self.get(*partition).is_some_and(|mine| mine >= *offset))
     }
 }
 
-/// `0=17, 1=4`: partitions and offsets.
+/// Formats the cut as partitions and offsets, for example `0=17, 1=4`.
 impl fmt::Display for StreamCut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (partition, offset)) in self.0.iter().enumerate() {

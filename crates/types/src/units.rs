@@ -1,55 +1,56 @@
-//! Durations and sizes as people write them: one grammar for SQL options, hints, flags, configuration files and the
-//! environment. What may mean two things is refused, with what to write for each.
+//! Parses human-readable durations and sizes. SQL options, hints, flags, configuration files and environment variables
+//! share one grammar. Ambiguous input is rejected with a hint for each possible meaning.
 //!
-//! Two readings belong to the place, not to the grammar, because both are promised: options of SQL follow Flink, where a
-//! bare number is milliseconds and `MB` is 1,024² bytes; everywhere else a duration needs its unit, and `MB` is a million.
+//! Two documented rules depend on the context. SQL options follow Flink: a bare number is in milliseconds, and `MB` is
+//! 1,024² bytes. Everywhere else, a duration needs a unit, and `MB` is one million bytes.
 
 use crate::{Error, Result};
 
 const MINUTE_NS: u128 = 60_000_000_000;
 const DAY_NS: u128 = 1440 * MINUTE_NS;
 
-/// A duration in microseconds: `10s`, `10 s`, `1 min`, `1h 30min`, `1.5h`, `PT10S`.
+/// Parses a duration such as `10s`, `10 s`, `1 min`, `1h 30min`, `1.5h` or `PT10S` into microseconds.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with what to write instead.
+/// `INVALID_ARGUMENT`, with a hint for the correct syntax.
 pub fn duration_us(text: &str) -> Result<u64> {
     in_units(text, duration_ns(text)?, 1_000)
 }
 
-/// The same in milliseconds.
+/// Like [`duration_us`], but returns milliseconds.
 ///
 /// # Errors
-/// As [`duration_us`].
+/// Same as [`duration_us`].
 pub fn duration_ms(text: &str) -> Result<u64> {
     in_units(text, duration_ns(text)?, 1_000_000)
 }
 
-/// The value of an option of SQL, in milliseconds: without a unit it has that one, as in Flink.
+/// Parses the duration in a SQL option into milliseconds. A bare number is in milliseconds, as in Flink.
 ///
 /// # Errors
-/// As [`duration_us`].
+/// Same as [`duration_us`].
 pub fn option_duration_ms(text: &str) -> Result<u64> {
     text.trim().parse().or_else(|_| duration_ms(text))
 }
 
-/// A number of bytes: `512`, `64KiB`, `64k`, `1.5GiB`, `512Mi`; `KB`, `MB`, `GB` are powers of 1,000.
+/// Parses a size such as `512`, `64KiB`, `64k`, `1.5GiB` or `512Mi` into bytes. `KB`, `MB` and `GB` are powers of
+/// 1,000.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` with what to write instead.
+/// `INVALID_ARGUMENT`, with a hint for the correct syntax.
 pub fn size(text: &str) -> Result<u64> {
     size_with(text, 1_000)
 }
 
-/// The value of an option of SQL, in bytes: `KB`, `MB`, `GB` are powers of 1,024, as in Flink.
+/// Parses the size in a SQL option into bytes. `KB`, `MB` and `GB` are powers of 1,024, as in Flink.
 ///
 /// # Errors
-/// As [`size`].
+/// Same as [`size`].
 pub fn option_size(text: &str) -> Result<u64> {
     size_with(text, 1_024)
 }
 
-/// Rounded up: what is more than nothing stays so.
+/// Converts nanoseconds to a coarser unit. Rounds up, so that a non-zero duration stays non-zero.
 fn in_units(text: &str, ns: u128, unit_ns: u128) -> Result<u64> {
     u64::try_from(ns.div_ceil(unit_ns)).map_err(|_| Error::invalid(format!("duration {text:?} is too long")))
 }
@@ -75,7 +76,7 @@ fn duration_ns(text: &str) -> Result<u128> {
             };
         }
         let unit_ns = unit_ns(text, number, unit)?;
-        // `5m 3m` is a slip, `3m 1h` probably too.
+        // Units must decrease: `5m 3m` is a typo, and `3m 1h` probably is too.
         let ns = scaled(number, unit_ns).filter(|_| unit_ns < last).ok_or_else(|| no_duration(text))?;
         sum = sum.checked_add(ns).ok_or_else(|| no_duration(text))?;
         last = unit_ns;
@@ -86,7 +87,7 @@ fn duration_ns(text: &str) -> Result<u128> {
     }
 }
 
-/// The first number, its unit, and what follows.
+/// Splits `text` into the leading number, its unit and the remainder.
 fn term(text: &str) -> Option<(&str, &str, &str)> {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, behind) = text.split_at(end);
@@ -96,7 +97,7 @@ fn term(text: &str) -> Option<(&str, &str, &str)> {
     (!number.is_empty()).then_some((number, unit, behind))
 }
 
-/// A decimal number of units, rounded up.
+/// Multiplies the decimal `number` by `unit`, rounding up.
 fn scaled(number: &str, unit: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() || (fraction.is_empty() && number.contains('.')) {
@@ -129,7 +130,7 @@ fn unit_ns(text: &str, number: &str, unit: &str) -> Result<u128> {
     })
 }
 
-/// What follows the `P` of an ISO 8601 duration, such as `1DT12H`.
+/// Parses the part of an ISO 8601 duration after the `P`, such as `1DT12H`.
 fn iso_ns(text: &str, period: &str) -> Result<u128> {
     let (days, time) = match period.split_once(['T', 't']) {
         Some((_, "")) => return Err(no_duration(text)),
@@ -141,7 +142,7 @@ fn iso_ns(text: &str, period: &str) -> Result<u128> {
         let mut later = units;
         while !rest.is_empty() {
             let (number, unit, behind) = term(rest).ok_or_else(|| no_duration(text))?;
-            // Units follow each other without a blank: only the first letter is this one's.
+            // Each unit is a single letter, and the units must appear in order.
             let place =
                 later.find(&unit.to_uppercase()).filter(|_| unit.len() == 1).ok_or_else(|| no_duration(text))?;
             let unit_ns = match (units, &later[place..=place]) {
@@ -176,13 +177,14 @@ fn no_fixed_length(text: &str, unit: &str, number: &str, length_days: u64) -> Er
         .with_hint(format!("Write it in days{}.", days(number, length_days, ": ")))
 }
 
-/// So many months or years in days, if that is a whole number.
+/// Formats `number` months, quarters or years as days for a hint. Returns an empty string if `number` is not an
+/// integer.
 fn days(number: &str, length_days: u64, before: &str) -> String {
     let days = number.parse::<u64>().ok().and_then(|number| number.checked_mul(length_days));
     days.map_or_else(String::new, |days| format!("{before}{days}d"))
 }
 
-/// `01:30` and `01:30:00`.
+/// Returns the error for clock notation, such as `01:30` or `01:30:00`.
 fn clock(text: &str) -> Error {
     let parts: Option<Vec<u64>> = text.trim().split(':').map(|part| part.parse().ok()).collect();
     match parts.as_deref() {

@@ -1,5 +1,5 @@
-//! Disks of hosts: small file systems on loop devices, which outlive the containers that use them. They can be filled up, and
-//! made slow for the processes of one host.
+//! Disks for test hosts: small file systems on loop devices that outlive their containers. A test can fill them, or
+//! throttle them for the processes of one host.
 
 use std::fs::{File, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,5 @@
-//! The image of the hosts: the one that users build, from the binaries beside the running program.
+//! Builds the container image for test hosts. It is the image that users build, made from the binaries next to the
+//! running program.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

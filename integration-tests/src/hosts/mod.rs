@@ -1,11 +1,11 @@
-//! The fixture of several hosts: every process of a cluster in a container of its own, with its own address on a private
-//! network, built from the workspace's own binaries. Hosts are killed, frozen and cut off from each other ([`network`]); their
-//! disks are filled up and slow ([`disks`]).
+//! The multi-host fixture. Every cluster process runs the workspace's binaries in its own container, with its own
+//! address on a private network. Tests can kill, freeze and partition hosts ([`network`]), and fill or throttle their
+//! disks ([`disks`]).
 //!
-//! All of them speak TLS; each server sees its own certificate only, and clients have the admin's token.
+//! All connections use TLS. Each server can read only its own certificate, and clients use the admin token.
 //!
-//! Names are addresses, as a host that starts again may get another number. Commands of the CLI run on a host of their own,
-//! `client`, as nothing outside of the network knows the names.
+//! Hosts are addressed by name, because a restarted host may get a new IP address. The names resolve only inside the
+//! network, so CLI commands run on a separate host named `client`.
 
 pub mod disks;
 mod image;

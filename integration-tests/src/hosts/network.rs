@@ -1,5 +1,5 @@
-//! Faults of the network between hosts, made by packet filters in the hosts' own network namespaces: packets vanish, as on
-//! a network that is cut, and nobody is told. What the filters have done can be seen.
+//! Injects network faults with packet filters in the hosts' network namespaces. Packets are dropped silently, as in a
+//! real partition. Tests can check that the filters took effect.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What is checked after all faults: results are exact, snapshots can be restored, what is charged lies on storage, and nothing is
-//! left that nobody needs.
+//! The final checks of the chaos test: results are exact, snapshots are restorable, quota usage matches the stored
+//! files, and nothing has leaked.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Clients that submit, list, savepoint, restore, rescale and delete, and change quotas, all at the same time and for the whole
-//! test. What they decide on is recorded: afterwards it must fit one order of events.
+//! Concurrent clients that submit, list, savepoint, restore, rescale, delete and change quotas throughout the chaos
+//! test. Their operations are recorded and later checked for linearizability.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

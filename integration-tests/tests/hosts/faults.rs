@@ -1,4 +1,4 @@
-//! The faults: whom they hit, how they are made, and how they are seen to take effect.
+//! The faults of the chaos test: their targets, how they are injected, and how their effect is confirmed.
 
 use std::fmt;
 use std::time::{Duration, Instant};

@@ -1,5 +1,6 @@
-//! The input of all jobs: rows that are written to a file for the whole test, and a program on a host of its own that appends
-//! them to a stream. It is killed and started again like any other; each row must be there once.
+//! The input of all chaos test jobs. Rows are continuously written to a file, and a producer on a separate host appends
+//! them to a stream. The producer is killed and restarted like any other process, and each row must be appended exactly
+//! once.
 
 use std::fs::File;
 use std::io::Write;

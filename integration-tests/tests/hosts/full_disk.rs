@@ -1,4 +1,4 @@
-//! A full disk: whoever wants a snapshot hears at once that there is no room, and what may go.
+//! Tests that a snapshot on a full disk fails immediately, with an error that lists what can be deleted.
 
 use std::time::{Duration, Instant};
 

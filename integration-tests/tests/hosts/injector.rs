@@ -1,5 +1,5 @@
-//! Injecting faults: by a seeded schedule, one at a time and overlapping, and how long the cluster took to get over each. A fault
-//! counts once it was seen to take effect.
+//! Injects single and overlapping faults on a seeded schedule, and measures the recovery time for each. A fault counts
+//! only after its effect has been observed.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

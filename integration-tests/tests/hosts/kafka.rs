@@ -1,4 +1,4 @@
-//! From Kafka to Kafka through hosts that are killed and frozen in the middle of transactions, and a broker that is killed.
+//! Tests a Kafka-to-Kafka job while hosts are killed or frozen during transactions and a broker is killed.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! A cluster of hosts that is cut, frozen, killed, and still right: every process in a container of its own.
+//! Chaos tests that partition, freeze and kill the hosts of a cluster and check that it stays correct. Each process
+//! runs in its own container.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests fail them by panicking")]
 

@@ -1,4 +1,4 @@
-//! What runs while hosts fail: the jobs, and whether they go on.
+//! Runs the jobs of the chaos test and checks that they make progress while hosts fail.
 
 use std::time::{Duration, Instant};
 

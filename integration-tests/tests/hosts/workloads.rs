@@ -1,4 +1,4 @@
-//! The jobs that run side by side for the whole test, each with a program that says exactly what it must have written.
+//! The jobs that run concurrently throughout the chaos test, each with an oracle for its exact expected output.
 
 use std::collections::{BTreeMap, BTreeSet};
 

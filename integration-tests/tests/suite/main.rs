@@ -1,4 +1,4 @@
-//! Weir as its users run it: real processes, real kills, exact results.
+//! End-to-end tests that run Weir as real processes, kill them, and check for exact results.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests fail them by panicking")]
 

@@ -1,8 +1,8 @@
-//! What a released version has stored opens in this one, whole.
+//! Tests that this version can read everything that a released version has stored.
 //!
-//! `testdata/released/VERSION.tar.gz` has the directory of a cluster that VERSION has left behind (a stream, a job that ran, `job.sql`,
-//! and its checkpoints, a savepoint with a label and a note, a quota, a policy) and what VERSION itself has made of the rest of the
-//! input. The binaries of that version make it:
+//! `testdata/released/VERSION.tar.gz` contains a cluster directory written by VERSION (a stream, a running job with its
+//! `job.sql` and checkpoints, a savepoint with a label and a note, a quota and a policy), and VERSION's own output for
+//! the rest of the input. To generate it, use that version's binaries:
 //! `WEIR_BIN_DIR=… WEIR_RELEASE=VERSION cargo test -p weir-integration-tests --test suite released`.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Clusters with certificates: nobody speaks under another's name, and certificates change under running jobs.
+//! Tests TLS: no node can impersonate another, and certificates can be rotated while jobs run.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,6 +1,7 @@
-//! OpenID Connect's discovery: from the name of an issuer to its keys.
+//! Fetches an issuer's signing keys through OpenID Connect discovery.
 //!
-//! Invariant: they come by TLS or from this machine, and from the issuer that was configured; no token says where.
+//! Invariant: keys are fetched only over TLS or from the local machine, and only from the configured issuer. A token
+//! never determines the URL.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,10 +21,10 @@ use weir_types::{Code, Error, Result};
 
 use crate::snapshots::storage::blocking;
 
-/// How long both answers may take.
+/// The total timeout for fetching the issuer's metadata and keys.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Neither answer is longer.
+/// The maximum size of each response.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
 
 type Http = Client<HttpsConnector<HttpConnector>, Empty<Bytes>>;
@@ -34,10 +35,10 @@ struct Metadata {
     jwks_uri: String,
 }
 
-/// The keys that an issuer signs with now.
+/// Fetches the issuer's current signing keys.
 ///
 /// # Errors
-/// `UNAVAILABLE`, `TIMEOUT`; `INVALID_ARGUMENT` if it says what no issuer of this name would.
+/// `UNAVAILABLE`, `TIMEOUT`; `INVALID_ARGUMENT` if a response is malformed or describes a different issuer.
 pub(super) async fn discover(issuer: &str) -> Result<Vec<Key>> {
     let discovered = async {
         let http = blocking(client).await?;
@@ -55,10 +56,10 @@ pub(super) async fn discover(issuer: &str) -> Result<Vec<Key>> {
     tokio::time::timeout(TIMEOUT, discovered).await.map_err(late)?
 }
 
-/// A URL from which keys come as they were sent.
+/// Parses a URL from which keys can be fetched without tampering: HTTPS, or HTTP to a loopback address.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for any other.
+/// `INVALID_ARGUMENT` for any other URL.
 pub(crate) fn safe_url(url: &str) -> Result<Uri> {
     let is_here = |host: &str| {
         host == "localhost"
@@ -75,7 +76,7 @@ pub(crate) fn safe_url(url: &str) -> Result<Uri> {
     })
 }
 
-/// A client that trusts whom this machine does.
+/// Creates an HTTP client that trusts the system's root certificates.
 fn client() -> Result<Http> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

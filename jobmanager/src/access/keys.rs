@@ -1,6 +1,7 @@
-//! What lets people in that is not in the replicated state: the first admin's token, and the keys of the issuer.
+//! Loads the credentials that are not in the replicated state: the bootstrap admin token and the OIDC issuer's keys.
 //!
-//! Invariant: both are replaced without a restart, and strangers make this JobManager ask the issuer once in a while at most.
+//! Invariant: both can be rotated without a restart, and unauthenticated callers can trigger requests to the issuer
+//! only at a limited rate.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,25 +17,25 @@ use super::issuer;
 use crate::config::AccessConfig;
 use crate::snapshots::storage::blocking;
 
-/// How often files are read, and at most how often the issuer is asked.
+/// The interval at which files are reread, and the minimum interval between requests to the issuer.
 const LOOK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// How often the issuer is asked though nothing says that its keys have changed.
+/// The interval at which the issuer's keys are refreshed when there is no sign that they have changed.
 const DISCOVERY_INTERVAL: Duration = Duration::from_mins(1);
 
-/// See the module's documentation.
+/// The bootstrap admin token and the issuer's keys, which are reloaded periodically.
 #[derive(Default)]
 pub(super) struct Keys {
     admin_token_file: Option<PathBuf>,
     keys_file: Option<PathBuf>,
-    /// Without the tokens of people and jobs.
+    /// The current keyring, without the tokens of users and jobs.
     keyring: Mutex<Arc<Keyring>>,
-    /// When the issuer was last asked; held while it is.
+    /// The time of the last fetch from the issuer. The lock is held during a fetch.
     fetched: tokio::sync::Mutex<Option<Instant>>,
 }
 
 impl Keys {
-    /// As the files have them now.
+    /// Loads the admin token and the issuer's keys from the configured files.
     pub(super) fn read(config: &AccessConfig) -> Result<Self> {
         let admin_token_file = config.admin_token_file.clone();
         let keys_file = config.oidc.keys_file.clone();
@@ -55,12 +56,12 @@ impl Keys {
         self.keyring().admin == Some(tokens::hash(token))
     }
 
-    /// Looks for changes, and tells of them; never ends.
+    /// Polls for new credentials and calls `changed` after each change. Never returns.
     pub(super) async fn keep_fresh(&self, changed: impl Fn()) {
         loop {
             let file = self.admin_token_file.clone();
             let before = self.keyring();
-            // Who removes the file means that its token counts no more.
+            // Removing the file revokes its token.
             let admin = blocking(move || file.as_deref().map(tokens::hash_of_file).transpose()).await;
             if self.change(|keyring| keyring.admin = admin.unwrap_or_default()) {
                 tracing::info!(is_there = self.keyring().admin.is_some(), "the admin's token has changed");
@@ -74,10 +75,10 @@ impl Keys {
         }
     }
 
-    /// Fetches keys if a token needs one that is not known; says whether they have changed.
+    /// Refetches the issuer's keys if `token` needs an unknown key. Returns whether the keys have changed.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if there are none to hold it against.
+    /// `UNAVAILABLE` if there are no keys with which to verify the token.
     pub(super) async fn fetch_for(&self, token: &Secret) -> Result<bool> {
         if !self.keyring().issuer.as_ref().is_some_and(|issuer| issuer.lacks_key_of(token)) {
             return Ok(false);
@@ -90,14 +91,15 @@ impl Keys {
         Ok(has_changed)
     }
 
-    /// Fetches the issuer's keys, unless that was tried within `interval`. While it does not answer, those from before count.
+    /// Fetches the issuer's keys, unless a fetch was attempted within `interval`, and returns whether they have
+    /// changed. If the fetch fails, the previous keys stay valid.
     async fn fetch(&self, interval: Duration) -> bool {
         let Some(name) = self.keyring().issuer.as_ref().map(|issuer| issuer.name.clone()) else { return false };
         let mut fetched = self.fetched.lock().await;
         if fetched.is_some_and(|at| at.elapsed() < interval) {
             return false;
         }
-        // A caller that goes away meanwhile has had its turn, too.
+        // Record the attempt first, so that a cancelled fetch also counts towards the rate limit.
         *fetched = Some(Instant::now());
         let keys = match self.keys_file.clone() {
             Some(file) => blocking(move || keys_in(&file)).await,
@@ -115,7 +117,7 @@ impl Keys {
         }
     }
 
-    /// Says whether anything is different afterwards.
+    /// Applies `change` to the keyring and returns whether the keyring has changed.
     fn change(&self, change: impl FnOnce(&mut Keyring)) -> bool {
         let mut keyring = self.keyring.lock().unwrap_or_else(PoisonError::into_inner);
         let before = keyring.clone();

@@ -1,4 +1,4 @@
-//! Lists, of which a visitor gets what lies in their namespaces.
+//! List requests, whose results are filtered to the namespaces that the caller can see.
 
 use weir_access::CallContext;
 use weir_proto::pb::client::v1 as pb;
@@ -19,7 +19,7 @@ impl Authorizer {
         Ok(reply)
     }
 
-    /// The leader leaves out the others itself: its limit counts what is left.
+    /// Lists snapshots. The leader does the filtering, so that the request's limit counts only visible snapshots.
     pub(crate) async fn snapshots(
         &self,
         call_context: &CallContext,

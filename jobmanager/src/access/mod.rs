@@ -1,9 +1,11 @@
-//! Who may do what here: every request of a client passes the [`Authorizer`], by gRPC or HTTP.
+//! Authorisation for the JobManager. Every client request, over gRPC or HTTP, passes through the [`Authorizer`].
 //!
-//! [`weir_access`] has found out who asks, and that they may make such a call somewhere. The gate finds the job or snapshot among those
-//! that exist for them, checks their role there, and lets the request name it by its id: the leader behind it knows nothing of roles.
+//! [`weir_access`] has already authenticated the caller and checked that they may make this kind of call in some
+//! namespace. The authorizer resolves the job or snapshot among those visible to the caller, checks the caller's role
+//! in its namespace, and rewrites the request to refer to it by id. The leader therefore does not need to know about
+//! roles.
 //!
-//! Invariant: nothing that changes the cluster is begun before the replicated log says who has asked for it.
+//! Invariant: no change to the cluster begins until the replicated log records who requested it.
 
 pub(crate) mod issuer;
 mod keys;
@@ -31,7 +33,7 @@ pub(crate) use requests::{Made, Request};
 pub(crate) use scope::AccessScope;
 use store::Telling;
 
-/// Lets requests in, and keeps the audit; clones are the same one.
+/// Authorises requests and writes the audit log. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Authorizer(Arc<Inner>);
 
@@ -39,7 +41,7 @@ struct Inner {
     config: AccessConfig,
     is_secured: bool,
     leader: LeaderHandle,
-    /// HTTP is served before the log is open.
+    /// The node of the replicated log. It is set later, because HTTP is served before the log is open.
     node: OnceLock<Node<Machine>>,
     keys: Keys,
     trail: Trail,
@@ -47,10 +49,10 @@ struct Inner {
 }
 
 impl Authorizer {
-    /// The gate before a leader.
+    /// Creates the authorizer for requests to `leader`.
     ///
     /// # Errors
-    /// If a file that the configuration names holds no token, or no keys.
+    /// Fails if a configured file does not contain a valid token or key set.
     pub(crate) fn new(config: &Config, leader: LeaderHandle) -> Result<Self> {
         let is_secured = config.security.is_on();
         Ok(Self(Arc::new(Inner {
@@ -64,7 +66,8 @@ impl Authorizer {
         })))
     }
 
-    /// The log is open: from now on keys are kept fresh, and refusals that were only counted are entered.
+    /// Attaches the opened log. With security enabled, also starts a task that refreshes the keys and writes aggregated
+    /// rejections to the audit log.
     pub(crate) fn open(&self, node: Node<Machine>, shutdown: Shutdown) {
         self.0.node.get_or_init(|| node);
         if !self.0.is_secured {
@@ -87,10 +90,10 @@ impl Authorizer {
         });
     }
 
-    /// Asks the leader for what a visitor may have.
+    /// Authorises a request and forwards it to the leader.
     ///
     /// # Errors
-    /// As [`Authorizer::admit`]; what the leader answers.
+    /// Those of [`Authorizer::admit`], and the leader's error.
     pub(crate) async fn ask<R: Request, T: Made>(
         &self,
         call_context: &CallContext,
@@ -104,10 +107,10 @@ impl Authorizer {
         .await
     }
 
-    /// Does what a visitor may have.
+    /// Authorises a request and executes it with `act`, with auditing if the call requires it.
     ///
     /// # Errors
-    /// As [`Authorizer::admit`] and [`Authorizer::audited`].
+    /// Those of [`Authorizer::admit`] and [`Authorizer::audited`].
     pub(crate) async fn pass<R: Request, T: Made, F: Future<Output = Result<T>> + Send + 'static>(
         &self,
         call_context: &CallContext,
@@ -119,18 +122,19 @@ impl Authorizer {
         if call_context.call.is_audited { self.audited(call_context, subject, act).await } else { act.await }
     }
 
-    /// Makes a request one that the visitor may have carried out, and says what it is about.
+    /// Checks that the caller may make `request`, rewrites it with the resolved owner and ids, and returns its audit
+    /// subject.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED`; `NOT_FOUND`, also for what lies in a namespace that is not theirs; `INVALID_ARGUMENT` for what cannot be a
-    /// name; `NOT_LEADER`.
+    /// `PERMISSION_DENIED`; `NOT_FOUND`, also for a resource in a namespace that the caller cannot see;
+    /// `INVALID_ARGUMENT` for an invalid name; `NOT_LEADER`.
     pub(crate) async fn admit(&self, call_context: &CallContext, request: &mut impl Request) -> Result<Subject> {
         let mut parts = request.parts();
         parts.check_names()?;
         if !call_context.caller.is_checked() && self.0.config.roots.is_empty() {
             return Ok(Subject::default());
         }
-        // Whoever has a token has caught up with the leader at the door.
+        // For callers with a token, authentication has already waited for the leader's state to be current.
         let looks = call_context.call.is_audited || parts.names_path();
         if looks && call_context.caller.rights.is_admin() {
             self.0.leader.events().await?;
@@ -152,7 +156,7 @@ impl Authorizer {
         }
     }
 
-    /// Takes note of a refusal, which comes back.
+    /// Records a rejection in the audit log and returns `error`.
     pub(crate) async fn refuse(&self, call_context: &CallContext, subject: &Subject, error: Error) -> Error {
         if call_context.caller.is_checked() {
             self.refused(call_context.record(subject, Outcome::Refused, &error.message)).await;
@@ -160,10 +164,11 @@ impl Authorizer {
         error
     }
 
-    /// Does something once the log says who wants it, and enters how it has ended, also if they have gone by then.
+    /// Runs `act` after the replicated log has recorded the request, and then records the outcome, even if the caller
+    /// has disconnected.
     ///
     /// # Errors
-    /// `NOT_LEADER`; whatever it fails with.
+    /// `NOT_LEADER`, or the error of `act`.
     pub(crate) async fn audited<T: Made>(
         &self,
         call_context: &CallContext,
@@ -189,20 +194,20 @@ impl Authorizer {
         audited.await.unwrap_or_else(|_| Err(gone()))
     }
 
-    /// What a visitor's jobs and snapshots may touch in a namespace.
+    /// Returns the resources that the caller's jobs and snapshots may access in `namespace`.
     pub(crate) fn reach(&self, call_context: &CallContext, namespace: &str) -> AccessScope {
         AccessScope::new(&self.0.config, call_context.caller.clone(), namespace)
     }
 
-    /// Commits a change.
+    /// Commits an access change to the replicated log.
     ///
     /// # Errors
-    /// `NOT_LEADER`; if the state refuses it.
+    /// `NOT_LEADER`, or the error with which the state machine rejects the change.
     pub(crate) async fn change(&self, change: AccessChange) -> Result<()> {
         ask(&self.0.leader, |to| Event::Request(Asked::Access(Box::new(change), to))).await
     }
 
-    /// Reads the replicated state as this JobManager has it.
+    /// Reads this JobManager's local copy of the replicated state.
     ///
     /// # Errors
     /// `NOT_LEADER` while the log is being opened.
@@ -210,7 +215,7 @@ impl Authorizer {
         Ok(self.0.node.get().ok_or_else(gone)?.read(|machine| read(&machine.0)))
     }
 
-    /// Enters a record into the file, and into the log if this JobManager leads.
+    /// Writes a record to the audit file, and also to the replicated log if this JobManager is the leader.
     async fn note(&self, record: AuditRecord) {
         self.0.trail.write(&record);
         if self.0.leader.leads_here() {
@@ -219,14 +224,15 @@ impl Authorizer {
     }
 }
 
-/// What others than a script's author are told of an error: what the parser has found in a wrong place may be a password.
+/// Returns the part of an error message that users other than the script's author may see. It omits the unexpected
+/// token of a parse error, which could be a password.
 pub(crate) fn for_others(error: &Error) -> &str {
     error.message.split_once(", found").map_or(&error.message, |(expected, _)| expected)
 }
 
 impl Authenticator for Authorizer {
     async fn catch_up(&self, token: &Secret) -> Result<()> {
-        // The first admin gets in while nobody leads, as one at the machine does.
+        // Like a local user, the bootstrap admin can authenticate while there is no leader.
         if self.0.keys.is_admins(token) {
             return Ok(());
         }

@@ -1,6 +1,6 @@
-//! What each request says about who asks and what for, and how that is held to what was proved.
+//! Extracts the owner and the target of each request, and checks them against the authenticated caller.
 //!
-//! Invariant: to whoever has no role in a namespace, what lies there is answered as what does not exist is.
+//! Invariant: a caller without a role in a namespace gets the same response for its resources as for nonexistent ones.
 
 use tokio::sync::watch;
 use weir_access::{CallContext, Caller, Subject, tokens};
@@ -12,34 +12,34 @@ use weir_types::ids::{JobId, RequestId};
 use weir_types::quota::{QuotaLevel, check_namespace, check_owner, or_default};
 use weir_types::{Code, Result};
 
-/// A client's message.
+/// A client request that is subject to authorisation.
 pub(crate) trait Request: Send + 'static {
-    /// What the gate looks at, and may change.
+    /// Returns the fields that the authorizer checks and may rewrite.
     fn parts(&mut self) -> Parts<'_>;
 }
 
-/// See [`Request::parts`].
+/// The fields of a request that authorisation uses. See [`Request::parts`].
 pub(crate) struct Parts<'a> {
     about: About<'a>,
     request_id: Option<&'a mut String>,
-    /// Whose is what is made, or who stands in the records.
+    /// The owner of the resource to create, or the user to record as the requester.
     owner: Option<&'a mut String>,
-    /// A directory that it names.
+    /// The directory that the request refers to, if any.
     directory: Option<&'a mut String>,
-    /// What it asks for that only admins may.
+    /// A description of the admin-only feature that the request uses, if any.
     for_admins: Option<&'static str>,
 }
 
 enum About<'a> {
-    /// Something of the whole cluster, as the audit calls it.
+    /// A cluster-wide resource, with its description for the audit log.
     Cluster(String),
-    /// A job, and where its name is looked for.
+    /// A job, and the namespace in which its name is resolved.
     Job(&'a mut String, &'a mut Option<String>),
-    /// The same for a snapshot, which may have to be the caller's own.
+    /// A snapshot, and the namespace in which its name is resolved. With `is_own`, the caller must own it.
     Snapshot { text: &'a mut String, namespace: &'a mut Option<String>, is_own: bool },
-    /// Something that is made in a namespace, perhaps from a snapshot.
+    /// A resource to create in a namespace, optionally restored from a snapshot.
     New { what: String, namespace: &'a mut String, from: Option<&'a mut String> },
-    /// A list; whoever answers leaves out what the caller does not see.
+    /// A list request. The handler filters out the entries that the caller cannot see.
     List { namespace: Option<&'a str>, owner: Option<&'a str>, level: Option<&'a str> },
 }
 
@@ -64,7 +64,7 @@ impl<'a> Parts<'a> {
         Self { for_admins: is_asked.then_some(what), ..self }
     }
 
-    /// Refuses what cannot be the name of an owner or a namespace.
+    /// Rejects invalid owner and namespace names.
     pub(super) fn check_names(&self) -> Result<()> {
         let (owner, namespace) = match &self.about {
             About::Cluster(_) => (None, None),
@@ -77,12 +77,13 @@ impl<'a> Parts<'a> {
         namespace.filter(|namespace| !namespace.is_empty()).map_or(Ok(()), check_namespace)
     }
 
-    /// Whether it may name a path.
+    /// Returns whether the request might refer to a file system path.
     pub(super) fn names_path(&self) -> bool {
         self.directory.is_some() || matches!(self.about, About::New { from: Some(_), .. })
     }
 
-    /// Makes the request the caller's own.
+    /// Binds the request to the caller: checks admin-only features and the owner, fills in the default owner and
+    /// namespace, and scopes the request id to the user.
     pub(super) fn own(&mut self, caller: &Caller, subject: &mut Subject) -> Result<()> {
         subject.target = match &self.about {
             About::Cluster(what) | About::New { what, .. } => what.clone(),
@@ -103,7 +104,8 @@ impl<'a> Parts<'a> {
             return Ok(());
         }
         if let Some(id) = self.request_id.as_mut().filter(|id| !id.is_empty()) {
-            // Whoever knew another's request id would be given their answer.
+            // Scope the request id to the user. Otherwise, anyone who knew another user's request id could get their
+            // response.
             let own = Secret::new(format!("{} {}", caller.user, RequestId::new(id.as_str())?));
             **id = String::from(tokens::hash(&own))[..32].to_owned();
         }
@@ -115,7 +117,8 @@ impl<'a> Parts<'a> {
         Ok(())
     }
 
-    /// Checks the caller's role where the thing lies; a directory that is named comes back, to be held against the roots there.
+    /// Checks the caller's role in the target's namespace. Returns the request's directory, if any, which must still be
+    /// checked against that namespace's roots.
     pub(super) fn authorize(
         self,
         call_context: &CallContext,
@@ -130,7 +133,7 @@ impl<'a> Parts<'a> {
             About::Cluster(_) => {}
             About::Job(text, namespace) => access_check.job(text, namespace)?,
             About::Snapshot { text, namespace, is_own } => {
-                // By its first try it may be gone, or bear another name.
+                // On a retry, use the recorded id, because the first attempt may have deleted or renamed the snapshot.
                 let first = answered.and_then(|reply| reply.as_ref().ok()?.snapshot.as_ref());
                 let meant = first.map_or_else(|| text.clone(), ToString::to_string);
                 if let Some((id, lies_in)) = access_check.snapshot(&meant, namespace.as_deref(), is_own)? {
@@ -140,7 +143,8 @@ impl<'a> Parts<'a> {
             About::New { namespace, from, .. } => {
                 access_check.check(&or_default(namespace.clone()))?;
                 match from {
-                    // The leader has its answer, though the snapshot may be gone. Should it have forgotten, this means none.
+                    // On a retry, the leader returns its recorded response, even if the snapshot no longer exists. If
+                    // it has discarded that response, the empty string matches no snapshot.
                     Some(from) if answered.is_some() && call_context.call.is_audited => from.clear(),
                     Some(from) => return access_check.restore(from, namespace),
                     None => {}
@@ -157,7 +161,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Finds things as they are for a caller.
+/// Resolves names among the resources that a caller can see, and checks the caller's role.
 struct AccessCheck<'a> {
     caller: &'a Caller,
     role: Role,
@@ -179,7 +183,8 @@ impl AccessCheck<'_> {
         Ok(())
     }
 
-    /// Id and namespace of a snapshot, also of one that was deleted, of which the leader says when and by whom.
+    /// Returns the id and namespace of a snapshot. Also resolves deleted snapshots, so that the leader can report when
+    /// and by whom they were deleted.
     fn snapshot(&mut self, text: &str, namespace: Option<&str>, is_own: bool) -> Result<Option<(String, String)>> {
         let rights = &self.caller.rights;
         let (id, lies_in, owner) = match self.state.find_snapshot_as(rights, text, namespace) {
@@ -201,7 +206,8 @@ impl AccessCheck<'_> {
         Ok(Some((id.to_string(), lies_in.clone())))
     }
 
-    /// A snapshot that a job starts from; it comes back if it is none of the catalogue, but a directory.
+    /// Resolves the snapshot from which a job is restored. Returns `from` if it is a directory instead of a catalogue
+    /// entry.
     fn restore<'a>(&self, from: &'a mut String, namespace: &str) -> Result<Option<&'a mut String>> {
         let namespace = Some(namespace).filter(|namespace| !namespace.is_empty());
         match self.state.find_snapshot_as(&self.caller.rights, from, namespace) {
@@ -216,7 +222,7 @@ impl AccessCheck<'_> {
     }
 
     fn level(&self, text: &str) -> Result<()> {
-        // What it reads as may not be what it is found to mean.
+        // The level that the string resolves to can differ from its literal parse, so check both.
         let seen = |level: QuotaLevel| sees_level(self.caller, &level);
         if seen(text.parse()?) && self.state.find_level(text).is_ok_and(seen) {
             return Ok(());
@@ -225,7 +231,7 @@ impl AccessCheck<'_> {
     }
 }
 
-/// Whether the quota or policy of a level is somebody's business.
+/// Returns whether the caller may see the quota or policy of `level`.
 pub(super) fn sees_level(caller: &Caller, level: &QuotaLevel) -> bool {
     match level {
         QuotaLevel::Owner(owner) if *owner == caller.user => true,
@@ -274,7 +280,7 @@ requests! {
     pb::AddMemberRequest: |r| cluster(format!("member {} at {}", r.id, r.address));
     pb::RemoveMemberRequest: |r| cluster(format!("member {}", r.id));
     access::CreateTokenRequest: |r| cluster(format!("token for {} as {}", r.user, r.roles.join(", ")));
-    // Somebody may give the token itself in place of its id.
+    // Truncate the id, because a user may pass the token itself by mistake.
     access::RevokeTokenRequest: |r| cluster(format!("token {:.12}", r.id));
 }
 
@@ -302,9 +308,9 @@ fn tried(what: String, is_dry_run: bool) -> String {
     if is_dry_run { what + " (dry run)" } else { what }
 }
 
-/// A reply.
+/// A reply that can be summarised for the audit log.
 pub(crate) trait Made: Send + 'static {
-    /// What it says has come to be, for the audit.
+    /// Describes the resource that the call created or changed.
     fn made(&self) -> String {
         String::new()
     }

@@ -1,6 +1,7 @@
-//! What somebody's job may touch: streams, reader groups, files, secrets and snapshots.
+//! Restricts the streams, reader groups, files, secrets and snapshots that a user's job may access.
 //!
-//! Invariant: a job is held against this before anything that it names is opened or asked about, so that no error tells what is there.
+//! Invariant: a job is checked before any resource that it names is opened or queried, so that errors reveal nothing
+//! about inaccessible resources.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,7 +24,7 @@ use weir_types::{Code, Error, Result, location};
 use crate::config::AccessConfig;
 use crate::snapshots::storage::blocking;
 
-/// See the module's documentation.
+/// The resources that one caller may access from one namespace.
 #[derive(Clone, Debug)]
 pub(crate) struct AccessScope {
     caller: Arc<Caller>,
@@ -38,7 +39,8 @@ impl AccessScope {
         Self { caller, bounds: config.bounds(&namespace), secrets_dir: config.secrets_dir.clone(), namespace }
     }
 
-    /// Holds the directory of a snapshot against the roots, and lets it name the place itself, by no link.
+    /// Checks that a snapshot directory is under the namespace's roots, and replaces it with its path after resolving
+    /// symbolic links.
     pub(super) async fn directory(&self, directory: &mut String) -> Result<()> {
         if !self.is_bounded()? {
             return Ok(());
@@ -49,8 +51,8 @@ impl AccessScope {
         Ok(())
     }
 
-    /// Checks the tables of a new job, and tells them their roots and where their secrets are: each process that opens something for
-    /// them looks again.
+    /// Checks the tables of a new job, and adds the permitted roots and the location of secrets to their options. Every
+    /// process that opens a table's resources repeats the check.
     pub(crate) async fn confine(&self, graph: &mut JobGraph) -> Result<()> {
         let mut with_paths = Vec::new();
         for operator in &mut graph.operators {
@@ -76,7 +78,8 @@ impl AccessScope {
         blocking(move || with_paths.iter().try_for_each(bounds::check)).await
     }
 
-    /// About how many rows tables have, of those that may be read: the order of joins would tell of others.
+    /// Estimates the row counts of the tables that the caller may read. Other tables are skipped, because the join
+    /// order would reveal their sizes.
     pub(crate) async fn sizes(&self, store: &StoreClient, tables: &BTreeMap<String, ConnectorSpec>) -> TableRows {
         let may_be_read = |(_, table): &(&String, &ConnectorSpec)| match stream(table) {
             Ok(Some(stream)) => self.caller.rights.is_admin() || self.check_stream(&stream).is_ok(),
@@ -87,7 +90,7 @@ impl AccessScope {
         weir_connector_control::sizes(store, &tables, &self.bounds).await
     }
 
-    /// Reader groups that a job names lie where their streams do.
+    /// Checks access to the reader groups that a job names. A group belongs to the namespace of its stream.
     pub(crate) async fn check_groups(&self, store: &StoreClient, graph: &JobGraph) -> Result<()> {
         let tables =
             tables(graph).filter(|(table, _)| table.kind.descriptor().in_store && !self.caller.rights.is_admin());
@@ -105,7 +108,8 @@ impl AccessScope {
         Ok(())
     }
 
-    /// A directory may have turned out to be a snapshot of the catalogue; and a job that claims one deletes it.
+    /// Checks access to the resolved snapshot, because a directory may turn out to be a catalogue entry. A claim
+    /// requires ownership, because the claiming job later deletes the snapshot.
     pub(crate) fn check_restore(&self, state: &State, restoring: &Restoring) -> Result<()> {
         let entry = restoring.record.snapshot.as_ref().and_then(|snapshot| state.snapshots.get(snapshot));
         let Some(entry) = entry else { return Ok(()) };
@@ -120,7 +124,8 @@ impl AccessScope {
         }
     }
 
-    /// Whether paths have roots here.
+    /// Returns whether the namespace has path roots. Without roots, only admins may use paths, and other callers get an
+    /// error.
     fn is_bounded(&self) -> Result<bool> {
         if self.bounds.is_everywhere() {
             let what = format!("using a path in namespace {}, which has no root directories,", self.namespace);
@@ -139,7 +144,8 @@ impl AccessScope {
         Err(self.caller.denied(format!("stream {stream} requires the role {role} in namespace {namespace}")))
     }
 
-    /// Whoever names any variable or file can have it sent to a server of their own.
+    /// Allows only admins to read secrets from arbitrary environment variables or files, because a job could send the
+    /// value to a server that the user controls.
     fn check_secrets(&self, table: &ConnectorSpec) -> Result<()> {
         let Some(key) = secrets::anywhere(table) else { return Ok(()) };
         let checked = self.caller.check_admin(&format!("referencing a variable or a file in option '{key}'"));
@@ -147,7 +153,7 @@ impl AccessScope {
     }
 }
 
-/// The tables of a job, and whether each is written.
+/// Returns the tables of a job, each with `true` if it is a sink.
 pub(super) fn tables(graph: &JobGraph) -> impl Iterator<Item = (&ConnectorSpec, bool)> {
     graph.operators.iter().filter_map(|operator| match &operator.spec {
         OperatorSpec::Source(source) => Some((&source.connector, false)),
@@ -157,7 +163,7 @@ pub(super) fn tables(graph: &JobGraph) -> impl Iterator<Item = (&ConnectorSpec, 
     })
 }
 
-/// The stream of a table, if it is one of the store.
+/// Returns a table's stream, or `None` if the table is not in the stream store.
 pub(super) fn stream(table: &ConnectorSpec) -> Result<Option<StreamName>> {
     table.kind.descriptor().in_store.then(|| table.required("stream")?.parse()).transpose()
 }

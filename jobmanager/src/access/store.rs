@@ -1,6 +1,7 @@
-//! How the stream store learns who may come in: the leader tells it the whole keyring, whenever that changes and once in a while.
+//! Distributes credentials to the stream store. The leader sends the whole keyring after every change and also
+//! periodically.
 //!
-//! Invariant: a job's token is good for the streams in its graph, until the job has ended.
+//! Invariant: a job's token is valid for the streams in its graph until the job has ended.
 
 use std::time::Duration;
 
@@ -15,28 +16,29 @@ use weir_types::{Error, Result};
 use super::Authorizer;
 use super::scope::{stream, tables};
 
-/// How often the store is told what it knows, for it may have been replaced; and how often one that does not answer is tried.
+/// The interval at which an unchanged keyring is resent, in case the store was replaced. `RETRY_INTERVAL` applies after
+/// a failure.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long whoever has changed a token waits for the store to hear of it.
+/// How long a request that changed a token waits for the store to receive the change.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Changes, counted.
+/// Tracks keyring changes and their delivery to the store.
 #[derive(Default)]
 pub(super) struct Telling {
     made: watch::Sender<u64>,
-    /// Up to which one the store was last told, and whether it has answered.
+    /// The change count at the last delivery attempt, and whether that attempt succeeded.
     tried: watch::Sender<(u64, bool)>,
 }
 
 impl Authorizer {
-    /// The keyring may have changed.
+    /// Schedules a keyring update for the store, because the keyring may have changed.
     pub(crate) fn tell_store(&self) {
         self.0.telling.made.send_modify(|made| *made += 1);
     }
 
-    /// The same; says whether the store knows it by now.
+    /// Schedules a keyring update and waits for it, with a timeout. Returns whether the store has received it.
     pub(crate) async fn store_is_told(&self) -> bool {
         self.tell_store();
         let made = *self.0.telling.made.borrow();
@@ -45,19 +47,19 @@ impl Authorizer {
         tried.is_ok_and(|tried| tried.is_ok_and(|tried| tried.1))
     }
 
-    /// What a job proves itself with at the store; none: security is off.
+    /// Returns the token with which a job authenticates to the store, or `None` if security is disabled.
     pub(crate) fn token_of(&self, job: &JobId) -> Option<Secret> {
         let token = self.state(|state| state.access.job_key.as_ref().map(|key| tokens::of_job(key, job)));
         token.ok().flatten().filter(|_| self.0.is_secured)
     }
 
-    /// The roots of a job's namespace.
+    /// Returns the path roots of a job's namespace.
     pub(crate) fn roots_of(&self, job: &JobId) -> Vec<String> {
         let bounds = self.state(|state| state.jobs.get(job).map(|record| self.0.config.bounds(&record.namespace)));
         bounds.ok().flatten().unwrap_or_default().roots().collect()
     }
 
-    /// Keeps the store told, for as long as this JobManager leads; never ends.
+    /// Keeps the store's keyring up to date. Never returns, so the caller must cancel it when leadership ends.
     pub(crate) async fn keep_store_told(&self, store: &StoreClient) {
         let mut made = self.0.telling.made.subscribe();
         loop {

@@ -1,14 +1,19 @@
-//! Which data directory each JobManager of the cluster has. One that comes back with an empty one has forgotten how it voted and what
-//! it acknowledged, and could help to undo what was committed: whoever remembers it refuses it.
+//! Detects JobManagers that have lost their data directories, by tracking a unique directory id for each member.
 //!
-//! A founder that comes late, but for the first time, has promised nothing and is welcome. So founding a cluster asks
-//! nobody and waits for nobody. One whose directory has seen an election belongs to a group: it goes on, whatever a
-//! JobManager remembers that was forgotten when the cluster was founded anew. The two leave each other alone. Only the
-//! election of one that founds a cluster alone proves nothing: it is in doubt until somebody knows its directory, or it is
-//! started again.
+//! A member that returns with an empty directory has lost its votes and acknowledgements, and could help to overwrite
+//! committed entries. Any member that knows its previous directory id rejects it.
 //!
-//! One that has joined is forgotten when it leaves the group: whoever joins under its number has to catch up before it votes.
-//! A founder is not: with an empty directory it would take itself for a member, as it was.
+//! A founder that starts late, but for the first time, has never voted and is accepted. Founding a cluster therefore
+//! neither queries nor waits for other members.
+//!
+//! A member whose directory has seen an election belongs to a group and keeps running if it is rejected, because the
+//! rejection may come from a JobManager left over from before the cluster was recreated. The two then ignore each
+//! other. The exception is a sole founder, which elects itself: it is *in doubt* until another member confirms its
+//! directory id or it is restarted.
+//!
+//! The id of a member that joined later is dropped when it leaves the group, because a new member with its number must
+//! catch up before it can vote. A founder's id is kept, because with an empty directory the founder would assume that
+//! it is still a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,23 +24,23 @@ use tokio::sync::watch;
 use weir_replication::{NodeId, Status};
 use weir_types::{Code, Error, Result};
 
-/// Founders that are remembered.
+/// The maximum number of directory ids that are tracked.
 const FOUNDERS_MAX: usize = 64;
 
-/// Names of directories by member.
+/// Directory ids by member number.
 pub(crate) type Directories = BTreeMap<u64, String>;
 
-/// What the names of directories begin with whose JobManagers have not founded the cluster.
+/// The prefix of the directory ids of members that joined the cluster after its founding.
 const JOINED: &str = "joined-";
 
-/// A JobManager by its number, and how it comes to its cluster.
+/// The way in which a JobManager enters its cluster, with its member number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// It founds it, alone.
+    /// It is the sole founder.
     FoundsAlone(u64),
-    /// It founds it with others.
+    /// It is one of several founders.
     Founds(u64),
-    /// It is added to it.
+    /// It joins an existing cluster.
     Joins(u64),
 }
 
@@ -46,22 +51,22 @@ impl Origin {
     }
 }
 
-/// The directories; clones share them.
+/// The known directory ids of the members. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct Founders {
-    /// This member.
+    /// This JobManager's member number.
     me: Option<u64>,
     path: Arc<PathBuf>,
     known: Arc<watch::Sender<Directories>>,
-    /// Names of directories whose members have left: others may not have heard of that yet.
+    /// The directory ids of members that have left. Other members may not know this yet and still report them.
     left: Arc<Mutex<BTreeSet<String>>>,
     refused: Arc<watch::Sender<Option<Error>>>,
-    /// It has just founded a cluster alone, and nobody has said yet that this is its directory.
+    /// Whether this member has just founded a cluster alone and no other member has confirmed its directory id.
     in_doubt: Arc<AtomicBool>,
 }
 
 impl Founders {
-    /// Reads what is remembered in a directory; that of `me` gets a name if it has none.
+    /// Loads the ids stored in `directory`, and generates one for `me` if it has none.
     ///
     /// # Errors
     /// `IO` or `CORRUPT`, naming the file.
@@ -89,19 +94,19 @@ impl Founders {
         Ok(founders)
     }
 
-    /// All that are known, to be told to others.
+    /// Subscribes to the known directory ids, so that they can be sent to other members.
     pub(crate) fn known(&self) -> watch::Receiver<Directories> {
         self.known.subscribe()
     }
 
-    /// Takes what a member says of its own directory, and of others. Nothing else that it says counts before this has
-    /// succeeded, and nothing of this if it has not.
+    /// Checks and records the directory ids that member `from` reports for itself and others. No other message from
+    /// that member may be processed until this has succeeded. On failure, nothing is recorded.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if it had another one; `UNAVAILABLE` if this member had; `IO`.
+    /// `FAILED_PRECONDITION` if the sender previously had another directory; `UNAVAILABLE` if this member did; `IO`.
     pub(crate) fn admit(&self, from: u64, said: &Directories) -> Result<()> {
         if let Some(own) = said.get(&from) {
-            // It may have been added again with the directory that it had.
+            // The member may have been added again with its old directory.
             self.left().remove(own);
         }
         self.remember(said, |known| {
@@ -119,12 +124,12 @@ impl Founders {
         Ok(())
     }
 
-    /// Forgets those that had joined as they leave the group, until its member here ends.
+    /// Drops the directory ids of non-founding members as they leave the group. Runs until the local Raft node stops.
     pub(crate) async fn follow(self, mut status: watch::Receiver<Status>) {
         let mut before: BTreeSet<u64> = self.known.borrow().keys().copied().collect();
         loop {
             let members: BTreeSet<u64> = status.borrow_and_update().members.iter().copied().map(NodeId::get).collect();
-            // One that waits to be added knows nobody.
+            // The member list is empty while this node is waiting to be added.
             if !members.is_empty() {
                 before.difference(&members).for_each(|member| self.forget(*member));
                 before = members;
@@ -155,19 +160,20 @@ impl Founders {
         self.left.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Member `by` remembers this one, `me`, with another directory.
+    /// Records that member `by` knows this member, `me`, by another directory id.
     pub(crate) fn refuse(&self, me: u64, by: u64) {
         self.refused.send_replace(Some(lost(me, &format!("JobManager {by} knows"))));
     }
 
-    /// Returns once another member remembers this one with another directory while this one `is_new` or in doubt, with what to
-    /// tell the user.
+    /// Waits until another member rejects this one's directory while this one `is_new` or in doubt, and returns the
+    /// error for the user.
     pub(crate) async fn refused(&self, is_new: impl Fn() -> bool) -> Error {
         let mut refused = self.refused.subscribe();
         let error = refused.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
         match error {
             Some(error) if self.in_doubt.load(Ordering::Relaxed) => {
-                // Started again, it is in doubt again. If the file stays, it goes on with a cluster that nobody else is in.
+                // Delete the file, so that this member is in doubt again after a restart. Otherwise it would continue
+                // as a separate single-member cluster.
                 self.known.send_if_modified(|_| {
                     let _gone = std::fs::remove_file(&*self.path);
                     false
@@ -181,7 +187,7 @@ impl Founders {
         std::future::pending().await
     }
 
-    /// Keeps what is new, durably, if what is known `admits` it; what is known already stays.
+    /// Durably adds the new ids in `said`, if `admits` accepts them given the known ids. Known ids are never replaced.
     fn remember(&self, said: &Directories, admits: impl FnOnce(&Directories) -> Result<()>) -> Result<()> {
         let mut kept = Ok(());
         self.known.send_if_modified(|known| {
@@ -203,7 +209,8 @@ impl Founders {
         kept
     }
 
-    /// It was refused in doubt: its directory's name is forgotten, whatever others still say.
+    /// Returns whether this member was rejected while in doubt. Its directory id must then stay deleted, regardless of
+    /// later messages.
     fn is_given_up(&self) -> bool {
         self.refused.borrow().is_some() && self.in_doubt.load(Ordering::Relaxed)
     }

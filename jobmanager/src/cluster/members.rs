@@ -1,11 +1,11 @@
-//! The other JobManagers: where they are, and messages to and from them.
+//! The addresses of the other JobManagers, and the transport for Raft messages between them.
 //!
-//! Who belongs to the group is decided by raft; this only knows addresses. They come from the configuration, from whoever
-//! adds a member, and from the other members, who tell each other what they know. They are kept on disk, so that a restarted
-//! member finds members that were added since it was configured.
+//! Raft decides membership; this module only tracks addresses. They come from the configuration, from requests to add a
+//! member, and from gossip between members. They are stored on disk, so that a restarted member can find members that
+//! are not in its configuration.
 //!
-//! Invariant: members of different releases do not hear each other's raft messages, as if the network were cut between them.
-//! They might apply the same command differently; so the majority that decides is always of one release.
+//! Invariant: members of different releases ignore each other's Raft messages, as in a network partition. They might
+//! apply the same command differently, so a deciding majority must always run a single release.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -35,38 +35,38 @@ use crate::cluster::founders::{Founders, Origin};
 use crate::cluster::metadata::Machine;
 use crate::handle::not_leader;
 
-/// Messages that wait for one member; beyond this they are dropped, which raft makes up for.
+/// The maximum number of queued messages per member. Further messages are dropped, which Raft tolerates.
 const QUEUE_MAX: usize = 512;
-/// Largest message: one entry of the log, with room to spare.
+/// The maximum message size, which fits one log entry with a margin.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
-/// Members that a group may be told of.
+/// The maximum number of member addresses that are learned.
 const ADDRESSES_MAX: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a connection is tried while nothing comes over it, and how long an answer may take: a machine that is gone says no
-/// good-bye.
+/// The interval of keepalive pings on an idle connection. They detect a failed machine, which does not close its
+/// connections.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a member may take to hear what was said last.
+/// How long to wait for a member to receive the final messages when a stream is closed.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait before a member that did not answer is tried again.
+/// The delay before reconnecting to an unreachable member.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 type Addresses = BTreeMap<u64, String>;
 
-/// The addresses of members; clones share them.
+/// The addresses of the members. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct AddressBook {
     path: Arc<PathBuf>,
     known: Arc<watch::Sender<Addresses>>,
-    /// Held while the file is written: several members may say something new at once.
+    /// Serialises writes to the file, because several members can report new addresses concurrently.
     writing: Arc<Mutex<()>>,
-    /// Which data directories they have.
+    /// The ids of the members' data directories.
     pub(crate) founders: Founders,
 }
 
 impl AddressBook {
-    /// Opens the book in a directory; what is `configured` is stronger than what was learnt. `me` is this member, whose
-    /// directory others remember.
+    /// Opens the address book in `directory`. The `configured` addresses override learned ones. `me` is this member,
+    /// whose directory id the others will track.
     ///
     /// # Errors
     /// `IO` or `CORRUPT`, naming the file.
@@ -87,15 +87,15 @@ impl AddressBook {
         Ok(Self { path: Arc::new(path), known, writing: Arc::default(), founders })
     }
 
-    /// Where a member is.
+    /// Returns a member's address, if it is known.
     pub(crate) fn address(&self, member: NodeId) -> Option<String> {
         self.known.borrow().get(&member.get()).cloned()
     }
 
-    /// Whether a new member can reach those that are known.
+    /// Checks that a new member could connect to all known addresses.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if one has an address that stands for all of a machine's: whoever uses it reaches itself.
+    /// `FAILED_PRECONDITION` for a wildcard address such as `0.0.0.0`, with which a member would connect to itself.
     fn check_reachable(&self) -> Result<()> {
         let is_for_all = |address: &&String| address.parse().is_ok_and(|at: SocketAddr| at.ip().is_unspecified());
         let Some(address) = self.known.borrow().values().find(is_for_all).cloned() else { return Ok(()) };
@@ -105,7 +105,7 @@ impl AddressBook {
         ))
     }
 
-    /// Learns addresses; those known are kept, unless `stronger`.
+    /// Adds and persists addresses. Known addresses are replaced only if `stronger` is set.
     pub(crate) fn learn(&self, addresses: Addresses, stronger: bool) {
         let changed = self.known.send_if_modified(|known| {
             let before = known.clone();
@@ -128,7 +128,7 @@ impl AddressBook {
     }
 }
 
-/// Carries messages to other members, each over a stream of its own.
+/// The Raft transport, which uses one gRPC stream for each other member.
 #[derive(Debug)]
 pub(crate) struct Streams {
     me: u64,
@@ -138,7 +138,7 @@ pub(crate) struct Streams {
 }
 
 impl Streams {
-    /// Streams of member `me` that run on this runtime.
+    /// Creates the transport of member `me`, whose tasks run on `runtime`.
     pub(crate) fn new(me: NodeId, book: AddressBook, runtime: Handle) -> Self {
         Self { me: me.get(), book, runtime, queues: Mutex::default() }
     }
@@ -152,12 +152,12 @@ impl Transport for Streams {
             self.runtime.spawn(deliver(self.me, self.book.clone(), to, messages));
             queue
         });
-        // One that does not keep up, or is away, misses messages.
+        // Drop the message if the member is slow or unreachable.
         let _dropped = queue.try_send(message);
     }
 }
 
-/// Sends messages to a member until the node lets go of them.
+/// Sends messages to a member, reconnecting as needed, until the Raft node drops the queue.
 async fn deliver(me: u64, book: AddressBook, to: NodeId, mut messages: mpsc::Receiver<Bytes>) {
     let mut failures = 0_u32;
     while !messages.is_closed() {
@@ -166,7 +166,7 @@ async fn deliver(me: u64, book: AddressBook, to: NodeId, mut messages: mpsc::Rec
         if failures.is_power_of_two() {
             tracing::debug!(%to, failures, %error, "no connection to another JobManager");
         }
-        // What waited for it is old by now.
+        // Discard the queued messages, which are stale by now.
         while messages.try_recv().is_ok() {}
         tokio::time::sleep(RECONNECT_DELAY).await;
     }
@@ -188,7 +188,7 @@ async fn deliver_some(me: u64, book: &AddressBook, to: NodeId, messages: &mut mp
         loop {
             let message = tokio::select! {
                 biased;
-                // The first time at once.
+                // Send the addresses immediately after connecting, and again after every change.
                 (members, founders) = async {
                     tokio::select! {
                         _ = known.changed() => {}
@@ -222,13 +222,13 @@ async fn deliver_some(me: u64, book: &AddressBook, to: NodeId, messages: &mut mp
         }
         fed = feed => fed?,
     }
-    // What was said last may be on its way: the call ends when the other side has heard it, or does not answer.
+    // The last messages may still be in flight. Wait until the peer has received them or the timeout expires.
     drop(outbox);
     let _late = tokio::time::timeout(CLOSING_TIMEOUT, exchange).await;
     Ok(())
 }
 
-/// The other ends of the streams, and what clients may ask about members.
+/// Receives the streams of other members and handles clients' membership requests.
 #[derive(Clone)]
 pub(crate) struct Service {
     node: Node<Machine>,
@@ -246,10 +246,10 @@ impl Service {
         only(Whom::JobManagers, MembersServer::new(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// All members.
+    /// Lists all members.
     ///
     /// # Errors
-    /// `NOT_LEADER`: only the leader knows how the others are.
+    /// `NOT_LEADER`, because only the leader knows the status of the others.
     pub(crate) async fn list(&self) -> Result<client::ListMembersReply> {
         self.node.barrier().await.map_err(|error| self.error(error))?;
         let members = self.node.members().await.map_err(|error| self.error(error))?;
@@ -283,7 +283,8 @@ impl Service {
     /// Removes a member.
     ///
     /// # Errors
-    /// `NOT_LEADER`, also if it leads itself: another one does soon; `FAILED_PRECONDITION`.
+    /// `NOT_LEADER`, also if the member to remove is the leader, in which case another member takes over shortly;
+    /// `FAILED_PRECONDITION`.
     pub(crate) async fn remove(&self, request: client::RemoveMemberRequest) -> Result<client::ListMembersReply> {
         self.change(MemberChange::Remove(member_id(request.id)?)).await
     }
@@ -293,8 +294,8 @@ impl Service {
         self.list().await
     }
 
-    /// Takes what a `peer` says; returns what this one's raft is to hear of it. Whether it is `heeded`, and as which member, depends on
-    /// the release and the number that it has given.
+    /// Handles a message from `peer` and returns the Raft message to deliver, if any. `heeded` is set to the peer's
+    /// member id once it has introduced itself with the same release. Without that, its Raft messages are ignored.
     fn hear(&self, peer: &Peer, message: Message, heeded: &mut Option<NodeId>) -> Result<Option<Bytes>> {
         match message {
             Message::Raft(message) => match (*heeded, weir_replication::sender(&message)) {
@@ -319,7 +320,7 @@ impl Service {
                         own = RELEASE,
                         "ignoring a JobManager that runs a different release"
                     );
-                    // Whoever upgrades one after the other, as orchestrators do, has to go on with the others.
+                    // Report readiness, so that a rolling upgrade proceeds to the remaining members.
                     self.readiness.set_ready();
                 }
                 Ok(None)

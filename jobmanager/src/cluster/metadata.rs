@@ -1,4 +1,4 @@
-//! The replicated state as the raft group runs it, and time as it enters commands.
+//! Adapts the cluster metadata to the Raft state machine interface, and supplies the timestamps of commands.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,13 +10,13 @@ use weir_replication::{Command, Node, StateMachine};
 use weir_types::Result;
 use weir_types::time::Millis;
 
-/// The state machine behind the log.
+/// The state machine to which the replicated log is applied.
 #[derive(Debug, Default)]
 pub(crate) struct Machine(pub(crate) State);
 
 impl StateMachine for Machine {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
-        // A command that does not decode is refused alike on every member.
+        // Every member rejects an undecodable command in the same way.
         let reply = decode_command(command.data).and_then(|(now, command)| self.0.apply(now, command));
         encode_reply(&reply).into()
     }
@@ -32,16 +32,16 @@ impl StateMachine for Machine {
     }
 }
 
-/// Commits a command by itself; the leader's loop has its own way, which keeps their order.
+/// Commits a single command. The leader's event loop uses a separate path that preserves the order of its commands.
 ///
 /// # Errors
-/// If the log takes no commands of this JobManager.
+/// Fails if the log does not accept commands from this JobManager.
 pub(crate) async fn propose(node: &Node<Machine>, command: &metadata::Command) -> Result<Reply> {
     let reply = node.propose(encode_command(now(), command)).await?;
     Ok(decode_reply(&reply))
 }
 
-/// This process's clock.
+/// Returns this process's wall-clock time.
 pub(crate) fn now() -> Millis {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Millis(since.as_millis() as u64)

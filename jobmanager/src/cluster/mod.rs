@@ -1,4 +1,4 @@
-//! The group of JobManagers and the TaskManagers' processes: who is there, and what the group replicates.
+//! JobManager group membership, the replicated metadata, and liveness probing of TaskManager processes.
 
 pub(crate) mod founders;
 pub(crate) mod members;

@@ -1,4 +1,4 @@
-//! Whether a process is still there that does not speak any more.
+//! Probes whether a process that has stopped communicating has exited.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
@@ -7,14 +7,16 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::lookup_host;
 
-/// Between two looks.
+/// The delay between two probes.
 const PAUSE: Duration = Duration::from_millis(5);
-/// The same where the process cannot be reached, which says nothing about it.
+/// The delay between probes if the address is unreachable, which does not show whether the process is alive.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(200);
 
-/// Returns once the machine at `address` says that nobody listens there: the kernel closes the listener of a process that
-/// dies. Where no answer comes, or one listens on, this does not return. Neither does it where somebody else than the machine `from`
-/// which the process has spoken refuses for it: a load balancer does so, too, for a process that is not ready.
+/// Waits until connections to `address` are refused, which shows that the process has exited and the kernel has closed
+/// its listener. Keeps waiting while the address is unreachable or accepts connections.
+///
+/// A refusal counts only if it comes from `from`, the machine from which the process had connected. A load balancer
+/// also refuses connections for a live process that is not ready.
 pub(crate) async fn until_gone(address: &str, from: Option<IpAddr>) {
     loop {
         let found: Vec<SocketAddr> = lookup_host(address).await.map(Iterator::collect).unwrap_or_default();
@@ -22,7 +24,7 @@ pub(crate) async fn until_gone(address: &str, from: Option<IpAddr>) {
             Err(error) if error.kind() == ErrorKind::ConnectionRefused && speaks_for(&found, from) => return,
             Err(_) => tokio::time::sleep(UNREACHABLE_PAUSE).await,
             Ok(mut listening) => {
-                // A process that is about to end may still have its listener; then this connection breaks with it.
+                // An exiting process may still have its listener. In that case, this connection breaks when it exits.
                 let mut greeting = [0; 256];
                 while listening.read(&mut greeting).await.is_ok_and(|read| read > 0) {}
                 tokio::time::sleep(PAUSE).await;
@@ -31,8 +33,8 @@ pub(crate) async fn until_gone(address: &str, from: Option<IpAddr>) {
     }
 }
 
-/// Whether whoever answers at these addresses is the machine `from` which a process has spoken. One that speaks over the loopback is
-/// on this machine, whatever it is called by others.
+/// Returns whether all `found` addresses belong to `from`, the machine from which the process had connected. A process
+/// that connected over loopback is on this machine, regardless of its advertised address.
 fn speaks_for(found: &[SocketAddr], from: Option<IpAddr>) -> bool {
     from.map(|from| from.to_canonical())
         .is_none_or(|from| from.is_loopback() || found.iter().all(|address| address.ip().to_canonical() == from))

@@ -1,4 +1,4 @@
-//! Who may come in, and what their jobs may touch.
+//! The configuration of authentication, and of the paths and secrets that jobs may access.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,33 +10,34 @@ use weir_types::access::Rights;
 use weir_types::quota::check_namespace;
 use weir_types::{Error, Result};
 
-/// In a root: the name of whichever namespace it is used in.
+/// The placeholder in a root that is replaced by the name of the namespace.
 const NAMESPACE: &str = "{namespace}";
 
-/// Logins, paths and secrets; the same on each JobManager.
+/// The settings for logins, paths and secrets. They must be the same on every JobManager.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AccessConfig {
-    /// A file with a token that makes an admin of whoever has it.
+    /// A file with a token that grants admin rights.
     pub admin_token_file: Option<PathBuf>,
-    /// The directories below which all paths lie that people name: `DIR` for all namespaces, `NAMESPACE=DIR` for one; `{namespace}` in
-    /// a directory stands for each one's own name. In a namespace without any, admins alone name paths.
+    /// The directories that must contain all user-supplied paths: `DIR` applies to all namespaces, and `NAMESPACE=DIR`
+    /// to one. `{namespace}` in a directory is replaced by the namespace's name. In a namespace without roots, only
+    /// admins may use paths.
     pub roots: Vec<String>,
-    /// Where `'secret:NAME'` is looked for, as `<dir>/<namespace>/NAME`, on JobManagers and TaskManagers.
+    /// The directory of secrets on JobManagers and TaskManagers. `'secret:NAME'` is read from `<dir>/<namespace>/NAME`.
     pub secrets_dir: Option<PathBuf>,
-    /// Logins by the tokens of an identity provider.
+    /// Authentication with tokens from an identity provider.
     pub oidc: OidcConfig,
 }
 
-/// The issuer whose JSON Web Tokens count.
+/// The OIDC issuer whose JSON Web Tokens are accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OidcConfig {
-    /// What the claim `iss` must be; its keys are discovered at this URL.
+    /// The required value of the `iss` claim, which is also the URL for key discovery.
     pub issuer: Option<String>,
-    /// What the claim `aud` must be, or have.
+    /// The value that the `aud` claim must equal or contain.
     pub audience: Option<String>,
-    /// A JSON Web Key Set, in place of discovery.
+    /// A file with a JSON Web Key Set, which is used instead of discovery.
     pub keys_file: Option<PathBuf>,
     /// The claim with the user's name.
     pub user_claim: String,
@@ -63,7 +64,7 @@ impl Default for OidcConfig {
 }
 
 impl AccessConfig {
-    /// Refuses what cannot be meant; `own` are the server's files and directories, which no job is to reach.
+    /// Validates the settings. `own` lists the server's files and directories, which must not be under any root.
     pub(super) fn validate(&self, own: &[&Path]) -> Result<()> {
         if let Some(directory) = self.secrets_dir.as_ref().filter(|directory| !directory.is_absolute()) {
             return Err(Error::invalid(format!("access.secrets_dir {} is not absolute", directory.display())));
@@ -77,7 +78,7 @@ impl AccessConfig {
                 return Err(Error::invalid(format!("access.roots has an invalid entry {root:?}"))
                     .with_hint("Write an absolute directory, or NAMESPACE=DIRECTORY."));
             }
-            // Any name may be that of a namespace.
+            // The placeholder can match any name, so check the nearest ancestor without it.
             let widest = Path::new(directory).ancestors().find(|above| !above.to_string_lossy().contains(NAMESPACE));
             let bounds = Bounds::new(widest.map(Path::to_owned));
             if let Some(reached) = own.iter().find(|path| bounds.resolve(path).is_ok()) {
@@ -88,14 +89,14 @@ impl AccessConfig {
         self.oidc.issuer().map(drop)
     }
 
-    /// The roots of a namespace.
+    /// Returns the path roots of a namespace.
     pub(crate) fn bounds(&self, namespace: &str) -> Bounds {
         let roots = self.roots.iter().map(|root| split(root)).filter(|(of, _)| of.is_none_or(|of| of == namespace));
         Bounds::new(roots.map(|(_, directory)| directory.replace(NAMESPACE, namespace).into()))
     }
 }
 
-/// The namespace that a root is for, if for one, and its directory.
+/// Splits a root into its optional namespace and its directory.
 fn split(root: &str) -> (Option<&str>, &str) {
     match root.split_once('=') {
         Some((namespace, directory)) if !root.starts_with('/') => (Some(namespace), directory),
@@ -104,7 +105,7 @@ fn split(root: &str) -> (Option<&str>, &str) {
 }
 
 impl OidcConfig {
-    /// The issuer, without its keys yet; none: there is none.
+    /// Returns the issuer with an empty key set, or `None` if OIDC is not configured.
     pub(crate) fn issuer(&self) -> Result<Option<Issuer>> {
         let (name, audience) = match (&self.issuer, &self.audience) {
             (None, None) if self.keys_file.is_none() => return Ok(None),
@@ -121,7 +122,7 @@ impl OidcConfig {
         }
         let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for entry in &self.groups {
-            // Names of groups may have the sign in them, as those of LDAP do.
+            // Split at the last `=`, because group names can contain one, as in LDAP.
             let (group, grant) = entry.rsplit_once('=').ok_or_else(|| {
                 Error::invalid(format!("access.oidc.groups has an invalid entry {entry:?}"))
                     .with_hint("Write GROUP=ROLE.")

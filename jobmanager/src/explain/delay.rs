@@ -38,7 +38,7 @@ impl Topology {
         self.links.iter().all(|link| link.to != chain)
     }
 
-    /// The chains that rows of `chain` reach, directly or through others.
+    /// Returns all chains that are directly or indirectly downstream of `chain`.
     pub(super) fn downstream(&self, chain: ChainId) -> BTreeSet<ChainId> {
         let mut reached = BTreeSet::new();
         let mut next = vec![chain];
@@ -58,7 +58,8 @@ impl Topology {
         })
     }
 
-    /// The subtask with the longest delay of its own, and that delay in microseconds. `passed` has those that sent the barrier on.
+    /// Returns the subtask with the longest delay of its own, and that delay in microseconds. `passed` contains the
+    /// subtasks that have forwarded the barrier.
     pub(super) fn longest_delay(&self, passed: &BTreeMap<SubtaskKey, SnapshotTimings>) -> Option<(SubtaskKey, u64)> {
         // The start delay is measured after the state is frozen, without the alignment.
         let sent_us = |timings: &SnapshotTimings| timings.start_delay_us.saturating_add(timings.alignment_us);
@@ -67,7 +68,7 @@ impl Topology {
             let arrived_us = match inputs.map(|(_, input)| sent_us(input)).max() {
                 Some(arrived_us) => arrived_us,
                 None if self.is_source(subtask.0) => 0,
-                // The timings of its inputs are lost.
+                // The timings of the subtask's inputs are not available.
                 None => return None,
             };
             Some((*subtask, sent_us(timings).saturating_sub(timings.sync_us).saturating_sub(arrived_us)))
@@ -75,7 +76,8 @@ impl Topology {
         passed.iter().filter_map(own_delay).max_by_key(|(_, delay_us)| *delay_us)
     }
 
-    /// Of the subtasks that have not sent the barrier on, those whose inputs all have.
+    /// Returns the `waiting` subtasks that are holding up the barrier, because all of their inputs have already
+    /// forwarded it.
     pub(super) fn holders<'a>(&'a self, waiting: &'a BTreeSet<SubtaskKey>) -> impl Iterator<Item = SubtaskKey> + 'a {
         waiting
             .iter()

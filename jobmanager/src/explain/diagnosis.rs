@@ -1,4 +1,5 @@
-//! What the facts about a snapshot amount to: the reason in a sentence, the steps with their durations, and hints.
+//! Diagnoses a snapshot from its catalogue entry and timeline. The result is a one-sentence summary, the steps with
+//! their durations, and hints.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,15 +16,15 @@ use super::timeline::Timeline;
 use super::{JOBMANAGER, Subject};
 use crate::cluster::metadata::now;
 
-/// A part of a snapshot that takes less is not worth a hint.
+/// The minimum duration of a snapshot phase that produces a hint.
 const SLOW_US: u64 = 500_000;
-/// Shares of a subtask's time that are worth a hint, in percent.
+/// The percentage of backpressured time from which a subtask gets a hint. `BUSY` is the threshold for busy time.
 const BACKPRESSURED: u64 = 50;
 const BUSY: u64 = 90;
-/// Hints of one kind that are given at most.
+/// The maximum number of hints of one kind.
 const ALIKE_MAX: usize = 4;
 
-/// What it amounts to.
+/// The summary, hints and steps for one snapshot.
 #[derive(Debug)]
 pub(super) struct Diagnosis {
     pub(super) summary: String,
@@ -84,7 +85,7 @@ fn summary(entry: &SnapshotEntry, missing: &[SubtaskKey], now: Millis) -> String
     text
 }
 
-/// What the job's last fallback has to do with a snapshot; empty: nothing.
+/// Describes the snapshot's role in the job's last fallback. Returns an empty string if it was not involved.
 fn fell_back(fallback: &Fallback, snapshot: &SnapshotId) -> String {
     let Fallback { at: _, attempt, to, passed_over } = fallback;
     let passed: Vec<&str> = passed_over.iter().map(|passed| passed.snapshot.as_str()).collect();
@@ -97,7 +98,7 @@ fn fell_back(fallback: &Fallback, snapshot: &SnapshotId) -> String {
     }
 }
 
-/// The catalogue forgets deleted snapshots, and failures that were repeated.
+/// Summarises a snapshot that is no longer in the catalogue, which drops deleted snapshots and repeated failures.
 fn summary_of_removed(subject: &Subject, timeline: &Timeline) -> String {
     let id = &subject.id;
     let own = || timeline.iter().rev().filter(|(node, _)| node == JOBMANAGER).map(|(_, event)| event);
@@ -112,7 +113,7 @@ fn summary_of_removed(subject: &Subject, timeline: &Timeline) -> String {
     }
 }
 
-/// Each step that the JobManager took, and how long after the one before it.
+/// Returns the JobManager's steps, each with the time since the previous step.
 fn steps(timeline: &Timeline) -> Vec<SnapshotStep> {
     let mut steps: Vec<SnapshotStep> = Vec::new();
     for (_, event) in timeline.iter().filter(|(node, _)| node == JOBMANAGER) {
@@ -123,13 +124,13 @@ fn steps(timeline: &Timeline) -> Vec<SnapshotStep> {
     steps
 }
 
-/// What subtasks are called.
+/// Formats the display names of subtasks.
 struct Names<'a> {
     record: Option<&'a JobRecord>,
 }
 
 impl Names<'_> {
-    /// `3/0 (window → sink) on tm-2`.
+    /// Returns a name such as `3/0 (window → sink) on tm-2`.
     fn subtask(&self, (chain, index): SubtaskKey) -> String {
         let mut name = format!("{chain}/{index}");
         let Some(record) = self.record else { return name };
@@ -145,14 +146,14 @@ impl Names<'_> {
     }
 }
 
-/// The subtask of an event, of `job/chain/index#attempt`.
+/// Parses an event's `subtask` field, which has the form `job/chain/index#attempt`.
 fn subtask_of(event: &LogEvent) -> Option<SubtaskKey> {
     let (path, _attempt) = event.field("subtask")?.split_once('#')?;
     let mut parts = path.split('/').skip(1).map(|part| part.parse().ok());
     Some((ChainId(parts.next()??), SubtaskIndex(parts.next()??)))
 }
 
-/// The part of a snapshot that took the longest, if it took long.
+/// Returns a hint about the snapshot's longest phase, if that phase was slow.
 fn slowest_part(entry: &SnapshotEntry, names: &Names<'_>) -> Option<String> {
     type TimedPhase = (&'static str, fn(&SnapshotTimings) -> u64, &'static str);
     const PARTS: [TimedPhase; 4] = [
@@ -188,7 +189,7 @@ fn barrier_delays(subject: &Subject, entry: &SnapshotEntry, timeline: &Timeline,
     let passed = barrier_timings(entry, timeline);
     let mut waiting = missing(subject, timeline);
     waiting.retain(|subtask| !passed.contains_key(subtask));
-    // A subtask on a TaskManager that did not answer may have sent the barrier on.
+    // Skip subtasks on TaskManagers that did not respond, because they may have forwarded the barrier.
     let has_answered = |&(chain, index): &SubtaskKey| {
         let placement = record.placements.iter().find(|place| place.chain == chain && place.index == index);
         placement.is_some_and(|place| timeline.iter().any(|(node, _)| node == place.task_manager.as_str()))
@@ -205,7 +206,8 @@ fn barrier_delays(subject: &Subject, entry: &SnapshotEntry, timeline: &Timeline,
     hints
 }
 
-/// The timings of the subtasks that sent the barrier on. The catalogue has them only for a completed snapshot.
+/// Returns the timings of the subtasks that forwarded the barrier. Also reads them from the timeline, because the
+/// catalogue has them only for completed snapshots.
 fn barrier_timings(entry: &SnapshotEntry, timeline: &Timeline) -> BTreeMap<SubtaskKey, SnapshotTimings> {
     let logged = timeline.iter().filter_map(|(_, event)| {
         let timings = SnapshotTimings {
@@ -250,7 +252,7 @@ fn missing(subject: &Subject, timeline: &Timeline) -> BTreeSet<SubtaskKey> {
     left.filter_map(|(_, event)| subtask_of(event)).chain(subject.missing.iter().copied()).collect()
 }
 
-/// Where those stood who had not acknowledged, or have not yet.
+/// Describes how far each subtask with a missing acknowledgement had progressed.
 fn unfinished(subject: &Subject, timeline: &Timeline, names: &Names<'_>) -> Vec<String> {
     let missing = missing(subject, timeline);
     let mut last: BTreeMap<SubtaskKey, String> = BTreeMap::new();
@@ -281,7 +283,7 @@ fn unfinished(subject: &Subject, timeline: &Timeline, names: &Names<'_>) -> Vec<
     hints
 }
 
-/// Who was back pressured, and who had no time to spare, while the barriers were under way.
+/// Returns hints about the subtasks that were backpressured or saturated while the barriers were in flight.
 fn loads(timeline: &Timeline, names: &Names<'_>) -> Vec<String> {
     let mut hints = Vec::new();
     for (_, event) in timeline {

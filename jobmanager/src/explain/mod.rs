@@ -1,7 +1,8 @@
-//! `weir snapshots explain`: what every node said about a snapshot, in one timeline, with the reason first.
+//! Implements `weir snapshots explain`, which merges all nodes' log events about a snapshot into one timeline and
+//! summarises the outcome.
 //!
-//! The leader says what it knows ([`Subject`]) and goes on; asking the nodes and putting it all together happens beside
-//! its loop. A node that does not answer in time is named, and the rest is shown without it.
+//! The leader's event loop only supplies the [`Subject`]. A separate task queries the nodes and assembles the result. A
+//! node that does not respond in time is reported, and the result omits its events.
 
 mod delay;
 mod diagnosis;
@@ -21,20 +22,21 @@ use weir_types::{Error, Result};
 
 use timeline::{Said, Timeline};
 
-/// How long a node may take to answer: whoever is only busy is not to be left out.
+/// The timeout for a node's response. It is long enough not to exclude a node that is merely busy.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Places where attempts ran that are remembered, over all jobs.
+/// The maximum number of remembered pairs of job and TaskManager.
 const HOSTS_MAX: usize = 1_024;
-/// How this process and the store are called in a timeline.
+/// The name of this process in a timeline.
 const JOBMANAGER: &str = "jobmanager";
 const STORE: &str = "store";
 
-/// Where attempts ran, the most recent last: a TaskManager that has gone since is asked as well, and named.
+/// The TaskManagers on which attempts have run, most recent last. With this history, a TaskManager that has left is
+/// still queried and reported.
 #[derive(Debug, Default)]
 pub(crate) struct Hosts(VecDeque<(JobId, TaskManagerId, String)>);
 
 impl Hosts {
-    /// Notes where an attempt runs.
+    /// Records the TaskManagers of an attempt.
     pub(crate) fn note(&mut self, job: &JobId, placements: &[Placement]) {
         let named: BTreeMap<_, _> = placements.iter().map(|p| (&p.task_manager, &p.data_address)).collect();
         self.0.retain(|(of, task_manager, _)| of != job || !named.contains_key(task_manager));
@@ -43,28 +45,28 @@ impl Hosts {
         self.0.drain(..surplus);
     }
 
-    /// TaskManagers that ran the job, or, without one, any.
+    /// Returns the TaskManagers that have run `job`, or any job if it is `None`.
     pub(crate) fn of(&self, job: Option<&JobId>) -> BTreeMap<TaskManagerId, String> {
         let wanted = self.0.iter().filter(|(of, ..)| job.is_none_or(|job| of == job));
         wanted.map(|(_, id, address)| (id.clone(), address.clone())).collect()
     }
 }
 
-/// What the leader knows of a snapshot that is to be explained.
+/// The leader's information about the snapshot to explain.
 #[derive(Debug)]
 pub(crate) struct Subject {
     pub(crate) id: SnapshotId,
-    /// The catalogue's entry, and as clients see it; none: it is gone, or never was.
+    /// The catalogue entry and its client representation, or `None` if the snapshot is not in the catalogue.
     pub(crate) entry: Option<(SnapshotEntry, pb::Snapshot)>,
     pub(crate) record: Option<JobRecord>,
-    /// In flight: whose acknowledgement is missing.
+    /// For a snapshot in flight, the subtasks that have not acknowledged it.
     pub(crate) missing: Vec<SubtaskKey>,
-    /// Where the job ran.
+    /// The TaskManagers that have run the job, with their addresses.
     pub(crate) hosts: BTreeMap<TaskManagerId, String>,
     pub(crate) store_address: String,
 }
 
-/// Asks all nodes, and puts together what they say.
+/// Queries all nodes and assembles the explanation.
 ///
 /// # Errors
 /// `NOT_FOUND` if neither the catalogue nor any node knows the snapshot.

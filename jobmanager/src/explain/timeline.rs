@@ -1,25 +1,25 @@
-//! One timeline out of what several processes said, each by its own clock.
+//! Merges the log events of several processes, each with its own clock, into one timeline.
 //!
-//! A clock's difference from this process's is known only to within half of the time that the answer took. A node's
-//! times are corrected if its clock is ahead or behind by more than that; what one node said stays in its order.
+//! A node's clock offset is known only to within half of the request's round-trip time. Its timestamps are corrected if
+//! the offset exceeds that uncertainty. The events of one node always keep their order.
 
 use weir_types::Result;
 use weir_types::event::{LogEvent, Recollection};
 
-/// What one node said, or why it said nothing.
+/// One node's log events, or the error from querying it.
 #[derive(Debug)]
 pub(super) struct Said {
     pub(super) name: String,
     pub(super) address: String,
-    /// By how much its clock is ahead; 0: not by more than can be known.
+    /// How far the node's clock is ahead, or 0 if the offset is within the measurement uncertainty.
     pub(super) ahead_us: i64,
     pub(super) recalled: Result<Recollection>,
 }
 
-/// Events with the node that said them, in order of time.
+/// Log events in time order, each with the name of its node.
 pub(super) type Timeline = Vec<(String, LogEvent)>;
 
-/// By how much a node's clock is ahead of this one's, by which it was asked and had answered at these times.
+/// Estimates how far a node's clock is ahead of the local clock, from the local times of the request and the response.
 pub(super) fn clock_ahead_us(asked_us: u64, answered_us: u64, recalled: &Recollection) -> i64 {
     let uncertainty = answered_us.saturating_sub(asked_us) / 2;
     let difference = i128::from(recalled.now_us) - i128::from(asked_us + uncertainty);
@@ -29,13 +29,13 @@ pub(super) fn clock_ahead_us(asked_us: u64, answered_us: u64, recalled: &Recolle
     }
 }
 
-/// Puts everything in order of time.
+/// Merges the events of all nodes in order of corrected time.
 pub(super) fn merge(said: Vec<Said>) -> Timeline {
     let mut timeline = Timeline::new();
     for Said { name, ahead_us, recalled, .. } in said {
         let mut latest = 0;
         for mut event in recalled.map(|recalled| recalled.events).unwrap_or_default() {
-            // A clock that was set back must not turn a node's own order around.
+            // Keep each node's timestamps monotonic, so that setting its clock back does not reorder its events.
             latest = event.at_us.saturating_add_signed(-ahead_us).max(latest);
             event.at_us = latest;
             timeline.push((name.clone(), event));

@@ -1,4 +1,4 @@
-//! The catalogue as users work with it: listing, describing, annotating, deleting.
+//! Handles client requests to list, describe, annotate and delete snapshots in the catalogue.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use super::{Leader, Then, answer};
 use crate::event::{Answer, Event};
 use crate::snapshots::storage::{self, is_link};
 
-/// What [`SnapshotEntry::status`] may say.
+/// The snapshot statuses that clients can filter by. See [`SnapshotEntry::status`].
 const STATES: [&str; 9] = [
     "QUEUED",
     "IN_PROGRESS",
@@ -51,7 +51,7 @@ impl Leader {
             let savepoint = entry.kind == SnapshotKind::Savepoint;
             jobs.as_ref().is_none_or(|jobs| jobs.contains(&entry.job))
                 && request.savepoints.is_none_or(|wanted| wanted == savepoint)
-                // Checkpoints that are being retired are of no use to anybody who does not ask for them.
+                // Hide checkpoints that are being deleted, unless the request asks for that state.
                 && if states.is_empty() {
                     entry.state != SnapshotState::Deleting || savepoint
                 } else {
@@ -79,7 +79,7 @@ impl Leader {
         Ok(pb::ListSnapshotsReply { snapshots })
     }
 
-    /// One snapshot with its script and who needs it.
+    /// Describes one snapshot, including its job's script and the holders that depend on it.
     pub(super) fn describe_snapshot(&self, wanted: &pb::SnapshotRequest) -> Result<pb::Snapshot> {
         self.state(|state| {
             let entry = find(state, &wanted.snapshot, wanted.namespace.as_deref())?;
@@ -136,7 +136,8 @@ impl Leader {
         }
     }
 
-    /// The snapshot that a request is about. By its first try it may be gone, or bear another name: a retry means the same one.
+    /// Resolves the snapshot that a request refers to. A retry uses the recorded id, because the first attempt may have
+    /// deleted or renamed the snapshot.
     fn meant(&self, request: &RequestId, text: &str, namespace: Option<&str>) -> Result<SnapshotId> {
         match self.answered(request).and_then(|reply| reply.ok()?.snapshot) {
             Some(snapshot) => Ok(snapshot),
@@ -179,8 +180,9 @@ impl Leader {
         self.tell(Decide::Marked(snapshot));
     }
 
-    /// Whether a request for a snapshot is carried out once more: it has failed, and whoever asked knows that. Who does not, as the
-    /// JobManager had ended, hears of it first.
+    /// Returns whether a repeated request for a failed snapshot is executed again, which requires that the client has
+    /// been told of the failure. A client that missed the response, for example during a failover, receives the failure
+    /// first.
     pub(super) fn tries_again(&mut self, request: &RequestId) -> bool {
         if !self.state(|state| state.has_failed(request)) {
             return false;
@@ -194,7 +196,8 @@ impl Leader {
         true
     }
 
-    /// A savepoint that failed although others had made room for it: its user has to know of both.
+    /// Extends the error of a failed savepoint with the savepoints that were evicted for it, so that the user learns of
+    /// both.
     pub(super) fn naming_evicted(&self, request: &RequestId, error: Error) -> Error {
         let evicted = self.state(|state| {
             let applied = state.requests.get(request).and_then(|answered| answered.reply.as_ref().ok());
@@ -210,7 +213,7 @@ impl Leader {
         error.with_detail(detail)
     }
 
-    /// The answer to the retry of a deletion that was carried out.
+    /// Builds the response to a retried deletion that has already completed.
     fn deleted_before(&self, snapshot: &SnapshotId) -> Result<pb::DeleteSnapshotReply> {
         self.state(|state| {
             let record = state.retention.deleted.iter().rev().find(|record| record.snapshot == *snapshot);
@@ -237,13 +240,13 @@ impl Leader {
     }
 }
 
-/// What made room for a savepoint: what is gone, and what is going.
+/// Returns the snapshots that were evicted for `savepoint`, both deleted and still being deleted.
 pub(super) fn evicted_for(state: &State, savepoint: &SnapshotId) -> Vec<pb::DeletedSnapshot> {
     let gone = state.retention.deleted.iter().filter(|record| record.deletion.is_for(savepoint)).map(Into::into);
     gone.chain(state.evicted_for(savepoint).map(Into::into)).collect()
 }
 
-/// Refuses to delete through a symbolic link.
+/// Rejects the deletion of a snapshot whose directory is a symbolic link.
 fn check_no_link(directory: Option<&str>) -> Result<()> {
     match directory.filter(|directory| is_link(directory)) {
         Some(directory) => Err(Error::new(
@@ -255,7 +258,8 @@ fn check_no_link(directory: Option<&str>) -> Result<()> {
     }
 }
 
-/// The entry that a user means; if it was deleted, the error says when and by whom.
+/// Resolves a user-supplied snapshot id or name. For a deleted snapshot, the error states when and by whom it was
+/// deleted.
 pub(super) fn find<'a>(state: &'a State, text: &str, namespace: Option<&str>) -> Result<&'a SnapshotEntry> {
     state.find_snapshot(text, namespace).map_err(|error| {
         let record = state.retention.deleted.iter().rev().find(|record| record.is_called(text, namespace));
@@ -291,14 +295,14 @@ fn parse_state(text: &str) -> Result<&'static str> {
     })
 }
 
-/// Sorts what is in the order of time already, in ascending order.
+/// Sorts `entries` ascending by `order`. They must already be in time order.
 fn sort(entries: &mut [&SnapshotEntry], order: pb::SnapshotOrder) {
     use pb::SnapshotOrder as Order;
     match order {
         Order::Time => {}
         Order::Bytes => entries.sort_by_key(|entry| entry.bytes),
         Order::ExclusiveBytes => entries.sort_by_key(|entry| entry.charged_bytes),
-        // Those that have not ended are last: nobody knows how long they will take.
+        // Unfinished snapshots sort last, because their duration is unknown.
         Order::Duration => entries.sort_by_key(|entry| match entry.ended_at {
             Some(ended_at) => (false, ended_at.since(entry.triggered_at)),
             None => (true, 0),

@@ -1,7 +1,8 @@
-//! The time by which the leader waits for others: heartbeats, acknowledgements, the next try.
+//! The clock for the leader's timeouts: heartbeats, acknowledgements and retries.
 //!
-//! Invariant: it runs on evenly when somebody sets the machine's clock, and stands still while this process does: nobody is given
-//! up for a silence that this JobManager has slept through. What is written down bears the time of the machine's clock.
+//! Invariant: the clock is unaffected by changes to the system time, and it stops while this process is paused. A peer
+//! is therefore never declared lost because of a pause in the JobManager. Persisted timestamps use the system time
+//! instead.
 
 use std::time::Duration;
 
@@ -10,30 +11,30 @@ use weir_types::time::Millis;
 
 use crate::cluster::metadata;
 
-/// A clock that is read once for everything that is done at a time.
+/// A monotonic clock that is read once per iteration of the event loop.
 #[derive(Debug)]
 pub(super) struct Clock {
     now: Millis,
-    /// When that was.
+    /// The instant that corresponds to `now`.
     read: Instant,
-    /// Whatever passes beyond this between two readings has passed while the process stood still.
+    /// The maximum advance between two readings. Any additional time is attributed to a pause of the process.
     step_max: Duration,
 }
 
 impl Clock {
-    /// Begins with the time of the machine's clock, as times of an earlier leader are compared with it. It will be read at least
-    /// every `interval_ms`, and a little later than that where the machine is busy.
+    /// Starts the clock at the system time, so that it is comparable with the times of earlier leaders. The caller must
+    /// read it at least every `interval_ms`; a small delay on a busy machine is tolerated.
     pub(super) fn start(interval_ms: u64) -> Self {
         let step_max = Duration::from_millis(interval_ms.saturating_add(interval_ms / 4));
         Self { now: metadata::now(), read: Instant::now(), step_max }
     }
 
-    /// The time at which it was read.
+    /// Returns the time of the last reading.
     pub(super) fn now(&self) -> Millis {
         self.now
     }
 
-    /// Reads it.
+    /// Advances the clock to the current instant.
     pub(super) fn read(&mut self) {
         self.read_at(Instant::now());
     }
@@ -46,16 +47,16 @@ impl Clock {
         }
         let passed_ms = instant.saturating_duration_since(self.read).as_millis() as u64;
         self.now = self.now.plus(passed_ms);
-        // What is left of a millisecond counts next time.
+        // Carry the sub-millisecond remainder over to the next reading.
         self.read += Duration::from_millis(passed_ms);
     }
 
-    /// When it will be this time.
+    /// Returns the instant at which this clock will reach `at`.
     pub(super) fn instant_of(&self, at: Millis) -> Instant {
         self.read + Duration::from_millis(at.since(self.now))
     }
 
-    /// What the machine's clock will say then.
+    /// Returns the system time at which this clock will reach `at`.
     pub(super) fn machine_time_of(&self, at: Millis) -> Millis {
         metadata::now().plus(at.since(self.now))
     }

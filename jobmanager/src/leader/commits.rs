@@ -1,8 +1,8 @@
-//! What the leader has committed: in the order in which it was asked for, and as much as there is at a time.
+//! Group commit for the leader's commands, which are committed in submission order.
 //!
-//! Invariant: one group of commands is under way. What comes meanwhile waits for its end and then goes together, so that
-//! commands of many clients share a round among the JobManagers and a sync of their disks, and a single one waits for
-//! nobody. What follows from a command is done in the order of the log, after all of its group is applied.
+//! Invariant: at most one group of commands is in flight. Commands that arrive in the meantime form the next group, so
+//! many clients share one Raft round and one fsync, while a lone command is proposed immediately. The follow-up actions
+//! of the commands run in log order, after the whole group has been applied.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
@@ -19,34 +19,36 @@ use weir_types::{Error, Result};
 use super::Then;
 use crate::cluster::metadata::{Machine, now};
 
-/// Commands of one group.
+/// The maximum number of commands in a group.
 const GROUP_MAX: usize = 512;
-/// Bytes of one group, beyond which no further command joins it.
+/// The size in bytes at which a group accepts no more commands.
 const GROUP_BYTES_MAX: usize = 4 << 20;
 
-/// Failures that are remembered to have been told; whoever asks for another one is told once more.
+/// The maximum number of requests that are remembered as having received their failure. A retry of any other failed
+/// request receives the failure again.
 const TOLD_MAX: usize = 4096;
 
 type UnderWay = Pin<Box<dyn Future<Output = Vec<LogResult<Bytes>>> + Send>>;
 
-/// The leader's commands, and what follows each.
+/// The queue of the leader's commands, each with its follow-up action.
 #[derive(Default)]
 pub(super) struct Commits {
     waiting: VecDeque<(Command, Then)>,
     under_way: Option<(UnderWay, VecDeque<Then>)>,
-    /// Of the last group: what nobody has looked at yet.
+    /// The results of the last group that have not been processed yet.
     done: VecDeque<(Then, LogResult<Bytes>)>,
-    /// Requests for snapshots that have failed, and whose askers know that: who asks again wants another try.
+    /// The failed snapshot requests whose clients have received the failure. Repeating such a request starts a new
+    /// attempt.
     told: BTreeSet<RequestId>,
 }
 
 impl Commits {
-    /// One more command, behind all others.
+    /// Appends a command to the queue.
     pub(super) fn push(&mut self, command: Command, then: Then) {
         self.waiting.push_back((command, then));
     }
 
-    /// Somebody has been told that a request has failed.
+    /// Records that the client of `request` has received its failure.
     pub(super) fn tell(&mut self, request: &RequestId) {
         self.told.insert(request.clone());
         if self.told.len() > TOLD_MAX {
@@ -54,23 +56,23 @@ impl Commits {
         }
     }
 
-    /// Whether that is so; from now on it is not.
+    /// Returns whether the client of `request` has received its failure, and clears that record.
     pub(super) fn forget_told(&mut self, request: &RequestId) -> bool {
         self.told.remove(request)
     }
 
-    /// What will follow the commands that have not come to their end.
+    /// Returns the follow-up actions of all commands whose results have not been processed.
     pub(super) fn open(&self) -> impl Iterator<Item = &Then> {
         let under_way = self.under_way.iter().flat_map(|(_, follow)| follow);
         self.done.iter().map(|(then, _)| then).chain(under_way).chain(self.waiting.iter().map(|(_, then)| then))
     }
 
-    /// Proposes what waits, unless a group is under way.
+    /// Proposes the queued commands, unless the previous group is still in flight or has unprocessed results.
     pub(super) fn start(&mut self, node: &Node<Machine>) {
         if self.waiting.is_empty() || self.under_way.is_some() || !self.done.is_empty() {
             return;
         }
-        // Those that go together bear one time.
+        // All commands of a group have the same timestamp.
         let now = now();
         if node.read(|machine| machine.0.clock.is_ahead_of(now)) {
             self.waiting.push_front((Command::ClocksSetBack, Then::Core(leader::Then::Nothing)));
@@ -91,10 +93,11 @@ impl Commits {
         self.under_way = Some((Box::pin(async move { node.propose_all(commands).await }), follow));
     }
 
-    /// The next command that has come to its end, in their order; never, if none is under way. Cancel safe.
+    /// Waits for the result of the next command, in submission order. Stays pending if no command is in flight. Cancel
+    /// safe.
     ///
     /// # Errors
-    /// If the log takes no commands of this leader any more.
+    /// Fails if the log no longer accepts commands from this leader.
     pub(super) async fn next(&mut self) -> Result<(Then, Reply)> {
         if self.done.is_empty() {
             let Some((group, _)) = &mut self.under_way else { return std::future::pending().await };
@@ -105,7 +108,7 @@ impl Commits {
         let Some((then, outcome)) = self.done.pop_front() else { return std::future::pending().await };
         match outcome {
             Ok(reply) => Ok((then, decode_reply(&reply))),
-            // Nothing is wrong with the log: whoever wanted that hears of it.
+            // An oversized command fails only its own request. The log itself is healthy.
             Err(error @ weir_replication::Error::TooLarge { .. }) => Ok((then, Err(error.into()))),
             Err(error) => Err(Error::from(error)),
         }

@@ -1,5 +1,6 @@
-//! Carries out what the core wants done: on the log, the store, storage and TaskManagers. What takes time runs beside the loop, and
-//! how it went comes back as an event.
+//! Executes the core's effects on the replicated log, the stream store, snapshot storage and the TaskManagers.
+//!
+//! Slow operations run in background tasks and report their results as events.
 
 use weir_coordination::checkpoint::{Contents, Event as Step};
 use weir_coordination::leader::{Draft, Effect, Event as Decide};
@@ -16,7 +17,7 @@ use crate::event::Event;
 use crate::snapshots::storage;
 use crate::tables::{output, sources};
 
-/// What the marker says of a snapshot that an earlier leader has left.
+/// The reason in the abort marker of a snapshot that a previous leader left unfinished.
 const LEFT: &str = "its JobManager ended";
 
 impl Leader {
@@ -63,7 +64,7 @@ impl Leader {
         }
     }
 
-    /// Begins what is done in the store, or wherever a job writes to.
+    /// Starts an effect on the stream store or on a job's external systems.
     fn begin(&self, effect: Effect) {
         let store = self.store.clone();
         match effect {
@@ -101,7 +102,8 @@ impl Leader {
                 Decide::Kept(entry.id)
             }),
             Effect::Sweep { entry, .. } => self.decide(async move {
-                // If its storage is not mounted, the collector finds it later: failures must not add up until then.
+                // If the storage is not mounted, the garbage collector removes the files later. Failed snapshots must
+                // not accumulate in the meantime.
                 let result = storage::remove(&entry).await;
                 Decide::Swept { snapshot: entry.id, result }
             }),
@@ -109,7 +111,7 @@ impl Leader {
         }
     }
 
-    /// Begins what is done in the directories of snapshots: it counts only while these are there.
+    /// Starts an effect on snapshot directories. Its result is valid only if the snapshot root is available.
     fn begin_below_roots(&self, effect: Effect) {
         let store = self.store.clone();
         let roots = self.roots();
@@ -120,7 +122,8 @@ impl Leader {
             }),
             Effect::StartGroups { record, snapshot, directory, deadline, superseded } => self.decide(async move {
                 let started = async {
-                    // Before anybody writes: what nobody could publish would only fill a disk.
+                    // Check before any subtask writes, because a snapshot that cannot be published would only waste
+                    // disk space.
                     roots.check_usable(&directory).await?;
                     sources::start_groups(&store, &record, &snapshot, deadline, &superseded).await
                 };
@@ -138,7 +141,7 @@ impl Leader {
             }),
             Effect::Remove(entry, record) => self.decide(async move {
                 let removed = async {
-                    // A failed attempt's directory may be somebody else's: it has none of its own.
+                    // A failed snapshot does not own its directory, which may belong to another snapshot.
                     if entry.failure.is_none() {
                         roots.within(&entry.directory, storage::remove(&entry)).await?;
                     }
@@ -167,7 +170,7 @@ impl Leader {
         }
     }
 
-    /// Begins what nobody waits for: the collector finds what it leaves.
+    /// Starts a fire-and-forget effect. The garbage collector cleans up anything that it leaves.
     fn let_go(&self, effect: Effect) {
         let store = self.store.clone();
         let garbage = self.garbage.clone();
@@ -190,7 +193,7 @@ impl Leader {
         });
     }
 
-    /// Runs work beside the loop, of which the core is told how it went.
+    /// Runs `work` in a background task and passes the resulting event to the core.
     fn decide(&self, work: impl Future<Output = Decide> + Send + 'static) {
         self.work(async move { Event::Core(work.await) });
     }
@@ -211,7 +214,7 @@ impl Leader {
         });
     }
 
-    /// A manifest is ready; it waits here until its bytes are charged.
+    /// Holds a drafted manifest until its size has been charged to the quotas, and notifies the core.
     pub(super) fn on_drafted(&mut self, job: JobId, snapshot: SnapshotId, draft: Result<(Draft, Box<Manifest>)>) {
         let draft = draft.map(|(draft, manifest)| {
             self.drafts.insert(snapshot.clone(), *manifest);
@@ -227,7 +230,8 @@ impl Leader {
         self.decide(async move {
             let ready = async {
                 roots.check_usable(&directory).await?;
-                // Before the directory gets its mark: if it is the wrong one, the right one would lack it.
+                // Check before the root gets its marker. If the wrong directory were marked, the right one would lack
+                // the marker.
                 storage::check_written(&directory, &manifest, &placements).await?;
                 roots.take_into_use(&node, &directory).await
             };

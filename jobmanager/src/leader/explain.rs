@@ -1,4 +1,4 @@
-//! Explaining a snapshot: what the leader knows of it; the rest is done beside its loop.
+//! Collects the leader's information for a snapshot explanation. A background task does the remaining work.
 
 use weir_proto::pb::client::v1 as pb;
 use weir_types::Error;
@@ -14,13 +14,14 @@ impl Leader {
             Ok(subject) => subject,
             Err(error) => return answer(to, Err(error)),
         };
-        // Whoever is asked may take its time, and nobody but the client waits for it.
+        // Nodes can be slow to respond, and only the client should wait for them.
         tokio::spawn(async move { answer(to, explain::explain(subject).await) });
     }
 
     fn subject(&self, snapshot: &str, namespace: Option<&str>) -> Result<Subject, Error> {
         let found = self.state(|state| state.find_snapshot(snapshot, namespace).cloned());
-        // One that is gone may still be remembered by who had to do with it; only its id can name it.
+        // A snapshot that is no longer in the catalogue may still be in the nodes' logs, but can be found there only by
+        // its id.
         let id = match &found {
             Ok(entry) => entry.id.clone(),
             Err(error) => SnapshotId::new(snapshot).map_err(|_| error.clone())?,
@@ -42,7 +43,8 @@ impl Leader {
         })
     }
 
-    /// Where the newest attempts ran, as the metadata says: what ran before this process is explained as well.
+    /// Loads the placements of each job's latest attempt from the metadata, so that snapshots from before this leader
+    /// can be explained too.
     pub(super) fn remember_hosts(&mut self) {
         let placed: Vec<_> = self.state(|state| {
             state.jobs.values().map(|job| (job.submitted_at, job.id.clone(), job.placements.clone())).collect()

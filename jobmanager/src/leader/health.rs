@@ -1,4 +1,4 @@
-//! The health of jobs' checkpoints, as clients and metrics show it.
+//! Reports the checkpoint health of jobs to clients and as metrics.
 
 use weir_coordination::metadata::{CheckpointHealth, CheckpointProblem, JobRecord, State};
 use weir_proto::pb::client::v1 as pb;
@@ -8,10 +8,10 @@ use weir_service::metrics::{TransientGauge, set_transient_gauges};
 use super::Leader;
 use crate::cluster::metadata;
 
-/// How often the metrics of jobs are brought up to date, at most.
+/// The minimum interval between updates of the job metrics.
 pub(super) const PUBLISH_INTERVAL_MS: u64 = 1_000;
 
-/// The health of a job for clients; `None` if it has ended.
+/// Returns a job's checkpoint health for clients, or `None` if the job has ended.
 pub(super) fn health_view(state: &State, job: &JobRecord) -> Option<pb::CheckpointHealth> {
     let now = metadata::now();
     let CheckpointHealth { last_completed, consecutive_failures, problem } = state.checkpoint_health(job, now)?;
@@ -30,7 +30,7 @@ pub(super) fn health_view(state: &State, job: &JobRecord) -> Option<pb::Checkpoi
 }
 
 impl Leader {
-    /// Replaces the metrics of single jobs, so that those of ended jobs disappear.
+    /// Replaces all per-job metrics, which removes those of ended jobs.
     pub(super) fn publish_health(&self) {
         let now = metadata::now();
         let mut gauges = Vec::new();

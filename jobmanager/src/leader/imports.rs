@@ -1,6 +1,7 @@
-//! Imports as clients ask for them: a savepoint of another cluster is looked at here, and copied when the core says so.
+//! Handles requests to import a savepoint from another cluster. The savepoint is validated first, and is copied once
+//! the core has admitted it.
 //!
-//! Invariant: whatever it is doing, an import ends at its deadline or when it is cancelled, at the next block.
+//! Invariant: in every phase, an import stops at the next block after its deadline or cancellation.
 
 use weir_coordination::checkpoint::{Event as Step, Trigger, short, snapshot_id};
 use weir_coordination::leader::Event as Decide;
@@ -18,18 +19,18 @@ use crate::event::{Answer, Event};
 use crate::snapshots::import::{self, Examined};
 use crate::snapshots::stoppable::Stopper;
 
-/// Imports at the same time; each has a thread that reads and writes.
+/// The maximum number of concurrent imports. Each uses one I/O thread.
 const AT_ONCE_MAX: usize = 4;
-/// How long an import may take whose user sets no limit.
+/// The default timeout of an import.
 const TIMEOUT_MS: u64 = 3_600_000;
 
-/// A savepoint that is looked at before it is imported.
+/// The validation of a savepoint before its import.
 #[derive(Debug)]
 pub(super) struct Examination {
     directory: String,
-    /// When the import is given up.
+    /// The time at which the import is aborted.
     deadline: Millis,
-    /// Ends the reading.
+    /// Cancels the validation.
     stopper: Stopper,
 }
 
@@ -126,7 +127,7 @@ impl Leader {
         });
     }
 
-    /// Ends the examinations whose time is up.
+    /// Aborts the validations whose deadline has passed.
     pub(super) fn expire_examinations(&self, now: Millis) {
         for Examination { directory, deadline, stopper } in self.examining.values() {
             if *deadline <= now && !stopper.is_stopped() {
@@ -136,13 +137,14 @@ impl Leader {
         }
     }
 
-    /// When the next examination has to end.
+    /// Returns the earliest deadline of the running validations.
     pub(super) fn next_examination_deadline(&self) -> Option<Millis> {
         let under_way = self.examining.values().filter(|examination| !examination.stopper.is_stopped());
         under_way.map(|examination| examination.deadline).min()
     }
 
-    /// Gives up an import that is still being looked at, and has no id yet; says whether there is one of this directory.
+    /// Cancels the imports of `directory` that are still being validated and therefore have no snapshot id. Returns
+    /// whether there were any.
     pub(super) fn cancel_examination(&mut self, directory: &str) -> bool {
         let directory = location::path(directory).unwrap_or(directory).trim_end_matches('/');
         let mut found = false;
@@ -156,7 +158,7 @@ impl Leader {
     }
 }
 
-/// Who wants an import, and of which directory.
+/// Validates an import request, and returns its request id and directory.
 fn check(request: &pb::ImportSnapshotRequest) -> Result<(RequestId, String)> {
     let pb::ImportSnapshotRequest {
         request_id: id,

@@ -1,4 +1,4 @@
-//! Clients' requests: submitting, cancelling, stopping, snapshots on demand, deletion.
+//! Dispatches client requests, and handles those that submit, cancel or stop a job or trigger a snapshot.
 
 use tokio::sync::watch;
 use weir_coordination::checkpoint::{self, Trigger};
@@ -17,15 +17,15 @@ use crate::access::{self, AccessScope};
 use crate::event::{Answer, Event, RefusedRestore, Request};
 use crate::planning;
 
-/// Scripts that may be planned at the same time; planning needs memory.
+/// The maximum number of scripts that are planned concurrently, which bounds the planner's memory.
 const PLANNING_MAX: usize = 16;
 
-/// A script that is on its way to be a job.
+/// A submission that is being planned or committed.
 #[derive(Debug, Default)]
 pub(super) struct Submission {
-    /// Those who have asked for the same as somebody before them.
+    /// The response channels of duplicate requests with the same request id.
     waiting: Vec<Answer<pb::SubmitReply>>,
-    /// What the planner has to say to all of them.
+    /// The planner's warnings, which every response includes.
     warnings: Vec<String>,
 }
 
@@ -75,13 +75,13 @@ impl Leader {
         }
     }
 
-    /// The job that a user means; a name means one of the namespace, if one is given.
+    /// Resolves a user-supplied job id or name. A name is resolved in `namespace`, if one is given.
     pub(super) fn find_job(&self, text: &str, namespace: Option<&str>) -> Result<JobId> {
         self.state(|state| state.find_job(text, namespace).map(|job| job.id.clone()))
     }
 
-    /// The job that a request is about, in the live state if it goes on: its submission may be in the log while this leader is
-    /// still to be told.
+    /// Resolves the job of a request and ensures that the core knows about it. The submission can be in the log before
+    /// this leader has processed its commit.
     pub(super) fn wanted(&mut self, request: &pb::JobRequest) -> Result<JobId> {
         let job = self.find_job(&request.job, request.namespace.as_deref())?;
         let is_new = |state: &State| state.jobs.get(&job).is_some_and(|record| record.state == JobState::Created);
@@ -166,7 +166,8 @@ impl Leader {
         let mut result = reply.and_then(|applied| self.submitted_view(applied.job.as_ref()));
         result = result.map(|reply| pb::SubmitReply { warnings, ..reply });
         self.answer_waiting();
-        // The log answers for what it has refused, but knows nothing of what it has not even taken.
+        // The log records a reply for a rejected command, but not for one that was too large to propose. Respond to the
+        // duplicates of such a request here.
         if let Some(submission) = self.planning.remove(request) {
             result = result.map_err(too_large);
             submission.waiting.into_iter().for_each(|to| answer(to, result.clone()));
@@ -183,8 +184,8 @@ impl Leader {
         self.tell(Decide::Submitted(job.clone()));
     }
 
-    /// Answers those who have asked for the same as somebody before them, each with what the log says of their own request:
-    /// several may have come to their end together.
+    /// Responds to duplicate submissions whose result is in the log. Each gets the reply for its own request id,
+    /// because one group can commit several submissions.
     fn answer_waiting(&mut self) {
         let known: Vec<RequestId> = self
             .state(|state| self.planning.keys().filter(|request| state.requests.contains(request)).cloned().collect());
@@ -199,7 +200,7 @@ impl Leader {
         }
     }
 
-    /// Something of a job has changed: whoever watches it looks again, and whoever waits for this is answered.
+    /// Notifies a changed job's watchers, and responds to the requests that were waiting for the change.
     pub(super) fn on_job_changed(&mut self, job: &JobId) {
         if let Some(changed) = self.watches.get(job) {
             changed.send_modify(|changes| *changes += 1);
@@ -211,11 +212,12 @@ impl Leader {
     }
 
     fn watch(&mut self, job: JobId) -> (JobId, watch::Receiver<u64>) {
-        // Of one whose output has yet to be committed, nothing else need go on here.
+        // Check the replicated state too, because a job that only awaits the commit of its output may have no
+        // coordinator.
         let is_over = self.core.snapshots_of(&job).is_none()
             && self.state(|state| state.jobs.get(&job).is_none_or(|record| record.state.is_terminal()));
         let changed = if is_over {
-            // A job that has ended changes no more: its receiver says so at once.
+            // An ended job never changes, so return a receiver that is already closed.
             watch::channel(0).1
         } else {
             self.watches.entry(job.clone()).or_insert_with(|| watch::channel(0).0).subscribe()
@@ -223,7 +225,7 @@ impl Leader {
         (job, changed)
     }
 
-    /// Whether a job has no attempt that is known to run, but is to have one.
+    /// Returns whether a job is expected to run but has no attempt that is known to be running.
     fn is_about_to_run(&self, job: &JobId) -> bool {
         let goes_on = matches!(
             self.job_state(job),
@@ -251,7 +253,8 @@ impl Leader {
         }
     }
 
-    /// Answers whoever has cancelled a job, once the log says so: the next leader ends it then, if this one does not.
+    /// Responds to a job's cancel requests once the log has the outcome. From then on, the next leader completes the
+    /// cancellation if this one fails.
     pub(super) fn answer_cancels(&mut self, job: &JobId) {
         let Some(known) = self.state(|state| state.jobs.get(job).and_then(cancellation)) else { return };
         for to in self.cancels.remove(job).unwrap_or_default() {
@@ -305,7 +308,7 @@ impl Leader {
                     .with_hint("`weir cancel` ends it; there is nothing to save.");
             return answer(to, Err(error));
         }
-        // A job that is about to run stops when its turn has come, see `Core::reserve`.
+        // For a job that is about to run, the stop begins when its savepoint is reserved. See `Core::reserve`.
         if matches!(trigger, Trigger::Stop(_)) && !self.is_about_to_run(&job) {
             if self.job_state(&job) != Some(JobState::Running) {
                 let state = self.job_state(&job).map(JobState::as_str).unwrap_or_default();
@@ -326,7 +329,8 @@ impl Leader {
         }
     }
 
-    /// A retry of what was asked for before finds it again, unless it has failed; otherwise whom to answer comes back.
+    /// Attaches a retry to the original snapshot request, or responds with its result. Returns `to` if the request must
+    /// be executed, because it is new or retries a reported failure.
     pub(super) fn find_again(&mut self, id: &RequestId, to: Answer<pb::Snapshot>) -> Option<Answer<pb::Snapshot>> {
         if let Some(waiting) = self.waiters.get_mut(id) {
             waiting.push(to);
@@ -375,8 +379,8 @@ impl Leader {
         Ok((job, checkpoint::Request { id, kind, trigger, directory, timeout_ms, owner, annotations, evict }))
     }
 
-    /// A savepoint lies where its user says, but not where checkpoints come and go by themselves. The catalogue has the path
-    /// of what is given as a URL.
+    /// Validates a user-supplied savepoint directory and returns it as a path, also if it was given as a URL. It must
+    /// be outside the checkpoint root, where files are deleted automatically.
     fn savepoint_directory(&self, given: &str) -> Result<String> {
         let directory = location::path(given)?;
         let path = std::path::Path::new(directory);
@@ -395,7 +399,7 @@ impl Leader {
     }
 }
 
-/// What both kinds of snapshot requests have in common.
+/// The parameters that trigger and stop requests have in common.
 struct Wanted {
     job: pb::JobRequest,
     directory: Option<String>,
@@ -405,19 +409,19 @@ struct Wanted {
     evict: bool,
 }
 
-/// A client's request id; one that sends none gets a fresh one, and cannot retry.
+/// Parses a client's request id. An empty id is replaced by a random one, so that client cannot retry idempotently.
 pub(super) fn request_id(text: &str) -> Result<RequestId> {
     if text.is_empty() { RequestId::new(uuid::Uuid::new_v4().simple().to_string()) } else { RequestId::new(text) }
 }
 
-/// The log does not take the command that would create a job.
+/// Returns the error for a job whose creation command exceeds the log's size limit.
 fn too_large(error: Error) -> Error {
     Error::invalid("the job is too large")
         .with_detail(format!("{}: its script, its graph, and every file and partition that it reads", error.message))
         .with_hint("Split its statements or its input across several jobs.")
 }
 
-/// What the log says about the cancellation of a job; none: nothing yet.
+/// Returns the result of a cancel request according to the replicated state, or `None` if it is not decided yet.
 fn cancellation(job: &JobRecord) -> Option<Result<()>> {
     let refused = |what: String| Err(Error::new(Code::FailedPrecondition, what));
     let ends_as = job.output.ending.and_then(|change| job.state.next(change));

@@ -1,13 +1,16 @@
-//! The leader: one loop that takes events one by one, lets the core decide about them, and carries out what that says.
+//! The leader's event loop, which passes events to the core one at a time and executes the resulting effects.
 //!
-//! Everything that is decided about jobs, snapshots and TaskManagers is in [`weir_coordination::leader`]. Here is what surrounds
-//! it: the log, the store, storage, connections, and the clients with their requests and answers.
+//! The core, [`weir_coordination::leader`], makes all decisions about jobs, snapshots and TaskManagers. This module
+//! does the I/O: the replicated log, the stream store, snapshot storage, connections and client requests.
 //!
-//! Invariants: the loop never waits for a peer, a disk or a planner: work runs in tasks that report back as events.
-//! Commands are committed in the order in which they were asked for: all that have come while the last ones were being
-//! committed go together, so that they share a sync of the disks. Nothing that must survive is shown or acted on before its
-//! commit. The replicated state may be ahead of what this leader has been told: by the rest of a group whose first command is
-//! being looked at, and by a whole group that was applied a moment ago. What follows from a command goes by its reply.
+//! Invariants:
+//!
+//! - The loop never waits for a peer, a disk or the planner. Such work runs in tasks that report back with events.
+//! - Commands are committed in submission order. Those that arrive during a commit form the next group and share an
+//!   fsync.
+//! - State that must survive a failure is neither exposed nor acted on before it is committed.
+//! - The replicated state can be ahead of the commits that the loop has processed, by the rest of the current group or
+//!   by a whole group that was just applied. A follow-up action must therefore rely on its command's reply.
 
 mod catalogue;
 mod clock;
@@ -64,28 +67,28 @@ use jobs::Submission;
 use sessions::Session;
 use verifying::Verifying;
 
-/// What follows a commit.
+/// The action to take after a command has been committed.
 enum Then {
-    /// Whatever the core says.
+    /// Passes the result to the core.
     Core(leader::Then),
-    /// The job is known: schedule it, and answer.
+    /// Schedules the new job and responds to its submission.
     Submitted(RequestId, JobId, Vec<String>, Answer<pb::SubmitReply>),
-    /// The snapshot can no longer be referred to: answer, and remove it.
+    /// Removes a snapshot that is now marked for deletion and can no longer be referenced, and responds.
     Marked(SnapshotId, Answer<pb::DeleteSnapshotReply>),
-    /// People say something else about the snapshot.
+    /// Responds with the snapshot after its annotations have changed.
     Annotated(SnapshotId, Answer<pb::Snapshot>),
     PolicySet(RequestId, QuotaLevel, Answer<pb::Policy>),
-    /// The policy of a level, as it was, is gone.
+    /// Responds with the policy that was removed from a level.
     PolicyRemoved(RequestId, QuotaLevel, Box<pb::Policy>, Answer<pb::Policy>),
-    /// The limits of a level are set.
+    /// Responds after the limits of a level have been set.
     QuotaSet(RequestId, QuotaLevel, Answer<pb::SetQuotaReply>),
     /// The job no longer waits for its sinks, and is cancelled next.
     Detached(JobId, Answer<pb::JobDetail>),
-    /// Nothing but that somebody is told.
+    /// Only responds to the client.
     Done(Answer<()>),
 }
 
-/// A JobManager that leads; see the module's documentation.
+/// The state of a JobManager's event loop during one term as leader.
 pub(crate) struct Leader {
     config: Config,
     checkpoint_root: String,
@@ -97,52 +100,52 @@ pub(crate) struct Leader {
     planner: Planner,
     authorizer: Authorizer,
     events: mpsc::Sender<Event>,
-    /// Requested when another JobManager leads, or this one ends: work in progress is given up.
+    /// Requested when this JobManager is deposed or shuts down. It cancels the background work.
     leadership: Shutdown,
     commits: Commits,
     clock: Clock,
     core: Core,
-    /// What the core has still to be told, and whether it is being told something.
+    /// The events that are waiting for the core. `is_telling` is set while they are being processed.
     untold: VecDeque<leader::Event>,
     is_telling: bool,
     sessions: BTreeMap<TaskManagerId, Session>,
     sessions_opened: u64,
-    /// Whether the store does not answer.
+    /// Whether the stream store is unreachable.
     store_is_away: Arc<AtomicBool>,
-    /// Manifests that wait until their bytes are charged.
+    /// The manifests that are waiting for their size to be charged to the quotas.
     drafts: BTreeMap<SnapshotId, Manifest>,
-    /// Who watches each job.
+    /// The change notifier for each watched job.
     watches: BTreeMap<JobId, watch::Sender<u64>>,
-    /// Submissions that are being planned, and who waits for each snapshot that was asked for.
+    /// The submissions that are being planned. `waiters` has the clients that are waiting for each requested snapshot.
     planning: BTreeMap<RequestId, Submission>,
     waiters: BTreeMap<RequestId, Vec<Answer<pb::Snapshot>>>,
     /// Requests whose savepoint is durable, and that wait for its commit or for the end of the stopped job.
     awaited_snapshots: BTreeMap<JobId, Vec<AwaitedSnapshot>>,
-    /// Who waits until it is in the log that a job is cancelled.
+    /// The clients that are waiting for a job's cancellation to be committed.
     cancels: BTreeMap<JobId, Vec<Answer<pb::JobDetail>>>,
-    /// Who waits for each rescale.
+    /// The clients that are waiting for each rescale.
     rescales: BTreeMap<RequestId, Vec<Answer<pb::RescaleJobReply>>>,
-    /// Restores that are not possible, of which that is still to be said, and how many there were.
+    /// The rejected restores that still need a response. `restores_refused` counts all rejected restores.
     refused_restores: BTreeMap<RestoreId, RefusedRestore>,
     restores_refused: u64,
-    /// Savepoints of other clusters that are being looked at, and what ends the copying of those that are admitted.
+    /// The imports that are being validated. `copying` has the cancellation handles of the admitted imports.
     examining: BTreeMap<RequestId, Examination>,
     copying: BTreeMap<SnapshotId, Stopper>,
-    /// Who waits for the first try to remove each snapshot, and what they will be told.
+    /// The clients that are waiting for the first attempt to remove each snapshot, with their prepared responses.
     deletions: BTreeMap<SnapshotId, Vec<(Answer<pb::DeleteSnapshotReply>, pb::DeleteSnapshotReply)>>,
-    /// Notified when something was ended that may have left garbage.
+    /// Wakes the garbage collector after an operation that may have left garbage.
     garbage: Arc<Notify>,
-    /// Where attempts ran.
+    /// The TaskManagers on which attempts have run.
     hosts: Hosts,
-    /// Who waits for the verification of which snapshot.
+    /// The running verifications, with their waiting clients.
     verifying: BTreeMap<SnapshotId, Verifying>,
 }
 
 impl Leader {
-    /// Leads until `shutdown` is requested or the log fails.
+    /// Runs the event loop until `shutdown` is requested or the log fails.
     ///
     /// # Errors
-    /// If the log fails: somebody else has to lead, or nobody can.
+    /// Fails if the log stops accepting commands, in which case this JobManager cannot remain the leader.
     pub(crate) async fn lead(mut self, mut inbox: mpsc::Receiver<Event>, shutdown: Shutdown) -> Result<()> {
         tracing::info!(cluster = %self.cluster, term = %self.term, jobs = self.core.jobs().count(), "leading");
         let mut health_due = self.clock.now();
@@ -180,7 +183,7 @@ impl Leader {
         Ok(())
     }
 
-    /// What cleans up behind this leader and its predecessors.
+    /// Returns the garbage collector, which cleans up after this leader and its predecessors.
     pub(crate) fn collector(&self) -> Collector {
         Collector {
             cluster: self.cluster.clone(),
@@ -192,7 +195,7 @@ impl Leader {
         }
     }
 
-    /// What looks for pins that somebody has broken.
+    /// Returns the task that watches for broken stream pins.
     pub(crate) fn pin_watch(&self) -> PinWatch {
         PinWatch {
             store: self.store.clone(),
@@ -220,7 +223,8 @@ impl Leader {
         }
     }
 
-    /// Lets the core decide about an event, and does what it says. What comes up meanwhile is next.
+    /// Passes an event to the core and executes the resulting effects. Events that these effects raise are queued and
+    /// processed next.
     fn tell(&mut self, event: leader::Event) {
         self.untold.push_back(event);
         if std::mem::replace(&mut self.is_telling, true) {
@@ -247,12 +251,12 @@ impl Leader {
         self.state(|state| state.snapshots.get(snapshot).cloned())
     }
 
-    /// Where snapshots are, as far as the log knows by now.
+    /// Returns the snapshot roots according to the current replicated state.
     fn roots(&self) -> Roots {
         self.state(|state| Roots::of(state, [&self.checkpoint_root, &self.savepoint_root]))
     }
 
-    /// Commits a command after those that were asked for before.
+    /// Queues a command to be committed after all earlier ones.
     fn commit(&mut self, command: Command, then: Then) {
         self.commits.push(command, then);
     }
@@ -283,7 +287,8 @@ impl Leader {
         }
     }
 
-    /// Runs work beside the loop; what it returns comes back as an event, if there is anything to say.
+    /// Runs `work` in a background task until it completes or leadership ends. Its result, if any, is sent to the loop
+    /// as an event.
     fn work<E: Into<Option<Event>> + Send>(&self, work: impl Future<Output = E> + Send + 'static) {
         let events = self.events.clone();
         let leadership = self.leadership.clone();
@@ -293,13 +298,13 @@ impl Leader {
                 () = leadership.requested() => return,
             };
             let Some(event) = event else { return };
-            // Without a leader there is nobody to tell: its successor finds out by itself.
+            // Sending fails only if the leader has stopped. Its successor discovers the outcome independently.
             let _gone = events.send(event).await;
         });
     }
 }
 
-/// Answers a request; a client that has gone away aborts nothing.
+/// Responds to a request. A disconnected client is ignored and does not abort the operation.
 fn answer<T>(to: oneshot::Sender<Result<T>>, result: Result<T>) {
     let _gone = to.send(result);
 }

@@ -1,4 +1,4 @@
-//! Retention policies as clients set and see them.
+//! Handles client requests to set, remove and list retention policies.
 
 use weir_coordination::leader::Event as Decide;
 use weir_coordination::metadata::{Command, PolicyRecord, Reply};
@@ -39,7 +39,7 @@ impl Leader {
         }
     }
 
-    /// What a policy would say, and what it would delete at once.
+    /// Performs a dry run: returns the policy and the savepoints that it would delete immediately.
     fn try_policy(&self, request: pb::SetPolicyRequest) -> Result<pb::Policy> {
         let level = self.state(|state| state.find_level(&request.level))?;
         let set_by = request.owner.clone();
@@ -77,7 +77,8 @@ impl Leader {
         }
     }
 
-    /// The policy that is to be removed. A retry comes when it is about to be gone, or gone: then little is known of it any more.
+    /// Returns the policy to remove. For a retry, the removal may be in flight or already committed. In the latter
+    /// case, only the level is returned.
     fn removable(&self, id: &RequestId, level: &QuotaLevel) -> Result<pb::Policy> {
         let first_try = self.commits.open().find_map(|then| match then {
             Then::PolicyRemoved(by, _, policy, _) if by == id => Some(pb::Policy::clone(policy)),
@@ -92,8 +93,8 @@ impl Leader {
         }
     }
 
-    /// Refuses a change while another one of the same policy is being committed: both would be answered with what the last of them
-    /// has left. A retry is no other one.
+    /// Rejects a change while another change to the same policy is being committed, because both responses would show
+    /// the result of the later one. A retry of the same request is allowed.
     fn reject_concurrent_change(&self, id: &RequestId, level: &QuotaLevel) -> Result<()> {
         let changes = |then: &Then| match then {
             Then::PolicySet(by, other, _) | Then::PolicyRemoved(by, other, ..) => other == level && by != id,

@@ -1,4 +1,4 @@
-//! What is read and asked for before an attempt can be deployed: its snapshot's manifest, and its sources.
+//! Prepares the deployment of an attempt: reads its snapshot's manifest, and checks and assigns its sources.
 
 use std::collections::BTreeSet;
 
@@ -16,20 +16,20 @@ use crate::snapshots::roots::Roots;
 use crate::snapshots::storage;
 use crate::tables::{extents, sources};
 
-/// What the snapshot holds that an attempt starts from.
+/// Reads the operator snapshots from the manifest of the attempt's recovery point.
 pub(super) async fn read_snapshot(
     store: &StoreClient,
     roots: &Roots,
     record: &JobRecord,
     point: RecoveryPoint,
 ) -> Result<Vec<OperatorSnapshot>, Unprepared> {
-    // Asked first: a job that waits for it looks once a second, and its manifest may be large.
+    // Check the store first. A job that is waiting for it retries every second, and the manifest can be large.
     own_store(store, record).await?;
     let directory = point.directory.clone();
     Ok(roots.within(&directory, storage::read_named(point)).await?.operators)
 }
 
-/// Looks whether the sources hold what a snapshot goes on from, and gives their splits to the readers of an attempt.
+/// Checks that the sources still contain the restored positions, and assigns their splits to the attempt's readers.
 pub(super) async fn ready_sources(
     store: &StoreClient,
     record: &JobRecord,
@@ -50,10 +50,12 @@ pub(super) async fn ready_sources(
     Ok(sources::assign_groups(store, record, attempt, splits, pins_start, retained).await?)
 }
 
-/// The store of a job, which has answered if an attempt cannot begin without it.
+/// Returns a client that is bound to the job's store. If an attempt cannot start without the store, also checks that it
+/// responds.
 async fn own_store(store: &StoreClient, record: &JobRecord) -> Result<StoreClient> {
     let store = store.only(record.store.as_ref())?;
-    // Groups are assigned there, and prepared output is settled. Other sinks, and lookups, wait for it by themselves.
+    // Assigning reader groups and resolving prepared output need the store now. Other sinks and lookups wait for it
+    // themselves.
     let settled_there = |sink: &CommittedSink| sink.table.kind.descriptor().in_store;
     let has_group = record.sources.iter().any(|source| source.group.is_some());
     if has_group || record.committed_sinks().iter().any(settled_there) {

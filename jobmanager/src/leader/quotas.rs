@@ -1,4 +1,4 @@
-//! Limits as clients set and see them.
+//! Handles client requests to set and list quotas.
 
 use weir_coordination::metadata::{Command, Reply, SnapshotEntry, Usage};
 use weir_proto::pb::client::v1 as pb;
@@ -10,7 +10,7 @@ use super::{Leader, Then, answer};
 use crate::cluster::metadata::now;
 use crate::event::Answer;
 
-/// Snapshots that are named as a level's consumers.
+/// The maximum number of snapshots that are listed as a level's consumers.
 const CONSUMERS_MAX: usize = 10;
 
 impl Leader {
@@ -27,7 +27,7 @@ impl Leader {
             Ok(id) => id,
             Err(error) => return answer(to, Err(error)),
         };
-        // Somebody who asks again for the same is answered as the first time.
+        // Reject concurrent changes of the same level, but allow a retry, which gets the original result.
         let being_set = |then: &Then| matches!(then, Then::QuotaSet(by, other, _) if *other == level && *by != id);
         if self.commits.open().any(being_set) {
             let error = Error::unavailable(format!("the limits of {level} are being changed by another request"));
@@ -43,7 +43,7 @@ impl Leader {
         answer(to, reply.map(|_| self.quota_reply(level, None)));
     }
 
-    /// What is set of a level after the change.
+    /// Returns the level and its explicitly set limits after applying `request`.
     fn changed_limits(&self, request: &pb::SetQuotaRequest) -> Result<(QuotaLevel, QuotaLimits)> {
         let level = self.state(|state| state.find_level(&request.level))?;
         if request.remove {
@@ -65,7 +65,7 @@ impl Leader {
         Ok((level, limits))
     }
 
-    /// A level as it is, or as it would be with other limits, and what of it is exceeded.
+    /// Builds a reply with a level's usage and exceeded limits. For a dry run, `limits` replaces the current limits.
     fn quota_reply(&self, level: &QuotaLevel, limits: Option<QuotaLimits>) -> pb::SetQuotaReply {
         self.state(|state| {
             let mut usage = state.usage(level);

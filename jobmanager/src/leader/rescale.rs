@@ -1,4 +1,4 @@
-//! Clients that want another parallelism for a job, and what they are told; the core decides.
+//! Forwards clients' rescale requests to the core and sends the responses.
 
 use weir_coordination::leader::{Event as Decide, Rescale, checkpoint_of};
 use weir_proto::pb::client::v1 as pb;
@@ -10,7 +10,7 @@ use super::{Leader, answer};
 use crate::event::Answer;
 
 impl Leader {
-    /// A user wants another parallelism.
+    /// Handles a request to change a job's parallelism.
     pub(super) fn rescale(&mut self, wanted: &pb::RescaleJobRequest, to: Answer<pb::RescaleJobReply>) {
         let rescale = match self.parse_rescale(wanted) {
             Ok(rescale) => rescale,
@@ -33,7 +33,7 @@ impl Leader {
         Ok(Rescale { request, job: self.wanted(&asked)?, to: Parallelism::new(*parallelism)?, tries_again: false })
     }
 
-    /// A rescale has come to its end: what the job had, and what it is to have.
+    /// Responds to a finished rescale request with the job's old and new parallelism.
     pub(super) fn answer_rescale(
         &mut self,
         request: &RequestId,

@@ -1,4 +1,5 @@
-//! Restores that clients want, or want to see the plan of; the core says what is known of them, and what keeps them from being possible.
+//! Handles client requests for restores and restore plans. The core resolves the snapshot and determines why a restore
+//! is rejected.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use crate::planning;
 use crate::snapshots::roots::Roots;
 
 impl Leader {
-    /// A request's restore with what is known of it; none if it wants none.
+    /// Resolves the snapshot from which a request restores. Returns `None` if the request has no restore.
     pub(super) fn restoring(&self, request: &pb::SubmitRequest) -> Result<Option<(Restoring, Roots)>> {
         let Some(from) = &request.restore_from else { return Ok(None) };
         let asked = Asked {
@@ -27,14 +28,14 @@ impl Leader {
         Ok(Some((restoring, self.roots())))
     }
 
-    /// Jobs that have ended: what they still held in the store is free.
+    /// Returns the jobs that have ended. A new job can take over their remaining resources in the store.
     pub(super) fn ended_jobs(&self) -> BTreeSet<JobId> {
         self.state(|state| {
             state.jobs.values().filter(|job| job.state.is_terminal()).map(|job| job.id.clone()).collect()
         })
     }
 
-    /// Answers with what a restore would do, and does nothing.
+    /// Responds with the restore plan without executing it.
     pub(super) fn plan_restore(
         &self,
         request: pb::SubmitRequest,
@@ -75,7 +76,7 @@ impl Leader {
         }
     }
 
-    /// A restore is not possible.
+    /// Reports an impossible restore to the core, which determines the error for the client.
     pub(super) fn refuse_restore(&mut self, snapshot: Option<SnapshotId>, why: Unprepared, refused: RefusedRestore) {
         self.restores_refused += 1;
         let restore = RestoreId(self.restores_refused);

@@ -1,4 +1,4 @@
-//! Connections to TaskManagers: who may register, and where messages go. Who is there, and who is lost, the core decides.
+//! Registers TaskManager sessions and routes messages to them. The core decides when a TaskManager is lost.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -13,14 +13,15 @@ use super::{Leader, answer};
 use crate::cluster::presence;
 use crate::event::{Answer, Event};
 
-/// Slots that a TaskManager may have, as many as one can be configured with: each is kept track of.
+/// The maximum number of slots per TaskManager, the same as in its configuration. It is bounded because each slot is
+/// tracked individually.
 const SLOTS_MAX: u32 = 1024;
 
 /// A registered TaskManager.
 pub(super) struct Session {
     id: SessionId,
     pub(super) registration: Registration,
-    /// The address that its connection came from.
+    /// The peer address of the TaskManager's connection.
     from: Option<IpAddr>,
     outbound: mpsc::Sender<ToTaskManager>,
 }
@@ -44,7 +45,7 @@ impl Leader {
         self.tell(Decide::Registered { registration, session: id });
     }
 
-    /// Refuses who cannot be one of this cluster's TaskManagers.
+    /// Rejects a registration with the wrong cluster, an invalid slot count, or an id that is in use.
     fn check_registration(&self, registration: &Registration) -> Result<()> {
         let Registration { cluster, task_manager, slots, data_address, .. } = registration;
         if cluster.as_ref().is_some_and(|cluster| *cluster != self.cluster) {
@@ -57,7 +58,8 @@ impl Leader {
             return Err(Error::invalid(format!("TaskManager {task_manager} registers with {slots} slots"))
                 .with_hint(format!("A TaskManager has between 1 and {SLOTS_MAX} slots.")));
         }
-        // One process keeps its address. Whoever took the other's place here would be thrown out by it in turn.
+        // A process keeps its address, so a different address means a second process with the same id. If it were
+        // accepted, the two would keep evicting each other.
         let other = self.sessions.get(task_manager).filter(|open| open.registration.data_address != *data_address);
         if let Some(other) = other.filter(|open| !open.outbound.is_closed()) {
             let theirs = &other.registration.data_address;
@@ -74,7 +76,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Ends a session, unless the TaskManager has another one by now. If it may come back, its process is watched meanwhile.
+    /// Ends a session, unless a newer one has replaced it. If the TaskManager may still reconnect, probes whether its
+    /// process has exited.
     pub(super) fn end_session(&mut self, task_manager: TaskManagerId, session: SessionId, is_lost: bool) {
         if self.sessions.get(&task_manager).is_none_or(|open| open.id != session) {
             return;
@@ -90,7 +93,7 @@ impl Leader {
         });
     }
 
-    /// Says something to a TaskManager. One that does not listen any more is away.
+    /// Sends a message to a TaskManager. Closes the session if its queue is full or closed.
     pub(super) fn send(&mut self, to: &TaskManagerId, session: SessionId, mut message: ToTaskManager) {
         let Some(open) = self.sessions.get(to).filter(|open| open.id == session) else { return };
         if let ToTaskManager::Deploy(deployment) = &mut message {
@@ -99,7 +102,7 @@ impl Leader {
             self.hosts.note(&deployment.job, &deployment.placements);
         }
         if open.outbound.try_send(message).is_err() {
-            // At once: it must not hear what comes after something that it has missed.
+            // End the session immediately, so that the TaskManager receives no messages after the one that it missed.
             self.end_session(to.clone(), session, false);
             let reason = "it no longer accepts messages".to_owned();
             self.tell(Decide::SessionClosed { task_manager: to.clone(), session, reason });

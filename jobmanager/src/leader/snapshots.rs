@@ -1,4 +1,4 @@
-//! Who has asked for a snapshot, or for its end, and what they are told.
+//! Responds to clients that have requested, cancelled or deleted a snapshot.
 
 use weir_coordination::checkpoint::Event as Step;
 use weir_coordination::leader::Event as Decide;
@@ -25,7 +25,7 @@ impl Leader {
         }
     }
 
-    /// Answers whoever has asked again for a snapshot that an earlier JobManager had left in flight.
+    /// Responds to retried requests for a snapshot that a previous leader left in flight, once the snapshot has ended.
     pub(super) fn answer_inherited_snapshot(&mut self, snapshot: &SnapshotId) {
         let under_way = |state| matches!(state, SnapshotState::Queued | SnapshotState::InProgress);
         if self.entry(snapshot).is_none_or(|entry| under_way(entry.state)) {
@@ -42,7 +42,7 @@ impl Leader {
         }
     }
 
-    /// Gives up a snapshot because a user wants that.
+    /// Cancels a queued or in-progress snapshot at a user's request.
     pub(super) fn cancel_snapshot(&mut self, wanted: &pb::SnapshotRequest) -> Result<pb::Snapshot> {
         let snapshot = &wanted.snapshot;
         let namespace = wanted.namespace.as_deref();
@@ -59,7 +59,7 @@ impl Leader {
         }
         let can = self.core.snapshots_of(&entry.job).is_some_and(|of| of.can_cancel(&entry.id));
         if !can && entry.origin.is_some() {
-            // An import that is ending already: whoever repeats the request hears the same.
+            // The import is already ending. Succeed, so that a repeated request gets the same response.
             return self.snapshot_view(&entry.id);
         }
         if !can {
@@ -72,12 +72,12 @@ impl Leader {
         self.snapshot_view(&entry.id)
     }
 
-    /// What has become of a request for a snapshot.
+    /// Returns the progress of a snapshot request.
     pub(super) fn request_view(&self, request: &str) -> Result<pb::SnapshotProgress> {
         let id = RequestId::new(request)?;
         let waiting = self.core.jobs().find_map(|(_, snapshots)| {
             let before = snapshots.waiting().position(|wants| wants.id == id)?;
-            // The snapshot in flight goes before all that wait.
+            // The snapshot in flight is ahead of all waiting requests.
             let ahead = before + usize::from(snapshots.in_flight().is_some());
             Some(pb::SnapshotProgress { ahead: ahead as u32, job_starts: !snapshots.runs(), snapshot: None })
         });
@@ -96,7 +96,7 @@ impl Leader {
         }
     }
 
-    /// Answers who wanted the snapshot gone.
+    /// Responds to the clients that requested the snapshot's deletion.
     pub(super) fn answer_deletion(&mut self, snapshot: &SnapshotId) {
         for (to, reply) in self.deletions.remove(snapshot).unwrap_or_default() {
             answer(to, Ok(reply));

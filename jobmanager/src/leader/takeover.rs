@@ -1,5 +1,5 @@
-//! Becoming the leader: the cluster has its id and rules, snapshots are where the configuration says, and the core takes over what
-//! an earlier leader has left.
+//! Initialises a new leader. It ensures that the cluster has an id and uses the current rules, follows moved snapshot
+//! roots, and lets the core resume the previous leader's work.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::planning::Planner;
 use crate::schedule;
 use crate::snapshots::{moved, storage};
 
-/// A job is idle when nothing has happened to it for so long: a lull between two bursts of rows changes nothing.
+/// The time without activity after which a job is idle. It is long enough to ignore pauses between bursts of rows.
 const IDLE_AFTER_MS: u64 = 60_000;
 
 impl Leader {
@@ -54,7 +54,7 @@ impl Leader {
             propose(&node, &Command::UseRules { rules: RULES }).await??;
         }
         moved::follow(&node, [&checkpoint_root, &savepoint_root]).await?;
-        // From its first command on, the store takes none of an earlier leader.
+        // After this leader's first command, the store rejects commands from earlier leaders.
         let store = store.leading(&cluster, term)?;
         if config.security.is_on() {
             if node.read(|machine| machine.0.access.job_key.is_none()) {
@@ -121,7 +121,8 @@ fn core_config(config: &Config, checkpoint_root: String, savepoint_root: String)
         heartbeat_timeout_ms: heartbeat.timeout_ms,
         scheduler: SchedulerConfig {
             cancel_timeout_ms: heartbeat.cancel_timeout_ms,
-            // One whose leader fell silent notices that after the timeout, and has to find this one then.
+            // A TaskManager detects the old leader's failure only after the heartbeat timeout, and then needs time to
+            // find this one.
             recovery_wait_ms: heartbeat.timeout_ms.saturating_add(2 * heartbeat.interval_ms),
             resource_wait_ms: config.scheduling.resource_wait_ms,
             resource_stabilization_ms: config.scheduling.resource_stabilization_ms,

@@ -1,5 +1,5 @@
-//! Clients that want a snapshot verified, and the report that they get: its files are read beside the loop, block by block. The core
-//! decides which one, and when what was found counts.
+//! Handles client requests to verify a snapshot. A background task reads the files block by block. The core decides
+//! which snapshot to verify and whether the result is valid.
 
 use weir_coordination::leader::{Event as Decide, Verdict};
 use weir_coordination::metadata::SnapshotEntry;
@@ -12,7 +12,7 @@ use super::{Leader, answer, catalogue};
 use crate::event::{Answer, Event};
 use crate::snapshots::storage;
 
-/// Who waits for the verification of a snapshot, and what it has found.
+/// The clients that are waiting for a snapshot's verification, and its report.
 #[derive(Debug, Default)]
 pub(super) struct Verifying {
     waiting: Vec<Answer<pb::VerifySnapshotReply>>,
@@ -31,7 +31,7 @@ impl Leader {
         self.tell(Decide::Verify(snapshot));
     }
 
-    /// Reads every byte of a snapshot.
+    /// Starts a background task that reads and verifies the whole snapshot.
     pub(super) fn read_all(&self, entry: SnapshotEntry) {
         let roots = self.roots();
         self.work(async move {
@@ -42,7 +42,7 @@ impl Leader {
         });
     }
 
-    /// Every byte was read. Without a manifest there is nothing to compare with: that is damage too.
+    /// Passes the result of a verification to the core. A missing manifest also counts as damage.
     pub(super) fn on_verified(&mut self, snapshot: SnapshotId, report: Result<Box<Report>>) {
         let found = match &report {
             Ok(report) => Ok(Verdict { findings: report.findings(), damage: report.first_damage().cloned() }),
@@ -53,7 +53,7 @@ impl Leader {
         self.tell(Decide::Verified { snapshot, found });
     }
 
-    /// Whoever waits is told what was found, or why that says nothing.
+    /// Sends the waiting clients the report, or the error that made the verification inconclusive.
     pub(super) fn answer_verification(&mut self, snapshot: &SnapshotId, result: Result<()>) {
         let Verifying { waiting, report } = self.verifying.remove(snapshot).unwrap_or_default();
         let directory = self.entry(snapshot).map(|entry| entry.directory).unwrap_or_default();

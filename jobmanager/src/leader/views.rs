@@ -1,4 +1,4 @@
-//! The cluster as clients see it.
+//! Builds the client representations of the cluster, its jobs and its snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -16,7 +16,7 @@ use weir_types::{Error, Result};
 use super::Leader;
 use super::health::health_view;
 
-/// Snapshots shown with a job.
+/// The number of recent snapshots in a job's details.
 const RECENT_SNAPSHOTS: usize = 10;
 
 impl Leader {
@@ -46,7 +46,7 @@ impl Leader {
         }
     }
 
-    /// The state of a job as it is being decided, which its record shows once that is committed.
+    /// Returns a job's state in the scheduler, which can be ahead of its committed record. Falls back to the record.
     pub(super) fn job_state(&self, job: &JobId) -> Option<JobState> {
         self.core.scheduler().state(job).or_else(|| self.state(|state| state.jobs.get(job).map(|record| record.state)))
     }
@@ -70,7 +70,7 @@ impl Leader {
             JobState::Finished | JobState::Stopped | JobState::Cancelled | JobState::Failed => ended,
         };
         let listed = |job: &JobRecord| {
-            // Who has asked a query has its rows, or its error.
+            // Hide ended queries, whose clients have already received the rows or the error.
             let is_past = job.state.is_terminal() && job.graph.is_query();
             !is_past
                 && (all || wanted(job.state))
@@ -82,7 +82,7 @@ impl Leader {
         pb::ListJobsReply { jobs }
     }
 
-    /// Why a job does not run, or does not get on.
+    /// Returns the reasons why a job is not running or not making progress.
     fn waiting_for(&self, record: &JobRecord) -> Vec<String> {
         if record.output.ending.is_some() {
             return vec![self.output_wait(record)];
@@ -101,7 +101,7 @@ impl Leader {
         waits
     }
 
-    /// Describes the settlement that a job waits for, with the error of the last try.
+    /// Describes the commit or abort that a job is waiting for, with the error of the last attempt.
     fn output_wait(&self, record: &JobRecord) -> String {
         let commits = record.output.pending.as_ref().is_some_and(|pending| pending.commit.is_some());
         let is_stopped = record.output.ending == Some(JobChange::EndStopped);
@@ -117,7 +117,7 @@ impl Leader {
         }
     }
 
-    /// A job with its health and with what it waits for.
+    /// Returns a job's summary, including its checkpoint health and its reasons for waiting.
     fn listed(&self, state: &State, record: &JobRecord) -> pb::JobSummary {
         pb::JobSummary {
             waiting_for: self.waiting_for(record),
@@ -194,7 +194,7 @@ impl Leader {
             for index in (0..chain.parallelism.get()).map(SubtaskIndex) {
                 let placement = placed.get(&(chain.id, index));
                 let id = SubtaskId { job: record.id.clone(), chain: chain.id, index, attempt: record.attempt };
-                // Counters of an earlier attempt say nothing about this one.
+                // Ignore the counters of earlier attempts.
                 let progress = counters
                     .and_then(|counters| counters.get(&(chain.id, index)))
                     .filter(|progress| progress.subtask.attempt == record.attempt);
@@ -248,7 +248,7 @@ impl Leader {
     }
 }
 
-/// The newest failures of a job, newest first.
+/// Returns a job's most recent failures, newest first.
 fn failures_view(record: &JobRecord, chains: &[pb::Chain]) -> Vec<pb::JobFailure> {
     let view = |failure: &JobFailure| {
         let chain = failure.subtask.and_then(|(id, _)| chains.iter().find(|chain| chain.id == id.0));
@@ -258,7 +258,8 @@ fn failures_view(record: &JobRecord, chains: &[pb::Chain]) -> Vec<pb::JobFailure
     record.failures.newest.iter().rev().map(view).collect()
 }
 
-/// State of the subtasks of a job that the scheduler has forgotten; what became of each one in a job that failed is in the logs.
+/// Returns the subtask state to show for a job that the scheduler no longer tracks. For a failed job, only the logs
+/// have the outcome of each subtask.
 fn ended_state(record: &JobRecord) -> &'static str {
     match record.state {
         JobState::Finished | JobState::Stopped => "FINISHED",

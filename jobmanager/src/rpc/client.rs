@@ -1,4 +1,5 @@
-//! The client API. A client that goes away aborts nothing: what it asked for is found again by its request id.
+//! The gRPC API for clients. A disconnect does not abort an operation, and the client can retrieve the result with the
+//! same request id.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -23,9 +24,9 @@ use crate::event::{Answer, Event, Request as Asked};
 use crate::handle::LeaderHandle;
 use crate::planning::Planner;
 
-/// Changes of a watched job within this time are shown as one.
+/// The period within which the changes of a watched job are coalesced into one update.
 const COALESCE: Duration = Duration::from_millis(50);
-/// A part of a listing ends behind the entry with which it has so many bytes.
+/// The target size of one part of a streamed listing. A part ends after the entry that reaches this size.
 const PART_BYTES: usize = 1 << 20;
 
 pub(super) struct Service {
@@ -38,7 +39,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Asks the leader for what the caller may have.
+    /// Authorises a request and forwards it to the leader.
     async fn ask<R: access::Request, T: Made>(
         &self,
         request: Request<R>,
@@ -48,7 +49,7 @@ impl Service {
         reply(self.authorizer.ask(&call_context, request, asked).await)
     }
 
-    /// The same for a script, which is to touch no more than the caller may.
+    /// Authorises a request with a script, and forwards it to the leader with the caller's access scope.
     async fn ask_to_plan<T: Made>(
         &self,
         request: Request<pb::SubmitRequest>,
@@ -335,7 +336,7 @@ impl Client for Service {
     }
 }
 
-/// A listing in messages that any client takes.
+/// Splits a listing into messages that fit any client's message size limit.
 fn parts(snapshots: Vec<pb::Snapshot>) -> impl Iterator<Item = pb::ListSnapshotsReply> {
     let mut rest = snapshots.into_iter();
     std::iter::from_fn(move || {
@@ -351,7 +352,7 @@ fn parts(snapshots: Vec<pb::Snapshot>) -> impl Iterator<Item = pb::ListSnapshots
     })
 }
 
-/// Who asks, and what for.
+/// Splits a gRPC request into its call context and its message.
 fn visited<T>(request: Request<T>) -> Result<(CallContext, T), Status> {
     Ok((CallContext::of(&request).map_err(status)?, request.into_inner()))
 }
@@ -360,7 +361,7 @@ fn reply<T>(result: Result<T>) -> Result<Response<T>, Status> {
     result.map(Response::new).map_err(status)
 }
 
-/// A watched job: its detail at once, after changes, and a last time when it has ended.
+/// A watch that yields a job's details immediately, after every change, and one last time when the job has ended.
 struct Watched {
     leader: LeaderHandle,
     job: String,
@@ -375,7 +376,8 @@ impl Watched {
             return None;
         }
         if self.shown {
-            // An error says that the leader has let go of the job: it has ended, and this is its last detail.
+            // A closed channel means that the leader has dropped the watch because the job has ended, so this is the
+            // last update.
             self.ended = self.changes.changed().await.is_err();
             tokio::time::sleep(COALESCE).await;
         }

@@ -1,4 +1,4 @@
-//! Sessions of TaskManagers. The end of the stream, in either direction, is the end of the session.
+//! The gRPC service for TaskManager sessions. A session ends when its stream ends in either direction.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use super::{send, status};
 use crate::event::{Event, SESSION_QUEUE_MAX};
 use crate::handle::LeaderHandle;
 
-/// How long a new session may take to say who it is.
+/// How long a new session may take to send its registration.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Service {
@@ -54,7 +54,7 @@ impl Coordinator for Service {
         let task_manager = registration.task_manager.clone();
         peer.require(&NodeName::TaskManager(task_manager.to_string()).into()).map_err(status)?;
         let (outbound, messages) = mpsc::channel(SESSION_QUEUE_MAX);
-        // What this session says goes to the leader that accepts it, and to no later one.
+        // Bind the session to the leader that accepts it, so that its messages never reach a later leader.
         let events = self.leader.events().await.map_err(status)?;
         let accepted = send(&events, |accepted| Event::SessionOpened { registration, from, outbound, accepted });
         let session = accepted.await.map_err(status)?;
@@ -67,7 +67,7 @@ impl Coordinator for Service {
     }
 }
 
-/// Turns what a TaskManager says into events, until it says nothing more.
+/// Converts a TaskManager's messages into events until the session ends.
 async fn listen(
     mut inbound: Incoming<pb::TaskManagerMessage>,
     events: mpsc::Sender<Event>,

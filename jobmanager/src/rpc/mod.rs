@@ -1,4 +1,5 @@
-//! gRPC: handlers turn requests into events for the leader, and answers into replies. Nothing is decided here.
+//! The gRPC server. Its handlers convert requests into events for the leader and results into replies, and make no
+//! decisions.
 
 mod client;
 mod coordinator;
@@ -28,16 +29,17 @@ use crate::planning::Planner;
 use results::Results;
 use statements::Statements;
 
-/// Largest frame in either direction. What TaskManagers say and hear may be larger: it travels in parts.
+/// The maximum gRPC message size in either direction. Larger control messages to and from TaskManagers are sent in
+/// parts.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
-/// Largest request of a client: a script, with all that its session has declared.
+/// The maximum size of a client request, which fits a script and its session's declarations.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
-/// Of all requests that are being received.
+/// The maximum total size of the requests that are being received.
 const REQUESTS_BYTES_MAX: usize = 256 << 20;
 /// How long open calls may take after shutdown was requested.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a silent connection is tried: a machine that is switched off, or a network that is left, says nothing, and a query whose client
-/// has gone like that would wait for it.
+/// The interval of keepalive pings on idle connections. A client that loses power or its network does not close its
+/// connection, and its query would otherwise keep waiting.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Serves clients, TaskManagers and other JobManagers until shutdown is requested.
@@ -91,17 +93,18 @@ pub(crate) async fn serve(
     }
 }
 
-/// Asks the leader, and waits for its answer.
+/// Sends a request to the leader and waits for the response.
 pub(crate) async fn ask<T>(handle: &LeaderHandle, event: impl FnOnce(Answer<T>) -> Event) -> Result<T> {
     let leader = handle.events().await?;
     match send(&leader, event).await {
-        // The store has heard of a later leader before this one has: that one is to be asked.
+        // The store learned of a newer leader before this JobManager did. Return `NOT_LEADER`, so that the client
+        // retries there.
         Err(error) if error.code == Code::Fenced && !handle.still_leads(&leader).await => Err(gone()),
         answer => answer,
     }
 }
 
-/// Asks the leader that takes these events.
+/// Sends a request to a specific leader's event queue and waits for the response.
 async fn send<T>(events: &mpsc::Sender<Event>, event: impl FnOnce(Answer<T>) -> Event) -> Result<T> {
     let (answer, reply) = oneshot::channel();
     events.send(event(answer)).await.map_err(|_| gone())?;

@@ -1,7 +1,9 @@
-//! The rows of queries, on their way from TaskManagers to the clients that wait for them.
+//! Relays query results from TaskManagers to the waiting clients.
 //!
-//! Whichever JobManager a client is connected with passes them on, whether or not it leads by then. Invariant: nothing is kept here
-//! but what a short queue holds. A slow client makes the sink wait, and through it the job; one that has gone away fails it.
+//! The JobManager to which a client is connected relays its rows, even if it is no longer the leader.
+//!
+//! Invariant: rows are buffered only in a short queue. A slow client backpressures the sink and thereby the job, and a
+//! disconnected client fails the sink.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,27 +17,27 @@ use weir_types::{Code, Error};
 
 use super::status;
 
-/// Batches that may wait for a client.
+/// The maximum number of queued batches per client.
 const QUEUE_MAX: usize = 4;
-/// How long the cancellation of a query may take whose client has gone away.
+/// The time allowed for cancelling a query after its client has disconnected.
 const CANCELLED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Who waits for rows; clones know the same ones.
+/// The registry of clients that are waiting for rows, by query id. Clones share their state.
 #[derive(Clone, Default)]
 pub(crate) struct Results(Arc<Mutex<BTreeMap<String, mpsc::Sender<pb::Delivery>>>>);
 
-/// Rows that are waited for, as long as this is there.
+/// The receiver of one query's rows. Dropping it unregisters the query.
 pub(crate) struct Waiting {
     results: Results,
-    /// The name under which they are waited for.
+    /// The id with which the sink addresses its deliveries.
     pub(crate) query: String,
     rows: mpsc::Receiver<pb::Delivery>,
-    /// Subtasks of the sink that have not delivered their last rows; none: it has not begun.
+    /// The number of sink subtasks that have not sent their last delivery, or `None` before the first delivery.
     missing: Option<u32>,
 }
 
 impl Results {
-    /// Waits for the rows of a new query.
+    /// Registers a new query and returns the receiver for its rows.
     pub(crate) fn wait(&self) -> Waiting {
         let query = uuid::Uuid::new_v4().simple().to_string();
         let (sender, rows) = mpsc::channel(QUEUE_MAX);
@@ -50,7 +52,7 @@ impl Results {
 }
 
 impl Waiting {
-    /// The next rows; none: there are no more. Cancel safe.
+    /// Returns the next batch of rows, or `None` after the last one. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<pb::Delivery> {
         while self.missing != Some(0) {
             let rows = self.rows.recv().await?;
@@ -86,7 +88,8 @@ impl results_server::Results for Results {
             next = tokio::select! {
                 next = rows.message() => next?,
                 () = client.closed() => {
-                    // The query is being cancelled, which ends this call. If nobody does that, the sink is to hear of it.
+                    // The query's cancellation normally ends this call. If it does not happen in time, report the
+                    // disconnect to the sink.
                     tokio::time::sleep(CANCELLED_WITHIN).await;
                     return Err(gone());
                 }

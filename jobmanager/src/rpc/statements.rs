@@ -1,8 +1,9 @@
-//! Statements from the prompt. Each is planned once; then it is answered, declared for all scripts, or submitted. The rows of a query
-//! go to the client over the call that has asked for it.
+//! Executes statements from the SQL shell. Each statement is planned once, and is then answered directly, stored as a
+//! declaration for all scripts, or submitted as a job. The rows of a query are streamed back over the call that started
+//! it.
 //!
-//! Invariant: a query ends when its client goes away, whoever leads by then. This JobManager cancels it; if it is gone too, the sink
-//! finds nobody to deliver to, and the job fails.
+//! Invariant: a query ends when its client disconnects, even if the leader has changed. This JobManager cancels the
+//! job. If this JobManager is gone too, the sink cannot deliver its rows and the job fails.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -34,22 +35,22 @@ use crate::event::{Event, Request as Asked};
 use crate::handle::LeaderHandle;
 use crate::planning::{Ahead, Planner};
 
-/// How often a query is looked at that brings no rows, and one whose rows are all there.
+/// The intervals for polling a query's job state: while no rows arrive, and after the last row has arrived.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const END_INTERVAL: Duration = Duration::from_millis(5);
-/// How long a job may take to end whose rows are all there.
+/// How long to wait for a query's job to end after its last row has arrived.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often, and with which pauses, a query is cancelled whose client has gone away.
+/// The maximum number of attempts to cancel a query whose client has disconnected, and the delay between them.
 const CANCELS_MAX: u32 = 30;
 const CANCEL_INTERVAL: Duration = Duration::from_secs(1);
 
 const ORDER_OF_ENDLESS: &str =
     "the query is unbounded, so its rows arrive unsorted; add LIMIT, or order by a time attribute";
 
-/// What a client hears of its statement.
+/// The stream of replies to one statement.
 pub(super) type Replies = Pin<Box<dyn Stream<Item = Result<pb::ExecuteReply, Status>> + Send>>;
 
-/// Carries out statements.
+/// The executor of SQL shell statements.
 pub(super) struct Statements {
     pub(super) authorizer: Authorizer,
     pub(super) leader: LeaderHandle,
@@ -61,7 +62,7 @@ pub(super) struct Statements {
 impl Statements {
     pub(super) async fn execute(&self, call_context: CallContext, mut request: pb::ExecuteRequest) -> Result<Replies> {
         self.authorizer.admit(&call_context, &mut request).await?;
-        // The leader knows all that was declared before.
+        // Require leadership: only the leader is certain to have all earlier declarations.
         self.leader.events().await?;
         let waiting = self.results.wait();
         let pb::ExecuteRequest { request_id, statement, session, options, owner, namespace } = request;
@@ -79,7 +80,7 @@ impl Statements {
         let answered =
             self.node.read(|machine| machine.0.requests.get(&declares).map(|answered| answered.reply.clone()));
         if let Some(reply) = answered {
-            // Its answer was lost.
+            // The client is retrying a declaration whose response was lost.
             reply?;
             let done = pb::StatementDone { session: submission.session, ..pb::StatementDone::default() };
             return Ok(replies(vec![Said::Done(done)]));
@@ -106,7 +107,7 @@ impl Statements {
         }
         let is_query = planned.is_query;
         if is_query {
-            // Whoever asks again is another client by then: the rows of the first query are gone.
+            // Do not deduplicate queries: a retry needs a new job, because the rows of the first one are gone.
             submission.request_id = uuid::Uuid::new_v4().simple().to_string();
         }
         let name = planned.graph.as_ref().map(|graph| graph.name.as_str()).unwrap_or_default();
@@ -133,7 +134,8 @@ impl Statements {
         Ok(Box::pin(replies(vec![Said::Job(job)]).chain(stream::unfold(query, Query::next))))
     }
 
-    /// Changes what is declared, if the visitor may: what is there already must be their own.
+    /// Applies changes to the declarations if the caller is authorised. Replacing or dropping a declaration also
+    /// requires ownership.
     async fn declare(&self, call_context: &CallContext, declare: Declare) -> Result<()> {
         let changed = declare.changes.iter().map(|change| match change {
             DeclarationChange::Create(new) => (new.kind, &new.name, true),
@@ -157,8 +159,8 @@ impl Statements {
         self.authorizer.audited(call_context, subject, declared).await
     }
 
-    /// Submits a job, also if the client goes away meanwhile: that of a query, which nobody takes then, is cancelled as soon as it is there.
-    /// Only queries have something to say when they are `done`.
+    /// Submits a job in a separate task, which continues if the client disconnects. In that case the job of a query is
+    /// cancelled as soon as it exists. `done` is the final reply of a query, and `None` for other jobs.
     async fn submit(
         &self,
         (call_context, subject): (CallContext, Subject),
@@ -191,7 +193,7 @@ fn replies(said: Vec<Said>) -> Replies {
     Box::pin(stream::iter(said.into_iter().map(|event| Ok(pb::ExecuteReply { event: Some(event) }))))
 }
 
-/// What is known of a job before it is submitted.
+/// Builds the part of the job description that is known before submission.
 fn started(planned: &Planned) -> pb::StatementJob {
     let presentation = &planned.presentation;
     let graph = planned.graph.iter();
@@ -214,25 +216,25 @@ fn started(planned: &Planned) -> pb::StatementJob {
     }
 }
 
-/// Whether there is always more to read.
+/// Returns whether the job has an unbounded source.
 fn is_endless(job: &JobRecord) -> bool {
     let grows = |operator: &Operator| match &operator.spec {
         OperatorSpec::Source(source) => weir_connector_control::discovery_interval(&source.connector).is_some(),
         _ => false,
     };
     let mut splits = job.sources.iter().flat_map(|source| &source.splits);
-    // A file ends where it does.
+    // A file split is bounded even without an end position.
     job.graph.operators.iter().any(grows)
         || splits.any(|split| split.end.is_none() && !split.finished && !split.split.starts_with("file-"))
 }
 
-/// A query that runs.
+/// A running query.
 struct Query {
     job: JobId,
     waiting: Waiting,
-    /// What is said when all rows are there; none: that is said, or why they are not.
+    /// The reply to send after the last row, or `None` once that reply or an error has been sent.
     done: Option<Said>,
-    /// What becomes of the job is in the log, which this JobManager has whether or not it leads.
+    /// The replicated log, from which the job's state can be read even if this JobManager is no longer the leader.
     node: Node<Machine>,
     leader: LeaderHandle,
     runtime: Handle,
@@ -261,7 +263,8 @@ impl Query {
         }
     }
 
-    /// All rows are there: the job is about to end, and leaves nothing behind for whoever looks next.
+    /// Returns the final reply after the last row. First waits for the job to end, so that the client's next request
+    /// does not see it running.
     async fn end(&mut self) -> Result<Said> {
         let ended = async {
             while self.read(|job| !job.state.is_terminal()).unwrap_or_default() {
@@ -282,7 +285,7 @@ impl Query {
         Ok(done)
     }
 
-    /// Why there will be no more rows.
+    /// Returns the error to report if the job has failed or was cancelled or stopped.
     fn failure(&self) -> Option<Error> {
         self.read(|job| match job.state {
             JobState::Failed => {
@@ -298,7 +301,8 @@ impl Query {
         .flatten()
     }
 
-    /// The log keeps few queries that have ended: this one has, without its last rows.
+    /// Returns an error if the job is no longer in the metadata, which retains only a few ended queries. The query has
+    /// then ended without delivering its last rows.
     fn forgotten(&self) -> Option<Error> {
         let is_known = self.read(|_| ()).is_some();
         (!is_known).then(|| {
@@ -321,13 +325,13 @@ impl Drop for Query {
     }
 }
 
-/// Cancels a job, by whoever leads.
+/// Cancels a job, forwarding the request to the current leader if necessary.
 async fn cancel(leader: LeaderHandle, job: String) {
     let request = pb::JobRequest { job, ..pb::JobRequest::default() };
     for _ in 0..CANCELS_MAX {
         let wanted = request.clone();
         let cancelled = ask(&leader, |answer| Event::Request(Asked::Cancel(wanted, answer))).await;
-        // Any other answer says that it has ended already.
+        // Any response other than `NOT_LEADER` means that the job is cancelled or has already ended.
         let Some(error) = cancelled.err().filter(|error| error.code == Code::NotLeader) else { return };
         if let Some(address) = error.detail
             && cancel_at(&address, request.clone()).await.is_some()

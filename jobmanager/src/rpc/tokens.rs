@@ -1,4 +1,4 @@
-//! Tokens and the audit, as admins ask for them.
+//! Handlers of the admin requests for tokens and the audit log.
 
 use weir_access::{CallContext, Caller};
 use weir_coordination::metadata::AccessChange;
@@ -10,7 +10,8 @@ use crate::access::Authorizer;
 use crate::cluster::metadata::now;
 use crate::handle::LeaderHandle;
 
-/// Roles of a token, and bytes of its note: the store is told of all tokens in one message.
+/// Limits on a token's roles and on the size of its note. They are needed because all tokens are sent to the store in
+/// one message.
 const ROLES_MAX: usize = 32;
 const NOTE_BYTES_MAX: usize = 256;
 
@@ -53,7 +54,7 @@ pub(super) async fn revoke(
     request: pb::RevokeTokenRequest,
 ) -> Result<pb::TokenReply> {
     check_on(&call_context)?;
-    // No more of it is repeated in an error: it may be the token itself.
+    // Truncate the id, which errors repeat: the user may have passed the secret token itself.
     let id = format!("{:.13}", request.id);
     let hash = authorizer.state(|state| state.access.find_token(&id).map(|(hash, _)| hash.clone()))??;
     authorizer.change(AccessChange::RevokeToken(hash.clone())).await?;
@@ -94,7 +95,8 @@ pub(super) async fn audit(
     })
 }
 
-/// Anybody could make themselves an admin of the cluster that this one is to become.
+/// Rejects the request if security is off. Otherwise anyone could create an admin token for use after security is
+/// enabled.
 fn check_on(call_context: &CallContext) -> Result<()> {
     if call_context.caller.is_checked() {
         return Ok(());

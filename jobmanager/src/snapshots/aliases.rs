@@ -59,7 +59,7 @@ fn change_orderer<'a>(graph: &'a JobGraph, sink: &'a Operator) -> Option<&'a Ope
     matches!(&stateful.spec, OperatorSpec::Rank(rank) if rank.order.is_empty() && rank.newest_first).then_some(stateful)
 }
 
-/// Returns the pairs of a new job's operator and a snapshot's operator that have the same key and no partner by uid.
+/// Returns the pairs of a new job's operator and a snapshot's operator that have the same key and no match by uid.
 pub(crate) fn candidates<'a>(
     wanted: &'a [TableOperator],
     held: &'a [TableOperator],
@@ -73,7 +73,7 @@ pub(crate) fn candidates<'a>(
     pairs
 }
 
-/// Chooses at most one partner for each operator, in the order of the `candidates`. `sources` holds the new job's splits.
+/// Chooses at most one match for each operator, in the order of the `candidates`. `sources` holds the new job's splits.
 pub(crate) fn choose(
     candidates: &[(&OperatorUid, &OperatorUid)],
     sources: &[SourceRecord],

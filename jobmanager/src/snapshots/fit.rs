@@ -1,8 +1,8 @@
-//! The plan of a script that a snapshot fits best. What the planner makes of the script today need not be what it made when the job
-//! of the snapshot began: the script may have other filters, and the planner other rules.
+//! Finds the plan of a script that best matches a snapshot's state. A fresh plan can differ from that of the snapshot's
+//! job, because the script's filters or the planner's rules may have changed.
 //!
-//! State cannot be rewritten for another plan. Joins keep rows of other relations in another order; types are in uids, in the hashes of
-//! keys and in what is summed. So the script is planned as it was.
+//! State cannot be converted to another plan: a different join order stores rows of different relations, and data types
+//! affect uids, key hashes and accumulated sums. The original plan is therefore reproduced.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +21,11 @@ const KEPT_JOINS: &str = "the job keeps the join plan of its snapshot, which dif
 
 type Tables = BTreeMap<OperatorUid, Vec<StateTable>>;
 
-/// The first that fits best of the plan of a new job and of those that earlier jobs had, as far as the user leaves that open.
-/// `plan` plans the script with such joins and the snapshot's sizes of tables, and if it is told to with [`LEGACY_TYPES`].
+/// Returns the plan that best matches the snapshot, among the fresh plan and the earlier variants that the user's
+/// settings allow. The first plan wins a tie.
+///
+/// `plan` plans the script with the given join strategy and the snapshot's table sizes, and with [`LEGACY_TYPES`] if
+/// its flag is set.
 pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     held: &OpenedSnapshot,
     anew: (Planned, JobGraph),
@@ -30,7 +33,7 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     plan: impl Fn(Joins, bool) -> Planning,
 ) -> (Planned, JobGraph) {
     let uids = held.uids();
-    // None: it takes all state, and all of its own is there.
+    // `None` is a perfect match: the job uses all of the snapshot's state, and the snapshot has all of the job's state.
     let misfit = |graph: &JobGraph| {
         let kept = kept_tables(graph, &types::name);
         Some(lost(&held.tables, &kept)).filter(|lost| *lost > 0 || !kept.keys().all(|uid| uids.contains(uid)))
@@ -48,7 +51,7 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
         if least.is_none() {
             break;
         }
-        // What only today's planner takes has no snapshots of an earlier one.
+        // If the script cannot be planned by the earlier rules, the snapshot cannot have come from such a plan.
         let Ok(mut planned) = plan(joins.clone(), has_legacy_types).await else { continue };
         let Some((misfit, graph)) = planned.graph.take().map(|graph| (misfit(&graph), graph)) else { continue };
         if misfit < least {
@@ -65,7 +68,8 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     best
 }
 
-/// How many columns of a snapshot's state a job would not take, or would miss in a table that it takes.
+/// Counts the snapshot's state columns that the job would not restore, plus the columns that the job would miss in the
+/// restored tables.
 fn lost(held: &Tables, kept: &Tables) -> usize {
     let lost_of = |uid: &OperatorUid, table: &StateTable| {
         let own = kept.get(uid).into_iter().flatten().find(|own| own.table == table.table);

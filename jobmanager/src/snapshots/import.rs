@@ -1,7 +1,8 @@
-//! A savepoint of another cluster on storage: looked at as a whole, then copied, its manifest last.
+//! Imports a savepoint of another cluster: verifies it completely, and then copies it, with the manifest last.
 //!
-//! Invariants: nothing of what is looked at is trusted, and nothing there is changed: its files stay their owner's. Only the
-//! files that its manifest names are copied, each of them whole. All of it blocks, so all of it runs beside the loop.
+//! Invariants: the source is untrusted and is never modified, so its files still belong to their owner. Only the files
+//! that the manifest lists are copied, each in full. All I/O is blocking and therefore runs outside the leader's event
+//! loop.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -20,26 +21,26 @@ use weir_types::{Code, Error, Result, location};
 use crate::snapshots::stoppable::{Stop, Stoppable};
 use crate::snapshots::storage::{self, blocking};
 
-/// What is copied at once.
+/// The number of bytes that are copied at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
-/// Longest name that a manifest may have for anything.
+/// The maximum length of any name in a manifest.
 const NAME_BYTES_MAX: usize = 1_024;
-/// Where Flink's savepoints have their own manifest.
+/// The name of the metadata file of a Flink savepoint.
 const FLINK: &str = "_metadata";
 
-/// A savepoint that is whole.
+/// A verified savepoint.
 #[derive(Debug)]
 pub(crate) struct Examined {
     pub(crate) manifest: Manifest,
     pub(crate) origin: Origin,
-    /// Bytes of all files and of the manifest.
+    /// The total size of the files, including the manifest.
     pub(crate) bytes: u64,
 }
 
-/// The path of a savepoint's directory, as a user gives it.
+/// Validates a user-supplied savepoint location and returns its directory path.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT`; `UNSUPPORTED` for other places than directories.
+/// `INVALID_ARGUMENT` for an invalid path, or `UNSUPPORTED` for a location that is not a file system directory.
 pub(crate) fn directory(given: &str) -> Result<&str> {
     let directory = location::path(given)?;
     let hostile = directory.split('/').any(|part| part == "..") || directory.chars().any(char::is_control);
@@ -50,16 +51,17 @@ pub(crate) fn directory(given: &str) -> Result<&str> {
         .with_hint("Paths must be absolute, without `..`."))
 }
 
-/// Reads every byte of a savepoint.
+/// Verifies a savepoint by reading every byte of it. Returns early if `stop` is triggered.
 ///
 /// # Errors
-/// `NOT_FOUND` if there is none, or not all of it; `CORRUPT`; `UNSUPPORTED` for a newer format, and for Flink's;
-/// `FAILED_PRECONDITION` for a checkpoint, and for what was aborted.
-/// Ends early when it is stopped.
+/// - `NOT_FOUND` if the savepoint or one of its files is missing.
+/// - `CORRUPT` if it is damaged.
+/// - `UNSUPPORTED` for a newer format or a Flink savepoint.
+/// - `FAILED_PRECONDITION` for a checkpoint or an aborted snapshot.
 pub(crate) async fn examine(directory: String, stop: Stop) -> Result<Examined> {
     blocking(move || {
         let store = Stoppable { store: open_store(&directory)?, stop: stop.clone() };
-        // Regular files only: whoever opens a pipe waits for its other end.
+        // Consider only regular files: opening a named pipe would block until a writer opens it.
         let names: BTreeSet<String> = store.list()?.into_iter().collect();
         if !names.contains(MANIFEST) {
             return Err(no_savepoint(&directory, &names));
@@ -92,7 +94,7 @@ fn no_savepoint(directory: &str, names: &BTreeSet<String>) -> Error {
         .with_hint("Give the savepoint's own directory, the one with manifest.json in it.")
 }
 
-/// Whether a manifest that may be anybody's is one that this cluster can make its own.
+/// Checks that an untrusted manifest is safe to import.
 fn check_manifest(directory: &str, manifest: &Manifest, names: &BTreeSet<String>) -> Result<()> {
     let refused = |what: &str| Error::new(Code::FailedPrecondition, format!("{directory} {what}"));
     if manifest.kind != SnapshotKind::Savepoint {
@@ -132,8 +134,8 @@ fn check_manifest(directory: &str, manifest: &Manifest, names: &BTreeSet<String>
     Ok(())
 }
 
-/// Copies an admitted savepoint; what it holds. If that fails, or is stopped before the manifest is written, no manifest is
-/// there, and none can appear.
+/// Copies an admitted savepoint and returns its contents. If the copy fails or is stopped before the manifest is
+/// written, the target has no manifest, and an abort marker prevents one from appearing later.
 pub(crate) async fn copy(entry: SnapshotEntry, origin: Origin, stop: Stop) -> Result<Contents> {
     let from = origin.directory;
     let to = entry.directory.clone();

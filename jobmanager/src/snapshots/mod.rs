@@ -1,4 +1,4 @@
-//! Snapshots on storage: written, found, copied, looked after and cleaned up.
+//! Snapshot storage: writing, locating, copying, monitoring and garbage-collecting snapshots.
 
 pub(crate) mod aliases;
 pub(crate) mod fit;

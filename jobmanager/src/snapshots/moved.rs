@@ -1,7 +1,8 @@
-//! Directories of snapshots that were moved while no JobManager ran, as with the whole directory of a cluster.
+//! Detects snapshot roots that were moved while no JobManager was running, for example together with the whole cluster
+//! directory.
 //!
-//! Invariant: one has moved only if it is not where it was, while the configured one bears the cluster's mark and holds a
-//! snapshot that had lain there. Whatever else is missing may be mounted yet.
+//! Invariant: a root counts as moved only if it is gone from its old path, and a configured root has the cluster's
+//! marker file and contains a snapshot of the old root. Any other missing root may simply not be mounted yet.
 
 use std::time::Duration;
 
@@ -16,20 +17,20 @@ use crate::cluster::metadata::{Machine, propose};
 use crate::snapshots::roots::mark_of;
 use crate::snapshots::storage::blocking;
 
-/// Storage that does not answer for so long holds up no JobManager.
+/// The timeout of the check, so that unresponsive storage cannot block the JobManager.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// A directory that the cluster has used, and is not configured for any more.
+/// A root that the cluster has used but that is no longer configured.
 struct Left {
     root: String,
-    /// The complete snapshots below it.
+    /// The directories of the completed snapshots under the root.
     snapshots: Vec<String>,
 }
 
-/// Enters what has moved to where the cluster keeps its snapshots now.
+/// Records in the log which roots have moved to one of the `configured` roots.
 ///
 /// # Errors
-/// If the log fails.
+/// If the log entry cannot be committed.
 pub(crate) async fn follow(node: &Node<Machine>, configured: [&str; 2]) -> Result<()> {
     let (left, mark) = node.read(|machine| (left(&machine.0, configured), mark_of(&machine.0)));
     if left.is_empty() {
@@ -61,7 +62,7 @@ fn left(state: &State, configured: [&str; 2]) -> Vec<Left> {
     roots.map(below).filter(|left| !left.snapshots.is_empty()).collect()
 }
 
-/// The configured directory that one of these has become.
+/// Returns the configured root to which `left` was moved, if any.
 fn new_place(left: &Left, configured: &[String; 2], mark: &str) -> Option<String> {
     let Left { root, snapshots } = left;
     let is_marked = |root: &str| open_directory(root).is_ok_and(|root| root.is_marked(mark));

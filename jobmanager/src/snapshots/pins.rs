@@ -1,5 +1,5 @@
-//! Looks now and then for snapshots that cannot be gone on from any more, because somebody has taken away by force what is to be read,
-//! and tells the leader which have really lost something. On the way it notes whether the store answers at all.
+//! Periodically looks for snapshots that can no longer be restored because their input was forcibly deleted, and
+//! reports those that have actually lost records to the leader. Also tracks whether the stream store is reachable.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,15 +16,15 @@ use weir_store_client::StoreClient;
 use crate::cluster::metadata::Machine;
 use crate::event::Event;
 
-/// How often it looks.
+/// The interval between checks.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Looks for such snapshots.
+/// The background task that detects snapshots whose input was deleted.
 pub(crate) struct PinWatch {
     pub(crate) store: StoreClient,
     pub(crate) node: Node<Machine>,
     pub(crate) events: mpsc::Sender<Event>,
-    /// Set while the store does not answer.
+    /// Set while the store is unreachable.
     pub(crate) store_is_away: Arc<AtomicBool>,
 }
 
@@ -35,7 +35,7 @@ impl Catalogue for PinWatch {
 }
 
 impl PinWatch {
-    /// Runs until `shutdown` is requested, or nobody leads any more.
+    /// Runs until `shutdown` is requested or the leader's event loop ends.
     pub(crate) async fn run(self, shutdown: Shutdown) {
         loop {
             let answered = tokio::time::timeout(INTERVAL, self.store.wait_ready(Duration::ZERO)).await;
@@ -58,7 +58,8 @@ impl PinWatch {
         let mut found = Vec::new();
         for connector in all() {
             if let Err(error) = connector.look_for_losses(&self.store, self, &mut found).await {
-                // Others say so louder when the store is down; what is broken stays so until it is back.
+                // A store outage is logged elsewhere at a higher level. Broken pins will still be found when the store
+                // is back.
                 tracing::debug!(code = %error.code, %error, "could not look for broken pins");
             }
         }

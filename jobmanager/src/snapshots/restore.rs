@@ -1,4 +1,5 @@
-//! Restores: what `-s` names is read, and planned by `weir_coordination::restore` before anything starts.
+//! Prepares restores: reads the snapshot given with `-s`, and plans the restore with `weir_coordination::restore`
+//! before the job starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,10 +29,11 @@ use crate::tables::{extents, output};
 /// The number of partitions that a warning names.
 const NAMED_MAX: usize = 8;
 
-/// Refuses to go on from a stream that was deleted: there is nothing to plan with then.
+/// Rejects the restore if a stream that the snapshot's job read was deleted, because the restore cannot be planned
+/// without it.
 ///
 /// # Errors
-/// [`Unprepared::CutOff`]; or if the store cannot say.
+/// [`Unprepared::CutOff`] if a stream was deleted, or the error of the request to the store.
 pub(crate) async fn check_streams(store: &StoreClient, restoring: &Restoring) -> Result<(), Unprepared> {
     let Some((job, positions)) = &restoring.read else { return Ok(()) };
     match extents::deleted(&store.only(restoring.store.as_ref())?, job, positions).await? {
@@ -43,23 +45,23 @@ pub(crate) async fn check_streams(store: &StoreClient, restoring: &Restoring) ->
     }
 }
 
-/// A snapshot as its files describe it.
+/// A snapshot's manifest and state table schemas, as read from its files.
 pub(crate) struct OpenedSnapshot {
     pub(crate) manifest: Manifest,
     pub(super) tables: BTreeMap<OperatorUid, Vec<StateTable>>,
 }
 
 impl OpenedSnapshot {
-    /// Of all operators that have contributed.
+    /// Returns the uids of all operators in the snapshot.
     pub(crate) fn uids(&self) -> BTreeSet<OperatorUid> {
         self.manifest.operators.iter().map(|operator| operator.uid.clone()).collect()
     }
 }
 
-/// Reads the manifest of the snapshot, and the headers of its files.
+/// Reads the manifest of the snapshot and the headers of its files.
 ///
 /// # Errors
-/// [`Unprepared::Damaged`]; or if it cannot be read.
+/// [`Unprepared::Damaged`] if the snapshot is damaged, or another error if it cannot be read.
 pub(crate) async fn read(restoring: &Restoring, roots: &Roots) -> Result<OpenedSnapshot, Unprepared> {
     let directory = restoring.record.directory.clone();
     let read = storage::blocking(move || {
@@ -72,10 +74,10 @@ pub(crate) async fn read(restoring: &Restoring, roots: &Roots) -> Result<OpenedS
     roots.within(&restoring.record.directory, read).await.map_err(damaged)
 }
 
-/// Notes which snapshot it is, wherever it lies; see [`Restoring::identify`].
+/// Records the identity of the snapshot, regardless of where it is stored. See [`Restoring::identify`].
 ///
 /// # Errors
-/// If file work was broken off.
+/// If the blocking I/O task is aborted.
 pub(crate) async fn identified(
     mut restoring: Restoring,
     held: &OpenedSnapshot,
@@ -152,10 +154,11 @@ fn is_one_place(directories: &[String; 2]) -> bool {
     one.is_some() && one == other
 }
 
-/// Plans the restore into a job whose sources would begin at `sources`.
+/// Plans the restore into a job whose sources would otherwise start at `sources`.
 ///
 /// # Errors
-/// If the store cannot say what its streams hold. What speaks against the restore is in the plan.
+/// If the store cannot report the offset ranges of its streams. Obstacles to the restore are returned in the plan, not
+/// as errors.
 pub(crate) async fn planned(
     store: &StoreClient,
     restoring: &Restoring,

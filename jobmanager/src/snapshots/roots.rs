@@ -1,7 +1,7 @@
-//! The directories below which snapshots go, and how they are known again: by an empty file named after the cluster.
+//! The root directories of snapshots. A root is recognised by its marker, an empty file named after the cluster.
 //!
-//! Invariant: what is missing below such a directory counts as missing only while the directory bears the mark. A mount
-//! point on which nothing is mounted looks as if everything had been deleted.
+//! Invariant: a file under a root counts as missing only while the root has its marker. Otherwise an unmounted volume
+//! would look as if all snapshots had been deleted.
 
 use std::path::{Path, PathBuf};
 
@@ -15,33 +15,34 @@ use weir_types::{Error, Result};
 use crate::cluster::metadata::{Machine, propose};
 use crate::snapshots::storage::blocking;
 
-/// The directories of one cluster's snapshots.
+/// The snapshot root directories of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Roots(Vec<Root>);
 
 #[derive(Clone, Debug)]
 struct Root {
     path: PathBuf,
-    /// The mark that shows that this is the one which the cluster has used.
+    /// The name of the marker file, which proves that this is the directory that the cluster has used.
     mark: String,
     used: Used,
 }
 
-/// What a directory was used for.
+/// How the cluster has used a root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Used {
-    /// No snapshot was ever completed there.
+    /// No snapshot has ever completed under the root.
     Never,
-    /// An older build has completed snapshots there. It bears no mark until the next one, but it is not empty.
+    /// An older build has completed snapshots under the root. It has no marker until the next snapshot, but it is not
+    /// empty.
     ByOlderBuild,
-    /// It bears the mark.
+    /// The root has the marker and completed snapshots.
     Marked,
-    /// It had the mark, but no complete snapshot is left there: whoever has cleared it away keeps nobody waiting.
+    /// The root was marked, but has no completed snapshots left. Deleting it therefore does not block new snapshots.
     Before,
 }
 
 impl Roots {
-    /// Those that the cluster has used, and those that it is configured for.
+    /// Returns the roots that the cluster has used, together with the configured ones.
     pub(crate) fn of(state: &State, configured: [&str; 2]) -> Self {
         let mark = mark_of(state);
         let root = |path: &str, marked| {
@@ -58,10 +59,10 @@ impl Roots {
         Self(marked.chain(others).collect())
     }
 
-    /// Does file work in a snapshot's directory, if the directory above is there before and afterwards.
+    /// Runs I/O on a snapshot's directory, and checks before and after that its root is mounted.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if it is not: then what the work has found or done says nothing.
+    /// `UNAVAILABLE` if the root is not mounted, in which case the result of `work` is meaningless.
     pub(crate) async fn within<T, E: From<Error>>(
         &self,
         directory: &str,
@@ -73,11 +74,11 @@ impl Roots {
         done
     }
 
-    /// Marks the directory above a snapshot that is about to be completed, if it is the first one there; that it is
-    /// marked is in the log before the snapshot is complete.
+    /// Writes the marker in the root of a snapshot that is about to complete, if the snapshot is the first one there.
+    /// The log records the root as marked before the snapshot completes.
     ///
     /// # Errors
-    /// `UNAVAILABLE` as [`Roots::check_usable`]; or if it cannot be marked.
+    /// `UNAVAILABLE` as for [`Roots::check_usable`], or another error if the root cannot be marked.
     pub(crate) async fn take_into_use(&self, node: &Node<Machine>, directory: &str) -> Result<()> {
         self.check_usable(directory).await?;
         let Some(root) = self.above(directory).filter(|root| root.used != Used::Marked).cloned() else { return Ok(()) };
@@ -87,10 +88,10 @@ impl Roots {
         Ok(())
     }
 
-    /// Whether a snapshot may be written below the directory above it.
+    /// Checks that a snapshot may be written under the root of `directory`.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if there are complete ones, and it is not there.
+    /// `UNAVAILABLE` if the root has completed snapshots but is not mounted.
     pub(crate) async fn check_usable(&self, directory: &str) -> Result<()> {
         match self.above(directory) {
             Some(Root { used: Used::Before, .. }) => Ok(()),
@@ -103,14 +104,14 @@ impl Roots {
         blocking(move || root.check()).await
     }
 
-    /// The nearest one: others may lie further above, where this process need not be allowed to write.
+    /// Returns the innermost root that contains `directory`. This process may lack write access to the outer ones.
     fn above(&self, directory: &str) -> Option<&Root> {
         let above = self.0.iter().filter(|root| Path::new(directory).starts_with(&root.path));
         above.max_by_key(|root| root.path.components().count())
     }
 }
 
-/// What the file is called that shows that a directory is this cluster's.
+/// Returns the name of the marker file that identifies a directory as this cluster's.
 pub(crate) fn mark_of(state: &State) -> String {
     format!(".weir-{}", state.cluster.as_ref().map_or("", ClusterId::as_str))
 }

@@ -1,33 +1,34 @@
-//! Long reads and writes that can be ended from outside: between two blocks, with an error that says why.
+//! Cancellation of long reads and writes. A cancelled operation fails between two blocks, with an error that gives the
+//! reason.
 //!
-//! Invariant: whoever began them holds the [`Stopper`]; when that is dropped, they end as well, so that nothing goes on
-//! behind a leader that has given up its work.
+//! Invariant: the initiator of the I/O holds the [`Stopper`], and dropping it also cancels the I/O. No I/O therefore
+//! continues after the leader has stepped down.
 
 use std::sync::{Arc, OnceLock};
 
 use weir_state::store::{Created, NewFile, SnapshotStore, StoredFile};
 use weir_types::{Error, Result};
 
-/// Ends what reads and writes through its [`Stop`].
+/// A handle that cancels the I/O that uses its [`Stop`] tokens.
 #[derive(Debug, Default)]
 pub(crate) struct Stopper(Arc<OnceLock<Error>>);
 
-/// Tells whether to go on.
+/// A cancellation token.
 #[derive(Clone, Debug)]
 pub(crate) struct Stop(Arc<OnceLock<Error>>);
 
 impl Stopper {
-    /// Ends it for this reason, unless it has another one already.
+    /// Cancels the I/O with `reason`, unless it is already cancelled.
     pub(crate) fn stop(&self, reason: Error) {
         let _had_one = self.0.set(reason);
     }
 
-    /// Whether it was ended.
+    /// Returns whether the I/O was cancelled.
     pub(crate) fn is_stopped(&self) -> bool {
         self.0.get().is_some()
     }
 
-    /// What it ends.
+    /// Returns a token that this handle cancels.
     pub(crate) fn token(&self) -> Stop {
         Stop(self.0.clone())
     }
@@ -40,16 +41,16 @@ impl Drop for Stopper {
 }
 
 impl Stop {
-    /// Whether to go on.
+    /// Checks for cancellation.
     ///
     /// # Errors
-    /// The reason not to.
+    /// The reason for the cancellation, if there was one.
     pub(crate) fn check(&self) -> Result<()> {
         self.0.get().map_or(Ok(()), |reason| Err(reason.clone()))
     }
 }
 
-/// A store whose every call asks first whether to go on.
+/// A snapshot store that checks for cancellation before it lists, creates, opens or reads files.
 pub(crate) struct Stoppable {
     pub(crate) store: Box<dyn SnapshotStore>,
     pub(crate) stop: Stop,

@@ -1,4 +1,5 @@
-//! Snapshots on storage: manifests, abort markers, deletion. All of it blocks, so all of it runs beside the loop.
+//! File operations on snapshots: manifests, abort markers and deletion. All I/O is blocking and therefore runs outside
+//! the leader's event loop.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -23,19 +24,20 @@ use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::now;
 
-/// Threads that look for a snapshot's files at a time: where storage is far away, each file takes a round trip …
+/// The maximum number of threads that check a snapshot's files concurrently. On remote storage, each file costs a round
+/// trip.
 const LOOKS_MAX: usize = 16;
-/// … and so many of these are no reason for another thread.
+/// The number of files that one thread checks before another thread is worth starting.
 const FILES_PER_LOOK_MIN: usize = 32;
 
-/// Runs file work on a thread of its own.
+/// Runs file I/O on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work)
         .await
         .unwrap_or_else(|error| Err(Error::internal("a file operation was interrupted").with_detail(error.to_string())))
 }
 
-/// The manifest of a snapshot.
+/// Builds the manifest of a snapshot.
 pub(crate) fn manifest(cluster: ClusterId, job: &JobRecord, entry: &SnapshotEntry, contents: Contents) -> Manifest {
     Manifest {
         cluster,
@@ -55,12 +57,12 @@ pub(crate) fn manifest(cluster: ClusterId, job: &JobRecord, entry: &SnapshotEntr
     }
 }
 
-/// Identifies what runs, as 16 hex digits.
+/// Returns the hash of a job graph as 16 hex digits.
 pub(crate) fn graph_hash(graph: &JobGraph) -> String {
     format!("{:016x}", xxhash_rust::xxh3::xxh3_64(&encode_graph(graph)))
 }
 
-/// A manifest and the bytes that it will take.
+/// Returns the manifest together with its encoded size in bytes.
 pub(crate) async fn measure(manifest: Manifest) -> Result<(Manifest, u64)> {
     blocking(move || {
         let bytes = encoded_bytes(&manifest)?;
@@ -77,11 +79,11 @@ struct WrittenFile {
     subtask: Option<(ChainId, SubtaskIndex)>,
 }
 
-/// Makes sure that what TaskManagers have written for a snapshot is where this process looks for it, and whole. What it shares with
-/// snapshots before it was looked for with these.
+/// Checks that the files that the TaskManagers wrote for a snapshot are visible to this process and complete. Files
+/// shared with earlier snapshots are skipped, because they were checked with those snapshots.
 ///
 /// # Errors
-/// `FAILED_PRECONDITION` naming the TaskManager of the first file that is not; `IO`.
+/// `FAILED_PRECONDITION`, naming the TaskManager that wrote the first missing or incomplete file, or `IO`.
 pub(crate) async fn check_written(directory: &str, manifest: &Manifest, placements: &[Placement]) -> Result<()> {
     let files = manifest.operators.iter().flat_map(|operator| &operator.files);
     let new = files.filter(|file| file.is_written_by(&manifest.snapshot));
@@ -109,11 +111,11 @@ pub(crate) async fn check_written(directory: &str, manifest: &Manifest, placemen
     ))
 }
 
-/// The first of these files that is not there, or not whole, and what is there instead.
+/// Returns the first file that is missing or has the wrong size, with a description of the problem.
 fn first_missing(directory: &str, files: Vec<WrittenFile>) -> Result<Option<(WrittenFile, String)>> {
     let store = open_store(directory)?;
     for file in files {
-        // Opened, as a network file system may otherwise tell an older length.
+        // Open the file, because a network file system may otherwise report a stale length.
         let found = match store.open(&file.path).and_then(|found| found.len()) {
             Ok(bytes) if bytes == file.bytes => continue,
             Ok(bytes) => format!("{} has {bytes} bytes, expected {}", store.describe(&file.path), file.bytes),
@@ -130,7 +132,7 @@ pub(crate) async fn publish(directory: String, manifest: Manifest) -> Result<()>
     blocking(move || publish_manifest(open_store(&directory)?.as_ref(), &manifest)).await
 }
 
-/// What a manifest without its acknowledgements says.
+/// Derives a snapshot's contents from its manifest alone, without the subtasks' acknowledgements.
 pub(crate) fn contents(manifest: Manifest) -> Contents {
     let mut contents = Contents::of(manifest.operators);
     for operator in &contents.operators {
@@ -145,12 +147,13 @@ pub(crate) fn contents(manifest: Manifest) -> Contents {
             }),
         }
     }
-    // Each subtask has named its own.
+    // Each subtask reported only its own splits, so sort the merged list.
     contents.sources.iter_mut().for_each(|source| source.splits.sort_by(|a, b| a.split.cmp(&b.split)));
     contents
 }
 
-/// Makes sure that no manifest of this reservation appears, unless one is there: then what it holds comes back.
+/// Writes an abort marker so that no manifest can be published for this reservation. If the manifest already exists,
+/// returns its contents instead.
 pub(crate) async fn mark_aborted(entry: &SnapshotEntry, reason: &'static str) -> Result<Option<Contents>> {
     let directory = entry.directory.clone();
     let marker = AbortMarker { snapshot: entry.id.clone(), nonce: entry.nonce.clone(), reason: reason.to_owned() };
@@ -164,12 +167,12 @@ pub(crate) async fn mark_aborted(entry: &SnapshotEntry, reason: &'static str) ->
     .await
 }
 
-/// The same in the coordinator's words.
+/// Converts the result of `mark_aborted` to the checkpoint coordinator's type.
 pub(crate) fn marked(found: Option<Contents>) -> Marked {
     if found.is_some() { Marked::Published } else { Marked::Aborted }
 }
 
-/// Reads the manifest of what an attempt starts from.
+/// Reads the manifest of the snapshot from which an attempt starts.
 pub(crate) async fn read_named(point: RecoveryPoint) -> Result<Manifest, Unprepared> {
     let RecoveryPoint { directory, taken_as, .. } = point;
     let read = blocking(move || {
@@ -180,12 +183,13 @@ pub(crate) async fn read_named(point: RecoveryPoint) -> Result<Manifest, Unprepa
     read.await.map_err(|error| if is_damage(&error) { Unprepared::Damaged(error) } else { error.into() })
 }
 
-/// Whether an error about a manifest says that it is not, or not whole, where it must be.
+/// Returns whether an error from reading a manifest means that the manifest is missing or damaged.
 pub(crate) fn is_damage(error: &Error) -> bool {
     matches!(error.code, Code::Corrupt | Code::NotFound | Code::FailedPrecondition)
 }
 
-/// Somebody may have put another snapshot in its place.
+/// Checks that the manifest belongs to the expected snapshot, because another snapshot may have been put in the
+/// directory.
 fn check_named(manifest: &Manifest, snapshot: Option<&SnapshotId>, directory: &str) -> Result<()> {
     match snapshot.filter(|snapshot| **snapshot != manifest.snapshot) {
         None => Ok(()),
@@ -194,10 +198,11 @@ fn check_named(manifest: &Manifest, snapshot: Option<&SnapshotId>, directory: &s
     }
 }
 
-/// Reads every byte of a snapshot, block by block.
+/// Verifies a snapshot by reading every byte, block by block.
 ///
 /// # Errors
-/// If its manifest cannot be read: [`is_damage`] tells whether that is damage. Damage of files is in the report.
+/// If the manifest cannot be read. [`is_damage`] tells whether the cause is damage. Damaged state files are listed in
+/// the report instead.
 pub(crate) async fn verify(entry: SnapshotEntry) -> Result<Report> {
     blocking(move || {
         let store = open_store(&entry.directory)?;
@@ -208,10 +213,10 @@ pub(crate) async fn verify(entry: SnapshotEntry) -> Result<Report> {
     .await
 }
 
-/// Looks for damage in a snapshot's manifest and in the files of one operator.
+/// Checks a snapshot's manifest and the files of one operator, and returns the first damage found.
 ///
 /// # Errors
-/// If it cannot be told.
+/// If the check is inconclusive, for example because of an I/O error.
 pub(crate) async fn look_for_damage(entry: SnapshotEntry, operator: Option<OperatorUid>) -> Result<Option<Error>> {
     let looked = blocking(move || {
         let store = open_store(&entry.directory)?;
@@ -226,7 +231,8 @@ pub(crate) async fn look_for_damage(entry: SnapshotEntry, operator: Option<Opera
     }
 }
 
-/// Removes a snapshot: first its manifest, then its files. A directory that another snapshot has taken stays as it is.
+/// Removes a snapshot: first its manifest, then its files. A directory that now holds a different snapshot is left
+/// untouched.
 pub(crate) async fn remove(entry: &SnapshotEntry) -> Result<()> {
     let snapshot = entry.id.clone();
     let directory = entry.directory.clone();
@@ -235,10 +241,11 @@ pub(crate) async fn remove(entry: &SnapshotEntry) -> Result<()> {
     let failed = entry.failure.is_some();
     blocking(move || {
         if let Some(of_the_job) = Path::new(&directory).parent().filter(|_| checkpoint && failed) {
-            // Nothing refers to what it has written, and nothing will.
+            // The shared files that a failed checkpoint wrote are unreferenced and will remain so.
             delete_shared_files(of_the_job, |name| shared_file_writer(name) == Some(snapshot.as_str()))?;
         }
-        // Its user may have put something else in its place, such as an archive of it, or may have wanted it where there can be none.
+        // The user may have replaced the directory, for example with an archive of it, or may have chosen a path at
+        // which no directory can exist.
         let store = open_directory(&directory)?;
         if store.kind()? != Kind::Directory {
             tracing::info!(%snapshot, directory, "the snapshot's path is not a directory: leaving it untouched");
@@ -264,14 +271,14 @@ pub(crate) async fn remove(entry: &SnapshotEntry) -> Result<()> {
     .await
 }
 
-/// Deletes files that the checkpoints of a job have shared.
+/// Deletes the given shared checkpoint files of a job.
 pub(crate) async fn delete_shared(checkpoint_root: &str, job: &JobId, names: Vec<String>) -> Result<()> {
     let of_the_job = Path::new(checkpoint_root).join(job.as_str());
     let names: BTreeSet<String> = names.into_iter().collect();
     blocking(move || delete_shared_files(&of_the_job, |name| names.contains(name))).await
 }
 
-/// Deletes those of the shared files of a job that are named, and the directories that are empty then.
+/// Deletes the shared files of a job that `named` selects, and the directories that become empty.
 pub(crate) fn delete_shared_files(of_the_job: &Path, named: impl Fn(&str) -> bool) -> Result<()> {
     let shared = open_store(&of_the_job.join(SHARED_DIRECTORY).to_string_lossy())?;
     shared.list()?.iter().filter(|name| named(name)).try_for_each(|name| shared.delete(name))?;
@@ -281,14 +288,14 @@ pub(crate) fn delete_shared_files(of_the_job: &Path, named: impl Fn(&str) -> boo
     Ok(())
 }
 
-/// Removes the directory of a job's checkpoints, unless one is left.
+/// Removes a job's checkpoint directory if it is empty.
 pub(crate) fn remove_if_empty(of_the_job: Option<&Path>) {
     let removed = of_the_job.map(|path| open_store(&path.to_string_lossy())?.delete_directory());
-    // An empty directory does nobody any harm.
+    // Ignore errors: a leftover empty directory is harmless.
     let _failed = removed.transpose();
 }
 
-/// Whether a snapshot's directory was replaced by a symbolic link. Its parents may be links.
+/// Returns whether a snapshot's directory was replaced by a symbolic link. Links among its parents do not count.
 pub(crate) fn is_link(directory: &str) -> bool {
     open_directory(directory).and_then(|directory| directory.kind()).is_ok_and(|kind| kind == Kind::Link)
 }

@@ -1,4 +1,5 @@
-//! What the tables of a job hold, and what they no longer hold of what a snapshot goes on from, as their connectors know it.
+//! Asks connectors which offset ranges a job's source tables hold, and whether data that a snapshot needs has been
+//! deleted.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use weir_types::ids::OperatorUid;
 use weir_types::snapshot::SourcePositions;
 use weir_types::{Error, Result};
 
-/// What the tables of these sources hold, by source and split.
+/// Returns the available offset ranges of the sources, by source uid and split.
 pub(crate) async fn extents(
     store: &StoreClient,
     graph: &JobGraph,
@@ -24,10 +25,11 @@ pub(crate) async fn extents(
     Ok(extents)
 }
 
-/// What is no longer there of what would have to be read from these positions on; none: it is all there.
+/// Describes the data that is needed to resume from `positions` but no longer exists. Returns `None` if nothing is
+/// missing.
 ///
 /// # Errors
-/// If a connector cannot say.
+/// If a connector cannot determine this.
 pub(crate) async fn lost(store: &StoreClient, job: &JobRecord, positions: &[SourcePositions]) -> Result<Option<Error>> {
     for (connector, reads) in sources(&job.graph, &job.sources) {
         if let Some(lost) = connector.lost(store, &reads, positions).await? {
@@ -37,10 +39,10 @@ pub(crate) async fn lost(store: &StoreClient, job: &JobRecord, positions: &[Sour
     Ok(None)
 }
 
-/// Which tables, of those that are to be read on from these positions, were deleted, in words; none: they are all there.
+/// Describes the tables that are needed to resume from `positions` but were deleted. Returns `None` if they all exist.
 ///
 /// # Errors
-/// If a connector cannot say.
+/// If a connector cannot determine this.
 pub(crate) async fn deleted(
     store: &StoreClient,
     job: &JobRecord,

@@ -1,4 +1,4 @@
-//! What jobs read and write outside of Weir, through their connectors.
+//! Management of the external tables that jobs read and write, through their connectors.
 
 pub(crate) mod extents;
 pub(crate) mod output;

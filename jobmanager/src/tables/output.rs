@@ -1,4 +1,5 @@
-//! Carries decisions about jobs' output out, wherever that goes ([`weir_connector_control`]).
+//! Executes commit and abort decisions for the output of jobs, through the sinks' connectors
+//! ([`weir_connector_control`]).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,10 +17,11 @@ use weir_types::{Code, Error, Result};
 /// How long the submission of a restore waits for a sink. A sink that is unreachable does not prevent the submission.
 const LOOKUP_WITHIN: Duration = Duration::from_secs(12);
 
-/// Carries out a settlement in all sinks of a job. A sink that is unavailable does not delay the others.
+/// Executes the commits and aborts of `settlement` in all sinks of a job. An unavailable sink does not delay the
+/// others.
 ///
 /// # Errors
-/// `OUTPUT_LOST` if all of it was carried out except for lost transactions. After any other error, the caller has to retry.
+/// `OUTPUT_LOST` if everything was executed except for lost transactions. After any other error, the caller must retry.
 pub(crate) async fn resolve_output(store: &StoreClient, record: &JobRecord, settlement: &Settlement) -> Result<()> {
     let settled = record.committed_sinks().into_iter().map(async |sink| {
         let transactions = transactions_of(&sink.uid, &record.output.unconfirmed);
@@ -80,7 +82,8 @@ pub(crate) async fn restore_warnings(
     warnings
 }
 
-/// Returns the places to which a job commits, each with the addresses of all its servers and not only those that the job names.
+/// Returns the targets to which a job commits. Each has the addresses of all its servers, not only those that the job
+/// names.
 pub(crate) async fn places_with_all_servers(graph: &JobGraph) -> Vec<OutputTarget> {
     let places = CommittedSink::of(graph).into_iter().map(async |mut sink| {
         if let Some(connector) = of(sink.table.kind) {
@@ -96,7 +99,7 @@ fn transactions_of(sink: &OperatorUid, all: &[SinkTransaction]) -> Vec<PreparedT
     all.iter().filter(|reported| reported.sink == *sink).map(|reported| reported.transaction.clone()).collect()
 }
 
-/// Names the job and the sink in an error, unless it is final and explains itself.
+/// Adds the job and the sink to an error, unless the error is final and self-explanatory.
 fn naming(record: &JobRecord, sink: &CommittedSink, error: Error) -> Error {
     if matches!(error.code, Code::OutputLost | Code::Unsupported) {
         return error;
@@ -126,10 +129,10 @@ fn connector(sink: &CommittedSink) -> Result<&'static dyn Control> {
     of(sink.table.kind).ok_or_else(|| Error::internal(format!("there is no committer for output to {}", sink.place)))
 }
 
-/// Marks all places that a job writes to for its newest attempt, where that is needed to know them again.
+/// Writes a marker for the job's latest attempt to each output target that needs one to be recognised later.
 ///
 /// # Errors
-/// The first place's in which it could not be done.
+/// The error of the first target that could not be marked.
 pub(crate) async fn put_markers(record: &JobRecord) -> Result<()> {
     for sink in record.committed_sinks() {
         connector(&sink)?.mark(record, &sink).await?;
@@ -137,8 +140,8 @@ pub(crate) async fn put_markers(record: &JobRecord) -> Result<()> {
     Ok(())
 }
 
-/// Leaves nothing but the output behind of a job that has ended, and of whose output nothing is left to be settled. If it is abandoned,
-/// nobody goes on from it.
+/// Removes everything except the output from the targets of an ended job that has nothing left to commit or abort.
+/// `is_abandoned` means that no job will resume from this one.
 pub(crate) async fn remove_markers(record: JobRecord, is_abandoned: bool) {
     for sink in record.committed_sinks() {
         if let Some(connector) = of(sink.table.kind) {

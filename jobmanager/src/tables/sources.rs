@@ -1,4 +1,5 @@
-//! Sources of a job: their splits, and what connectors hold outside of Weir for them ([`weir_connector_control`]).
+//! Manages the sources of a job: their splits, and the external resources, such as reader groups and pins, that
+//! connectors hold for them ([`weir_connector_control`]).
 
 use std::collections::BTreeSet;
 
@@ -58,7 +59,7 @@ fn restored_splits(snapshot: &[OperatorSnapshot], uid: &OperatorUid) -> Option<V
     Some(parts.flat_map(|part| part.splits.iter().cloned()).collect())
 }
 
-/// The splits that the tables of these sources have now, or why that is not known.
+/// Rediscovers the splits of the `wanted` sources, and returns the current splits or an error for each.
 pub(crate) async fn look_again(
     store: &StoreClient,
     job: &JobRecord,
@@ -73,13 +74,13 @@ pub(crate) async fn look_again(
     found
 }
 
-/// The sources of a job by connector.
+/// Groups the sources of a job by connector.
 fn by_connector(job: &JobRecord) -> impl Iterator<Item = (&'static dyn Control, JobSources<'_>)> {
     sources(&job.graph, &job.sources).into_iter().map(move |(connector, reads)| (connector, JobSources { job, reads }))
 }
 
-/// An attempt begins: its splits are divided. One that does not start from a snapshot of the job itself holds what is there where it
-/// starts: a restart before the first snapshot begins there again.
+/// Passes the split assignment of a new attempt to the connectors. An attempt that does not start from one of the job's
+/// own snapshots pins its start position, because a restart before the first snapshot reads from there again.
 pub(crate) async fn assign_groups(
     store: &StoreClient,
     job: &JobRecord,
@@ -95,7 +96,8 @@ pub(crate) async fn assign_groups(
     Ok(())
 }
 
-/// Before barriers are sent: whatever the snapshot may need is held. A refusal by one connector is the answer.
+/// Asks the connectors to retain all data that the snapshot may need. Called before barriers are sent. Fails if any
+/// connector rejects the snapshot.
 pub(crate) async fn start_groups(
     store: &StoreClient,
     job: &JobRecord,
@@ -109,7 +111,7 @@ pub(crate) async fn start_groups(
     Ok(())
 }
 
-/// Tells connectors a snapshot's positions.
+/// Reports a snapshot's source positions to the connectors.
 pub(crate) async fn acknowledge_groups(
     store: &StoreClient,
     job: &JobRecord,
@@ -123,7 +125,8 @@ pub(crate) async fn acknowledge_groups(
     Ok(())
 }
 
-/// After completion: what is held moves on to the snapshot's positions. Failing here loses nothing: more is held than must be.
+/// Advances the retained positions to those of a completed snapshot. A failure loses nothing: it only retains more data
+/// than necessary.
 pub(crate) async fn keep_positions(store: &StoreClient, job: &JobRecord, entry: &SnapshotEntry) {
     for (connector, sources) in by_connector(job) {
         if let Err(error) = connector.keep(store, &sources, entry).await {
@@ -132,21 +135,21 @@ pub(crate) async fn keep_positions(store: &StoreClient, job: &JobRecord, entry: 
     }
 }
 
-/// After a failure: nothing is held for the snapshot any more.
+/// Releases the data that was retained for a failed snapshot.
 pub(crate) async fn release_groups(store: &StoreClient, job: &JobRecord, snapshot: &SnapshotId) {
     for (connector, sources) in by_connector(job) {
         connector.give_up(store, &sources, snapshot).await;
     }
 }
 
-/// Lets connectors know of a snapshot that was refused before they were asked.
+/// Notifies the connectors of a snapshot that was rejected before it reached them.
 pub(crate) async fn note_refusal(store: &StoreClient, job: &JobRecord, snapshot: &SnapshotId, reason: &Error) {
     for (connector, sources) in by_connector(job) {
         connector.note_refusal(store, &sources, snapshot, reason).await;
     }
 }
 
-/// Before a snapshot's entry goes: nothing is held for it any more.
+/// Releases the data that is retained for a snapshot. Called before its catalogue entry is removed.
 pub(crate) async fn drop_pins(store: &StoreClient, job: &JobRecord, snapshot: &SnapshotId) -> Result<()> {
     for (connector, sources) in by_connector(job) {
         connector.forget(store, &sources, snapshot).await?;
@@ -161,7 +164,7 @@ pub(crate) async fn finish(job: &JobRecord) {
     }
 }
 
-/// Drops what a job that has ended held by itself.
+/// Releases the external resources that an ended job holds independently of its snapshots.
 pub(crate) async fn delete_groups(store: &StoreClient, job: &JobRecord) {
     if job.state == JobState::Finished {
         finish(job).await;

@@ -1,4 +1,4 @@
-//! A JobManager in this process, on real sockets, and TaskManagers that do what the test says.
+//! Test harness: an in-process JobManager on real sockets, and fake TaskManagers that the test controls.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

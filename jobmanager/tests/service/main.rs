@@ -1,4 +1,4 @@
-//! The JobManager over real sockets, with TaskManagers that the tests play.
+//! Tests of the JobManager over real sockets, with fake TaskManagers.
 
 #![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "helpers of tests")]
 

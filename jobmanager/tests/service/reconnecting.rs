@@ -1,4 +1,4 @@
-//! TaskManagers whose connection breaks, and who are still there.
+//! Tests of TaskManagers that lose their connection but keep running.
 
 use weir_proto::from_status;
 use weir_proto::pb::client::v1 as client;

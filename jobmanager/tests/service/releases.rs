@@ -1,4 +1,4 @@
-//! TaskManagers of another release than the JobManager's, as while a cluster is being upgraded.
+//! Tests of TaskManagers whose release differs from the JobManager's, as during a cluster upgrade.
 
 use weir_proto::pb::client::v1 as client;
 use weir_types::control::Registration;

@@ -1,4 +1,4 @@
-//! Requests that are sent again under their id, as when the connection broke before the answer came.
+//! Tests of requests that are retried with the same id, as when the connection breaks before the response arrives.
 
 use weir_proto::pb::client::v1 as client;
 

@@ -1,4 +1,4 @@
-//! Storage of snapshots that is not there for a while.
+//! Tests of temporarily unavailable snapshot storage.
 
 use weir_proto::from_status;
 use weir_proto::pb::client::v1 as client;

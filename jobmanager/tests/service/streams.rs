@@ -1,4 +1,4 @@
-//! Jobs that read and write streams: their reader groups, what they pin, and the store that they wait for.
+//! Tests of jobs that read and write streams: reader groups, pins, and waiting for the store.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tokens and the audit, as clients see them and as they are replicated.
+//! Converts tokens and audit records to and from their client and replicated forms.
 
 use weir_coordination::metadata::{Access, AccessChange, Audit};
 use weir_types::access::{AuditRecord, Secret, Token, TokenHash};

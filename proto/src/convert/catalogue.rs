@@ -1,4 +1,4 @@
-//! The catalogue's care: annotations, deletions, retention policies, as they are persisted and as clients see them.
+//! Converts the catalogue's annotations, deletions and retention policies to and from their persisted and client forms.
 
 use weir_coordination::metadata::{DeletedRecord, Deleter, Deletion, PolicyRecord, Retention, SnapshotEntry};
 use weir_types::annotations::AnnotationChange;
@@ -38,7 +38,7 @@ pub(super) fn annotate_from_pb(annotate: pb::Annotate) -> Result<(SnapshotId, Op
     Ok((SnapshotId::new(snapshot)?, request_from_pb(request)?, change))
 }
 
-/// What a client wants changed.
+/// Extracts the annotation changes that a client requests.
 impl From<client::AnnotateSnapshotRequest> for AnnotationChange {
     fn from(request: client::AnnotateSnapshotRequest) -> Self {
         let client::AnnotateSnapshotRequest {
@@ -75,7 +75,7 @@ impl TryFrom<pb::Deleter> for Deleter {
     fn try_from(deleter: pb::Deleter) -> Result<Self> {
         use pb::deleter::By;
         Ok(match deleter.by {
-            // Logs from before deletions named anybody.
+            // Older logs do not record who deleted a snapshot.
             None => Deleter::User(String::new()),
             Some(By::User(name)) => Deleter::User(name),
             Some(By::Policy(level)) => Deleter::Policy(level.parse()?),
@@ -198,7 +198,7 @@ impl From<&DeletedRecord> for client::DeletedSnapshot {
     }
 }
 
-/// An entry whose files are going.
+/// Converts an entry whose files are still being deleted.
 impl From<&SnapshotEntry> for client::DeletedSnapshot {
     fn from(entry: &SnapshotEntry) -> Self {
         Self {
@@ -242,7 +242,7 @@ impl From<pb::RetentionPolicy> for RetentionPolicy {
     }
 }
 
-/// What a client wants for a level.
+/// Extracts the retention policy that a client requests for a level.
 impl TryFrom<client::SetPolicyRequest> for RetentionPolicy {
     type Error = Error;
 
@@ -270,7 +270,7 @@ impl TryFrom<client::SetPolicyRequest> for RetentionPolicy {
     }
 }
 
-/// A policy for clients. When its savepoints are due, its caller fills in.
+/// Converts a policy to its client form. The caller fills in when the scheduled savepoints are due.
 pub fn policy_to_client(level: &QuotaLevel, record: &PolicyRecord) -> client::Policy {
     let PolicyRecord { policy, set_at, set_by } = record.clone();
     let RetentionPolicy { keep_last, keep_for_ms, keep_labels, schedule } = policy;

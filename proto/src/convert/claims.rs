@@ -1,4 +1,4 @@
-//! Whose snapshots are and where they come from, as it is persisted and as clients see it.
+//! Converts the claims and origins of snapshots to and from their persisted and client forms.
 
 use weir_coordination::checkpoint::Trigger;
 use weir_coordination::metadata::{Claim, Evict, Import, Origin, Reserve, RestoreRecord, Taken};

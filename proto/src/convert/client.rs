@@ -1,4 +1,4 @@
-//! The client API: job states, and the catalogue as clients see it.
+//! Conversions for the client API: job states and catalogue entries.
 
 use weir_coordination::metadata::{Fallback, PassedOver, SnapshotEntry};
 use weir_types::job::JobState;
@@ -62,8 +62,8 @@ impl TryFrom<pb::JobState> for JobState {
     }
 }
 
-/// The catalogue's entry for clients. How far one in flight is, its place in the queue, its script and its holders, its
-/// caller fills in.
+/// Converts a catalogue entry to its client form. The caller fills in the progress of an in-flight snapshot, its queue
+/// position, its script and its holders.
 impl From<&SnapshotEntry> for pb::Snapshot {
     fn from(entry: &SnapshotEntry) -> Self {
         let source = |source: &weir_types::snapshot::SourcePositions| {

@@ -1,6 +1,6 @@
-//! The control plane: what TaskManagers say, and every part of what they are told but deployments.
+//! Conversions for the control plane: the messages from TaskManagers, and the commands to them except deployments.
 //!
-//! A message that lacks a part which its sender must set becomes `INVALID_ARGUMENT`, never a default value.
+//! A missing required field causes `INVALID_ARGUMENT` and is never replaced by a default value.
 
 pub mod parts;
 

@@ -1,5 +1,5 @@
-//! Exchanges between TaskManagers: the names of channels. Elements are encoded where they are cut into chunks, in the
-//! TaskManager, because their bodies are not messages.
+//! Converts the channel ids of exchanges between TaskManagers. The bodies of stream elements are not protobuf messages,
+//! so the TaskManager encodes elements where it splits them into chunks.
 
 use weir_types::Error;
 use weir_types::deployment::ChannelId;

@@ -1,4 +1,4 @@
-//! What is declared for all scripts, and what a session at the prompt has said.
+//! Converts the declarations that all scripts share, and the state of a SQL shell session.
 
 use weir_coordination::metadata::{Declare, DeclaredRecord};
 use weir_types::declared::{Declaration, DeclarationChange, ObjectKind, Session};
@@ -26,7 +26,7 @@ impl TryFrom<pb::Declaration> for Declaration {
     }
 }
 
-/// The kind that is written so.
+/// Parses an object kind from its name.
 fn object_kind(text: &str) -> Result<ObjectKind> {
     let found = ObjectKind::ALL.into_iter().find(|kind| kind.to_string() == text);
     found.ok_or_else(|| Error::invalid(format!("unknown kind of catalog object {text:?}")))
@@ -94,7 +94,7 @@ impl TryFrom<stored::DeclarationChange> for DeclarationChange {
     }
 }
 
-/// Something that is declared, with its namespace.
+/// A declaration together with its namespace.
 pub(super) struct Named(pub(super) String, pub(super) DeclaredRecord);
 
 impl From<(&str, &DeclaredRecord)> for stored::Declared {

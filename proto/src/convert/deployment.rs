@@ -1,4 +1,4 @@
-//! Deployments, and with them everything that the JobManager says to a TaskManager.
+//! Converts deployments, and the envelope of all messages from the JobManager to a TaskManager.
 
 use weir_types::access::Secret;
 use weir_types::control::ToTaskManager;

@@ -1,4 +1,4 @@
-//! What processes remember of snapshots.
+//! Converts the log events that processes retain about snapshots.
 
 use weir_types::event::{LogEvent, Recollection};
 

@@ -1,4 +1,4 @@
-//! Errors over gRPC: a status whose details hold the whole [`Error`], so that nothing is lost on the way.
+//! Converts errors to and from gRPC statuses. The status details carry the whole [`Error`], so no information is lost.
 
 use prost::Message;
 use tonic::{Code as GrpcCode, Status};
@@ -6,7 +6,8 @@ use weir_types::{Code, Error};
 
 use crate::pb::common::v1 as pb;
 
-/// How tonic begins to tell that a connection has ended under a reply; nothing else tells it from a message that cannot be read.
+/// The prefix of tonic's message when a connection breaks during a response. Only this prefix distinguishes that case
+/// from a decoding error.
 const BROKEN_STREAM: &str = "h2 protocol error";
 
 impl From<&Error> for pb::Error {
@@ -25,7 +26,7 @@ impl From<&Error> for pb::Error {
 impl From<pb::Error> for Error {
     fn from(error: pb::Error) -> Self {
         let pb::Error { code, message, detail, hint, facts_json } = error;
-        // A newer peer may know codes and facts that this build does not; the prose still says what happened.
+        // A newer peer may send codes and facts that this build does not know. The message still describes the error.
         let code = Code::parse(&code).unwrap_or(Code::Internal);
         let facts = serde_json::from_str(&facts_json).ok().map(Box::new);
         Self { code, message, detail, hint, facts }
@@ -52,13 +53,13 @@ fn grpc_code(code: Code) -> GrpcCode {
     }
 }
 
-/// The gRPC status that carries `error` whole.
+/// Returns a gRPC status that carries all fields of `error`.
 pub fn to_status(error: &Error) -> Status {
     let details = pb::Error::from(error).encode_to_vec();
     Status::with_details(grpc_code(error.code), error.to_string(), details.into())
 }
 
-/// The error that a status carries; a status that Weir did not make becomes the nearest code.
+/// Returns the error that a status carries. A status that Weir did not create is mapped to the closest error code.
 pub fn from_status(status: &Status) -> Error {
     if !status.details().is_empty()
         && let Ok(error) = pb::Error::decode(status.details())
@@ -66,13 +67,13 @@ pub fn from_status(status: &Status) -> Error {
     {
         return error.into();
     }
-    // A call that found no connection has the error of its dial among its causes.
+    // If the call could not connect, the connection error is in the status's chain of causes.
     let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     if let Some(error) = causes.find_map(|cause| cause.downcast_ref::<Error>()) {
         return error.clone();
     }
     let code = match status.code() {
-        // Tonic says the latter of a message that is too large.
+        // Tonic returns `OutOfRange` for a message that is too large.
         GrpcCode::InvalidArgument | GrpcCode::OutOfRange => Code::InvalidArgument,
         GrpcCode::NotFound => Code::NotFound,
         GrpcCode::AlreadyExists => Code::AlreadyExists,
@@ -82,8 +83,9 @@ pub fn from_status(status: &Status) -> Error {
         GrpcCode::Unimplemented => Code::Unsupported,
         GrpcCode::Unauthenticated => Code::Unauthenticated,
         GrpcCode::PermissionDenied => Code::PermissionDenied,
-        // A broken connection surfaces as Unknown ("transport error"), Unavailable, where a call was on its way to it as Cancelled
-        // ("operation was canceled"), and where a reply was under way as Internal; all are worth a retry.
+        // A broken connection surfaces as Unknown ("transport error"), as Unavailable, as Cancelled ("operation was
+        // canceled") if a request was about to be sent on it, or as Internal if a response was in flight. All of these
+        // are retryable.
         GrpcCode::Unavailable | GrpcCode::Unknown | GrpcCode::Cancelled => Code::Unavailable,
         GrpcCode::Internal if status.message().starts_with(BROKEN_STREAM) => Code::Unavailable,
         _ => Code::Internal,

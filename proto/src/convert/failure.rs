@@ -1,4 +1,4 @@
-//! Failures of jobs: as the log holds them, and as clients see them.
+//! Converts job failures for the replicated log and for clients.
 
 use weir_coordination::metadata::Failures;
 use weir_types::ids::{Attempt, ChainId, SubtaskIndex, TaskManagerId};
@@ -9,7 +9,7 @@ use weir_types::{Error, Result};
 use super::required;
 use crate::pb::client::v1 as pb;
 
-/// Without the chain's name, which its caller fills in for clients.
+/// Leaves the chain name empty. The caller fills it in for clients.
 impl From<&JobFailure> for pb::JobFailure {
     fn from(failure: &JobFailure) -> Self {
         let JobFailure { at, attempt, subtask, task_manager, error, followed } = failure;
@@ -58,7 +58,7 @@ impl TryFrom<pb::JobFailure> for JobFailure {
     }
 }
 
-/// A job's history; `older` is the only failure that builds without a history knew of.
+/// Decodes a job's failure history. `older` is the single failure recorded by builds that kept no history.
 pub(super) fn failures_from_pb(newest: Vec<pb::JobFailure>, total: u32, older: Option<JobFailure>) -> Result<Failures> {
     let mut failures = Failures { total, newest: newest.into_iter().map(TryInto::try_into).collect::<Result<_>>()? };
     if let Some(older) = older.filter(|_| failures.newest.is_empty()) {
@@ -68,7 +68,7 @@ pub(super) fn failures_from_pb(newest: Vec<pb::JobFailure>, total: u32, older: O
     Ok(failures)
 }
 
-/// What a build without a history of failures said of one.
+/// Converts a failure that was recorded by a build without a failure history.
 pub(super) fn of_older_build(at: Millis, attempt: Attempt, change: JobChange, error: Error) -> JobFailure {
     let followed = if change == JobChange::Fail { Followed::Fail } else { Followed::Restart { delay_ms: 0 } };
     JobFailure { at, attempt, subtask: None, task_manager: None, error, followed }

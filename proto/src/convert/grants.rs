@@ -1,4 +1,4 @@
-//! Grants: what the writers of a snapshot ask for, and what they are given.
+//! Converts the messages with which snapshot writers request and receive grants of bytes.
 
 use weir_types::control::{Grant, GrantRequest, WritersStopped};
 use weir_types::ids::{Attempt, JobId, SnapshotId, Term};

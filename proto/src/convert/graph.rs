@@ -1,5 +1,5 @@
-//! Job graphs on the wire and in the metadata log. What is decoded has been validated: a graph that breaks an invariant
-//! of `weir_types::graph`, or refers to a column that does not exist, is refused here and never reaches an operator.
+//! Converts job graphs for the wire and the metadata log. Decoding also validates: a graph that violates an invariant
+//! of `weir_types::graph`, or refers to a nonexistent column, is rejected here and never reaches an operator.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ mod table;
 /// The version of the encoding that this build writes, and the only one that it reads.
 const VERSION: u32 = 1;
 
-/// The graph as it is stored and sent.
+/// Encodes a graph for storage and transmission.
 pub fn encode_graph(graph: &JobGraph) -> Vec<u8> {
     pb::JobGraph::from(graph).encode_to_vec()
 }
@@ -77,7 +77,8 @@ fn schema_to_wire(schema: &Schema) -> bytes::Bytes {
     stored::Schema::from(schema).encode_to_vec().into()
 }
 
-/// Releases before this form had that of Arrow's own in its place, a JSON object: no message begins with a brace.
+/// Decodes a schema. Earlier releases stored it as Arrow's JSON object, which is recognised by its opening brace. No
+/// encoded message starts with that byte.
 fn schema_from_wire(bytes: &[u8]) -> Result<SchemaRef> {
     let malformed = |detail: String| Error::invalid("job graph with a malformed schema").with_detail(detail);
     if bytes.starts_with(b"{") {
@@ -87,8 +88,8 @@ fn schema_from_wire(bytes: &[u8]) -> Result<SchemaRef> {
     Schema::try_from(schema).map(Arc::new)
 }
 
-// Column numbers are `usize` in memory; no schema has 2^32 columns, and a number beyond any schema is refused by the
-// reader's validation.
+// Column indices are `usize` in memory. Saturating is safe: no schema has 2^32 columns, and the reader's validation
+// rejects an index that is out of range.
 fn column(index: usize) -> u32 {
     u32::try_from(index).unwrap_or(u32::MAX)
 }

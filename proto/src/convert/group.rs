@@ -1,4 +1,4 @@
-//! Reader groups on the wire.
+//! Converts reader groups to and from their wire types.
 
 use weir_types::group::{
     CheckpointOwner, GroupActor, GroupCheckpoint, GroupCheckpointState, GroupInfo, GroupLimits, GroupMode, GroupSpec,

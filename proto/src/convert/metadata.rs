@@ -1,6 +1,6 @@
-//! The replicated state and its commands: what is persisted in the raft log and its snapshots.
+//! Encodes the replicated state and its commands, which are persisted in the Raft log and its snapshots.
 //!
-//! Encodings are versioned. A version that this build does not know is refused, never read as something else.
+//! Encodings are versioned. A version that this build does not know is rejected, never misinterpreted.
 
 use prost::Message;
 use weir_coordination::checkpoint::{Contents, SubtaskShare, Trigger};
@@ -23,7 +23,7 @@ use crate::pb::metadata::v1 as pb;
 /// The version of commands and of the state that this build writes.
 pub const VERSION: u32 = 1;
 
-/// A command as it is proposed.
+/// Encodes a command for proposal to the log.
 pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
     use pb::command::Command as Wire;
     let wire = match command {
@@ -119,10 +119,10 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
     pb::Command { version: VERSION, now_ms: now.0, command: Some(wire) }.encode_to_vec()
 }
 
-/// A command as it was proposed, with the proposer's time.
+/// Decodes a command and the time at which it was proposed, by the proposer's clock.
 ///
 /// # Errors
-/// `UNSUPPORTED` for another version, `CORRUPT` for bytes that are no command.
+/// `UNSUPPORTED` for another encoding version, or `CORRUPT` if the bytes are not a command.
 pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
     use pb::command::Command as Wire;
     let pb::Command { version, now_ms, command } = decode("command", bytes)?;
@@ -215,20 +215,20 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
     Ok((Millis(now_ms), command))
 }
 
-/// An answer as it comes back from the log.
+/// Encodes the reply that the log returns for an applied command.
 pub fn encode_reply(reply: &Reply) -> Vec<u8> {
     pb::Reply::from(reply).encode_to_vec()
 }
 
-/// The answer to a command.
+/// Decodes the reply to a command.
 ///
 /// # Errors
-/// `CORRUPT` for bytes that are no answer, or the error that was answered.
+/// `CORRUPT` if the bytes are not a reply, or the error with which the command was rejected.
 pub fn decode_reply(bytes: &[u8]) -> Reply {
     decode::<pb::Reply>("reply", bytes)?.try_into().and_then(|reply: Answer| reply.0)
 }
 
-/// Either kind of answer, so that it can be told from one that does not convert.
+/// A wrapper around a reply, which distinguishes an error reply from a conversion error.
 pub(super) struct Answer(pub(super) Reply);
 
 impl From<&Reply> for pb::Reply {
@@ -306,7 +306,7 @@ impl TryFrom<pb::NewJob> for NewJob {
             restore,
             allow_duplicates,
         } = job;
-        // Older builds noted it with each reader group, so that jobs without one did not know theirs.
+        // Older builds recorded the store id only in each reader group, so their jobs without a reader group have none.
         let noted = || sources.iter().find_map(|source| source.group.as_ref()?.store.clone());
         let store = store.or_else(noted).map(StoreId::new).transpose()?;
         Ok(Self {
@@ -326,7 +326,8 @@ impl TryFrom<pb::NewJob> for NewJob {
     }
 }
 
-/// A job's sources. Its store is noted with their groups too: older builds that pass the job on keep it only there.
+/// Converts a job's sources. The store id is also written to each reader group, because older builds preserve it only
+/// there when they re-encode the job.
 pub(super) fn sources_to_pb(sources: &[SourceRecord], store: Option<&StoreId>) -> Vec<pb::Source> {
     let source = |source: &SourceRecord| {
         let SourceRecord { uid, table, chain, parallelism, group, splits } = source;

@@ -1,4 +1,4 @@
-//! Decisions about the output of jobs, as they are replicated.
+//! Converts the replicated commit and abort decisions for the output of jobs.
 
 use weir_coordination::metadata::Output;
 use weir_types::Result;
@@ -8,7 +8,7 @@ use weir_types::output::{CommitMark, Settlement, Writers};
 use super::metadata::{change_from_pb, change_to_pb};
 use crate::pb::metadata::v1 as pb;
 
-/// The attempt, and the subtasks that it has taken over.
+/// Returns the attempt number, and the subtasks that the attempt took over from earlier attempts.
 fn writers_to_pb(Writers { attempt, taken_over }: Writers) -> (u32, Vec<pb::TakenOver>) {
     let subtask = |((chain, index), started): ((ChainId, SubtaskIndex), Attempt)| pb::TakenOver {
         chain: chain.0,
@@ -50,7 +50,7 @@ impl From<pb::Settlement> for Settlement {
     }
 }
 
-/// Nothing, where nothing was decided.
+/// Converts a job's output state. Returns `None` if no decision has been recorded.
 pub(super) fn output_to_pb(output: Output) -> Option<pb::Output> {
     if output == Output::default() {
         return None;

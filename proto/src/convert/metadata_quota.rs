@@ -1,4 +1,4 @@
-//! Quotas and shared files as they are persisted.
+//! Converts quotas and shared files to and from their persisted form.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ impl From<pb::QuotaDefaults> for QuotaDefaults {
     }
 }
 
-/// The defaults, or what a build without quota levels had for them: limits of the cluster.
+/// Decodes the quota defaults. Falls back to the cluster-wide limits written by builds that had no quota levels.
 pub(super) fn quota_defaults(defaults: Option<pb::QuotaDefaults>, older: Option<pb::Limits>) -> QuotaDefaults {
     if let Some(defaults) = defaults {
         return defaults.into();
@@ -55,7 +55,7 @@ pub(super) fn quota_defaults(defaults: Option<pb::QuotaDefaults>, older: Option<
     QuotaDefaults { cluster, ..QuotaDefaults::default() }
 }
 
-/// The limits that were set, level by level.
+/// Converts the explicitly set limits, one entry per level.
 pub(super) fn quotas_to_pb(quotas: &Quotas) -> Vec<pb::SetQuota> {
     let set = |(level, limits): (&QuotaLevel, &QuotaLimits)| pb::SetQuota {
         request: String::new(),

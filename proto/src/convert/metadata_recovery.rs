@@ -1,4 +1,4 @@
-//! What verifications have found, and what jobs have fallen back to, as the log holds it.
+//! Converts verification results and job fallbacks to and from their form in the log.
 
 use weir_coordination::metadata::{Fallback, PassedOver};
 use weir_types::ids::Attempt;

@@ -1,4 +1,4 @@
-//! The whole replicated state, as the raft log's snapshots hold it.
+//! Encodes the whole replicated state for snapshots of the Raft log.
 
 use prost::Message;
 use weir_coordination::metadata::{
@@ -18,7 +18,7 @@ use super::{all, failure, required};
 use crate::pb::client::v1 as client;
 use crate::pb::metadata::v1 as pb;
 
-/// The whole state.
+/// Encodes the whole replicated state.
 pub fn encode_state(state: &State) -> Vec<u8> {
     let State { cluster, quotas, jobs, snapshots, shared, requests, retention, roots, clock, rules, declared, access } =
         state;
@@ -48,10 +48,10 @@ pub fn encode_state(state: &State) -> Vec<u8> {
     .encode_to_vec()
 }
 
-/// The state that was encoded.
+/// Decodes the whole replicated state.
 ///
 /// # Errors
-/// `UNSUPPORTED` for another version, `CORRUPT` for bytes that are no state.
+/// `UNSUPPORTED` for another encoding version, or `CORRUPT` if the bytes are not an encoded state.
 pub fn decode_state(bytes: &[u8]) -> Result<State> {
     let pb::State {
         version,

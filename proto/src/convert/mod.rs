@@ -24,7 +24,7 @@ pub mod transaction;
 
 use weir_types::{Error, Result};
 
-/// The value of a field that its sender must set.
+/// Returns the value of a required field, or `INVALID_ARGUMENT` if it is missing.
 pub(crate) fn required<T>(what: &str, value: Option<T>) -> Result<T> {
     value.ok_or_else(|| Error::invalid(format!("the message is missing its {what}")))
 }

@@ -1,4 +1,5 @@
-//! Streams on the wire. Whatever comes from a peer is checked on the way in: names, partition counts, formats.
+//! Converts streams to and from their wire types. Input from peers, such as names and formats, is validated on
+//! decoding.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +13,23 @@ use weir_types::{Error, Result};
 
 use crate::pb::store::v1 as pb;
 
-/// The offsets of a cut as the wire has them.
+/// Converts a cut to its wire form.
 pub fn cut_to_pb(cut: &StreamCut) -> BTreeMap<u32, u64> {
     cut.0.iter().map(|(partition, offset)| (partition.0, offset.0)).collect()
 }
 
-/// The cut that the wire's offsets make.
+/// Converts a cut from its wire form.
 pub fn cut_from_pb(offsets: BTreeMap<u32, u64>) -> StreamCut {
     let offsets: BTreeMap<_, _> = offsets.into_iter().map(|(p, offset)| (PartitionId(p), Offset(offset))).collect();
     StreamCut(offsets)
 }
 
-/// What a message lacks although it may not.
+/// Returns the error for a missing required field.
 pub(super) fn missing(field: &str) -> Error {
     Error::invalid(format!("the message lacks its field {field}"))
 }
 
-/// The wire's name of a record format.
+/// Converts a record format to its wire enum.
 pub fn format_to_pb(format: RecordFormat) -> pb::RecordFormat {
     match format {
         RecordFormat::Bytes => pb::RecordFormat::Bytes,
@@ -36,10 +37,10 @@ pub fn format_to_pb(format: RecordFormat) -> pb::RecordFormat {
     }
 }
 
-/// The record format behind a number of the wire.
+/// Converts a wire enum value to a record format.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a number that this build does not know.
+/// `INVALID_ARGUMENT` for a value that this build does not know.
 pub fn format_from_pb(format: i32) -> Result<RecordFormat> {
     match pb::RecordFormat::try_from(format) {
         Ok(pb::RecordFormat::Bytes) => Ok(RecordFormat::Bytes),
@@ -48,7 +49,7 @@ pub fn format_from_pb(format: i32) -> Result<RecordFormat> {
     }
 }
 
-/// The wire's name of an isolation.
+/// Converts an isolation level to its wire enum.
 pub fn isolation_to_pb(isolation: Isolation) -> pb::Isolation {
     match isolation {
         Isolation::Committed => pb::Isolation::Committed,
@@ -56,10 +57,10 @@ pub fn isolation_to_pb(isolation: Isolation) -> pb::Isolation {
     }
 }
 
-/// The isolation behind a number of the wire.
+/// Converts a wire enum value to an isolation level.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a number that this build does not know.
+/// `INVALID_ARGUMENT` for a value that this build does not know.
 pub fn isolation_from_pb(isolation: i32) -> Result<Isolation> {
     match pb::Isolation::try_from(isolation) {
         Ok(pb::Isolation::Committed) => Ok(Isolation::Committed),
@@ -132,7 +133,7 @@ impl TryFrom<pb::StreamInfo> for StreamInfo {
     }
 }
 
-/// A store's streams, and which store it is.
+/// Builds the reply that lists a store's streams together with the store's id.
 pub fn list_to_pb(streams: &BTreeMap<StreamName, Result<StreamInfo>>, store: Option<&StoreId>) -> pb::ListStreamsReply {
     let mut reply = pb::ListStreamsReply { store: store.map(ToString::to_string), ..Default::default() };
     for (name, found) in streams {
@@ -144,10 +145,10 @@ pub fn list_to_pb(streams: &BTreeMap<StreamName, Result<StreamInfo>>, store: Opt
     reply
 }
 
-/// The streams of a list; one that could not be opened is its error.
+/// Decodes a list of streams. A stream that the store could not open maps to its error.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for streams that cannot be.
+/// `INVALID_ARGUMENT` if an entry is invalid.
 pub fn list_from_pb(reply: pb::ListStreamsReply) -> Result<BTreeMap<StreamName, Result<StreamInfo>>> {
     let pb::ListStreamsReply { streams, store: _, unopened } = reply;
     let mut listed = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Transactions of streams on the wire.
+//! Converts stream transactions to and from their wire types.
 
 use weir_types::ids::{Epoch, ProducerId, TransactionId, TransactionNumber};
 use weir_types::store::{FamilyDecision, TransactionInfo, TransactionSpec, TransactionState};
@@ -8,7 +8,7 @@ use weir_types::{Error, Result};
 use super::store::{cut_from_pb, cut_to_pb, missing};
 use crate::pb::store::v1 as pb;
 
-/// A specification with the stream that it is for.
+/// Converts a transaction spec and its stream name to the wire form.
 pub fn spec_to_pb(stream: &StreamName, spec: &TransactionSpec) -> pb::TransactionSpec {
     let TransactionSpec { id, producer, epoch, lease_ms } = spec;
     pb::TransactionSpec {
@@ -20,10 +20,10 @@ pub fn spec_to_pb(stream: &StreamName, spec: &TransactionSpec) -> pb::Transactio
     }
 }
 
-/// The stream and the specification of a transaction.
+/// Decodes a transaction spec and its stream name.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for names that cannot be.
+/// `INVALID_ARGUMENT` if a name is invalid.
 pub fn spec_from_pb(spec: pb::TransactionSpec) -> Result<(StreamName, TransactionSpec)> {
     let pb::TransactionSpec { stream, id, producer, epoch, lease_ms } = spec;
     let id = TransactionId::new(id)?;
@@ -31,7 +31,7 @@ pub fn spec_from_pb(spec: pb::TransactionSpec) -> Result<(StreamName, Transactio
     Ok((stream.parse()?, TransactionSpec { id, producer, epoch: Epoch(epoch), lease_ms }))
 }
 
-/// A decision with the stream that it is for.
+/// Converts the decision for a producer family and its stream name to the wire form.
 pub fn decision_to_pb(stream: &StreamName, decision: &FamilyDecision) -> pb::FamilyDecision {
     let FamilyDecision { family, commit, below } = decision;
     pb::FamilyDecision {
@@ -42,17 +42,17 @@ pub fn decision_to_pb(stream: &StreamName, decision: &FamilyDecision) -> pb::Fam
     }
 }
 
-/// The stream and the decision about a family.
+/// Decodes the decision for a producer family and its stream name.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for names that cannot be.
+/// `INVALID_ARGUMENT` if a name is invalid.
 pub fn decision_from_pb(decision: pb::FamilyDecision) -> Result<(StreamName, FamilyDecision)> {
     let pb::FamilyDecision { stream, family, commit, below } = decision;
     let commit = commit.map(|pb::UpTo { epoch, mark }| (Epoch(epoch), mark));
     Ok((stream.parse()?, FamilyDecision { family: ProducerId::new(family)?, commit, below: below.map(Epoch) }))
 }
 
-/// A transaction of `stream`.
+/// Converts a transaction of `stream` to its wire form.
 pub fn info_to_pb(stream: &StreamName, info: &TransactionInfo) -> pb::TransactionInfo {
     use pb::transaction_info::State;
     let TransactionInfo { spec, number, state, mark, began_at_ms, begins } = info;

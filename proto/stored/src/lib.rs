@@ -1,6 +1,7 @@
-//! What is kept of schemas and expressions for as long as a job lives: messages in Weir's own words, and types to and from them.
+//! The format in which schemas and expressions are stored for the lifetime of a job: Weir's own protobuf messages, and
+//! conversions of data types to and from them.
 //!
-//! It is apart from the other messages so that whoever evaluates expressions needs none of those.
+//! This is a separate crate so that code that evaluates expressions does not depend on the other messages.
 
 pub mod schema;
 

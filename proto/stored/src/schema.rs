@@ -1,4 +1,4 @@
-//! Columns and their types. A type that has no name here is written without one, and refused by whoever reads it.
+//! Converts schemas, columns and data types. An unsupported type is written without a kind, and the reader rejects it.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use weir_types::{Code, Error, Result};
 use crate::pb::schema::v1 as pb;
 use pb::r#type::Kind;
 
-/// Types without parameters and what they are called.
+/// The types without parameters, and their protobuf enum values.
 const PLAIN: [(DataType, pb::Plain); 12] = [
     (DataType::Null, pb::Plain::Null),
     (DataType::Boolean, pb::Plain::Boolean),

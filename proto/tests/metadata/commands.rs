@@ -1,4 +1,4 @@
-//! Any commands in any order do the same everywhere, and survive encoding.
+//! Tests that arbitrary command sequences have the same effect on every replica, and round-trip through their encoding.
 
 use super::*;
 

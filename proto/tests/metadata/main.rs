@@ -1,4 +1,4 @@
-//! The replicated state: what its commands do, that they do the same everywhere, and that all of it survives encoding.
+//! Tests of the replicated state: the effects of commands, their determinism, and encoding round trips.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test")]
 

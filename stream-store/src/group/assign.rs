@@ -1,7 +1,8 @@
-//! Dividing partitions among free readers: evenly, moving as few as possible, and only by handing over.
+//! Assigns partitions to the readers of a free group (one that no job manages), evenly and with as few moves as
+//! possible.
 //!
-//! A partition that has an owner is asked back first and gets a new one after its reader has released it, so that two
-//! never read it at once. While a checkpoint is outstanding nothing moves.
+//! An owned partition is first revoked, and is reassigned only after its reader has released it, so two readers never
+//! read it at the same time. No partition moves while a checkpoint is outstanding.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use weir_types::ids::{PartitionId, ReaderId};
 use super::state::{Group, Ownership};
 
 impl Group {
-    /// Divides what is free, and asks back what readers have too much of. Does nothing in managed groups.
+    /// Assigns unowned partitions, and revokes those that exceed a reader's quota. Does nothing in managed groups.
     pub(super) fn rebalance(&mut self) {
         if self.mode.job().is_some() || self.members.is_empty() || self.checkpoints.any_outstanding() {
             return;
@@ -20,7 +21,8 @@ impl Group {
             self.positions.keys().filter(|partition| !self.owners.contains_key(partition)).copied().collect();
         for partition in free {
             let loads = self.loads();
-            // Whoever is furthest below its share; there is somebody, as the shares add up to all partitions.
+            // Pick the reader that is furthest below its quota. One exists, because the quotas add up to the number of
+            // partitions.
             let neediest = quotas.iter().max_by_key(|(reader, quota)| {
                 (quota.saturating_sub(loads[*reader]), std::cmp::Reverse((*reader).clone()))
             });
@@ -32,7 +34,7 @@ impl Group {
         }
         for (reader, quota) in &quotas {
             let mut owned: Vec<PartitionId> = self.owned_by(reader).collect();
-            // A partition that was asked back stays asked back as long as there is a surplus, else it is left alone.
+            // Prefer partitions that are already being revoked. Their revocation is withdrawn if the surplus is gone.
             owned.sort_by_key(|partition| (!self.owners[partition].revoking, *partition));
             let surplus = owned.len().saturating_sub(*quota);
             for (index, partition) in owned.into_iter().enumerate() {
@@ -43,7 +45,8 @@ impl Group {
         }
     }
 
-    /// Each reader's share: equal up to one, the larger ones to those who own the most already.
+    /// Returns the number of partitions that each reader should own. Quotas differ by at most one, and the readers that
+    /// already own the most get the larger ones.
     fn quotas(&self) -> BTreeMap<ReaderId, usize> {
         let loads = self.loads();
         let all = self.positions.len();

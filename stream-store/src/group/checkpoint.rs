@@ -1,8 +1,8 @@
-//! A group's named checkpoints, in the order in which they were started.
+//! The named checkpoints of a reader group, in the order in which they were started.
 //!
-//! A checkpoint completes when every partition has an offset, and never without. It ends once: completed and later
-//! released, expired, or cancelled. The last few that have ended stay on record, so that a late caller learns what
-//! became of them and a repeated start does not begin a second one.
+//! A checkpoint completes exactly when it has an offset for every partition. It ends once, by being released after
+//! completion, by expiring, or by being cancelled. The last few ended checkpoints are remembered, so that a late caller
+//! can learn their outcome and a retried start does not create a duplicate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,10 @@ use weir_types::stream::{Offset, StreamCut};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
-/// Ended checkpoints kept on record.
+/// The number of ended checkpoints that are remembered.
 const ENDED_KEPT: usize = 16;
 
-/// A checkpoint to begin.
+/// A request to start a checkpoint.
 #[derive(Clone, Debug)]
 pub struct Start {
     pub id: SnapshotId,
@@ -62,7 +62,7 @@ impl Checkpoint {
     }
 }
 
-/// All of a group's.
+/// All checkpoints of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checkpoints {
     list: Vec<Checkpoint>,
@@ -121,7 +121,7 @@ impl Checkpoints {
         Ok(described)
     }
 
-    /// One place is kept for the job that a managed group belongs to.
+    /// Checks the limit on outstanding checkpoints. In a managed group, one of them is reserved for the owning job.
     fn check_outstanding(
         &self,
         id: &SnapshotId,
@@ -159,7 +159,7 @@ impl Checkpoints {
         let checkpoint = self.find(id)?;
         match checkpoint.state {
             GroupCheckpointState::Outstanding => {}
-            // A repetition of what has completed it.
+            // This is a retry of an acknowledgement that the completed checkpoint already includes.
             GroupCheckpointState::Completed | GroupCheckpointState::Released
                 if offsets.0.iter().all(|(p, offset)| checkpoint.offsets.get(p) == Some(offset)) =>
             {
@@ -171,14 +171,15 @@ impl Checkpoints {
             }
         }
         for (partition, offset) in &offsets.0 {
-            // The first answer counts: a repetition says the same, and seeded offsets are where the next owner begins.
+            // The first offset wins: a retry has the same value, and a seeded offset is where the next owner starts
+            // reading.
             checkpoint.offsets.entry(*partition).or_insert(*offset);
         }
         checkpoint.complete_if_whole();
         Ok(checkpoint.describe())
     }
 
-    /// A partition has lost its owner: its position stands in every checkpoint that waits for it.
+    /// Records the position of a partition that has lost its owner in every checkpoint that is still waiting for it.
     pub(super) fn seed(&mut self, partition: PartitionId, position: Offset) {
         for checkpoint in self.list.iter_mut().filter(|checkpoint| checkpoint.is_outstanding()) {
             checkpoint.offsets.entry(partition).or_insert(position);
@@ -263,7 +264,8 @@ impl Checkpoints {
         self.list.iter_mut().find(|checkpoint| checkpoint.id == *id).ok_or_else(|| unknown(id))
     }
 
-    /// As [`Checkpoints::find`], for somebody who wants to end it: a job's are the job's business.
+    /// Finds a checkpoint like [`Checkpoints::find`], in order to end it. Only the owning job may end a job's
+    /// checkpoint.
     fn find_for(&mut self, id: &SnapshotId, job: Option<&JobId>) -> Result<&mut Checkpoint> {
         let checkpoint = self.find(id)?;
         match &checkpoint.owner {

@@ -1,8 +1,8 @@
-//! The groups of a store: one small file each, replaced whole.
+//! Persists the reader groups of a store. Each group has one small file, which is replaced as a whole.
 //!
-//! Order, for every command: apply it to a copy, make the copy durable, show it to watchers, answer. A command whose
-//! state could not be made durable has not happened; but a reader whose positions could not be kept was heard of, and its
-//! lease, which is never written, goes on.
+//! Every command is applied to a copy of the group, which is made durable and published to watchers before the reply is
+//! sent. A command whose result cannot be made durable has no effect. The exception is a heartbeat: even if its
+//! positions cannot be stored, it renews the reader's lease, which is never written to disk.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -36,20 +36,21 @@ struct GroupFile {
     group: Group,
 }
 
-/// One group.
+/// The state of one group, with its lock.
 struct Cell {
-    /// Held while the group is changed or deleted, for as long as that takes the disk.
+    /// Held while the group is changed or deleted, including the disk I/O.
     changing: Mutex<()>,
-    /// Durable, but for leases, of which watchers are not told; `None` once the group is deleted, for good.
+    /// The current state, or `None` permanently once the group is deleted. It is durable except for leases, whose
+    /// renewal does not notify watchers.
     state: watch::Sender<Option<Arc<Group>>>,
 }
 
 /// All groups of a store.
 pub(crate) struct Groups {
     dir: PathBuf,
-    /// Held while groups are made or deleted.
+    /// Held while a group is created or deleted.
     catalogue: Mutex<()>,
-    /// A group whose file is damaged is its error.
+    /// The groups by name. A group whose file is damaged maps to its error.
     cells: RwLock<BTreeMap<GroupName, Result<Arc<Cell>>>>,
 }
 
@@ -58,7 +59,7 @@ impl Cell {
         Arc::new(Self { changing: Mutex::new(()), state: watch::Sender::new(Some(Arc::new(group))) })
     }
 
-    /// Goes on with this state, and tells watchers if more than leases has changed.
+    /// Publishes a new state, and notifies watchers if anything other than leases has changed.
     fn show(&self, group: Group, has_changed: bool) -> Arc<Group> {
         let group = Arc::new(group);
         self.state.send_if_modified(|state| {
@@ -74,7 +75,7 @@ fn path_of(dir: &Path, name: &GroupName) -> PathBuf {
 }
 
 impl Groups {
-    /// Loads all groups. Leases stood still while the store was down.
+    /// Loads all groups. The store's downtime does not count against leases.
     pub(crate) fn open(dir: PathBuf, now: Millis) -> Result<Self> {
         let failed = |error| io_error(format!("{} could not be listed", dir.display()), &error);
         let mut cells = BTreeMap::new();
@@ -111,7 +112,7 @@ impl Groups {
         replace_file(&path_of(&self.dir, name), &bytes)
     }
 
-    /// Makes a group at `positions`, or returns the one there is if it is for the same stream and reader or job.
+    /// Creates a group at `positions`, or returns the existing group if it has the same stream and mode.
     pub(crate) fn create(&self, spec: GroupSpec, positions: StreamCut) -> Result<GroupInfo> {
         let GroupSpec { name, stream, mode, limits, start: _ } = spec;
         if limits.max_outstanding_checkpoints == 0 || limits.max_retained_checkpoints == 0 || limits.lease_ms == 0 {
@@ -147,11 +148,12 @@ impl Groups {
             Err(error) if !force || error.code == Code::NotFound => return Err(error),
             Err(_) => None,
         };
-        // Commands wait, and then find the group deleted: one that wrote its file now would bring it back.
+        // Block concurrent commands until the group is deleted. A command that wrote the file now would recreate the
+        // group.
         let _changing = cell.as_ref().map(|cell| cell.changing.lock());
         if let Some(group) = cell.as_ref().and_then(|cell| cell.state.borrow().clone()) {
             match (group.mode(), job) {
-                // Another job may have taken the name over since this one ended: force does not reach that far.
+                // Another job may have taken over the name since this job ended. `force` does not override that.
                 (GroupMode::Managed { job: owner }, Some(job)) if job != owner => return Err(in_use(name, owner)),
                 (GroupMode::Managed { job: owner }, None) if !force => return Err(in_use(name, owner)),
                 (GroupMode::Free, _) if !force && group.has_members() => {
@@ -191,7 +193,7 @@ impl Groups {
         let has_changed = next.version() != state.version();
         if has_changed && let Err(error) = self.save(name, &next) {
             let mut alive = Group::clone(&state);
-            // A full disk is no reason to take its partitions from a reader.
+            // Renew the lease anyway, so that a reader does not lose its partitions because the disk is full.
             if sign_of_life.is_some_and(|sign| alive.apply(now, sign).is_ok()) && alive.version() == state.version() {
                 cell.show(alive, false);
             }
@@ -208,13 +210,13 @@ impl Groups {
         Ok((reply, next))
     }
 
-    /// Lets time pass for every group.
+    /// Expires overdue leases and checkpoints in every group.
     pub(crate) fn tick(&self, now: Millis) -> Result<()> {
         let names: Vec<GroupName> = self.cells.read().keys().cloned().collect();
         let mut outcome = Ok(());
         for name in names {
             let ticked = self.apply(&name, now, Command::Tick).map(drop);
-            // Known to be damaged, or deleted meanwhile.
+            // The group is already known to be damaged, or was deleted concurrently.
             let is_expected = matches!(&ticked, Err(error) if [Code::Corrupt, Code::NotFound].contains(&error.code));
             if let Err(error) = ticked
                 && !is_expected
@@ -226,7 +228,7 @@ impl Groups {
         outcome
     }
 
-    /// The group as it is; like all that only looks, this waits for no disk.
+    /// Returns the current state of a group. Like all read-only methods, it never waits for the disk.
     pub(crate) fn get(&self, name: &GroupName) -> Result<Arc<Group>> {
         let cell = self.cell(name)?;
         cell.state.borrow().clone().ok_or_else(|| missing(name))
@@ -239,7 +241,7 @@ impl Groups {
         wanted.map(|group| group.info()).collect()
     }
 
-    /// The group's state now and after every change; `None` when it is deleted.
+    /// Subscribes to the group's current state and its changes. The value becomes `None` when the group is deleted.
     pub(crate) fn watch(&self, name: &GroupName) -> Result<watch::Receiver<Option<Arc<Group>>>> {
         Ok(self.cell(name)?.state.subscribe())
     }
@@ -264,13 +266,14 @@ fn load(path: &Path) -> Result<Group> {
     Ok(group)
 }
 
-/// What is left of a command if nothing of it can be kept.
+/// Returns the part of a command that needs no disk write: a heartbeat without its positions, or `None` for other
+/// commands.
 fn sign_of_life(command: &Command) -> Option<Command> {
     let Command::Heartbeat { reader, epoch, .. } = command else { return None };
     Some(Command::Heartbeat { reader: reader.clone(), epoch: *epoch, positions: StreamCut::default() })
 }
 
-/// The snapshot that a command is about.
+/// Returns the snapshot that a command refers to, if any.
 fn snapshot_of(command: &Command) -> Option<&SnapshotId> {
     match command {
         Command::StartCheckpoint(start) => Some(&start.id),
@@ -286,7 +289,7 @@ fn snapshot_of(command: &Command) -> Option<&SnapshotId> {
     }
 }
 
-/// Checkpoints that are past their deadline now and were not before.
+/// Returns the checkpoints that are expired in `after` but not in `before`.
 fn newly_expired(before: &Group, after: &Group) -> Vec<SnapshotId> {
     if before.version() == after.version() {
         return Vec::new();
@@ -300,7 +303,7 @@ fn newly_expired(before: &Group, after: &Group) -> Vec<SnapshotId> {
     expired(after).into_iter().filter(|id| !known.contains(id)).collect()
 }
 
-/// A command as logs show it: with the id of the snapshot, the reader or the attempt that it is about.
+/// Describes a command for logging, with the id of its snapshot, reader or attempt.
 fn label(command: &Command) -> String {
     match command {
         Command::Join { reader } => format!("join {reader}"),

@@ -1,4 +1,4 @@
-//! Reader groups: the pure state machine, and what makes it durable.
+//! Reader groups: the pure state machine and its persistence.
 
 mod assign;
 mod checkpoint;

@@ -1,4 +1,4 @@
-//! What holds of reader groups under any sequence of commands.
+//! Property tests of reader group invariants under arbitrary command sequences.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::checkpoint::Start;
 use super::state::{Command, Group, Reply};
 use super::tests::{cut, free, id, reader, user};
 
-/// What a random client does next; readers use the epoch that they got last, which may be over.
+/// An action of a random client. Readers use the last epoch that they received, which may be stale.
 #[derive(Clone, Debug)]
 enum Step {
     Join(u8),
@@ -151,7 +151,7 @@ proptest! {
                     prop_assert!(!outstanding(after), "{partition} got an owner during a checkpoint: {step:?}");
                     let handed_over = match (had.get(partition), &step) {
                         (None, _) => true,
-                        // Only its own reader, or its death, takes a partition from somebody.
+                        // A reader loses a partition only through its own action or the expiry of its lease.
                         (Some(old), Step::Leave(n) | Step::ReleaseRevoked(n) | Step::ReleaseAll(n) | Step::Join(n)) => {
                             old.as_str() == format!("r{n}")
                         }

@@ -1,8 +1,12 @@
-//! A reader group as a pure state machine: commands in, replies out, time as an argument.
+//! A reader group as a pure state machine, which takes a command and the current time and returns a reply.
 //!
-//! Invariants, whatever the order of commands: a partition is owned by one reader or by none; while a checkpoint is
-//! outstanding no partition gets a new owner in a group of free readers; a command in the name of an older epoch or
-//! attempt changes nothing. [`Groups`](super::Groups) makes a new state durable before it answers or shows it to anybody.
+//! These invariants hold for any order of commands:
+//!
+//! - A partition has at most one owner.
+//! - In a free group (one that no job manages), no partition gets a new owner while a checkpoint is outstanding.
+//! - A command with a stale epoch or attempt changes nothing.
+//!
+//! [`Groups`](super::Groups) makes a new state durable before it replies or publishes the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,63 +19,63 @@ use weir_types::{Code, Error, Result};
 
 use super::checkpoint::{Checkpoints, Start};
 
-/// What a group is told.
+/// A command to a reader group.
 #[derive(Clone, Debug)]
 pub enum Command {
-    /// A free reader comes, or comes again: an older registration of the same name is fenced.
+    /// Adds a reader to a free group, and fences any earlier registration of the same name.
     Join { reader: ReaderId },
-    /// A free reader goes, leaving its positions.
+    /// Commits a reader's positions and removes it from a free group.
     Leave { reader: ReaderId, epoch: Epoch, positions: StreamCut },
-    /// A free reader is alive.
+    /// Renews the lease of a reader in a free group, and commits its positions.
     Heartbeat { reader: ReaderId, epoch: Epoch, positions: StreamCut },
-    /// A free reader gives back partitions that it was asked for.
+    /// Releases the partitions that were revoked from a reader in a free group.
     Release { reader: ReaderId, epoch: Epoch, positions: StreamCut },
-    /// The job divides the partitions for an attempt, rewinding some.
+    /// Sets a job's partition assignment for an attempt, and rewinds the partitions in `rewinds`.
     Assign { job: JobId, attempt: Attempt, owners: BTreeMap<ReaderId, Vec<PartitionId>>, rewinds: StreamCut },
-    /// A checkpoint begins; the same id again returns the one there is.
+    /// Starts a checkpoint. Repeating an id returns the existing checkpoint.
     StartCheckpoint(Start),
-    /// Offsets for a checkpoint.
+    /// Reports offsets for a checkpoint.
     Ack { id: SnapshotId, by: GroupActor, offsets: StreamCut },
-    /// An outstanding checkpoint is dropped.
+    /// Cancels an outstanding checkpoint.
     Cancel { id: SnapshotId, job: Option<JobId> },
-    /// A completed checkpoint is no longer kept.
+    /// Stops retaining a completed checkpoint.
     ReleaseCheckpoint { id: SnapshotId, job: Option<JobId> },
-    /// Positions without a sign of life: the job, or a reader of a managed group.
+    /// Commits positions without renewing a lease. Sent by the job or by a reader of a managed group.
     Commit { by: GroupActor, positions: StreamCut },
-    /// All positions are set; every reader is fenced. The caller has checked the offsets against the stream.
+    /// Sets the positions and fences all readers. The caller must have validated the offsets against the stream.
     Reset { job: Option<JobId>, positions: StreamCut },
-    /// Time has passed.
+    /// Expires overdue leases and checkpoints.
     Tick,
 }
 
-/// What a command is answered with.
+/// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Nothing to say.
+    /// Success without a result.
     Done,
-    /// To a reader: what it has to know.
+    /// The calling reader's view of the group.
     View(MemberView),
-    /// About a checkpoint.
+    /// The state of the affected checkpoint.
     Checkpoint(weir_types::group::GroupCheckpoint),
 }
 
-/// A reader as the group knows it.
+/// The registration of a reader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Member {
     pub(super) epoch: Epoch,
-    /// Free readers only.
+    /// When the lease expires, or `None` in a managed group.
     pub(super) lease_until: Option<Millis>,
 }
 
-/// Who has a partition.
+/// The owner of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Ownership {
     pub(super) reader: ReaderId,
-    /// The reader has been asked to give it back.
+    /// Whether the reader has been asked to release the partition.
     pub(super) revoking: bool,
 }
 
-/// The group's whole state; what is durable is exactly this.
+/// The complete state of a reader group, exactly as it is persisted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
     pub(super) name: GroupName,
@@ -83,12 +87,12 @@ pub struct Group {
     pub(super) assignment: Option<Assignment>,
     pub(super) members: BTreeMap<ReaderId, Member>,
     pub(super) owners: BTreeMap<PartitionId, Ownership>,
-    /// One for every partition of the stream.
+    /// The position of every partition of the stream.
     pub(super) positions: BTreeMap<PartitionId, Offset>,
     pub(super) checkpoints: Checkpoints,
 }
 
-/// The latest assignment of a managed group, to recognise its repetition.
+/// The latest assignment of a managed group, kept to recognise a retry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Assignment {
     pub(super) attempt: Attempt,
@@ -97,7 +101,7 @@ pub(super) struct Assignment {
 }
 
 impl Group {
-    /// A new group at `positions`, which has every partition of the stream.
+    /// Creates a group at `positions`, which must include every partition of the stream.
     pub fn new(
         name: GroupName,
         stream: StreamName,
@@ -120,13 +124,13 @@ impl Group {
         }
     }
 
-    /// Applies a command. On an error the state is as it was.
+    /// Applies a command. An error leaves the state unchanged.
     pub fn apply(&mut self, now: Millis, command: Command) -> Result<Reply> {
         let mut next = self.clone();
         let reply = next.step(now, command)?;
         next.rebalance();
         let reply = match reply {
-            // Joining or giving back may have changed what the reader owns.
+            // The rebalance after a join or release may have changed the reader's partitions.
             Reply::View(view) => Reply::View(next.view_of(view.epoch).unwrap_or(view)),
             reply => reply,
         };
@@ -140,7 +144,8 @@ impl Group {
         })
     }
 
-    /// Leases are renewed all the time; they are neither a change to tell nor worth a write.
+    /// Returns a copy with the lease times zeroed, for comparison. Renewals are frequent, and should cause neither a
+    /// notification nor a disk write.
     fn without_leases(&self) -> Self {
         let mut group = self.clone();
         group.members.values_mut().for_each(|member| member.lease_until = member.lease_until.map(|_| Millis(0)));
@@ -192,7 +197,7 @@ impl Group {
             return Err(Error::new(Code::GroupInUse, format!("reader group {} belongs to job {job}", self.name))
                 .with_hint("Create a separate group to read the stream independently of the job."));
         }
-        // What an earlier registration of this name had is up for division again, from its last positions.
+        // The partitions of an earlier registration of this name are reassigned, starting at their last positions.
         self.remove_member(&reader);
         let epoch = self.next_epoch;
         self.next_epoch = epoch.next();
@@ -201,7 +206,7 @@ impl Group {
         self.view(&reader).map(Reply::View)
     }
 
-    /// The member with this name, if `epoch` is its registration.
+    /// Returns the member with this name, or `FENCED` unless `epoch` is its current epoch.
     pub(super) fn member(&self, reader: &ReaderId, epoch: Epoch) -> Result<&Member> {
         match self.members.get(reader) {
             Some(member) if member.epoch == epoch => Ok(member),
@@ -225,7 +230,7 @@ impl Group {
         self.owners.iter().filter(move |(_, owner)| owner.reader == *reader).map(|(partition, _)| *partition)
     }
 
-    /// Takes over the positions of a reader, all of which must be its partitions.
+    /// Commits a reader's positions. The reader must own all of the partitions.
     fn commit_owned(&mut self, reader: &ReaderId, positions: &StreamCut) -> Result<()> {
         for partition in positions.0.keys() {
             if self.owners.get(partition).is_none_or(|owner| owner.reader != *reader) {
@@ -236,8 +241,8 @@ impl Group {
         Ok(())
     }
 
-    /// Removes a reader. Its partitions stay at their positions, which also are their offsets in checkpoints that wait
-    /// for it: whoever reads them next begins there.
+    /// Removes a reader. Its partitions keep their positions, from which the next owners resume. These positions also
+    /// become their offsets in the checkpoints that are waiting for the reader.
     fn remove_member(&mut self, reader: &ReaderId) {
         let owned: Vec<_> = self.owned_by(reader).collect();
         for partition in owned {
@@ -288,7 +293,7 @@ impl Group {
         self.check_job(job, Some(attempt))?;
         let assignment = Assignment { attempt, owners, rewinds };
         if let Some(current) = self.assignment.as_ref().filter(|current| current.attempt == attempt) {
-            // The same once more, because the answer was lost, must not rewind what has been read since.
+            // A retry after a lost response must not rewind the progress made since the first request.
             return match *current == assignment {
                 true => Ok(Reply::Done),
                 false => Err(Error::fenced(format!("attempt {attempt} of job {job} has already been assigned"))),
@@ -305,7 +310,7 @@ impl Group {
                 }
             }
         }
-        // Offsets of the old attempt and the new one do not make a checkpoint together.
+        // A checkpoint must not mix offsets of the old and the new attempt.
         self.checkpoints.cancel_all_of(job);
         let epoch = Epoch(u64::from(attempt.0));
         let readers = assignment.owners.keys().cloned();
@@ -327,7 +332,7 @@ impl Group {
         }
     }
 
-    /// Refuses an actor who is not, or no longer, in charge of `partitions`.
+    /// Rejects an actor that does not currently own `partitions`.
     fn check_actor(&self, by: &GroupActor, partitions: &StreamCut) -> Result<()> {
         self.check_partitions(partitions.0.keys())?;
         match by {
@@ -362,8 +367,8 @@ impl Group {
     ) -> Result<weir_types::group::GroupCheckpoint> {
         self.check_actor(by, offsets)?;
         let acked = self.checkpoints.ack(id, offsets)?;
-        // A free reader has dealt with all that lies before its offset. A job's positions move when its snapshot has
-        // completed, not here: until then it may have to read from them again.
+        // A reader in a free group has processed all records before its offset. A job's positions advance only when its
+        // snapshot completes, because until then the job may have to read from them again.
         if self.mode.job().is_none() {
             self.positions.extend(&offsets.0);
         }
@@ -401,7 +406,7 @@ impl Group {
         }
     }
 
-    /// The store was down, and time did not count: everybody gets a full lease.
+    /// Gives every reader a full lease after a restart of the store, so that the downtime does not count.
     pub fn resume(&mut self, now: Millis) {
         let until = now.plus(self.limits.lease_ms);
         for lease in self.members.values_mut().filter_map(|member| member.lease_until.as_mut()) {
@@ -409,10 +414,10 @@ impl Group {
         }
     }
 
-    /// What the reader has to know.
+    /// Returns the reader's view of the group.
     ///
     /// # Errors
-    /// `FENCED` if it is not a member.
+    /// `FENCED` if the reader is not a member.
     pub(crate) fn view(&self, reader: &ReaderId) -> Result<MemberView> {
         let Some(member) = self.members.get(reader) else {
             return Err(Error::fenced(format!("reader {reader} is not in group {} any more", self.name))
@@ -445,7 +450,7 @@ impl Group {
         &self.mode
     }
 
-    /// Grows with every change but leases.
+    /// Returns the version, which increases with every change except lease renewals.
     pub(crate) fn version(&self) -> u64 {
         self.version
     }
@@ -454,10 +459,11 @@ impl Group {
         !self.members.is_empty()
     }
 
-    /// The positions of a completed checkpoint.
+    /// Returns the positions of a completed checkpoint.
     ///
     /// # Errors
-    /// `NOT_FOUND`, `FAILED_PRECONDITION` if it has not completed or is not kept any more.
+    /// `NOT_FOUND` if the checkpoint is unknown, or `FAILED_PRECONDITION` if it has not completed or is no longer
+    /// retained.
     pub(crate) fn checkpoint_cut(&self, id: &SnapshotId) -> Result<StreamCut> {
         self.checkpoints.cut(id)
     }

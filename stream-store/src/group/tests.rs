@@ -1,4 +1,4 @@
-//! Scenarios of reader groups.
+//! Scenario tests of reader groups.
 
 use weir_types::error::Facts;
 use weir_types::group::{

@@ -1,10 +1,11 @@
-//! Appending: many blocks, one write, one fsync.
+//! Appends blocks to a partition with group commit: many blocks share one write and one fsync.
 //!
-//! Order: check producers and transactions, write, fsync (unless the stream is `os` durable), show to readers, answer. A
-//! write that fails, for want of space say, is cut off again and the log goes on; a failed fsync poisons the partition.
+//! An append checks producers and transactions, writes, fsyncs (unless the stream has `os` durability), publishes to
+//! readers, and replies, in that order. A failed write, for example on a full disk, is truncated away and the log
+//! remains usable. A failed fsync poisons the partition, which then rejects appends.
 //!
-//! Markers go the same way, fsynced whatever the stream's options say: when the store may forget how a transaction ended,
-//! the log must know.
+//! Transaction markers take the same path but are always fsynced, because the log must hold a transaction's outcome
+//! before the store may discard its own record of it.
 
 use std::fs::File;
 use std::io::IoSlice;
@@ -25,28 +26,28 @@ use super::{Partition, Writer};
 use weir_store_client::block::RecordBlock;
 use weir_store_client::frame::{FrameHeader, Marker};
 
-/// A block on its way into the log.
+/// A pending append of one block.
 pub(crate) struct AppendJob {
     pub(crate) partition: Arc<Partition>,
     pub(crate) block: RecordBlock,
     pub(crate) producer: Option<ProducerStamp>,
     pub(crate) reply: oneshot::Sender<Result<Appended>>,
-    /// Held until the job is done: bounds the bytes under way.
+    /// The permit that bounds the bytes in flight. It is held until the append is done.
     pub(crate) budget: OwnedSemaphorePermit,
 }
 
-/// A job that has its place in the log.
+/// An append that has been assigned its offset.
 struct Placed {
     job: AppendJob,
     result: Appended,
-    /// For a new block: its header, and what to restore for its producer if the write fails.
+    /// The frame header, and the producer state to restore if the write fails. `None` for a duplicate.
     frame: Option<(FrameHeader, Option<ProducerState>)>,
 }
 
 const PADDING: [u8; 8] = [0; 8];
 
 impl Partition {
-    /// Appends the blocks in order and answers each.
+    /// Appends the blocks in order and replies to each job.
     pub(crate) fn append(&self, now: Millis, jobs: Vec<AppendJob>) {
         let mut writer = self.writer.lock();
         let is_transactional = |job: &AppendJob| job.producer.as_ref().is_some_and(|stamp| stamp.transaction.is_some());
@@ -73,7 +74,7 @@ impl Partition {
         }
     }
 
-    /// Gives offsets to jobs until the segment is full, and answers those that are refused.
+    /// Assigns offsets to jobs until the segment is full, and replies to the rejected ones.
     fn place(&self, writer: &mut Writer, now: Millis, jobs: &mut impl Iterator<Item = AppendJob>) -> Vec<Placed> {
         let mut placed = Vec::new();
         let mut next = writer.next;
@@ -81,7 +82,7 @@ impl Partition {
         for job in jobs {
             let verdict: Result<Verdict> = job.producer.as_ref().map_or(Ok(Verdict::Append), |stamp| {
                 self.setup.fences.check(&stamp.producer, stamp.epoch)?;
-                // What is there already is answered so even when its transaction has ended meanwhile.
+                // A duplicate is acknowledged even if its transaction has ended in the meantime.
                 let verdict = writer.producers.check(stamp)?;
                 if let (Verdict::Append, Some(number)) = (verdict, stamp.transaction) {
                     self.setup.transactions.check_open(number, stamp)?;
@@ -141,7 +142,8 @@ impl Partition {
                     }
                 }
                 for Placed { job, result, .. } in placed {
-                    // A duplicate of an older block is in the log whatever became of this write.
+                    // The original of this duplicate was written earlier, so it is in the log even though this write
+                    // failed.
                     let older = result.base_offset < first_new;
                     answer(job, if older { Ok(result) } else { Err(error.clone()) });
                 }
@@ -149,7 +151,7 @@ impl Partition {
         }
     }
 
-    /// Says in the log how transactions ended, as far as they have records here that are not decided yet.
+    /// Writes the commit or abort markers of those transactions that have undecided records in this partition.
     pub(crate) fn mark(&self, now: Millis, decided: &[Marker]) -> Result<()> {
         let mut writer = self.writer.lock();
         let mut markers: Vec<FrameHeader> = {
@@ -182,7 +184,7 @@ impl Partition {
             position = writer.position, code = %error.code, %error, "append failed");
     }
 
-    /// Writes frames after the log's end and returns how many bytes they are.
+    /// Writes frames at the end of the log and returns the number of bytes written.
     fn write<'a>(
         &self,
         writer: &mut Writer,
@@ -210,7 +212,7 @@ impl Partition {
         self.setup.disk.write_all_at(file, &mut slices, writer.position).map_err(|error| {
             let path = log_path(&self.setup.dir, writer.base);
             let failed = Error::io(format!("could not append to {}", path.display()), &error);
-            // Without this, half a frame would lie where the next one belongs.
+            // Remove the partial frame, which would otherwise occupy the position of the next frame.
             if let Err(error) = file.set_len(writer.position) {
                 self.poison(
                     Error::io(format!("{} could not be truncated after a failed write", path.display()), &error)
@@ -222,7 +224,7 @@ impl Partition {
         Ok(total)
     }
 
-    /// Shows the new end to readers.
+    /// Makes the written frames visible to readers.
     fn publish<'a>(&self, writer: &mut Writer, now: Millis, headers: impl Iterator<Item = &'a FrameHeader>) {
         let mut view = self.view.write();
         let mut position = view.active.len;
@@ -251,7 +253,7 @@ impl Partition {
     }
 }
 
-/// Answers; a caller that has gone away does not undo the append.
+/// Sends the reply. The append stands even if the caller is no longer waiting.
 fn answer(job: AppendJob, result: Result<Appended>) {
     let AppendJob { reply, budget, block, .. } = job;
     drop(block);

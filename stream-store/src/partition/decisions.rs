@@ -1,7 +1,8 @@
-//! What the log of one partition says of transactions: where those begin that are not decided, and which were aborted.
+//! The transaction index of a partition: where the undecided transactions begin, and which transactions were aborted.
 //!
-//! It follows from the log's frames alone, as the producers do, and is kept beside closed segments like them. A record
-//! of a transaction is shown to committed readers once the log has the commit marker, and never once it has the other.
+//! Like the producer table, it is derived only from the log's frames and is saved in the segment indexes. A
+//! transactional record becomes visible to read-committed readers once the log has its commit marker, and never if the
+//! log has an abort marker.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use weir_types::stream::Offset;
 
 use weir_store_client::frame::{FrameHeader, Marker};
 
-/// A transaction's place in one partition: from its first record to after its last.
+/// The offset range of a transaction in one partition. `end` is exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     pub(crate) first: Offset,
@@ -21,14 +22,14 @@ pub(crate) struct Extent {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Decisions {
     pub(crate) undecided: BTreeMap<TransactionNumber, Extent>,
-    /// In the order of their markers.
+    /// The aborted transactions, in the order of their markers.
     pub(crate) aborted: Vec<(TransactionNumber, Extent)>,
-    /// Frames could not be walked for damage: a marker may be missing here that was once written.
+    /// Whether damage prevented some frames from being scanned, so that a written marker may have been missed.
     pub(crate) has_gaps: bool,
 }
 
 impl Decisions {
-    /// Follows the log by one frame.
+    /// Updates the index with the next frame of the log.
     pub(crate) fn note(&mut self, header: &FrameHeader) {
         if let Some(Marker { transaction, committed }) = header.marker {
             let extent = self.undecided.remove(&transaction);
@@ -39,18 +40,18 @@ impl Decisions {
         }
     }
 
-    /// How far committed readers of a log with this end get.
+    /// Returns the offset up to which read-committed readers may read, given the log's `end`.
     pub(crate) fn stable_end(&self, end: Offset) -> Offset {
         self.undecided.values().map(|extent| extent.first).min().unwrap_or(end)
     }
 
-    /// The aborted transactions that may have records between two offsets.
+    /// Returns the aborted transactions that may have records in `from..to`.
     pub(crate) fn aborted_between(&self, from: Offset, to: Offset) -> Vec<TransactionNumber> {
         let overlaps = |extent: &Extent| extent.first < to && extent.end > from;
         self.aborted.iter().filter(|(_, extent)| overlaps(extent)).map(|(number, _)| *number).collect()
     }
 
-    /// Forgets what lies before the head of the log.
+    /// Discards the information about offsets before `head`.
     pub(crate) fn forget_before(&mut self, head: Offset) {
         self.aborted.retain(|(_, extent)| extent.end > head);
         self.undecided.retain(|_, extent| extent.end > head);

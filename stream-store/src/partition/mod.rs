@@ -1,8 +1,8 @@
-//! One partition: its segments, its one writer, and what readers see of it.
+//! A partition: its segments, its single writer, and the state that is visible to readers.
 //!
-//! Readers see a record only once it is as durable as the stream promises. Offsets are given out in the order of the
-//! log and without gaps. After a failed fsync nothing is appended any more until the partition is opened again:
-//! what the disk holds is unknown then.
+//! A record becomes visible only when it meets the stream's durability level. Offsets are assigned in log order and
+//! without gaps. After a failed fsync the contents of the disk are unknown, so appends are rejected until the partition
+//! is reopened.
 
 mod append;
 mod decisions;
@@ -41,7 +41,7 @@ use segment_index::{SegmentIndex, SparseIndex};
 
 const POISONED: &str = "The partition rejects appends until the store is restarted; check the disk first.";
 
-/// What a partition needs to know of its surroundings.
+/// The configuration and shared dependencies of a partition.
 #[derive(Clone)]
 pub(crate) struct PartitionSetup {
     pub(crate) stream: StreamName,
@@ -49,14 +49,14 @@ pub(crate) struct PartitionSetup {
     pub(crate) dir: PathBuf,
     pub(crate) durability: Durability,
     pub(crate) config: Arc<StoreConfig>,
-    /// The active segment is closed when it has grown to this.
+    /// The size at which the active segment is rolled.
     pub(crate) segment_bytes: u64,
     pub(crate) disk: Arc<dyn Disk>,
     /// Bumped whenever a partition of the stream grows.
     pub(crate) tail: watch::Sender<u64>,
-    /// The stream's.
+    /// The producer fences, shared by all partitions of the stream.
     pub(crate) fences: Arc<Fences>,
-    /// The stream's.
+    /// The transactions, shared by all partitions of the stream.
     pub(crate) transactions: Arc<Transactions>,
 }
 
@@ -64,38 +64,40 @@ pub(crate) struct Partition {
     setup: PartitionSetup,
     writer: Mutex<Writer>,
     view: RwLock<View>,
-    /// Held while the log is fsynced, taken after the writer's lock or without it: of a failure the system tells one caller
-    /// only, and the next must not take the silence for success.
+    /// Serialises fsyncs of the log. The operating system reports an fsync failure to only one caller, so a concurrent
+    /// fsync could wrongly appear to succeed. If the writer lock is also needed, take that first.
     syncing: Mutex<()>,
-    /// Held while segments are deleted, which appends need not wait for.
+    /// Held while segments are deleted. It is a separate lock so that appends need not wait.
     truncating: Mutex<()>,
 }
 
-/// What only the writer knows: the end of the log, durable or not.
+/// The writer's private state: the end of the log, including bytes that are not durable yet.
 struct Writer {
     file: Arc<File>,
     base: Offset,
-    /// Of the segment's format.
+    /// The format version of the active segment.
     version: u32,
     position: u64,
     next: Offset,
     producers: Producers,
-    /// Bytes before here were fsynced.
+    /// The position up to which the file has been fsynced.
     synced: u64,
-    /// Bytes before here are covered by the segment index; 0 while only those of earlier segments tell of silent producers.
+    /// The position up to which the index file covers the segment. It is 0 while the state of inactive producers is
+    /// only in the indexes of earlier segments.
     covered: u64,
-    /// The last try to write a segment index failed, which was logged. On a full disk, each does until there is room.
+    /// Whether the last write of the segment index failed. This suppresses repeated warnings while the disk is full.
     cover_failed: bool,
 }
 
 impl Writer {
-    /// What a frame at `position` says of the bytes before it. More than fits is understated: a gap there counts as damage.
+    /// Returns the number of unsynced bytes before `position`, for a frame header. The value saturates, so recovery
+    /// treats a gap further back as damage and not as a torn write.
     fn unsynced_before(&self, position: u64) -> u32 {
         u32::try_from(position - self.synced).unwrap_or(u32::MAX)
     }
 }
 
-/// What readers see.
+/// The state of the partition that is visible to readers.
 struct View {
     sealed: VecDeque<SegmentSummary>,
     active: SegmentSummary,
@@ -104,11 +106,11 @@ struct View {
     active_file: Arc<File>,
     active_index: SparseIndex,
     head: Offset,
-    /// As of the active segment's end.
+    /// The transaction index as of the end of the active segment.
     decisions: Decisions,
-    /// Why nothing can be appended.
+    /// The error with which appends are rejected, if any.
     append_fault: Option<Error>,
-    /// From which offset on nothing can be read, and why.
+    /// The first unreadable offset and the error to report from there on, if any.
     read_fault: Option<(Offset, Error)>,
 }
 
@@ -117,12 +119,12 @@ impl Partition {
         self.setup.id
     }
 
-    /// Waits until the appends that are under way have come to their end.
+    /// Waits for the in-flight appends to finish.
     pub(crate) fn wait_for_appends(&self) {
         drop(self.writer.lock());
     }
 
-    /// As [`Partition::wait_for_appends`]; what is in the log is durable then, whatever the stream's options say.
+    /// Waits like [`Partition::wait_for_appends`], and then fsyncs the log regardless of the stream's durability level.
     pub(crate) fn wait_for_appends_and_sync(&self) -> Result<()> {
         self.wait_for_appends();
         if let Some(fault) = &self.view.read().append_fault {
@@ -131,10 +133,10 @@ impl Partition {
         self.sync_aside()
     }
 
-    /// Makes durable what readers have seen.
+    /// Makes all records that are visible to readers durable.
     pub(crate) fn sync_seen(&self) -> Result<()> {
         if self.setup.durability == Durability::Fsync {
-            // They see nothing that is not.
+            // Records are already fsynced before they become visible.
             return Ok(());
         }
         self.sync_aside()
@@ -148,7 +150,7 @@ impl Partition {
         self.view.read().active.end
     }
 
-    /// How far readers of this isolation get.
+    /// Returns the offset up to which readers with this isolation level may read.
     pub(crate) fn readable_end(&self, isolation: Isolation) -> Offset {
         let view = self.view.read();
         match isolation {
@@ -157,7 +159,7 @@ impl Partition {
         }
     }
 
-    /// The transactions that are not decided here, and whether damage may hide that some of them are.
+    /// Returns the transactions that have no marker in this partition, and whether damage may hide some markers.
     pub(crate) fn undecided(&self) -> (BTreeMap<TransactionNumber, Extent>, bool) {
         let view = self.view.read();
         (view.decisions.undecided.clone(), view.decisions.has_gaps)
@@ -178,13 +180,13 @@ impl Partition {
         }
     }
 
-    /// Bytes on disk.
+    /// Returns the size of the segments on disk.
     pub(crate) fn bytes(&self) -> u64 {
         let view = self.view.read();
         view.sealed.iter().chain([&view.active]).map(|segment| segment.len).sum()
     }
 
-    /// Records from an offset on, and the bytes of the segments that they are in.
+    /// Returns the number of records from `offset` on, and the total size of the segments that contain them.
     pub(crate) fn held_from(&self, offset: Offset) -> (u64, u64) {
         let view = self.view.read();
         let segments = view.sealed.iter().chain([&view.active]).filter(|segment| segment.end > offset);
@@ -192,7 +194,7 @@ impl Partition {
         (records, segments.map(|segment| segment.len).sum())
     }
 
-    /// The closed segments, oldest first, for retention to judge.
+    /// Returns the closed segments, oldest first, for retention checks.
     pub(crate) fn sealed(&self) -> Vec<SegmentSummary> {
         self.view.read().sealed.iter().copied().collect()
     }
@@ -201,9 +203,10 @@ impl Partition {
         self.view.read().active
     }
 
-    /// Makes everything before `offset` unreadable, for good, and deletes the segments that lie wholly before it.
+    /// Makes all records before `offset` permanently unreadable, and deletes the segments that are entirely before it.
     ///
-    /// These go first, as a full disk has no room for anything else. After a crash the log begins with the oldest one left.
+    /// The segments are deleted first, because a full disk has no space for any write. After a crash in between, the
+    /// log starts at the oldest remaining segment.
     pub(crate) fn truncate(&self, offset: Offset) -> Result<Offset> {
         let _truncating = self.truncating.lock();
         let head = self.head();
@@ -228,13 +231,13 @@ impl Partition {
         Ok(head.max(offset))
     }
 
-    /// Deletes the segments that lie wholly before `offset`, the oldest first, and returns how many.
+    /// Deletes the segments that are entirely before `offset`, oldest first, and returns their number.
     fn delete_before(&self, offset: Offset) -> Result<usize> {
         let gone: Vec<SegmentSummary> = self.sealed().into_iter().take_while(|segment| segment.end <= offset).collect();
         let Some(last) = gone.last() else { return Ok(0) };
         self.cover_first(last.end)?;
         {
-            // Whoever reads there is told that it was truncated, not that a file is missing.
+            // Advance the head first, so that readers get a truncation error instead of a missing file.
             let mut view = self.view.write();
             view.head = last.end.max(view.head);
         }
@@ -243,9 +246,10 @@ impl Partition {
             remove(&index_path(&self.setup.dir, segment.base))?;
         }
         sync_dir(&self.setup.dir)?;
-        // A disk that was full has room now.
+        // Retry, in case the disk was full before the deletion.
         self.cover_first(last.end)?;
-        // Not before they are gone for good: otherwise a crash might bring aborted records back as committed ones.
+        // Drop the transaction entries only once the deletion is durable. Otherwise aborted records could reappear as
+        // committed after a crash.
         let mut view = self.view.write();
         view.sealed.drain(..gone.len());
         let head = view.head;
@@ -253,12 +257,13 @@ impl Partition {
         Ok(gone.len())
     }
 
-    /// Closes the active segment if it has records from before then.
+    /// Rolls the active segment if its first record was appended earlier than `before`.
     pub(crate) fn roll_if_begun_before(&self, before: Millis) -> Result<()> {
         self.roll_if(|_, since| since < before).map(drop)
     }
 
-    /// Background work: syncs what `os` durability left in the cache, and brings the segment index up to date now and then.
+    /// Runs background maintenance: fsyncs the data that `os` durability left in the page cache, and occasionally
+    /// updates the segment index.
     pub(crate) fn maintain(&self) -> Result<()> {
         if self.view.read().append_fault.is_some() {
             return Ok(());
@@ -266,14 +271,14 @@ impl Partition {
         self.sync_aside()?;
         let mut writer = self.writer.lock();
         if writer.position >= writer.covered + self.setup.segment_bytes / 8 {
-            // Only what is durable is covered.
+            // The index may cover only durable bytes.
             self.sync(&mut writer)?;
             self.cover(&mut writer);
         }
         Ok(())
     }
 
-    /// Syncs everything and writes the segment index, so that the next open has nothing to walk.
+    /// Syncs the log and writes the segment index, so that the next open has no frames to scan.
     pub(crate) fn close(&self) -> Result<()> {
         let mut writer = self.writer.lock();
         if self.view.read().append_fault.is_some() {
@@ -286,14 +291,15 @@ impl Partition {
         Ok(())
     }
 
-    /// Makes durable what is in the log, before anything else is written.
+    /// Fsyncs the log under the writer lock, which blocks further writes.
     fn sync(&self, writer: &mut Writer) -> Result<()> {
         if writer.synced == writer.position {
             return Ok(());
         }
         self.sync_file(&writer.file, writer.base).inspect_err(|_| {
-            // What failed to reach the disk must not be found in the cache when the partition is opened again; what
-            // readers have seen (with `os` durability that is more than was synced) stays.
+            // Cut off the bytes that failed to reach the disk, so that reopening the partition does not find them in
+            // the page cache. Keep the bytes that readers have seen, which with `os` durability can be more than were
+            // synced.
             let seen = self.view.read().active.len;
             if let Err(error) = writer.file.set_len(seen) {
                 let path = log_path(&self.setup.dir, writer.base);
@@ -304,7 +310,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Makes durable what readers have seen by now, while appends go on.
+    /// Fsyncs all records that are currently visible to readers, without blocking appends.
     fn sync_aside(&self) -> Result<()> {
         let (file, base, position) = {
             let writer = self.writer.lock();
@@ -315,7 +321,7 @@ impl Partition {
         };
         self.sync_file(&file, base)?;
         let mut writer = self.writer.lock();
-        // Closed segments are durable.
+        // If the segment was rolled in the meantime, the roll has already synced it.
         if Arc::ptr_eq(&writer.file, &file) {
             writer.synced = writer.synced.max(position);
         }
@@ -344,7 +350,7 @@ impl Partition {
         self.view.write().append_fault = Some(error);
     }
 
-    /// Writes the segment index of the active segment. Losing it costs time at the next open only.
+    /// Writes the index of the active segment. A failure only makes the next open slower.
     fn cover(&self, writer: &mut Writer) {
         let (summary, offsets, decisions) = {
             let view = self.view.read();
@@ -362,8 +368,8 @@ impl Partition {
         }
     }
 
-    /// Gives the active segment its index if it begins at `base` and has none: those of the segments before it, which also
-    /// say how far producers are that have been silent since, are about to go.
+    /// Writes the index of the active segment if the segment starts at `base` and has none. The indexes of all earlier
+    /// segments are about to be deleted, and only they hold the state of producers that have been inactive since.
     fn cover_first(&self, base: Offset) -> Result<()> {
         let mut writer = self.writer.lock();
         if writer.base == base && writer.covered == 0 && self.view.read().append_fault.is_none() {
@@ -373,12 +379,14 @@ impl Partition {
         Ok(())
     }
 
-    /// A damaged segment stays the active one: what was found wrong with it would be forgotten after a new one.
+    /// Returns whether the active segment is non-empty and undamaged. A damaged segment stays active, because rolling
+    /// it would lose track of the damage.
     fn may_roll(&self, writer: &Writer) -> bool {
         writer.next > writer.base && self.view.read().append_fault.is_none()
     }
 
-    /// Closes the active segment if `is_due` says so of it and of when it was begun, and returns whether it did.
+    /// Rolls the active segment if `is_due` holds for it and the time of its first append. Returns whether it was
+    /// rolled.
     fn roll_if(&self, is_due: impl FnOnce(&SegmentSummary, Millis) -> bool) -> Result<bool> {
         let mut writer = self.writer.lock();
         let is_due = self.may_roll(&writer) && {
@@ -417,12 +425,13 @@ impl Partition {
         Ok(())
     }
 
-    /// Creates a segment. If it is not known whether a crash leaves it, nothing is appended any more: after records in the
-    /// segment before it, it would hide them.
+    /// Creates a segment. Poisons the partition if it is unknown whether the file would survive a crash, because a
+    /// surviving file would hide the records appended later to the previous segment.
     fn begin_segment(&self, base: Offset) -> Result<Arc<File>> {
         let Self { setup, .. } = self;
         let failed = |error| io_error(format!("directory {} could not be synced", setup.dir.display()), &error);
-        // Opened first: where no more files may be open, nothing has been begun yet, and the log goes on later.
+        // Open the directory first. If the limit on open files is reached, nothing has changed yet and the roll can be
+        // retried.
         let dir = File::open(&setup.dir).map_err(failed)?;
         let file = segment::create(&*setup.disk, &setup.dir, setup.id, base)?;
         dir.sync_all().map_err(|error| {
@@ -433,12 +442,12 @@ impl Partition {
         Ok(Arc::new(file))
     }
 
-    /// Goes on in a segment of the newest format, as records of transactions need it.
+    /// Switches to a segment of the latest format, which transactional records require.
     fn modernise(&self, writer: &mut Writer) -> Result<()> {
         if writer.next > writer.base {
             return self.roll(writer);
         }
-        // An empty segment is made anew under its name.
+        // An empty segment is recreated under the same name.
         let file = self.begin_segment(writer.base)?;
         self.view.write().active_file = Arc::clone(&file);
         writer.file = file;
@@ -447,7 +456,7 @@ impl Partition {
     }
 }
 
-/// Where the head is kept: a decimal number.
+/// Returns the path of the file that stores the head offset as a decimal number.
 fn head_path(dir: &Path) -> PathBuf {
     dir.join("head")
 }

@@ -1,9 +1,10 @@
-//! Opening a partition: finding its segments, recovering the end of the log, rebuilding what was lost beside it.
+//! Opens a partition: finds its segments, recovers the end of the log, and rebuilds missing indexes.
 //!
-//! A write that was torn off at the end is cut off with a warning, with whatever of later ones had arrived: the machine
-//! writes what is not synced yet in any order. Damage of what had been synced is never cut off: what lies before it stays
-//! readable, reading on fails with `CORRUPT`, and nothing is appended after it. So it is with a log that is shorter than
-//! what had been synced.
+//! A torn write at the end is truncated with a warning. Any later writes that reached the disk are removed with it,
+//! because the operating system flushes unsynced data in any order.
+//!
+//! Damage in synced data is never truncated. The records before it remain readable, reading further fails with
+//! `CORRUPT`, and nothing is appended after it. The same applies to a log that is shorter than its synced length.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -24,17 +25,17 @@ use super::{Decisions, Partition, PartitionSetup, View, Writer, head_path};
 use crate::disk::{corrupt, create_dir, io_error, read_file, remove, replace_file, sync_dir};
 use weir_store_client::frame::{FrameHeader, FrameProblem};
 
-/// What the log says beside its records, up to some place.
+/// The producer and transaction state derived from the log up to some position.
 #[derive(Clone, Default)]
 struct Told {
     producers: Producers,
     decisions: Decisions,
 }
 
-/// Bytes that are written again at once.
+/// The number of bytes that are rewritten at a time.
 const REWRITTEN_BYTES: u64 = 1 << 20;
 
-/// What walking over a segment gathers.
+/// The summary and sparse index that a scan of a segment builds.
 struct Gathered {
     summary: SegmentSummary,
     offsets: SparseIndex,
@@ -62,7 +63,7 @@ impl Gathered {
 }
 
 impl PartitionSetup {
-    /// Makes the directory and first segment of a new partition.
+    /// Creates the directory and the first segment of a new partition.
     pub(crate) fn create(&self) -> Result<()> {
         create_dir(&self.dir)?;
         segment::create(&*self.disk, &self.dir, self.id, Offset(0))?;
@@ -72,8 +73,8 @@ impl PartitionSetup {
     /// Opens the partition.
     ///
     /// # Errors
-    /// I/O errors, and `CORRUPT` where nothing of the partition can be read. Damage further in is kept in the
-    /// partition and reported by whatever meets it.
+    /// An I/O error, or `CORRUPT` if no part of the partition is readable. Other damage does not prevent opening, and
+    /// is reported by the operations that encounter it.
     pub(crate) fn open(self) -> Result<Partition> {
         let head = self.read_head()?;
         let bases = self.find_segments()?;
@@ -96,8 +97,8 @@ impl PartitionSetup {
         number.map(Offset).ok_or_else(|| corrupt(&path, 0, "the head offset is not a number"))
     }
 
-    /// First offsets of the segments, in order. What was never finished being written is removed: a newest segment, and
-    /// whatever has no name of its own yet.
+    /// Returns the base offsets of the segments in order. Removes temporary files, and the newest segment if its
+    /// creation was interrupted.
     fn find_segments(&self) -> Result<Vec<Offset>> {
         let failed = |error| io_error(format!("{} could not be listed", self.dir.display()), &error);
         let mut bases = Vec::new();
@@ -114,7 +115,7 @@ impl PartitionSetup {
         {
             let path = log_path(&self.dir, newest);
             let len = fs::metadata(&path).map_err(failed)?.len();
-            // One with an index had been in use; it was cut short since, which `open_active` reports.
+            // A segment with an index was in use and has been cut short since, which `open_active` reports.
             let headless = len <= FILE_HEADER_LEN
                 && !index_path(&self.dir, newest).exists()
                 && check_header(&File::open(&path).map_err(failed)?, &path, self.id, newest).is_err();
@@ -140,7 +141,7 @@ impl PartitionSetup {
         let index = index_path(&self.dir, base);
         let (file, len) = self.open_file(&log)?;
         if let Err(damage) = check_header(&file, &log, self.id, base) {
-            // The frames have checksums of their own and say where they belong; they are readable all the same.
+            // The frames remain readable, because they carry their own checksums and offsets.
             error!(stream = %self.stream, partition = %self.id, error = %damage, "segment header is damaged");
         }
         let known = SegmentIndex::read(&index, base)?;
@@ -154,7 +155,7 @@ impl PartitionSetup {
             gathered.add(header, position, told);
         })?;
         if end.problem.is_some() || end.offset != next {
-            // Reading this place reports it; what lies around it stays readable.
+            // A read of the damaged position reports the error. The records around it remain readable.
             error!(file = %log.display(), position = end.position, offset = %end.offset, "segment is damaged");
             told.decisions.has_gaps = true;
             return Ok(SegmentSummary { end: next, len, ..gathered.summary });
@@ -212,7 +213,8 @@ impl PartitionSetup {
         let known_head = head;
         let head = head.max(oldest).min(summary.end);
         if head < known_head && fault.is_none() {
-            // The machine lost records that had been truncated. Those that get their offsets now have not been.
+            // The log has lost its tail and now ends before the stored head. Lower the head, so that new records at
+            // these offsets do not count as truncated.
             replace_file(&head_path(&self.dir), head.0.to_string().as_bytes())?;
         }
         decisions.forget_before(head);
@@ -249,7 +251,8 @@ impl PartitionSetup {
         })
     }
 
-    /// Makes durable what lies between two frames' beginnings: a killed process may not have synced it, or have failed to.
+    /// Rewrites and fsyncs the bytes between two frame boundaries. The previous process may have been killed before
+    /// syncing them, or its fsync may have failed.
     fn write_again(&self, file: &File, path: &Path, from: u64, to: u64) -> Result<()> {
         let failed = |error| io_error(format!("{} could not be synced", path.display()), &error);
         let mut position = from;
@@ -260,15 +263,15 @@ impl PartitionSetup {
         }
         self.disk.sync(file).map_err(failed)?;
         if from < to && !segment::is_whole(file, path, from, to)? {
-            // The system had not kept it in memory for long enough.
+            // The unsynced bytes were evicted from the page cache before they could be rewritten.
             let what = format!("{} lost data while it was being opened", path.display());
             return Err(Error::unavailable(what).with_hint("Check the disk, then restart the store."));
         }
         Ok(())
     }
 
-    /// The fault of a log that is shorter than what had been synced: were its offsets given out again, readers and
-    /// snapshots that know the lost records would miss the new ones.
+    /// Returns the error for a log that is shorter than its synced length. The lost offsets must not be reused, because
+    /// readers and snapshots that are already past them would skip the new records.
     fn lost_tail(&self, path: &Path, end: &WalkEnd, synced: SegmentSummary) -> Error {
         let missing = synced.len - end.position;
         let offset = synced.end;
@@ -279,7 +282,7 @@ impl PartitionSetup {
         fault
     }
 
-    /// Cuts off a torn write, or returns the damage that is in the way.
+    /// Truncates a torn write at the end of the log. If the invalid bytes had been synced, returns the damage instead.
     fn repair_tail(&self, file: &File, path: &Path, end: &WalkEnd, len: u64) -> Result<Option<Error>> {
         let Some(problem) = &end.problem else { return Ok(None) };
         let was_synced = segment::had_been_synced(file, path, end.position, end.offset, len)?;

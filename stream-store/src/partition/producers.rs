@@ -1,7 +1,8 @@
-//! Idempotent producers of one partition: which sequence number comes next, and where the latest blocks went.
+//! The table of a partition's idempotent producers: each one's next sequence number and the offsets of its latest
+//! blocks.
 //!
-//! A sequence number is accepted once. The table is rebuilt from the stamps in the log's frames, starting at the
-//! newest snapshot of it, so that a duplicate is recognised across restarts of the store as well.
+//! A sequence number is accepted only once. The table is rebuilt from its latest saved copy and the producer stamps of
+//! the later frames, so duplicates are also detected across restarts of the store.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -13,16 +14,16 @@ use weir_types::stream::Offset;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
-/// What to do with a stamped block.
+/// The result of checking a block's producer stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is the next one.
+    /// The block has the expected sequence number.
     Append,
-    /// It is in the log already, at this offset.
+    /// The block is already in the log at this offset.
     Duplicate(Offset),
 }
 
-/// One producer as a partition knows it.
+/// The state of one producer in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerState {
     pub(crate) epoch: Epoch,
@@ -68,7 +69,7 @@ impl Producers {
             .with_facts(Facts::SequenceGap { expected }))
     }
 
-    /// Remembers an append and returns what to restore if it fails after all.
+    /// Records an append, and returns the previous state to restore if the write fails.
     pub(crate) fn record(&mut self, stamp: &ProducerStamp, offset: Offset, now: Millis) -> Option<ProducerState> {
         let before = self.known.get(&stamp.producer).cloned();
         let known = self.known.entry(stamp.producer.clone()).or_insert_with(|| ProducerState {
@@ -103,7 +104,7 @@ impl Producers {
         self.known.iter()
     }
 
-    /// Forgets the longest silent producers beyond `max`.
+    /// Evicts the least recently active producers until at most `max` remain.
     pub(crate) fn forget_beyond(&mut self, max: usize) {
         let surplus = self.known.len().saturating_sub(max);
         if surplus == 0 {

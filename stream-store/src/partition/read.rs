@@ -1,7 +1,7 @@
-//! Reading: whole frames from an offset on, checked, as they lie in the file.
+//! Reads complete, verified frames from a given offset, in their on-disk encoding.
 //!
-//! Committed readers get no further than the first record that is not decided, and are told which offsets are left out
-//! because they were aborted: what is missing is always named.
+//! Read-committed readers stop at the first undecided record. They also receive the offset ranges that were skipped as
+//! aborted, so every gap is explicit.
 
 use std::fs::File;
 use std::io;
@@ -22,7 +22,7 @@ use super::segment_index::SegmentIndex;
 use crate::disk::{corrupt, io_error};
 use weir_store_client::frame::{FrameHeader, FrameProblem};
 
-/// Where a read ended, so that the next one need not search.
+/// The position at which a read ended, which saves the next read an index lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor {
     base: Offset,
@@ -30,16 +30,16 @@ pub(crate) struct Cursor {
     offset: Offset,
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Clone, Debug)]
 pub(crate) struct Slice {
-    /// Whole frames; the first one holds the offset asked for, unless that is skipped. Empty at the end of the log.
+    /// Complete frames. The first contains the requested offset, unless that was skipped. Empty at the end of the log.
     pub(crate) frames: Bytes,
-    /// What was left out because it was aborted, in order.
+    /// The offset ranges that were skipped as aborted, in order.
     pub(crate) skipped: Vec<Range<Offset>>,
-    /// The offset after all that.
+    /// The offset after the frames and the skipped ranges.
     pub(crate) next: Offset,
-    /// How far readers of this isolation get.
+    /// The readable end of the partition at the requested isolation level.
     pub(crate) end: Offset,
     pub(crate) cursor: Option<Cursor>,
 }
@@ -47,18 +47,19 @@ pub(crate) struct Slice {
 /// The part of one segment that may be read.
 struct Readable {
     base: Offset,
-    /// Behind the segment's last record.
+    /// The offset after the segment's last record.
     end: Offset,
     limit: u64,
     /// The active segment's file; closed ones are opened for each read, so that few files are open at once.
     file: Option<Arc<File>>,
-    /// Where to begin.
+    /// The file position at which to start reading.
     position: u64,
     offset: Offset,
 }
 
 impl Partition {
-    /// Reads frames from `from` on, about `max_bytes` of them, at least one if there is one. Blocks on the disk.
+    /// Reads about `max_bytes` of frames starting at `from`, and at least one frame if any is available. Does blocking
+    /// I/O.
     pub(crate) fn read(
         &self,
         from: Offset,
@@ -70,7 +71,7 @@ impl Partition {
         read.inspect_err(|error| self.log_failed_read(from, error))
     }
 
-    /// The error itself names the file, and where in it the damage is.
+    /// Logs a failed read. For damage, the error itself names the file and the position.
     fn log_failed_read(&self, from: Offset, error: &Error) {
         let stream = &self.setup.stream;
         let partition = self.setup.id;
@@ -93,7 +94,7 @@ impl Partition {
         max_bytes: usize,
         isolation: Isolation,
     ) -> Result<Slice> {
-        // Decisions only ever move this on: what lies before it is decided when the frames are read.
+        // The stable end only advances, so all records before it are still decided when the frames are read.
         let stable = self.readable_end(isolation);
         let (readable, end) = self.locate(from, cursor)?;
         let end = match isolation {
@@ -137,11 +138,13 @@ impl Partition {
         Ok(Slice { frames, skipped, next, end, cursor: Some(cursor) })
     }
 
-    /// The frames that were read between two offsets without those of aborted transactions, and the offsets of those.
+    /// Removes aborted transactions from the frames read in `from..next`. Returns the remaining frames and the skipped
+    /// offset ranges.
     fn without_aborted(&self, frames: Bytes, from: Offset, next: Offset) -> Result<(Bytes, Vec<Range<Offset>>)> {
         let aborted = {
             let view = self.view.read();
-            // What was aborted before the head is forgotten, and the head may have moved while the frames were read.
+            // The head may have advanced during the read, and aborted transactions before the head are no longer
+            // tracked.
             if from < view.head {
                 return Err(truncated(from, view.head));
             }
@@ -150,7 +153,7 @@ impl Partition {
         Ok(if aborted.is_empty() { (frames, Vec::new()) } else { leave_out(&frames, &aborted) })
     }
 
-    /// The segment that holds `from`, if there is anything to read, and the partition's end.
+    /// Returns the segment that contains `from`, or `None` at the end of the log, together with the partition's end.
     fn locate(&self, from: Offset, cursor: Option<Cursor>) -> Result<(Option<Readable>, Offset)> {
         let view = self.view.read();
         let end = view.active.end;
@@ -190,7 +193,8 @@ impl Partition {
         Ok((Some(readable), end))
     }
 
-    /// Closed segments keep their index beside them; without one the segment is walked from its beginning.
+    /// Seeks towards `from` with the index file of a closed segment. Without an index, the segment is scanned from its
+    /// start.
     fn seek_sealed(&self, readable: &mut Readable, from: Offset) -> Result<()> {
         let known = SegmentIndex::read(&index_path(&self.setup.dir, readable.base), readable.base)?;
         if let Some((offset, position)) = known.and_then(|known| known.offsets.floor(from)) {
@@ -207,7 +211,7 @@ fn truncated(from: Offset, head: Offset) -> Error {
         .with_facts(Facts::OffsetTruncated { head })
 }
 
-/// The frames in these bytes, which were checked before.
+/// Iterates over the frames in bytes that have already been verified.
 fn headers(frames: &Bytes) -> impl Iterator<Item = (FrameHeader, Bytes)> {
     let mut rest = frames.clone();
     std::iter::from_fn(move || {
@@ -217,12 +221,12 @@ fn headers(frames: &Bytes) -> impl Iterator<Item = (FrameHeader, Bytes)> {
     })
 }
 
-/// Length of the frames whose records lie before `end`.
+/// Returns the total length of the frames whose records are all before `end`.
 fn len_before(frames: &Bytes, end: Offset) -> usize {
     headers(frames).take_while(|(header, _)| header.end_offset() <= end).map(|(_, frame)| frame.len()).sum()
 }
 
-/// The frames without those of aborted transactions, and the offsets of those.
+/// Removes the frames of aborted transactions. Returns the remaining frames and the skipped offset ranges.
 fn leave_out(frames: &Bytes, aborted: &[TransactionNumber]) -> (Bytes, Vec<Range<Offset>>) {
     let mut kept = BytesMut::with_capacity(frames.len());
     let mut skipped: Vec<Range<Offset>> = Vec::new();
@@ -239,7 +243,8 @@ fn leave_out(frames: &Bytes, aborted: &[TransactionNumber]) -> (Bytes, Vec<Range
     (kept.freeze(), skipped)
 }
 
-/// Whole frames from the one that holds `from` on, where they end in the file, and the offset after them.
+/// Reads complete frames, starting with the one that contains `from`. Returns them with the file position and the
+/// offset after the last one.
 fn read_frames(
     file: &File,
     path: &std::path::Path,
@@ -271,7 +276,7 @@ fn read_frames(
             }
         };
         if at > start {
-            // Damage after whole frames is reported by the read that begins there.
+            // If damage follows these frames, the next read reports it.
             let frames = Bytes::from(bytes).slice(start..at);
             return Ok((frames, position + at as u64, offset));
         }

@@ -1,7 +1,7 @@
-//! Segment files: their names, their header, and walking their frames.
+//! Segment files: naming, the file header, and scanning of frames.
 //!
-//! A segment begins with a header that names its partition and first offset; frames follow without gaps, each at a
-//! multiple of eight. Walking checks every checksum and that offsets follow one another.
+//! A segment starts with a header that holds its partition and base offset. Frames follow without gaps, aligned to
+//! eight bytes. A scan verifies every checksum and that offsets are consecutive.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -18,22 +18,22 @@ use weir_store_client::frame::{FRAME_MAGIC, FrameHeader, FrameProblem, MAX_HEADE
 /// Length of a segment file's header.
 pub(crate) const FILE_HEADER_LEN: u64 = 32;
 const FILE_MAGIC: &[u8; 8] = b"WEIRSEG1";
-/// What new segments are. Version 1 had no transactions; its segments stay readable, and take only what they knew.
+/// The format version of new segments. Version 1 segments remain readable, but accept only non-transactional records.
 pub(crate) const FILE_VERSION: u32 = 2;
 const OLDEST_VERSION: u32 = 1;
 const SCAN_CHUNK: usize = 1 << 20;
 
-/// The file of the segment that begins at `base`.
+/// Returns the path of the segment that starts at `base`.
 pub(crate) fn log_path(dir: &Path, base: Offset) -> PathBuf {
     dir.join(format!("{:020}.log", base.0))
 }
 
-/// Beside it: its index, and what else would have to be gathered by walking it.
+/// Returns the path of the segment's index file, which caches everything that would otherwise require a scan.
 pub(crate) fn index_path(dir: &Path, base: Offset) -> PathBuf {
     dir.join(format!("{:020}.index", base.0))
 }
 
-/// The first offset of the segment in a file of this name.
+/// Parses the base offset from a segment's file name. Returns `None` for other files.
 pub(crate) fn base_of(path: &Path) -> Option<Offset> {
     let digits = path.file_name()?.to_str()?.strip_suffix(".log")?;
     (digits.len() == 20).then(|| digits.parse().ok().map(Offset))?
@@ -50,8 +50,8 @@ fn header(version: u32, partition: PartitionId, base: Offset) -> [u8; FILE_HEADE
     bytes
 }
 
-/// Creates an empty segment in the place of whatever lies under its name, or changes nothing. It is there for good once the
-/// caller has synced the directory.
+/// Atomically creates an empty segment, replacing any file of the same name. It is durable once the caller has synced
+/// the directory.
 pub(crate) fn create(disk: &dyn Disk, dir: &Path, partition: PartitionId, base: Offset) -> Result<File> {
     let path = log_path(dir, base);
     let temporary = path.with_extension("tmp");
@@ -63,13 +63,13 @@ pub(crate) fn create(disk: &dyn Disk, dir: &Path, partition: PartitionId, base: 
         Ok(file)
     };
     create().map_err(|error| {
-        // A full disk must not be held full by what could not be finished.
+        // Do not let the unfinished file take up space on a full disk.
         let _ = fs::remove_file(&temporary);
         io_error(format!("segment {} could not be created", path.display()), &error)
     })
 }
 
-/// The version of the segment in this file, whose header must be there and right.
+/// Validates a segment's header and returns its format version.
 pub(crate) fn check_header(file: &File, path: &Path, partition: PartitionId, base: Offset) -> Result<u32> {
     let bytes = read(file, path, 0, FILE_HEADER_LEN as usize)?;
     let known = (OLDEST_VERSION..=FILE_VERSION).find(|version| bytes == header(*version, partition, base));
@@ -86,24 +86,24 @@ pub(crate) fn read(file: &File, path: &Path, position: u64, len: usize) -> Resul
     read_at(file, position, len).map_err(|error| io_error(format!("{} could not be read", path.display()), &error))
 }
 
-/// When the first frame of a segment was appended, if there is one that can be read.
+/// Returns the append time of a segment's first frame, or `None` if it is missing or unreadable.
 pub(crate) fn first_append(file: &File, path: &Path) -> Option<Millis> {
     let head = read(file, path, FILE_HEADER_LEN, MAX_HEADER_LEN).ok()?;
     Some(FrameHeader::parse(&head).ok()?.appended_at)
 }
 
-/// Where a walk over frames ended.
+/// The point at which a scan of frames ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WalkEnd {
-    /// Behind the last whole frame.
+    /// The file position after the last valid frame.
     pub(crate) position: u64,
-    /// The offset that follows it.
+    /// The offset after the last valid frame.
     pub(crate) offset: Offset,
-    /// Why the walk ended before the limit, if it did.
+    /// The reason why the scan ended before the limit, if it did.
     pub(crate) problem: Option<FrameProblem>,
 }
 
-/// Walks the frames of `file` from `position`, where the frame with `offset` is expected, up to `limit`.
+/// Scans the frames of `file` from `position` to `limit`. The first frame must have the base offset `offset`.
 pub(crate) fn walk(
     file: &File,
     path: &Path,
@@ -142,7 +142,7 @@ pub(crate) fn walk(
     Ok(WalkEnd { position, offset, problem: None })
 }
 
-/// Whether there are whole frames, one after the other, from one position to another.
+/// Returns whether the byte range `from..to` consists of valid, consecutive frames.
 pub(crate) fn is_whole(file: &File, path: &Path, from: u64, to: u64) -> Result<bool> {
     let head = read(file, path, from, MAX_HEADER_LEN)?;
     let Ok(first) = FrameHeader::parse(&head) else { return Ok(false) };
@@ -150,8 +150,8 @@ pub(crate) fn is_whole(file: &File, path: &Path, from: u64, to: u64) -> Result<b
     Ok(end.position == to)
 }
 
-/// Whether what lies at `position`, where the frame with `offset` should begin, had been synced: a whole frame after it
-/// says so. Then what is wrong there is damage and not a write that was torn off.
+/// Returns whether a later valid frame proves that the bytes at `position`, where the frame with `offset` should start,
+/// had been synced. If so, invalid bytes there are damage and not a torn write.
 pub(crate) fn had_been_synced(file: &File, path: &Path, position: u64, offset: Offset, limit: u64) -> Result<bool> {
     let mut start = position + 8;
     let magic = FRAME_MAGIC.to_le_bytes();

@@ -1,7 +1,9 @@
-//! The `.index` file beside a segment: sparse index, summary, and the producers and transactions as of its end.
+//! The `.index` file of a segment, which holds its sparse index, its summary, and the producer and transaction state at
+//! its end.
 //!
-//! It only saves walking the segment: whatever it says can be gathered again from the frames, so a missing or damaged
-//! one is rebuilt. Beside the newest segment it may lag behind; what it covers had been fsynced when it was written.
+//! The file only avoids a scan of the segment. Its contents can be derived from the frames, so a missing or damaged
+//! file is rebuilt. The index of the active segment may lag behind the log, and covers only bytes that were already
+//! fsynced when it was written.
 
 use std::path::Path;
 
@@ -16,31 +18,31 @@ use super::producers::{ProducerState, Producers};
 use super::{Decisions, Extent};
 use crate::disk::{read_file, replace_file};
 
-/// Version 1 knew no transactions; there were none then.
+/// The format version. Version 1 predates transactions, so its files are read as having none.
 const VERSION: u32 = 2;
 
-/// Every so many bytes, which offset begins where.
+/// A map from offsets to file positions, with one entry per interval of bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SparseIndex {
     entries: Vec<(Offset, u64)>,
 }
 
 impl SparseIndex {
-    /// Notes a frame, unless the last entry is nearer than `interval` bytes.
+    /// Adds an entry for a frame, unless the last entry is less than `interval` bytes before it.
     pub(crate) fn note(&mut self, offset: Offset, position: u64, interval: u64) {
         if self.entries.last().is_none_or(|(_, last)| position >= last + interval) {
             self.entries.push((offset, position));
         }
     }
 
-    /// The last entry at or before `offset`.
+    /// Returns the last entry at or before `offset`.
     pub(crate) fn floor(&self, offset: Offset) -> Option<(Offset, u64)> {
         let behind = self.entries.partition_point(|(entry, _)| *entry <= offset);
         behind.checked_sub(1).map(|index| self.entries[index])
     }
 }
 
-/// What lies in the file.
+/// The contents of an index file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentIndex {
     pub(crate) summary: SegmentSummary,
@@ -49,12 +51,12 @@ pub(crate) struct SegmentIndex {
     pub(crate) decisions: Decisions,
 }
 
-/// A segment, or the part of it that is covered.
+/// The summary of a segment, or of the prefix that its index covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentSummary {
     pub(crate) base: Offset,
     pub(crate) end: Offset,
-    /// Bytes of the file, its header included.
+    /// The length in bytes, including the file header.
     pub(crate) len: u64,
     pub(crate) max_event_time_ms: Option<i64>,
     pub(crate) last_append: Millis,
@@ -88,7 +90,7 @@ struct Wire {
     has_gaps: bool,
 }
 
-/// A transaction and where its records lie.
+/// A transaction and the offset range of its records.
 #[derive(Clone, PartialEq, Message)]
 struct WireExtent {
     #[prost(uint64, tag = "1")]
@@ -133,7 +135,8 @@ impl SegmentIndex {
         replace_file(path, &bytes)
     }
 
-    /// Reads the file; `None`, with a warning if it is damaged, means that the segment has to be walked.
+    /// Reads the file. Returns `None` if it is missing or damaged, in which case the segment must be scanned. Damage is
+    /// logged as a warning.
     pub(crate) fn read(path: &Path, base: Offset) -> Result<Option<Self>> {
         let Some(bytes) = read_file(path)? else { return Ok(None) };
         let index = Self::decode(&bytes).filter(|index| index.summary.base == base);

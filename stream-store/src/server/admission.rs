@@ -1,5 +1,5 @@
-//! What is refused before it reaches the store: calls that are meant for another one, and commands of leaders whose term is
-//! over. A command that was let in holds off later terms until it has taken effect.
+//! Rejects calls before they reach the store if they are addressed to a different store or come from a leader with a
+//! stale term. An admitted command blocks commands of later terms until it has taken effect.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -19,7 +19,7 @@ use weir_types::{Error, Result};
 
 use crate::store::Store;
 
-/// A service that admits what is meant for its store, and commands by their terms.
+/// A service wrapper that checks the store id and the leader term of each call.
 #[derive(Clone)]
 pub(crate) struct Admission<S> {
     inner: S,
@@ -31,7 +31,7 @@ impl<S> Admission<S> {
         Self { inner, store }
     }
 
-    /// Refuses a call that is meant for another store.
+    /// Rejects a call that is addressed to a different store.
     fn check_meant(&self, call: &Request<Body>) -> Result<()> {
         let meant = call.headers().get(STORE_HEADER).and_then(|value| value.to_str().ok());
         let (Some(here), Some(meant)) = (self.store.id(), meant) else { return Ok(()) };
@@ -69,19 +69,20 @@ where
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let leader = match self.check_meant(&request).and_then(|()| proved_leader(&request)) {
-            // Whoever leads nothing is let through as it always was.
+            // Calls that do not come from a leader need no term check.
             Ok(None) => return Box::pin(self.inner.call(request)),
             Ok(Some(leader)) => leader,
             Err(error) => return Box::pin(std::future::ready(Ok(refusal(&error)))),
         };
         let store = self.store.clone();
         let other = self.inner.clone();
-        // The one that was polled is the one that is ready.
+        // Use the instance that was polled, because its clone may not be ready.
         let mut inner = std::mem::replace(&mut self.inner, other);
         Box::pin(async move {
             match store.terms().admit(&leader.0, leader.1).await {
                 Ok(admitted) => {
-                    // The command goes on when its caller has gone away, so what admits it must not end with the call.
+                    // The command keeps running if the caller disconnects, so its admission guard must outlive the
+                    // call.
                     let command = tokio::spawn(async move {
                         let answered = inner.call(request).await;
                         drop(admitted);
@@ -97,14 +98,15 @@ where
     }
 }
 
-/// The leader of a call, which must be a JobManager: whoever else named a higher term would lock the real leader out.
+/// Returns the cluster and term of a leader's call, and verifies that the peer is a JobManager. Otherwise any client
+/// could fence the real leader by sending a higher term.
 fn proved_leader(call: &Request<Body>) -> Result<Option<(ClusterId, Term)>> {
     let Some(leader) = leader(call.headers())? else { return Ok(None) };
     Peer::of(call.extensions())?.require(&Whom::JobManagers)?;
     Ok(Some(leader))
 }
 
-/// Who gives the command, if it is a leader.
+/// Parses the cluster and term headers. Returns `None` if the call has neither.
 fn leader(headers: &HeaderMap) -> Result<Option<(ClusterId, Term)>> {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     match (text(CLUSTER_HEADER), text(TERM_HEADER)) {

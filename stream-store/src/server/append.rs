@@ -1,4 +1,5 @@
-//! Appends over one call: requests queue in the order of arrival, and each is answered in that order once it is durable.
+//! The streaming append call. Requests are queued in arrival order, and are acknowledged in that order once they are
+//! durable.
 
 use std::pin::Pin;
 
@@ -20,7 +21,7 @@ use weir_store_client::block::RecordBlock;
 
 pub(crate) type Replies = Pin<Box<dyn Stream<Item = Result<pb::AppendReply, Status>> + Send>>;
 
-/// Requests of one call that may wait for the disk.
+/// The maximum number of requests per call that may be waiting for the disk.
 const UNANSWERED_MAX: usize = 256;
 
 type Answer = Result<oneshot::Receiver<Result<Appended>>>;
@@ -37,7 +38,7 @@ pub(crate) fn serve(
                 message = requests.message() => message,
                 () = context.stopping.cancelled() => return,
             };
-            // The client has finished, or it has gone away: what it sent before is appended nevertheless.
+            // The client has finished or disconnected. The blocks that it has already sent are still appended.
             let Ok(Some(request)) = message else { return };
             let number = request.request;
             let answer = submit(&context, &call_context, request).await;

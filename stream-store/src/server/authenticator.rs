@@ -1,5 +1,5 @@
-//! Who may come into the store: it goes by the keyring that the leading JobManager has told it last, and keeps that on its disk, so that
-//! jobs and people get on while no JobManager leads, also after a restart.
+//! Authenticates the store's callers against the latest keyring from the leading JobManager. The keyring is saved on
+//! disk, so jobs and users can authenticate while there is no leader, even after the store restarts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,22 +19,22 @@ use super::owners::Owners;
 use super::streams::status;
 use crate::store::{Store, blocking};
 
-/// Clones are the same one.
+/// The store's authenticator. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct StoreAuthenticator(Arc<Inner>);
 
 struct Inner {
     file: PathBuf,
-    /// None: no leader has told one yet.
+    /// The current keyring, or `None` if no leader has sent one yet.
     keyring: RwLock<Option<Keyring>>,
-    /// What is known to be in the file; held while that is written.
+    /// The known contents of the keyring file. The lock is held while the file is written.
     saved: Mutex<String>,
     owners: Owners,
     trail: Trail,
 }
 
 impl StoreAuthenticator {
-    /// With what the store has been told before.
+    /// Creates the authenticator with the keyring that was last saved.
     pub(crate) fn open(store: &Store) -> Self {
         let directory = &store.config().data_dir;
         let file = directory.join("keyring.json");
@@ -51,7 +51,7 @@ impl StoreAuthenticator {
         &self.0.trail
     }
 
-    /// Enters refusals that were only counted; never ends.
+    /// Writes audit records for the rejections that were counted instead of logged individually. Never returns.
     pub(super) async fn keep_counting(&self) {
         loop {
             self.0.trail.counted().await.iter().for_each(|record| self.0.trail.write(record));
@@ -65,7 +65,7 @@ impl StoreAuthenticator {
         }
         let keyring = serde_json::from_str(&json)
             .map_err(|error| Error::invalid("invalid keyring").with_detail(error.to_string()))?;
-        // First: a full disk keeps no token from being revoked.
+        // Update memory before the file, so that a full disk cannot prevent a revocation.
         *self.0.keyring.write() = Some(keyring);
         saved.clear();
         write(self.0.file.clone(), json.clone()).await?;
@@ -98,9 +98,10 @@ impl Authenticator for StoreAuthenticator {
 #[tonic::async_trait]
 impl Keyrings for StoreAuthenticator {
     async fn set_keyring(&self, request: Request<pb::Keyring>) -> Result<Response<pb::KeyringSet>, Status> {
-        // Without security anybody could leave one here for the day that it is switched on.
+        // Ignore the keyring while security is off. Otherwise anyone could plant one for use after security is enabled.
         if CallContext::of(&request).map_err(status)?.caller.is_checked() {
-            // To its end, if its caller goes away: the next one must not be written before it.
+            // Run to completion even if the caller disconnects, so that a later keyring cannot be written before this
+            // one.
             let set = tokio::spawn(self.clone().set(request.into_inner().json)).await;
             set.unwrap_or_else(|_| Err(Error::unavailable("the store is shutting down"))).map_err(status)?;
         }
@@ -108,7 +109,7 @@ impl Keyrings for StoreAuthenticator {
     }
 }
 
-/// What a file of JSON holds; none if it is not there, or damaged: nobody gains a right by that.
+/// Reads a JSON file. Returns `None` if it is missing or damaged, which never grants additional permissions.
 pub(super) fn read<T: DeserializeOwned>(file: &std::path::Path) -> Option<T> {
     let read = std::fs::read(file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
     if let Err(error) = &read
@@ -119,7 +120,7 @@ pub(super) fn read<T: DeserializeOwned>(file: &std::path::Path) -> Option<T> {
     read.ok()
 }
 
-/// Replaces one, durably.
+/// Replaces a JSON file durably.
 pub(super) async fn write(file: PathBuf, json: String) -> Result<()> {
     blocking(move || {
         weir_durable::replace_file(&file, json.as_bytes())

@@ -1,7 +1,8 @@
-//! Which stream or reader group each request is about, and whether its caller may do that there. A stream's scope is its namespace; a
-//! group lies where its stream does.
+//! Authorises requests: determines the stream or reader group that a request targets, and checks the caller's
+//! permission for it. A stream's scope is its namespace, and a group belongs to the namespace of its stream.
 //!
-//! Invariant: no answer tells whether a stream of another namespace exists, and of its groups no more than that a name is taken.
+//! Invariant: no response reveals whether a stream exists in another namespace. About the groups of another namespace,
+//! responses reveal only that a name is taken.
 
 use tonic::{Request, Status};
 use weir_access::{Authenticator, CallContext, Login, Subject};
@@ -18,20 +19,20 @@ use super::authenticator::StoreAuthenticator;
 use super::streams::status;
 use crate::group::no_group;
 
-/// A client's message.
+/// A client request that is subject to authorisation.
 pub(super) trait Message: Send + Sync {
-    /// What it wants.
+    /// Returns the access that the request needs.
     fn wants(&self) -> Wants<'_>;
 }
 
-/// See [`Message::wants`].
+/// The access that a request needs, as returned by [`Message::wants`].
 pub(super) struct Wants<'a> {
     about: About<'a>,
-    /// It destroys what is there, which has to be the caller's own.
+    /// Whether the request is destructive and therefore requires ownership of the target.
     is_own: bool,
-    /// What it asks for that only admins may.
+    /// The requested action that only admins may perform, if any.
     for_admins: Option<&'static str>,
-    /// The producer that it acts as or upon, and the transactions.
+    /// The producer that the request acts as or on, and the transactions that it affects.
     producer: Option<&'a str>,
     transactions: &'a [String],
 }
@@ -42,16 +43,16 @@ enum About<'a> {
     NewGroup { name: &'a str, stream: &'a str },
 }
 
-/// A call that was let in. If it is one for the audit, that has a line of it, also if its caller goes away.
+/// An authorised call. If the call is audited, a record is written even if the caller disconnects.
 pub(super) struct Pass {
     pub(super) call_context: CallContext,
     pub(super) subject: Subject,
-    /// None: there is to be no line, or it is written.
+    /// Provides the audit log. `None` if the call is not audited or its record has been written.
     authenticator: Option<StoreAuthenticator>,
 }
 
 impl Pass {
-    /// The call has come to its end.
+    /// Records the outcome of the call, and converts its error to a gRPC status.
     pub(super) fn end<T>(mut self, result: Result<T>) -> Result<T, Status> {
         match &result {
             Ok(_) => self.note(Outcome::Done, ""),
@@ -74,15 +75,15 @@ impl Drop for Pass {
 }
 
 impl Context {
-    /// The message of a call that may be carried out.
+    /// Authorises a call and returns its message.
     pub(super) async fn admit<M: Message>(&self, request: Request<M>) -> Result<M, Status> {
         Ok(self.pass(request).await?.0)
     }
 
-    /// The same for a call that is audited.
+    /// Authorises a call, and returns its message with a guard that writes the audit record.
     pub(super) async fn pass<M: Message>(&self, request: Request<M>) -> Result<(M, Pass), Status> {
         let call_context = CallContext::of(&request).map_err(status)?;
-        // What leaders do with every checkpoint is nobody's deed.
+        // Calls from the leader, which occur at every checkpoint, are not user actions and are not audited.
         let is_audited = call_context.call.is_audited
             && call_context.caller.is_checked()
             && !request.metadata().contains_key(TERM_HEADER);
@@ -91,7 +92,7 @@ impl Context {
         Ok((message, Pass { call_context, subject, authenticator: is_audited.then(|| self.authenticator.clone()) }))
     }
 
-    /// Checks one message of a call, and says what it is about.
+    /// Authorises one message of a call and returns its audit subject.
     pub(super) async fn check(&self, call_context: &CallContext, message: &impl Message) -> Result<Subject> {
         let mut subject = Subject::default();
         if call_context.caller.rights.is_admin() && !call_context.call.is_audited {
@@ -123,7 +124,7 @@ impl Context {
             About::Group(name) => {
                 let name = GroupName::new(name)?;
                 let group = match self.store.describe_group(&name) {
-                    // A damaged one can be deleted.
+                    // Admins must be able to delete a damaged group.
                     Err(_) if caller.rights.is_admin() => {
                         subject.target = format!("group {name}");
                         return Ok(());
@@ -155,9 +156,10 @@ impl Context {
         caller.check_own(&subject.target, self.authenticator.owners().of(&subject.target).await.as_deref())
     }
 
-    /// Whoever aborts what a job has prepared, or fences it off, loses its output.
+    /// Returns whether the request affects a job's producers or transactions. Fencing those producers or aborting their
+    /// prepared transactions would lose the job's output.
     fn touches_a_job(&self, stream: &StreamName, wants: &Wants<'_>) -> bool {
-        // The names of its producers begin with its id.
+        // The names of a job's producers start with the job id.
         let is_a_jobs = |producer: &str| {
             producer.split('.').next().is_some_and(|id| id.len() == 32 && id.bytes().all(|c| c.is_ascii_hexdigit()))
         };

@@ -1,4 +1,4 @@
-//! The `weir-store` process: its configuration and command line, and what runs in it.
+//! The `weir-store` process: its configuration, command line and startup.
 
 use std::path::PathBuf;
 
@@ -13,20 +13,20 @@ use super::serve;
 use crate::config::StoreConfig;
 use crate::store::{Store, blocking};
 
-/// The program as configuration and logs know it.
+/// The program's name and environment prefix, for configuration and logging.
 pub const PROGRAM: Program = Program { name: "weir-store", env_prefix: "WEIR_STORE_" };
 
-/// What everybody can do to a store without certificates.
+/// Describes what anyone can do to a store that runs without certificates.
 const UNSECURED: &str = "read, change and delete every stream";
 
-/// Threads that handle calls; file work has threads of its own.
+/// The number of threads that handle calls. File I/O runs on separate threads.
 const WORKERS: usize = 2;
 
-/// Where the store listens for clients.
+/// Settings of the gRPC listener for clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RpcConfig {
-    /// `host:port`; port 0 takes any that is free.
+    /// The listen address as `host:port`. Port 0 selects a free port.
     pub address: String,
 }
 
@@ -36,15 +36,15 @@ impl Default for RpcConfig {
     }
 }
 
-/// Where the store listens for HTTP.
+/// Settings of the HTTP listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpConfig {
-    /// `host:port`; port 0 takes any that is free.
+    /// The listen address as `host:port`. Port 0 selects a free port.
     pub address: String,
-    /// Names that it is called by, beside addresses, `localhost` and the name of its machine.
+    /// Host names that requests may use in addition to IP addresses, `localhost` and the machine's name.
     pub hosts: Vec<String>,
-    /// A file with a token that is good for metrics, and for nothing else.
+    /// A file containing a token that grants access to metrics only.
     pub metrics_token_file: Option<PathBuf>,
 }
 
@@ -60,19 +60,19 @@ impl Default for HttpConfig {
     }
 }
 
-/// Everything that can be configured.
+/// The complete configuration of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// gRPC, for clients.
+    /// The gRPC listener for clients.
     pub rpc: RpcConfig,
-    /// HTTP: health and metrics.
+    /// The HTTP listener for health and metrics.
     pub http: HttpConfig,
-    /// Certificates.
+    /// The TLS certificates.
     pub security: Security,
-    /// The process's own log.
+    /// The logging settings.
     pub log: LogConfig,
-    /// The data: where and how.
+    /// The data directory and storage settings.
     pub storage: StoreConfig,
 }
 
@@ -98,7 +98,7 @@ pub struct Args {
     /// Write the log to a file in this directory instead of to stderr
     #[arg(long, value_name = "DIR")]
     pub log_dir: Option<PathBuf>,
-    /// What every Weir server takes.
+    /// Options common to all Weir servers.
     #[command(flatten)]
     pub service: ServiceArgs,
 }
@@ -114,10 +114,10 @@ impl Args {
     }
 }
 
-/// Runs the process until it is asked to end.
+/// Runs the process until shutdown is requested.
 ///
 /// # Errors
-/// Whatever keeps it from starting or from closing cleanly.
+/// If the store cannot start or does not close cleanly.
 pub fn start(args: &Args) -> Result<()> {
     weir_service::runtime::allow_huge_pages(false);
     let runtime = weir_service::runtime::build("store", WORKERS)?;

@@ -1,4 +1,4 @@
-//! The `Groups` service: messages into commands of the store's groups and back, and pushed views.
+//! The `Groups` gRPC service. It translates requests into reader group commands, and streams group changes to watchers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::group::Group;
 pub(crate) struct GroupsService(pub(crate) Context);
 
 impl GroupsService {
-    /// A damaged one does, too.
+    /// Returns whether the group exists, even if it is damaged.
     fn exists(&self, name: &GroupName) -> bool {
         !self.0.store.inner.groups.get(name).is_err_and(|error| error.code == Code::NotFound)
     }
@@ -51,7 +51,7 @@ fn actor(by: Option<pb::Actor>) -> Result<GroupActor, Status> {
         .map_err(status)
 }
 
-/// A reader's message, checked.
+/// A validated request of a group member.
 struct Member {
     group: GroupName,
     reader: ReaderId,
@@ -69,8 +69,8 @@ fn member(message: pb::MemberPositions) -> Result<Member, Status> {
     })
 }
 
-/// One message per state, from the present one on, until `describe` refuses or the group is gone. A slow client misses
-/// states in between, never the latest.
+/// Streams one message per group state, starting with the current one, until `describe` fails or the group is deleted.
+/// A slow client may miss intermediate states, but always receives the latest.
 fn push<T: Send + 'static>(
     mut states: States,
     stopping: CancellationToken,

@@ -1,7 +1,7 @@
-//! The store behind gRPC.
+//! The store's gRPC server.
 //!
-//! [`run`] serves until it is told to stop; then sessions end with `UNAVAILABLE`, what was queued becomes durable, and
-//! the store is closed.
+//! [`run`] serves until shutdown is requested. Open sessions then end with `UNAVAILABLE`, queued appends are made
+//! durable, and the store is closed.
 
 mod admission;
 mod append;
@@ -34,7 +34,7 @@ use authenticator::StoreAuthenticator;
 /// How long open calls may take to end when the server stops.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// The store, who may come in, and when to stop: what every service holds.
+/// The state that all services share: the store, the authenticator and the shutdown signal.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) store: Store,

@@ -1,6 +1,7 @@
-//! Who has made which stream and reader group, for those that people with a login, or their jobs, have made.
+//! Records the owners of streams and reader groups that authenticated users or their jobs have created.
 //!
-//! Invariant: a crash may leave a thing without its owner, so that it takes an admin to delete it, but never with another one.
+//! Invariant: a crash may leave a resource without an owner, so that only an admin can delete it, but never with the
+//! wrong owner.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use weir_types::Result;
 
 use super::authenticator::{read, write};
 
-/// Owners by the kind and name of their things.
+/// The owners, keyed by the kind and name of the resource.
 pub(super) struct Owners {
     file: PathBuf,
     of: Mutex<BTreeMap<String, String>>,
@@ -26,7 +27,7 @@ impl Owners {
         self.of.lock().await.get(thing).cloned()
     }
 
-    /// Creates a thing, which is its maker's unless it `exists` already.
+    /// Creates a resource and records `maker` as its owner, unless the resource already `exists`.
     pub(super) async fn create<T>(
         &self,
         thing: &str,
@@ -36,7 +37,7 @@ impl Owners {
     ) -> Result<T> {
         let mut owners = self.of.lock().await;
         let is_new = !exists();
-        // One of this name may have gone with its stream.
+        // Remove a stale owner: a group of this name may have been deleted together with its stream.
         if is_new && owners.remove(thing).is_some() {
             self.save(&owners).await?;
         }
@@ -49,7 +50,7 @@ impl Owners {
         self.save(&owners).await.map(|()| created)
     }
 
-    /// A thing was deleted, though another one of its name `exists` by now, perhaps.
+    /// Removes the owner of a deleted resource, unless a resource of that name `exists` again.
     pub(super) async fn forget(&self, thing: &str, exists: impl FnOnce() -> bool) {
         let mut owners = self.of.lock().await;
         if !exists() && owners.remove(thing).is_some() {

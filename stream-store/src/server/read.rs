@@ -1,6 +1,7 @@
-//! Reads over one call: any number of partitions of one stream, pushed as they grow, never more than the client's
-//! credit, but for one frame that is larger than the rest of it. Partitions take turns, so that a long one does not starve
-//! the others.
+//! The streaming read call, which pushes records from any number of partitions of one stream as they are appended.
+//!
+//! Flow control is credit-based. The client's credit is exceeded only by a single frame that is larger than the
+//! remaining credit. Partitions are served round-robin, so a long backlog does not starve the others.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::stream::StreamState;
 
 pub(crate) type Replies = ReceiverStream<Result<pb::ReadReply, Status>>;
 
-/// Replies that wait for the connection.
+/// The maximum number of replies that are buffered for the connection.
 const UNSENT_MAX: usize = 2;
 
 /// One partition of a session.
@@ -36,7 +37,7 @@ struct Source {
     next: Offset,
     until: Option<Offset>,
     cursor: Option<Cursor>,
-    /// The partition's end as the client knows it.
+    /// The partition end that was last reported to the client.
     told_end: Offset,
 }
 
@@ -52,9 +53,9 @@ struct Session {
     tail: watch::Receiver<u64>,
     sources: Vec<Source>,
     isolation: Isolation,
-    /// Whose turn it is.
+    /// The index of the next source in round-robin order.
     turn: usize,
-    /// Bytes that the client takes yet; below zero after a frame that was larger.
+    /// The number of bytes that the client can still accept. Negative after an oversized frame.
     credit: i64,
     requests: Streaming<pb::ReadRequest>,
     replies: mpsc::Sender<Result<pb::ReadReply, Status>>,
@@ -122,7 +123,7 @@ impl Session {
             }
         }
         loop {
-            // Seen before looking, so that growth in between is not missed.
+            // Reset the notification before checking, so that a concurrent append is not missed.
             self.tail.mark_unchanged();
             if self.sources.iter().all(Source::is_done) {
                 return Ok(());
@@ -150,7 +151,7 @@ impl Session {
                         self.credit = self.credit.saturating_add(bounded(bytes));
                     }
                     Ok(Some(_)) => return Err(Error::invalid("an open read accepts only credit messages")),
-                    // The client has gone, or is not interested any more.
+                    // The client has disconnected or closed the read.
                     Ok(None) | Err(_) => return Ok(()),
                 },
                 () = self.context.stopping.cancelled() => {
@@ -160,7 +161,7 @@ impl Session {
         }
     }
 
-    /// The next partition in turn that has something to send.
+    /// Returns the next partition in round-robin order that has records to send.
     fn next_readable(&mut self) -> Result<Option<usize>> {
         for step in 0..self.sources.len() {
             let index = (self.turn + step) % self.sources.len();
@@ -173,7 +174,8 @@ impl Session {
         Ok(None)
     }
 
-    /// A partition that the client takes for read to its end, though it has more by now that cannot be sent yet.
+    /// Returns a partition that the client believes it has fully read, but that has new records which cannot be sent
+    /// yet.
     fn next_grown(&self) -> Result<Option<usize>> {
         for (index, source) in self.sources.iter().enumerate() {
             let seems_read = !source.is_done() && source.next >= source.told_end;
@@ -184,12 +186,12 @@ impl Session {
         Ok(None)
     }
 
-    /// Tells only where a partition ends; false if the client has gone.
+    /// Sends a partition's end offset without records. Returns `false` if the client has disconnected.
     async fn send_end(&mut self, index: usize) -> Result<bool> {
         self.send(index, Bytes::new(), Vec::new()).await
     }
 
-    /// Reads and sends the next frames of one partition; false if the client has gone.
+    /// Reads and sends the next frames of one partition. Returns `false` if the client has disconnected.
     async fn send_from(&mut self, index: usize) -> Result<bool> {
         let &Source { id, next, cursor, .. } = &self.sources[index];
         let partition = Arc::clone(self.stream.partition(id)?);
@@ -199,7 +201,8 @@ impl Session {
         let slice = blocking(move || partition.read(next, cursor, max_bytes, isolation)).await?;
         self.sources[index].next = slice.next;
         self.sources[index].cursor = slice.cursor;
-        // A frame larger than what is left of the credit is sent whole; the next ones wait until that is made up for.
+        // A frame that exceeds the remaining credit is sent whole. Later frames wait until the credit is positive
+        // again.
         self.credit = self.credit.saturating_sub(bounded(slice.frames.len() as u64));
         let range = |range: &Range<Offset>| pb::OffsetRange { begin: range.start.0, end: range.end.0 };
         let skipped = slice.skipped.iter().map(range).collect();

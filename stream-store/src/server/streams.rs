@@ -1,4 +1,4 @@
-//! The `Streams` service: which turns messages into calls of the store and back.
+//! The `Streams` gRPC service, which translates requests into calls to the store.
 
 use tokio_stream::{Iter, iter};
 use tonic::{Request, Response, Status, Streaming};
@@ -20,7 +20,7 @@ use crate::store::blocking;
 pub(crate) struct StreamsService(pub(crate) Context);
 
 impl StreamsService {
-    /// A damaged one does, too.
+    /// Returns whether the stream exists, even if it is damaged.
     fn exists(&self, name: &StreamName) -> bool {
         !self.0.store.inner.stream(name).is_err_and(|error| error.code == Code::NotFound)
     }
@@ -38,10 +38,10 @@ fn transaction_ids(ids: Vec<String>) -> Result<Vec<TransactionId>, Status> {
     ids.into_iter().map(|id| TransactionId::new(id).map_err(status)).collect()
 }
 
-/// A list, in as many replies as it needs.
+/// A list that is streamed as one or more replies.
 pub(crate) type Parts<L> = Iter<std::vec::IntoIter<Result<L, Status>>>;
 
-/// Answers with a list whose entries are a reply each.
+/// Merges single-entry replies into parts and returns them as a streaming response.
 pub(crate) fn in_parts<L: List>(entries: impl IntoIterator<Item = L>) -> Response<Parts<L>> {
     Response::new(iter(parts(entries).into_iter().map(Ok).collect::<Vec<_>>()))
 }
@@ -246,7 +246,7 @@ impl Streams for StreamsService {
     async fn list_pins(&self, request: Request<pb::StreamRef>) -> Result<Response<pb::ListPinsReply>, Status> {
         let store = self.0.store.clone();
         let name = stream_name(&self.0.admit(request).await?.stream)?;
-        // Pins cannot be looked at while one is written, or the stream truncated: that is waited for elsewhere.
+        // Reading the pins blocks while a pin is written or the stream is truncated, so use a blocking thread.
         let held = blocking(move || store.holds(&name)).await.map_err(status)?;
         let (pins, holds): (Vec<_>, Vec<_>) = held.into_iter().unzip();
         let holds = holds.into_iter().map(Into::into).collect();

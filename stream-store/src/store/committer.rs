@@ -1,7 +1,7 @@
-//! Group commit: a few threads that gather what waits, and write and fsync it together.
+//! Group commit: a few threads that collect queued appends, and write and fsync them together.
 //!
-//! A partition always has the same thread, so that its order is the order of arrival; its neighbours have others. Bytes under way are bounded by a
-//! budget that every append takes from before it queues.
+//! A partition always uses the same thread, which preserves arrival order. Adjacent partitions use different threads.
+//! The bytes in flight are bounded by a budget, from which each append acquires its size before it is queued.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -47,7 +47,8 @@ impl Committers {
         Ok(Self { senders: Mutex::new(senders), threads: Mutex::new(threads), budget })
     }
 
-    /// Queues a block for a partition of `stream` once there is room for it; the answer comes when it is durable.
+    /// Waits for capacity and queues a block for a partition of `stream`. The returned receiver resolves when the block
+    /// is durable.
     pub(crate) async fn submit(
         &self,
         stream: &StreamName,
@@ -79,8 +80,8 @@ impl Committers {
     }
 }
 
-/// Which of so many threads a partition has. Those of a stream take turns, from one that its name decides: most streams have
-/// few partitions.
+/// Returns the index of a partition's commit thread. The partitions of a stream are assigned round-robin. The first
+/// thread depends on the stream's name, because most streams have few partitions.
 fn lane(stream: &StreamName, partition: PartitionId, lanes: usize) -> usize {
     let name = xxh3_64_with_seed(stream.stream().as_bytes(), xxh3_64(stream.scope().as_bytes()));
     (name as usize % lanes + partition.0 as usize) % lanes
@@ -89,7 +90,7 @@ fn lane(stream: &StreamName, partition: PartitionId, lanes: usize) -> usize {
 fn run(mut jobs: mpsc::Receiver<AppendJob>, clock: &dyn Clock, commit_bytes: usize) {
     while let Some(first) = jobs.blocking_recv() {
         let mut bytes = first.block.payload().len();
-        // By partition, in order of arrival within each.
+        // Group the jobs by partition, preserving the arrival order within each.
         let mut order: Vec<Vec<AppendJob>> = Vec::new();
         let mut places: HashMap<*const Partition, usize> = HashMap::new();
         let mut next = Some(first);

@@ -1,4 +1,4 @@
-//! Reader groups of the embedded store: what needs the streams as well as the groups.
+//! The reader group API of the embedded store, including the operations that need both streams and groups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ impl Inner {
         | Command::Heartbeat { positions, .. }
         | Command::Release { positions, .. } = &command
         {
-            // That a disk fails is no reason to take a reader for dead; the partition says so itself.
+            // Ignore sync errors, so that a disk failure does not expire a live reader. The partition reports the
+            // failure itself.
             let stream = self.groups.get(name).and_then(|group| self.stream(group.stream()));
             let _ = stream.and_then(|stream| stream.sync_before(positions));
         }
@@ -34,7 +35,7 @@ impl Inner {
     }
 
     fn create_group_of(&self, stream: &StreamState, spec: GroupSpec) -> Result<GroupInfo> {
-        // A stream takes its groups with it when it is deleted: none is made for it from then on.
+        // Deleting a stream also deletes its groups, so no group may be created once the deletion has begun.
         let _held = stream.hold()?;
         let info = stream.info();
         let positions = match &spec.start {
@@ -47,12 +48,12 @@ impl Inner {
                 positions
             }
         };
-        // As with signs of life: a failing disk keeps nobody from reading.
+        // As for heartbeats, ignore sync errors: a failing disk must not prevent reading.
         let _ = stream.sync_before(&positions);
         self.groups.create(spec, positions)
     }
 
-    /// Refuses positions that do not exist yet; what lies before the others is durable from then on.
+    /// Rejects positions past the end of their partition, and makes the records before valid positions durable.
     fn check_known(&self, name: &GroupName, positions: &StreamCut) -> Result<()> {
         let stream = self.stream(self.groups.get(name)?.stream())?;
         for (partition, offset) in &positions.0 {
@@ -90,7 +91,7 @@ fn checkpoint(reply: Reply) -> Result<GroupCheckpoint> {
     }
 }
 
-/// Reader groups. All commands are described at [`crate::client::StoreClient`], whose methods these are.
+/// Reader group operations. They mirror the methods of [`crate::client::StoreClient`], which documents them in full.
 impl Store {
     async fn command(&self, name: &GroupName, command: Command) -> Result<(Reply, Arc<Group>)> {
         let inner = Arc::clone(&self.inner);
@@ -98,50 +99,53 @@ impl Store {
         blocking(move || inner.apply(&name, command)).await
     }
 
-    /// Makes a group; the one there is if it is for the same stream and job.
+    /// Creates a group, or returns the existing one if it has the same stream and job.
     ///
     /// # Errors
-    /// `GROUP_IN_USE`, `ALREADY_EXISTS`, `NOT_FOUND` for the stream, `OFFSET_TRUNCATED` for a start before the head.
+    /// `GROUP_IN_USE` or `ALREADY_EXISTS` if the name is taken, `NOT_FOUND` if the stream does not exist, or
+    /// `OFFSET_TRUNCATED` if the start is before the head.
     pub async fn create_group(&self, spec: GroupSpec) -> Result<GroupInfo> {
         let inner = Arc::clone(&self.inner);
         blocking(move || inner.create_group(spec)).await
     }
 
-    /// Deletes a group. Pins stay.
+    /// Deletes a group. Pins are not removed.
     ///
     /// # Errors
-    /// `NOT_FOUND`; unless forced, `GROUP_IN_USE` for another job's and `FAILED_PRECONDITION` if it has readers.
+    /// - `NOT_FOUND` if the group does not exist.
+    /// - `GROUP_IN_USE` if it belongs to a job other than `job`. `force` overrides this only if `job` is `None`.
+    /// - `FAILED_PRECONDITION` if it is a free group with readers and `force` is not set.
     pub async fn delete_group(&self, name: &GroupName, job: Option<JobId>, force: bool) -> Result<()> {
         let inner = Arc::clone(&self.inner);
         let name = name.clone();
         blocking(move || inner.groups.delete(&name, job.as_ref(), force)).await
     }
 
-    /// All groups, or those of one stream.
+    /// Lists all groups, or the groups of one stream.
     pub fn list_groups(&self, stream: Option<&StreamName>) -> Vec<GroupInfo> {
         self.inner.groups.list(stream)
     }
 
-    /// One group.
+    /// Returns the current state of a group.
     ///
     /// # Errors
-    /// `NOT_FOUND`.
+    /// `NOT_FOUND` if the group does not exist.
     pub fn describe_group(&self, name: &GroupName) -> Result<GroupInfo> {
         Ok(self.inner.groups.get(name)?.info())
     }
 
-    /// A free reader joins.
+    /// Adds a reader to a free group, which is a group that no job manages.
     ///
     /// # Errors
-    /// `GROUP_IN_USE` for a job's group.
+    /// `GROUP_IN_USE` if the group belongs to a job.
     pub async fn join_group(&self, name: &GroupName, reader: ReaderId) -> Result<MemberView> {
         view(self.command(name, Command::Join { reader }).await?.0)
     }
 
-    /// A free reader leaves.
+    /// Commits a reader's positions and removes it from a free group.
     ///
     /// # Errors
-    /// `FENCED` if it is not a member under this epoch.
+    /// `FENCED` if the reader is not a member with this epoch.
     pub async fn leave_group(
         &self,
         name: &GroupName,
@@ -152,10 +156,10 @@ impl Store {
         self.command(name, Command::Leave { reader, epoch, positions }).await.map(drop)
     }
 
-    /// A free reader renews its lease and reports positions.
+    /// Renews the lease of a reader in a free group, and commits its positions.
     ///
     /// # Errors
-    /// `FENCED`.
+    /// `FENCED` if the epoch is stale or the reader does not own the partitions.
     pub async fn heartbeat(
         &self,
         name: &GroupName,
@@ -166,10 +170,10 @@ impl Store {
         view(self.command(name, Command::Heartbeat { reader, epoch, positions }).await?.0)
     }
 
-    /// A free reader gives partitions back at these positions.
+    /// Releases partitions of a reader in a free group, at the given positions.
     ///
     /// # Errors
-    /// `FENCED`.
+    /// `FENCED` if the epoch is stale or the reader does not own the partitions.
     pub async fn release_partitions(
         &self,
         name: &GroupName,
@@ -180,10 +184,11 @@ impl Store {
         view(self.command(name, Command::Release { reader, epoch, positions }).await?.0)
     }
 
-    /// The job assigns partitions for an attempt.
+    /// Sets a job's partition assignment for an attempt.
     ///
     /// # Errors
-    /// `GROUP_IN_USE`, `FENCED`, `OFFSET_TRUNCATED` for a rewind before the head.
+    /// `GROUP_IN_USE` if the group belongs to another job, `FENCED` for a stale attempt, or `OFFSET_TRUNCATED` for a
+    /// rewind to before the head.
     pub async fn assign(
         &self,
         name: &GroupName,
@@ -203,10 +208,11 @@ impl Store {
         .await
     }
 
-    /// Starts a checkpoint, or returns the one that has this id.
+    /// Starts a checkpoint, or returns the existing one with this id.
     ///
     /// # Errors
-    /// `GROUP_LIMIT_EXCEEDED` with the blockers, `GROUP_IN_USE`, `TIMEOUT` for a deadline in the past.
+    /// `GROUP_LIMIT_EXCEEDED`, listing the checkpoints that use up the limit; `GROUP_IN_USE` if the group belongs to
+    /// another job; or `TIMEOUT` if the deadline has passed.
     pub async fn start_checkpoint(
         &self,
         name: &GroupName,
@@ -219,10 +225,10 @@ impl Store {
         checkpoint(self.command(name, Command::StartCheckpoint(start)).await?.0)
     }
 
-    /// Gives a checkpoint offsets.
+    /// Reports offsets for a checkpoint.
     ///
     /// # Errors
-    /// `FENCED`, `NOT_FOUND`, `INVALID_ARGUMENT` for offsets past the end.
+    /// `FENCED`, `NOT_FOUND`, or `INVALID_ARGUMENT` for offsets past the end.
     pub async fn ack_checkpoint(
         &self,
         name: &GroupName,
@@ -239,10 +245,11 @@ impl Store {
         .await
     }
 
-    /// Drops an outstanding checkpoint.
+    /// Cancels an outstanding checkpoint.
     ///
     /// # Errors
-    /// `NOT_FOUND`, `GROUP_IN_USE` for a job's, `FAILED_PRECONDITION` for a completed one.
+    /// `NOT_FOUND`, `GROUP_IN_USE` if the checkpoint belongs to a job other than `job`, or `FAILED_PRECONDITION` if it
+    /// has completed.
     pub async fn cancel_checkpoint(
         &self,
         name: &GroupName,
@@ -252,10 +259,11 @@ impl Store {
         checkpoint(self.command(name, Command::Cancel { id, job }).await?.0)
     }
 
-    /// No longer keeps a completed checkpoint.
+    /// Stops retaining a completed checkpoint.
     ///
     /// # Errors
-    /// `NOT_FOUND`, `GROUP_IN_USE` for a job's, `FAILED_PRECONDITION` for an outstanding one.
+    /// `NOT_FOUND`, `GROUP_IN_USE` if the checkpoint belongs to a job other than `job`, or `FAILED_PRECONDITION` if it
+    /// is still outstanding.
     pub async fn release_checkpoint(
         &self,
         name: &GroupName,
@@ -265,10 +273,10 @@ impl Store {
         checkpoint(self.command(name, Command::ReleaseCheckpoint { id, job }).await?.0)
     }
 
-    /// Sets positions.
+    /// Commits positions of the group.
     ///
     /// # Errors
-    /// `FENCED`, `GROUP_IN_USE`, `INVALID_ARGUMENT` for positions past the end.
+    /// `FENCED`, `GROUP_IN_USE`, or `INVALID_ARGUMENT` for positions past the end.
     pub async fn commit_positions(&self, name: &GroupName, by: GroupActor, positions: StreamCut) -> Result<()> {
         let inner = Arc::clone(&self.inner);
         let name = name.clone();
@@ -279,10 +287,11 @@ impl Store {
         .await
     }
 
-    /// Sets the group back (or forward) and fences its readers.
+    /// Resets the group's positions, backwards or forwards, and fences its readers.
     ///
     /// # Errors
-    /// `OFFSET_TRUNCATED`, `INVALID_ARGUMENT` for offsets past the end, `GROUP_IN_USE`, `NOT_FOUND`.
+    /// `OFFSET_TRUNCATED` for offsets before the head, `INVALID_ARGUMENT` for offsets past the end, `GROUP_IN_USE`, or
+    /// `NOT_FOUND`.
     pub async fn reset_group(&self, name: &GroupName, job: Option<JobId>, target: ResetTarget) -> Result<GroupInfo> {
         let inner = Arc::clone(&self.inner);
         let name = name.clone();

@@ -1,8 +1,8 @@
-//! Which leaders may still give commands: of each cluster, only those of the highest term that has given one.
+//! Fences stale leaders: for each cluster, the store accepts commands only from the highest term that it has seen.
 //!
-//! Promise: once a command of a term has been answered, none of a lower term of that cluster takes effect any more, one
-//! that was under way included: the first command of a higher term waits for those, and its term is durable before it runs.
-//! Commands that name no term are nobody's business here: readers and writers are fenced by their epochs.
+//! Guarantee: once a command has been answered, no command of a lower term of that cluster takes effect, even one that
+//! was in flight. The first command of a higher term waits for the in-flight commands, and runs only after its term is
+//! durable. Commands without a term are not checked here, because readers and writers are fenced by their epochs.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use super::blocking;
 use crate::disk::{from_json, read_file, replace_file};
 
 const VERSION: u32 = 1;
-/// Clusters that may share a store.
+/// The maximum number of clusters that can share a store.
 const CLUSTERS_MAX: usize = 1024;
 
 /// The highest term of each cluster.
@@ -29,24 +29,24 @@ struct TermsFile {
     clusters: Highest,
 }
 
-/// See the module's documentation.
+/// The durable record of each cluster's highest term.
 #[derive(Debug)]
 pub(crate) struct Terms {
     path: PathBuf,
     highest: Arc<RwLock<Highest>>,
 }
 
-/// A command may run as long as this is held.
+/// A guard that is held while a command runs, and blocks higher terms until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Admitted {
     _held: OwnedRwLockReadGuard<Highest>,
 }
 
 impl Terms {
-    /// Loads what is known.
+    /// Loads the saved terms.
     ///
     /// # Errors
-    /// `IO`; `CORRUPT`, naming the file.
+    /// `IO`, or `CORRUPT` with the name of the file.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         let path = dir.join("terms.json");
         let clusters = match read_file(&path)? {
@@ -63,10 +63,10 @@ impl Terms {
         Ok(Self { path, highest: Arc::new(RwLock::new(clusters)) })
     }
 
-    /// Lets a command of the cluster's leader in this term run.
+    /// Admits a command from the leader of `cluster` in `term`.
     ///
     /// # Errors
-    /// `FENCED` if a later leader has given a command; `RESOURCE_EXHAUSTED` for one cluster too many; `IO`.
+    /// `FENCED` if a higher term has been seen, `RESOURCE_EXHAUSTED` if the limit on clusters is reached, or `IO`.
     pub(crate) async fn admit(&self, cluster: &ClusterId, term: Term) -> Result<Admitted> {
         loop {
             let highest = Arc::clone(&self.highest).read_owned().await;
@@ -89,7 +89,7 @@ impl Terms {
     }
 
     async fn raise(&self, cluster: &ClusterId, term: Term) -> Result<()> {
-        // Waits for the commands of lower terms that are under way.
+        // The write lock waits for the in-flight commands of lower terms.
         let mut highest = Arc::clone(&self.highest).write_owned().await;
         let known = highest.get(cluster.as_str()).copied();
         if known.is_some_and(|known| term.0 <= known) {
@@ -108,7 +108,7 @@ impl Terms {
         let mut clusters = highest.clone();
         clusters.insert(cluster.as_str().to_owned(), term.0);
         let path = self.path.clone();
-        // The file is written also if the caller goes away, and nobody else writes it meanwhile.
+        // The task owns the lock, so the write completes without a concurrent writer even if the caller is cancelled.
         blocking(move || {
             let file = TermsFile { version: VERSION, clusters };
             let bytes = serde_json::to_vec(&file)

@@ -1,4 +1,4 @@
-//! What a store does at every interval: retention, syncs in the background, leases, and the metrics of what it holds.
+//! The store's periodic maintenance: retention, background syncs, lease expiry and storage metrics.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -22,7 +22,7 @@ impl Inner {
         metrics::gauge!("weir_store_undecided_transactions").set(undecided as f64);
         for stream in streams {
             let partitions = stream.open_partitions().map(|partition| partition.maintain());
-            // The streams before this one may have taken long.
+            // Read the clock again, because the previous streams may have taken a long time.
             let now = self.clock.now();
             let transactions = stream.maintain_transactions(now, self.standstill.total_ms(now));
             let done = partitions.chain([stream.retain(now), transactions]).fold(Ok(()), Result::and);
@@ -41,13 +41,13 @@ impl Inner {
         })?;
         let weak = Arc::downgrade(self);
         self.maintenance.start("maintenance", interval, move || {
-            // Whatever fails has been logged, and is tried again at the next interval.
+            // Failures have already been logged, and are retried at the next interval.
             let _ = weak.upgrade().map(|inner| inner.maintain());
         })
     }
 }
 
-/// The threads that look after retention, syncs and leases.
+/// The background threads for retention, syncs and leases.
 #[derive(Default)]
 pub(super) struct Maintenance {
     stop: Arc<(Mutex<bool>, Condvar)>,
@@ -84,7 +84,8 @@ impl Maintenance {
         signal.notify_all();
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
-            // The last handle may be dropped on one of them, which then ends by itself.
+            // The last store handle may be dropped on a maintenance thread, which cannot join itself and exits on its
+            // own.
             if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
                 error!("a maintenance thread panicked");
             }

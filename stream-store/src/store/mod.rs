@@ -1,7 +1,7 @@
-//! The embedded store: streams and reader groups under one locked directory.
+//! The embedded store: streams and reader groups in one locked directory.
 //!
-//! Every method may be called from any task or thread at any time; what touches the disk runs on threads made for that.
-//! Whatever a method has reported as done survives a crash, as far as the stream's durability promises.
+//! Every method may be called from any task or thread at any time. Disk I/O runs on dedicated threads. A change that a
+//! method has reported as successful survives a crash, within the limits of the stream's durability level.
 
 mod committer;
 mod groups;
@@ -41,7 +41,7 @@ use standstill::Standstill;
 use streams::{Streams, empty_trash, open_streams};
 use weir_store_client::block::RecordBlock;
 
-/// A store; cloning gives another handle to the same one.
+/// A handle to a store. Clones refer to the same store.
 #[derive(Clone)]
 pub struct Store {
     pub(crate) inner: Arc<Inner>,
@@ -52,13 +52,14 @@ pub(crate) struct Inner {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) streams: RwLock<Streams>,
-    /// Held while streams are made or deleted: the directories of those that were deleted since the store was opened.
+    /// The directories of the streams deleted since the store was opened. The lock is held while a stream is created or
+    /// deleted.
     pub(crate) catalogue: Mutex<BTreeSet<PathBuf>>,
-    /// Held while what is left of deleted streams is removed.
+    /// Held while the files of deleted streams are removed from the trash.
     pub(crate) emptying: tokio::sync::Mutex<()>,
     pub(crate) groups: Groups,
     terms: Terms,
-    /// What it answers to, its own id first.
+    /// The store's own id, followed by the ids of the lost stores that it replaces.
     ids: Vec<StoreId>,
     committers: Committers,
     standstill: Arc<Standstill>,
@@ -67,17 +68,17 @@ pub(crate) struct Inner {
     _lock: File,
 }
 
-/// Runs `work` where blocking is allowed.
+/// Runs `work` on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let done = tokio::task::spawn_blocking(work).await;
     done.unwrap_or_else(|error| Err(failed(&error)))
 }
 
-/// Runs `work` on a thread of its own: all that [`blocking`] has would soon be taken by what takes the disk minutes.
+/// Runs `work` on a dedicated thread. I/O that takes minutes would soon exhaust the pool that [`blocking`] uses.
 async fn apart<T: Send + 'static>(name: &str, work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let (done, result) = oneshot::channel();
     let run = move || {
-        // Whoever waited may be gone.
+        // The caller may have stopped waiting.
         let _ = done.send(work());
     };
     let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run);
@@ -89,45 +90,51 @@ fn failed(error: &dyn std::error::Error) -> Error {
     Error::internal("a task of the store failed").with_detail(error.to_string())
 }
 
-/// What a read of one partition found: whole frames as stored, see `docs/internals/stream-store-format.md`.
+/// The result of reading a partition: complete frames in the format that `docs/internals/stream-store-format.md`
+/// describes.
 #[derive(Clone, Debug)]
 pub struct Frames {
-    /// The frames; empty at the end of the partition, or if all was skipped. The first one holds the offset asked for, not always first.
+    /// The frames. Empty at the end of the partition, or if all records were skipped. The first frame contains the
+    /// requested offset, but may start before it.
     pub bytes: Bytes,
-    /// Committed isolation only: offsets that are left out because they were aborted, in order.
+    /// The offset ranges that were skipped as aborted, in order. Only set with read-committed isolation.
     pub skipped: Vec<Range<Offset>>,
-    /// The offset after all that; where the read began if there was nothing.
+    /// The offset after the frames and the skipped ranges, or the requested offset if there were none.
     pub next: Offset,
-    /// The partition's end; with committed isolation, how far such readers get.
+    /// The partition's end, or its stable end with read-committed isolation.
     pub end: Offset,
     pub(crate) cursor: Option<Cursor>,
 }
 
 impl Store {
-    /// Opens the store in `config.data_dir`, making it if need be.
+    /// Opens the store in `config.data_dir`, creating it if necessary. Damaged streams and partitions do not prevent
+    /// opening, and return their error when they are used.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for settings that cannot work, `FAILED_PRECONDITION` if another store has the directory,
-    /// `UNAVAILABLE` if the process may not open as many files as there are partitions, and I/O errors. Damaged streams and partitions do not keep the store from opening; whoever uses them gets the error.
+    /// - `INVALID_ARGUMENT` for invalid settings.
+    /// - `FAILED_PRECONDITION` if another store has locked the directory.
+    /// - `UNAVAILABLE` if the limit on open files is too low for the number of partitions.
+    /// - I/O errors.
     pub fn open(config: StoreConfig) -> Result<Self> {
         Self::open_with(config, Arc::new(SystemClock), Arc::new(RealDisk))
     }
 
-    /// As [`Store::open`], with a clock and a disk of the caller's.
+    /// Opens the store like [`Store::open`], with the given clock and disk.
     ///
     /// # Errors
-    /// As [`Store::open`].
+    /// As for [`Store::open`].
     pub fn open_with(config: StoreConfig, clock: Arc<dyn Clock>, disk: Arc<dyn Disk>) -> Result<Self> {
         config.validate()?;
         let root = config.data_dir.clone();
         create_dir(&root)?;
         let lock = lock_dir(&root)?;
-        // What a crash left half made or half deleted.
+        // Remove the streams that a crash left partly created or partly deleted.
         remove(&root.join("trash"))?;
         for dir in ["streams", "groups", "trash"] {
             create_dir(&root.join(dir))?;
         }
-        // A killed process may have left names that are not durable yet. Nothing rests on what they say before they are.
+        // A killed process may have left directory entries that are not durable yet. Sync them before relying on those
+        // files.
         for dir in [&root, &root.join("groups")] {
             sync_dir(dir)?;
         }
@@ -158,34 +165,34 @@ impl Store {
         Ok(Self { inner })
     }
 
-    /// Which store this is; none, if its disk did not let that be written.
+    /// Returns the store's id, or `None` if the id file could not be read or written.
     pub fn id(&self) -> Option<&StoreId> {
         self.inner.ids.first()
     }
 
-    /// Whether this is the store with that id, or stands in for it.
+    /// Returns whether this store has the given id, or replaces the store that had it.
     pub(crate) fn answers_to(&self, id: &str) -> bool {
         self.inner.ids.iter().any(|known| known.as_str() == id)
     }
 
-    /// Which leaders may give commands.
+    /// Returns the leader terms that are used to fence commands.
     pub(crate) fn terms(&self) -> &Terms {
         &self.inner.terms
     }
 
-    /// Finishes what is queued and makes everything durable. Later appends are refused.
+    /// Completes the queued appends and makes all data durable. Later appends are rejected.
     ///
     /// # Errors
-    /// The first sync that failed.
+    /// The error of the first sync that failed.
     pub async fn close(&self) -> Result<()> {
         let inner = Arc::clone(&self.inner);
         blocking(move || inner.close()).await
     }
 
-    /// Makes a stream. With `if_not_exists`, one that was made with the same options is fine.
+    /// Creates a stream. With `if_not_exists`, succeeds if the stream already exists with the same options.
     ///
     /// # Errors
-    /// `ALREADY_EXISTS`, `INVALID_ARGUMENT` for impossible options, I/O errors.
+    /// `ALREADY_EXISTS`, `INVALID_ARGUMENT` for invalid options, or an I/O error.
     pub async fn create_stream(
         &self,
         name: &StreamName,
@@ -197,11 +204,12 @@ impl Store {
         blocking(move || inner.create_stream(&name, options, if_not_exists)).await
     }
 
-    /// Deletes a stream with everything in it, its reader groups included. Its name is free at once; this returns when its
-    /// room on the disk is, too. Both go on if the caller goes away.
+    /// Deletes a stream with all its data and reader groups. The name becomes available immediately, and the call
+    /// returns once the disk space is freed. Both steps continue if the caller is cancelled.
     ///
     /// # Errors
-    /// `NOT_FOUND`; `FAILED_PRECONDITION` if pins or groups hold it and `force` is not given; I/O errors.
+    /// `NOT_FOUND`; `FAILED_PRECONDITION` if the stream has pins, reader groups or undecided transactions and `force`
+    /// is not set; or an I/O error.
     pub async fn delete_stream(&self, name: &StreamName, force: bool) -> Result<()> {
         let inner = Arc::clone(&self.inner);
         let name = name.clone();
@@ -211,32 +219,33 @@ impl Store {
             let _emptying = inner.emptying.lock().await;
             let root = inner.config.data_dir.clone();
             let emptied = apart("trash", move || empty_trash(&root)).await;
-            // The stream is gone all the same; what is left of it goes with the next one, or at the next start.
+            // The stream is deleted regardless. Its remaining files are removed at the next deletion or the next start.
             let _ = emptied.inspect_err(|error| warn!(%error, "a deleted stream still uses disk space"));
             Ok(())
         });
         deletion.await.unwrap_or_else(|error| Err(failed(&error)))
     }
 
-    /// All streams, or those of one scope; one that could not be opened is its error.
+    /// Lists all streams, or the streams of one scope. A stream that could not be opened maps to its error.
     pub fn list_streams(&self, scope: Option<&str>) -> BTreeMap<StreamName, Result<StreamInfo>> {
         let streams = self.inner.streams_in(scope).into_iter();
         streams.map(|(name, found)| (name, found.map(|stream| stream.info()))).collect()
     }
 
-    /// One stream.
+    /// Returns the options and the current state of a stream.
     ///
     /// # Errors
-    /// `NOT_FOUND`.
+    /// `NOT_FOUND` if the stream does not exist.
     pub fn describe_stream(&self, name: &StreamName) -> Result<StreamInfo> {
         Ok(self.inner.stream(name)?.info())
     }
 
-    /// Queues a block for a partition. The returned receiver resolves when the block is durable, or to why it is not.
-    /// Blocks of one partition are appended in the order of these calls.
+    /// Queues a block for a partition. The returned receiver resolves when the block is durable or the append has
+    /// failed. The blocks of a partition are appended in the order of these calls.
     ///
     /// # Errors
-    /// `NOT_FOUND`, `INVALID_ARGUMENT` for a block of another format, `UNAVAILABLE` when the store is closing.
+    /// `NOT_FOUND`, `INVALID_ARGUMENT` if the block's format differs from the stream's, or `UNAVAILABLE` if the store
+    /// is closing.
     pub async fn submit(
         &self,
         name: &StreamName,
@@ -265,11 +274,11 @@ impl Store {
         answer.await.unwrap_or_else(|_| Err(Error::unavailable("the store was closed before the append was durable")))
     }
 
-    /// Reads stored frames of one partition from `from` on: about `max_bytes`, at least one frame if there is one.
-    /// Pass what the previous read returned as `previous` and it need not search; with the same isolation.
+    /// Reads about `max_bytes` of a partition's frames starting at `from`, and at least one frame if any is available.
+    /// To avoid an index lookup, pass the result of the previous read with the same isolation level as `previous`.
     ///
     /// # Errors
-    /// `OFFSET_TRUNCATED`, `CORRUPT`, `NOT_FOUND`, `INVALID_ARGUMENT` for an offset past the end.
+    /// `OFFSET_TRUNCATED`, `CORRUPT`, `NOT_FOUND`, or `INVALID_ARGUMENT` for an offset past the end.
     pub async fn read(
         &self,
         name: &StreamName,
@@ -288,40 +297,42 @@ impl Store {
         .await
     }
 
-    /// Changes whenever something is appended to the stream, and when it is deleted.
+    /// Returns a receiver that is notified of every append to the stream, and of its deletion.
     ///
     /// # Errors
-    /// `NOT_FOUND`.
+    /// `NOT_FOUND` if the stream does not exist.
     pub fn watch_tail(&self, name: &StreamName) -> Result<watch::Receiver<u64>> {
         Ok(self.inner.stream(name)?.tail.subscribe())
     }
 
-    /// Makes everything before `cut` unreadable and frees whole segments.
+    /// Makes all records before `cut` unreadable, and deletes the segments that are entirely before it.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` naming the holders of pins in the way, unless `force` is given: then the report has them.
+    /// `FAILED_PRECONDITION`, naming the holders, if pins retain records before the cut. With `force`, those pins are
+    /// broken and listed in the report instead.
     pub async fn truncate(&self, name: &StreamName, cut: StreamCut, force: bool) -> Result<TruncateReport> {
         let stream = self.inner.stream(name)?;
         let now = self.inner.clock.now();
         blocking(move || stream.truncate(&cut, force, now)).await
     }
 
-    /// Fences off lower epochs: once this has returned, no partition of the stream takes appends of them any more, from
-    /// the producer of that name or one whose name begins with it and a dot, and the transactions that they had open
-    /// are aborted; prepared ones stay. Survives restarts.
+    /// Fences the epochs below `epoch`, for the producer `producer` and all producers whose names start with it and a
+    /// dot. After this returns, every partition of the stream rejects their appends, and their open transactions are
+    /// aborted. Prepared transactions are kept. The fence survives restarts.
     ///
     /// # Errors
-    /// `FENCED` if a higher epoch was fenced for, `NOT_FOUND` for the stream; I/O errors.
+    /// `FENCED` if a fence with a higher epoch exists, `NOT_FOUND` if the stream does not exist, or an I/O error.
     pub async fn fence(&self, name: &StreamName, producer: ProducerId, epoch: Epoch) -> Result<()> {
         let stream = self.inner.stream(name)?;
         let now = self.inner.clock.now();
         blocking(move || stream.fence(&producer, epoch, now)).await
     }
 
-    /// Holds the stream at `cut` until [`Store::unpin`]; a holder has one pin per stream, which this moves.
+    /// Retains the stream's records from `cut` on until [`Store::unpin`]. A holder has one pin per stream, so an
+    /// existing pin is moved.
     ///
     /// # Errors
-    /// `OFFSET_TRUNCATED` if the cut lies before the head, `INVALID_ARGUMENT` if past the end.
+    /// `OFFSET_TRUNCATED` if the cut is before the head, or `INVALID_ARGUMENT` if it is past the end.
     pub async fn pin(&self, name: &StreamName, holder: PinHolder, cut: StreamCut) -> Result<Pin> {
         let stream = self.inner.stream(name)?;
         let now = self.inner.clock.now();
@@ -337,27 +348,28 @@ impl Store {
         blocking(move || stream.unpin(&holder)).await
     }
 
-    /// The stream's pins, by holder.
+    /// Returns the stream's pins, sorted by holder.
     ///
     /// # Errors
-    /// `NOT_FOUND`.
+    /// `NOT_FOUND` if the stream does not exist.
     pub fn pins(&self, name: &StreamName) -> Result<Vec<Pin>> {
         Ok(self.inner.stream(name)?.pins())
     }
 
-    /// The stream's pins, by holder, with what each keeps from being deleted.
+    /// Returns the stream's pins, sorted by holder, with the amount of data that each retains.
     ///
     /// # Errors
-    /// `NOT_FOUND`.
+    /// `NOT_FOUND` if the stream does not exist.
     pub fn holds(&self, name: &StreamName) -> Result<Vec<(Pin, PinHold)>> {
         let stream = self.inner.stream(name)?;
         let pins = stream.pins().into_iter();
         Ok(pins.map(|pin| (pin.clone(), stream.held_by(&pin))).collect())
     }
 
-    /// Pins of all streams that forced truncations have passed and whose holders have not dropped them.
+    /// Returns the pins of all streams that a forced truncation has broken and that their holders have not yet dropped.
     pub fn broken_pins(&self) -> Vec<(StreamName, Pin)> {
-        // A stream that is being truncated keeps nobody from the others.
+        // Copy the list first, so that waiting for a stream that is being truncated does not block access to the
+        // others.
         let streams = self.inner.opened();
         let broken = |stream: &Arc<StreamState>| {
             let name = stream.name.clone();
@@ -366,16 +378,16 @@ impl Store {
         streams.iter().flat_map(broken).collect()
     }
 
-    /// Looks at retention, background syncs and leases now instead of at the next interval.
+    /// Runs retention, background syncs and lease expiry now instead of at the next interval.
     ///
     /// # Errors
-    /// The first thing that failed; the rest was looked at nevertheless.
+    /// The first error. The remaining work is still done.
     pub async fn maintain(&self) -> Result<()> {
         let inner = Arc::clone(&self.inner);
         blocking(move || inner.maintain()).await
     }
 
-    /// The settings the store was opened with.
+    /// Returns the settings with which the store was opened.
     pub fn config(&self) -> &StoreConfig {
         &self.inner.config
     }

@@ -1,15 +1,16 @@
-//! How long the store has stood still, its machine asleep or its process stopped: leases do not run meanwhile.
+//! Measures how long the store was paused because its machine was suspended or its process was stopped. That time does
+//! not count against leases.
 //!
-//! A thread that does nothing else looks at the clock at every interval. That maintenance takes long, because the disk is
-//! slow or streams are many, is therefore never taken for a standstill.
+//! A dedicated thread samples the clock at every interval. Maintenance that takes long, because of a slow disk or many
+//! streams, is therefore never mistaken for a pause.
 
 use parking_lot::Mutex;
 use weir_types::time::Millis;
 
-/// So many looks may be missed before the store is taken to have stood still.
+/// The number of intervals without a sample beyond which the store counts as paused.
 const MISSED_MAX: u64 = 5;
 
-/// See the module's documentation.
+/// A detector of process pauses, which accumulates their duration.
 pub(crate) struct Standstill {
     interval_ms: u64,
     seen: Mutex<Seen>,
@@ -21,12 +22,12 @@ struct Seen {
 }
 
 impl Standstill {
-    /// Begins at `now`, to be looked at every `interval_ms`.
+    /// Creates a detector that starts at `now` and expects a sample every `interval_ms`.
     pub(crate) fn new(now: Millis, interval_ms: u64) -> Self {
         Self { interval_ms, seen: Mutex::new(Seen { last: now, total_ms: 0 }) }
     }
 
-    /// Milliseconds that have not counted since the beginning, as of `now`.
+    /// Records a sample at `now`, and returns the total paused time in milliseconds.
     pub(crate) fn total_ms(&self, now: Millis) -> u64 {
         let mut seen = self.seen.lock();
         let elapsed = now.since(seen.last);

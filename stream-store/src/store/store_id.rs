@@ -1,7 +1,9 @@
-//! Which store this is, whatever its address: a random id in the file `id`, made with the data directory.
+//! The store's identity, independent of its address: a random id in the file `id`, which is created with the data
+//! directory.
 //!
-//! A store that was started where nothing is mounted looks as if every stream had been deleted; by its id it is known
-//! as another one. One that replaces a lost store has the id of that on a further line, and answers for both.
+//! A store that starts without its volume mounted looks as if all streams had been deleted, but its id shows that it is
+//! a different store. A store that replaces a lost one lists the lost id on an additional line, and accepts calls for
+//! both.
 
 use std::path::Path;
 
@@ -11,8 +13,8 @@ use weir_types::ids::StoreId;
 
 use crate::disk::{read_file, replace_file};
 
-/// What the store in this directory answers to, its own id first; nothing, if the file cannot be read or written: no
-/// store stays closed for that.
+/// Returns the ids that the store in `dir` accepts, its own first. Returns an empty list if the file cannot be read or
+/// written, so that the store can still open.
 pub(crate) fn of(dir: &Path) -> Vec<StoreId> {
     known_or_new(&dir.join("id"))
         .inspect_err(
@@ -25,7 +27,7 @@ fn known_or_new(path: &Path) -> Result<Vec<StoreId>> {
     let bytes = read_file(path)?.unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    // Where somebody has mistyped a line, the file stays as it is: jobs know the store by the others.
+    // Do not overwrite a file with a mistyped line, because jobs identify the store by the other lines.
     let known = lines.map(StoreId::new).collect::<Result<Vec<_>>>()?;
     if !known.is_empty() {
         return Ok(known);

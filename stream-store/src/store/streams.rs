@@ -1,7 +1,7 @@
-//! The streams of the embedded store: how they are found when it opens, made and deleted.
+//! Loads, creates and deletes the streams of the embedded store.
 //!
-//! A stream is there from the moment its directory has its name until that is gone; what a crash leaves half made or
-//! half deleted lies in the trash. What cannot be read is left alone.
+//! A stream exists exactly while its directory has its final name. A partly created or partly deleted stream that a
+//! crash leaves is always in the trash directory. Unreadable streams are left untouched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -19,13 +19,13 @@ use crate::config::StoreConfig;
 use crate::disk::{Disk, create_dir, io_error, remove, sync_dir};
 use crate::stream::{Pins, StreamState, check_options};
 
-/// Only in the trash's names of streams that were deleted: no scope has it.
+/// The character that marks the names of deleted streams in the trash. It cannot occur in a scope.
 const OF_DELETED: char = '@';
 
-/// By name; one that could not be opened is what is known of it.
+/// The streams by name. A stream that could not be opened maps to its directory and error.
 pub(crate) type Streams = BTreeMap<StreamName, Result<Arc<StreamState>, Damaged>>;
 
-/// A stream whose files cannot be read. It stays as it is until somebody restores them or deletes it.
+/// A stream whose files cannot be read. It is left untouched until the files are restored or the stream is deleted.
 pub(crate) struct Damaged {
     dir: PathBuf,
     error: Error,
@@ -36,20 +36,20 @@ impl Inner {
         self.streams.read().get(name).map_or_else(|| Err(missing(name)), state_of)
     }
 
-    /// All streams, or those of one scope.
+    /// Returns all streams, or the streams of one scope.
     pub(crate) fn streams_in(&self, scope: Option<&str>) -> BTreeMap<StreamName, Result<Arc<StreamState>>> {
         let streams = self.streams.read();
         let wanted = streams.iter().filter(|(name, _)| scope.is_none_or(|scope| name.scope() == scope));
         wanted.map(|(name, found)| (name.clone(), state_of(found))).collect()
     }
 
-    /// The streams that could be opened.
+    /// Returns the streams that were opened successfully.
     pub(crate) fn opened(&self) -> Vec<Arc<StreamState>> {
         self.streams.read().values().flatten().cloned().collect()
     }
 
-    /// A directory for a new stream. An append, or a round of maintenance, may still be at work for a deleted one of
-    /// that name: what it writes must not get into the new one.
+    /// Chooses a directory for a new stream. The directory of a deleted stream is not reused, because an append or a
+    /// maintenance run may still be writing for that stream.
     fn new_stream_dir(&self, name: &StreamName, deleted: &BTreeSet<PathBuf>) -> PathBuf {
         let scope = self.config.data_dir.join("streams").join(name.scope());
         let mut dir = scope.join(name.stream());
@@ -71,7 +71,7 @@ impl Inner {
         check_options(&options)?;
         let existing = match self.stream(name) {
             Err(error) if error.code == Code::NotFound => None,
-            // What is left of a damaged one is not written over.
+            // Do not overwrite the files of a damaged stream.
             found => Some(found?),
         };
         if let Some(existing) = existing {
@@ -93,7 +93,7 @@ impl Inner {
         create_dir(scope)?;
         let opened = rename(&unfinished, &dir).and_then(|()| StreamState::open(&dir, &self.config, &self.disk));
         let stream = Arc::new(opened.inspect_err(|_| {
-            // What is in nobody's list would keep its name from being taken.
+            // Move the directory back to the trash. Otherwise it would block the name of a stream that is not listed.
             let _ = fs::rename(&dir, &unfinished);
         })?);
         let info = stream.info();
@@ -102,17 +102,17 @@ impl Inner {
         Ok(info)
     }
 
-    /// Takes a stream out of the catalogue, and its files into the trash.
+    /// Removes a stream from the catalogue and moves its files to the trash.
     pub(crate) fn delete_stream(&self, name: &StreamName, force: bool) -> Result<()> {
         let mut deleted = self.catalogue.lock();
         let (stream, dir) = match self.streams.read().get(name) {
             Some(Ok(stream)) => (Some(Arc::clone(stream)), stream.dir.clone()),
-            // What says who holds it may be what is damaged.
+            // A damaged stream requires `force`, because the damage may be in the files that record its pins.
             Some(Err(damaged)) if force => (None, damaged.dir.clone()),
             Some(Err(damaged)) => return Err(damaged.error.clone()),
             None => return Err(missing(name)),
         };
-        // Until it is gone nobody pins it or makes a reader group for it.
+        // Prevent new pins and reader groups until the stream is deleted.
         let held = stream.as_ref().map(|stream| stream.hold()).transpose()?;
         if let (Some(stream), Some(pins), false) = (&stream, &held, force) {
             check_free(stream, pins)?;
@@ -126,7 +126,7 @@ impl Inner {
         for group in &groups {
             self.groups.delete(&group.name, None, true)?;
         }
-        // No other deleted stream has that name there: no directory is used twice.
+        // The name is unique in the trash, because stream directories are not reused.
         let own = dir.file_name().unwrap_or_default().to_string_lossy();
         let trash = self.config.data_dir.join("trash").join(format!("{}{OF_DELETED}{own}", name.scope()));
         deleted.insert(dir.clone());
@@ -152,7 +152,7 @@ fn state_of(found: &Result<Arc<StreamState>, Damaged>) -> Result<Arc<StreamState
 /// Moves a directory, durably.
 fn rename(from: &Path, to: &Path) -> Result<()> {
     let rename = || {
-        // Opened first: where no more files may be open, nothing is moved.
+        // Open the parents first, so that nothing is moved if the limit on open files is reached.
         let parents = [from.parent(), to.parent()].into_iter().flatten().map(File::open);
         let parents = parents.collect::<io::Result<Vec<_>>>()?;
         fs::rename(from, to)?;
@@ -166,7 +166,7 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     listed.map_err(|error| io_error(format!("{} could not be listed", dir.display()), &error))
 }
 
-/// Removes what is left of deleted streams. Those that are being made are there, too.
+/// Removes the files of deleted streams from the trash, but not those of streams that are being created.
 pub(crate) fn empty_trash(root: &Path) -> Result<()> {
     let is_deleted = |path: &&PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().contains(OF_DELETED));
     let trash = entries(&root.join("trash"))?;
@@ -178,7 +178,7 @@ fn missing(name: &StreamName) -> Error {
         .with_hint("`weir stream list` shows all streams; `weir stream create` creates one.")
 }
 
-/// Refuses to delete what a pin or a transaction holds.
+/// Rejects the deletion of a stream that has an active pin or an undecided transaction.
 fn check_free(stream: &StreamState, pins: &Pins) -> Result<()> {
     let name = &stream.name;
     if let Some(holder) = pins.holder() {
@@ -209,7 +209,8 @@ pub(crate) fn open_streams(config: &Arc<StoreConfig>, disk: &Arc<dyn Disk>) -> R
                 Ok(stream) => {
                     streams.insert(stream.name.clone(), Ok(Arc::new(stream)));
                 }
-                // The store as a whole can be opened later; a stream that was left out would stay away.
+                // Fail the whole open on a transient error. It can be retried, whereas a skipped stream would remain
+                // unavailable.
                 Err(error) if error.code.is_retryable() => return Err(error),
                 Err(error) => {
                     let hint = match error.code {
@@ -231,23 +232,23 @@ pub(crate) fn open_streams(config: &Arc<StoreConfig>, disk: &Arc<dyn Disk>) -> R
     Ok(streams)
 }
 
-/// Removes a scope that has no streams any more.
+/// Removes a scope's directory if it contains no streams.
 fn remove_empty(scope: &Path) {
-    // The next stream in it makes it again, and one that others are in stays.
+    // This fails harmlessly if streams remain. The next stream in the scope recreates the directory.
     let _not_empty = fs::remove_dir(scope);
 }
 
-/// Makes durable which files a stream has: who gave them their names may have been killed before that.
+/// Syncs the directories of a stream, in case the process that created their entries was killed before syncing them.
 fn sync_names(dir: &Path) -> Result<()> {
     sync_dir(dir)?;
     entries(dir)?.iter().filter(|path| path.is_dir()).try_for_each(|partition| sync_dir(partition))
 }
 
-/// The name of the stream in this directory, whatever is wrong with its files.
+/// Derives a stream's name from its directory path, without reading its files.
 fn name_of(dir: &Path) -> Option<StreamName> {
     let scope = dir.parent()?.file_name()?.to_str()?;
     let stream = dir.file_name()?.to_str()?;
-    // One that was made again has a number after its name.
+    // The directory of a recreated stream has a numeric suffix.
     let stream = stream.split_once('@').map_or(stream, |(stream, _)| stream);
     StreamName::new(scope, stream).ok()
 }

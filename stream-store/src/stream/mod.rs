@@ -1,8 +1,8 @@
-//! One stream: its partitions, its pins, and the files that describe it.
+//! A stream: its partitions, its pins and its metadata files.
 //!
-//! `stream.json` says how it was made and never changes; `pins.json`, `fences.json` and `transactions.json` are
-//! replaced whole, the first of them not for each change. A stream exists once its directory has got its name, which happens after everything in it is
-//! durable, and is gone once that name is.
+//! `stream.json` holds the creation options and never changes. `pins.json`, `fences.json` and `transactions.json` are
+//! replaced as a whole, although most pin changes go to a journal instead. A stream exists exactly while its directory
+//! has its final name, which the directory gets only after all of its contents are durable.
 
 mod pin_journal;
 mod pins;
@@ -38,7 +38,7 @@ use pins::about;
 use weir_store_client::arrow_block::decode_schema;
 use weir_store_client::block::RecordBlock;
 
-/// No stream has more partitions.
+/// The maximum number of partitions per stream.
 pub(crate) const MAX_PARTITIONS: u32 = 1024;
 const VERSION: u32 = 1;
 
@@ -56,17 +56,18 @@ pub(crate) struct StreamState {
     created_at: Millis,
     pub(crate) dir: PathBuf,
     schema: Option<SchemaRef>,
-    /// A partition that could not be opened is its error.
+    /// The partitions by id. One that could not be opened is represented by its error.
     partitions: Vec<Result<Arc<Partition>>>,
     /// Bumped whenever a partition grows, and when the stream is deleted.
     pub(crate) tail: watch::Sender<u64>,
     deleted: AtomicBool,
-    /// Held during truncation and deletion too, so that no pin and no reader group is made behind their backs.
+    /// The pins. The lock is also held during truncation and deletion, so that no pin or reader group is created
+    /// concurrently.
     pub(crate) pins: Mutex<Pins>,
     pub(crate) fences: Arc<Fences>,
     pub(crate) transactions: Arc<Transactions>,
     retention_is_held: AtomicBool,
-    /// What was logged of maintenance that fails.
+    /// Limits the rate of warnings about failed maintenance.
     log_throttle: Mutex<LogThrottle>,
 }
 
@@ -74,7 +75,7 @@ fn partition_dir(dir: &Path, partition: u32) -> PathBuf {
     dir.join(format!("p-{partition:05}"))
 }
 
-/// Refuses options that no stream can have.
+/// Validates the options of a new stream.
 pub(crate) fn check_options(options: &StreamOptions) -> Result<()> {
     if !(1..=MAX_PARTITIONS).contains(&options.partitions) {
         return Err(Error::invalid(format!("a stream cannot have {} partitions", options.partitions))
@@ -89,7 +90,7 @@ pub(crate) fn check_options(options: &StreamOptions) -> Result<()> {
 }
 
 impl StreamState {
-    /// Writes a new stream's files into `dir`, which has not got its final name yet.
+    /// Writes the files of a new stream into the temporary directory `dir`.
     pub(crate) fn create(
         dir: &Path,
         name: &StreamName,
@@ -118,8 +119,8 @@ impl StreamState {
         replace_file(&dir.join("stream.json"), &to_json(&file)?)
     }
 
-    /// Opens a stream. A partition that is damaged keeps the others from nothing; what will pass, as too many open files,
-    /// does, as it would stay with the partition.
+    /// Opens a stream. A damaged partition does not affect the others. A transient error, such as too many open files,
+    /// fails the whole call, because the partition would otherwise keep that error permanently.
     pub(crate) fn open(dir: &Path, config: &Arc<StoreConfig>, disk: &Arc<dyn Disk>) -> Result<Self> {
         let path = dir.join("stream.json");
         let bytes = read_file(&path)?.ok_or_else(|| corrupt(&path, 0, "the file is missing"))?;
@@ -179,12 +180,12 @@ impl StreamState {
         }
     }
 
-    /// The partitions that could be opened.
+    /// Returns the partitions that were opened successfully.
     pub(crate) fn open_partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.partitions.iter().filter_map(|partition| partition.as_ref().ok())
     }
 
-    /// Refuses a block that does not belong into this stream.
+    /// Rejects a block that does not match the stream's format or schema.
     pub(crate) fn check_block(&self, block: &RecordBlock) -> Result<()> {
         if block.format() != self.options.format {
             return Err(Error::invalid(format!(
@@ -204,10 +205,10 @@ impl StreamState {
         Ok(())
     }
 
-    /// Keeps the stream from being deleted for as long as this is held.
+    /// Returns a guard that prevents the stream from being deleted.
     ///
     /// # Errors
-    /// `NOT_FOUND` if it has been deleted.
+    /// `NOT_FOUND` if the stream has already been deleted.
     pub(crate) fn hold(&self) -> Result<MutexGuard<'_, Pins>> {
         let held = self.pins.lock();
         self.check_there()?;
@@ -241,7 +242,7 @@ impl StreamState {
         }
     }
 
-    /// Refuses a cut that names missing partitions, truncated offsets, or offsets that do not exist yet.
+    /// Rejects a cut that has unknown partitions, truncated offsets, or offsets past the end.
     pub(crate) fn check_cut(&self, cut: &StreamCut) -> Result<()> {
         for (id, offset) in &cut.0 {
             let partition = self.partition(*id)?;
@@ -263,24 +264,24 @@ impl StreamState {
         Ok(())
     }
 
-    /// Makes durable what lies before a cut. Whoever keeps its offsets and goes on from them after a power cut would
-    /// miss the records that have come in the place of lost ones.
+    /// Makes the records before a cut durable. Otherwise a power failure could cause their offsets to be reused, and a
+    /// reader that resumes from the cut would skip the new records.
     pub(crate) fn sync_before(&self, cut: &StreamCut) -> Result<()> {
         let mut kept = self.open_partitions().filter(|partition| cut.get(partition.id()).is_some());
         kept.try_for_each(|partition| partition.sync_seen())
     }
 
-    /// Refuses appends of lower epochs of the producers that `name` covers, from the return of this call on, and aborts
-    /// the transactions that they have open.
+    /// Fences the lower epochs of the producers that `name` covers, and aborts their open transactions. None of their
+    /// appends succeeds after this returns.
     pub(crate) fn fence(&self, name: &ProducerId, epoch: Epoch, now: Millis) -> Result<()> {
         self.fences.raise(name, epoch, now)?;
-        // Appends that were let in before are in the log, or have failed, when this returns.
+        // Wait until the appends that were admitted before the fence have been written or have failed.
         self.open_partitions().for_each(|partition| partition.wait_for_appends());
         self.abort_fenced(name, epoch, now)
     }
 
-    /// Truncates to `cut`, unless pins are in the way and `force` is not given. Those that are passed are remembered as
-    /// broken: their cuts lie before the head then, also after a crash.
+    /// Truncates the stream to `cut`. Fails if pins retain earlier records, unless `force` is set, which marks those
+    /// pins as broken. They can be recognised even after a crash, because their cuts are before the head.
     pub(crate) fn truncate(&self, cut: &StreamCut, force: bool, now: Millis) -> Result<TruncateReport> {
         let mut pins = self.pins.lock();
         for (id, offset) in &cut.0 {
@@ -321,7 +322,7 @@ impl StreamState {
         Ok(TruncateReport { heads: StreamCut(heads), overrun })
     }
 
-    /// Logs how a round of maintenance has ended; on a full disk, all of them fail.
+    /// Logs a failed maintenance run, with throttling because every run fails on a full disk.
     pub(crate) fn note_maintenance(&self, now: Millis, done: &Result<()>) {
         let mut log_throttle = self.log_throttle.lock();
         match done {
@@ -333,7 +334,7 @@ impl StreamState {
         }
     }
 
-    /// Deletes whole segments that retention no longer keeps and that no pin holds.
+    /// Deletes the segments that exceed the retention limits and that no pin retains.
     pub(crate) fn retain(&self, now: Millis) -> Result<()> {
         let limits = self.options.retention;
         let mut pins = self.pins.lock();
@@ -343,7 +344,7 @@ impl StreamState {
         let mut held_by = None;
         let mut outcome = Ok(());
         for partition in self.open_partitions() {
-            // On a full disk no segment can be begun; deleting others makes room.
+            // Continue after an error: rolling fails on a full disk, and deleting other segments frees space.
             outcome = outcome.and(retention::close_old(partition, limits, now));
             let target = retention::target(partition, limits, now);
             let holder = pins.holding().filter_map(|pin| Some((pin.cut.get(partition.id())?, &pin.holder))).min();
@@ -354,7 +355,8 @@ impl StreamState {
                 }
                 _ => target,
             };
-            // What a transaction may yet commit is not deleted; it will be decided, so that no one need be told.
+            // Keep the records of undecided transactions. No warning is needed, because they will eventually be
+            // decided.
             let allowed = match self.undecided_before(partition, allowed) {
                 Some((_, first)) => retention::segment_floor(partition, first),
                 None => allowed,
@@ -369,7 +371,7 @@ impl StreamState {
     }
 }
 
-/// What the partitions of a stream have in common.
+/// The configuration and dependencies that the partitions of a stream share.
 struct Surroundings<'a> {
     dir: &'a Path,
     name: &'a StreamName,

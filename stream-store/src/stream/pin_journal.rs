@@ -1,8 +1,9 @@
-//! What has happened to the pins of a stream since `pins.json` was written: a line for each, so that moving one of thousands does not
-//! write them all.
+//! The journal of pin changes since `pins.json` was written. It has one line per change, so that moving one of
+//! thousands of pins does not rewrite them all.
 //!
-//! Invariant: a journal belongs to one `pins.json`, by its generation. One that a crash has left beside a newer file says nothing. What
-//! follows the last whole line was never answered, and is cut off; a damaged line before it is an error.
+//! Invariant: a journal belongs to one generation of `pins.json`. A journal that a crash has left next to a newer file
+//! is ignored. The bytes after the last complete line were never acknowledged and are truncated. A damaged line before
+//! that is an error.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -16,22 +17,22 @@ use weir_types::{Error, Result};
 
 use crate::disk::{corrupt, io_error, read_file, remove, sync_dir};
 
-/// A journal is begun anew, with a new `pins.json`, once it has outgrown that and this.
+/// The journal is compacted into a new `pins.json` once it reaches both this size and the size of that file.
 const BYTES_MIN: u64 = 64 << 10;
 
-/// One line.
+/// A journal entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Line {
-    /// The first one: which `pins.json` the journal goes on from.
+    /// The first entry: the generation of the `pins.json` that the journal continues.
     Since(u64),
-    /// A pin was made or moved.
+    /// A pin was created or moved.
     Pin(Pin),
-    /// A holder has none any more.
+    /// A holder's pin was removed.
     Unpin(PinHolder),
 }
 
-/// The file, while it can be appended to.
+/// The journal file, which stays open while it can be appended to.
 #[derive(Debug)]
 pub(super) struct Journal {
     path: PathBuf,
@@ -40,7 +41,7 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// The journal beside the `pins.json` of this generation, and what it says.
+    /// Opens the journal for the given generation of `pins.json`, and returns it with its entries.
     pub(super) fn open(dir: &Path, generation: u64) -> Result<(Self, Vec<Line>)> {
         let path = dir.join("pins.journal");
         let bytes = read_file(&path)?.unwrap_or_default();
@@ -62,12 +63,12 @@ impl Journal {
         Ok((Self { path, file: Some(file), bytes: whole as u64 }, lines))
     }
 
-    /// Whether it is shorter than to be begun anew, beside a `pins.json` of so many bytes.
+    /// Returns whether the journal is below the compaction threshold, given that `pins.json` has `beside` bytes.
     pub(super) fn has_room(&self, beside: u64) -> bool {
         self.bytes < beside.max(BYTES_MIN)
     }
 
-    /// Makes one more line durable. If that fails, nothing may be appended until [`Journal::restart`].
+    /// Appends an entry durably. After a failure, nothing may be appended until [`Journal::restart`].
     pub(super) fn append(&mut self, generation: u64, line: &Line) -> Result<()> {
         let is_new = self.file.is_none();
         let mut text = if is_new { encode(&Line::Since(generation))? } else { Vec::new() };
@@ -92,7 +93,7 @@ impl Journal {
         Ok(())
     }
 
-    /// A new `pins.json` says all of it.
+    /// Discards the journal after a new `pins.json` has superseded it.
     pub(super) fn restart(&mut self) {
         (self.file, self.bytes) = (None, 0);
         if let Err(error) = remove(&self.path) {
@@ -101,14 +102,14 @@ impl Journal {
     }
 }
 
-/// A line begins with its checksum.
+/// Encodes an entry as a line that starts with its checksum.
 fn encode(line: &Line) -> Result<Vec<u8>> {
     let json = serde_json::to_string(line)
         .map_err(|error| Error::internal("a pin could not be encoded").with_detail(error.to_string()))?;
     Ok(format!("{:08x} {json}\n", crc32c::crc32c(json.as_bytes())).into_bytes())
 }
 
-/// The lines, and how many bytes they are: what follows them is unfinished.
+/// Returns the complete entries and their length in bytes. Any remaining bytes are a torn write.
 fn parse(path: &Path, bytes: &[u8]) -> Result<(Vec<Line>, usize)> {
     let mut lines = Vec::new();
     let mut whole = 0;
@@ -117,7 +118,7 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<(Vec<Line>, usize)> {
         let end = whole + length + 1;
         match decode(line) {
             Some(line) => lines.push(line),
-            // A crash may have left the last one in part, if the disk wrote its end first.
+            // The last line can be torn despite its newline, if the disk wrote its end first.
             None if end == bytes.len() => break,
             None => return Err(corrupt(path, whole as u64, "a line does not match its checksum")),
         }

@@ -1,6 +1,7 @@
-//! Who holds a stream, and from where: pins keep records from being deleted until their holders drop them.
+//! The pins of a stream, which prevent records from being deleted until their holders drop them.
 //!
-//! `pins.json` has them all, as they were once, and [`pin_journal`](super::pin_journal) what has changed since. Only a forced truncation passes a pin; it is remembered as broken then, also after a crash.
+//! `pins.json` holds all pins as of some point, and the [`pin_journal`](super::pin_journal) holds the later changes.
+//! Only a forced truncation can delete pinned records. The pin is then marked as broken, which survives a crash.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -24,7 +25,7 @@ const VERSION: u32 = 1;
 #[derive(Serialize, Deserialize)]
 struct PinsFile {
     version: u32,
-    /// Counts up with each file: a journal belongs to one.
+    /// Incremented for each new file, to match a journal to its file.
     #[serde(default)]
     generation: u64,
     pins: Vec<Pin>,
@@ -33,7 +34,7 @@ struct PinsFile {
 /// The pins of one stream.
 pub(crate) struct Pins {
     by_holder: BTreeMap<PinHolder, Pin>,
-    /// Whether the files say the same.
+    /// Whether the files are known to match the state in memory.
     are_written: bool,
     generation: u64,
     /// The size of `pins.json`.
@@ -42,17 +43,17 @@ pub(crate) struct Pins {
 }
 
 impl Pins {
-    /// Those that hold, by holder.
+    /// Returns the pins that are not broken, sorted by holder.
     pub(super) fn holding(&self) -> impl Iterator<Item = &Pin> {
         self.by_holder.values().filter(|pin| pin.holds())
     }
 
-    /// Somebody whose pin holds.
+    /// Returns the holder of the first pin that is not broken.
     pub(crate) fn holder(&self) -> Option<&PinHolder> {
         self.holding().next().map(|pin| &pin.holder)
     }
 
-    /// The pins of the stream in `dir`.
+    /// Loads the pins of the stream in `dir`.
     pub(super) fn read(dir: &Path) -> Result<Self> {
         let path = dir.join("pins.json");
         let (PinsFile { version: _, generation, pins }, bytes) = match read_file(&path)? {
@@ -77,7 +78,7 @@ impl StreamState {
         self.pins.lock().by_holder.values().cloned().collect()
     }
 
-    /// What a pin keeps from being deleted: records, and the bytes of the segments that they are in.
+    /// Returns the number of records that a pin retains, and the size of the segments that contain them.
     pub(crate) fn held_by(&self, pin: &Pin) -> PinHold {
         let cut = pin.cut.0.iter().filter(|_| pin.holds());
         let held = cut.filter_map(|(id, offset)| Some(self.partition(*id).ok()?.held_from(*offset)));
@@ -87,7 +88,7 @@ impl StreamState {
         })
     }
 
-    /// Makes a pin, or moves the holder's.
+    /// Creates a pin, or moves the holder's existing pin.
     pub(crate) fn pin(&self, holder: PinHolder, cut: StreamCut, now: Millis) -> Result<Pin> {
         let mut pins = self.pins.lock();
         self.check_cut(&cut)?;
@@ -96,7 +97,7 @@ impl StreamState {
         }
         let known = pins.by_holder.get(&holder);
         if let Some(known) = known.filter(|known| known.cut == cut && known.holds() && pins.are_written) {
-            // As when a snapshot is complete before which nothing had come.
+            // The pin is unchanged, for example when a snapshot completes without any new records.
             return Ok(known.clone());
         }
         let created_at_ms = known.map_or(now.0, |pin| pin.created_at_ms);
@@ -113,8 +114,8 @@ impl StreamState {
         Ok(pin)
     }
 
-    /// Drops a pin; none of that holder is fine. It holds nothing any more even if that cannot be written: what it held may
-    /// be what fills the disk.
+    /// Removes the holder's pin, if any. The pin stops retaining records even if the change cannot be written, because
+    /// those records may be the reason why the disk is full.
     pub(crate) fn unpin(&self, holder: &PinHolder) -> Result<()> {
         let mut pins = self.pins.lock();
         if pins.by_holder.remove(holder).is_some() {
@@ -124,7 +125,8 @@ impl StreamState {
         self.catch_up(&mut pins)
     }
 
-    /// Makes durable what has just changed. Until the next success the files may say that, or what was before.
+    /// Persists a change that was just made in memory. After a failure, the files may hold either the old or the new
+    /// state until the next successful write.
     fn write_change(&self, pins: &mut Pins, change: &Line) -> Result<()> {
         if !pins.are_written || !pins.journal.has_room(pins.bytes) {
             return self.write_pins(pins);
@@ -137,7 +139,7 @@ impl StreamState {
 
     fn write_pins(&self, pins: &mut Pins) -> Result<()> {
         pins.are_written = false;
-        // Also if the last one of this number was not seen to be written: it may be there.
+        // Increment even if the previous write reported a failure, because that file may still have reached the disk.
         pins.generation += 1;
         let all = pins.by_holder.values().cloned().collect();
         let file = to_json(&PinsFile { version: VERSION, generation: pins.generation, pins: all })?;
@@ -148,17 +150,18 @@ impl StreamState {
         Ok(())
     }
 
-    /// Writes the pins if that has failed before.
+    /// Rewrites the pins if an earlier write failed.
     pub(super) fn catch_up(&self, pins: &mut Pins) -> Result<()> {
         if pins.are_written { Ok(()) } else { self.write_pins(pins) }
     }
 
-    /// At opening: finds what a forced truncation had broken and could not write.
+    /// Marks the pins that a forced truncation broke without persisting that fact. Called when the store opens.
     pub(crate) fn resume_pins(&self, now: Millis) {
         self.break_passed(&mut self.pins.lock(), now);
     }
 
-    /// Marks the pins that a head has passed, which only a forced truncation does, and returns them.
+    /// Marks the pins whose cut is before a partition's head as broken, and returns them. Only a forced truncation
+    /// causes this.
     pub(super) fn break_passed(&self, pins: &mut Pins, now: Millis) -> Vec<Pin> {
         let heads: Vec<_> = self.open_partitions().map(|partition| (partition.id(), partition.head())).collect();
         let is_passed = |pin: &Pin| heads.iter().any(|(id, head)| pin.cut.get(*id).is_some_and(|held| held < *head));
@@ -178,7 +181,7 @@ impl StreamState {
     }
 }
 
-/// The holder as a log line's `snapshot`, if it is one.
+/// Returns the holder for the `snapshot` field of a log event, or `None` if it is not a snapshot.
 pub(super) fn about(holder: &PinHolder) -> Option<DisplayValue<&PinHolder>> {
     let is_snapshot = [SnapshotKind::Checkpoint, SnapshotKind::Savepoint]
         .iter()

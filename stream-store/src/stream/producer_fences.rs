@@ -1,9 +1,11 @@
-//! The fences of one stream: which incarnations of which producers may append no more.
+//! The producer fences of a stream, which reject appends from stale producer epochs.
 //!
-//! A fence has a name and an epoch. It covers the producer of that name and all whose names begin with it and a dot,
-//! in every partition, and refuses their appends of lower epochs. It is durable before anything is refused, and a
-//! fence only ever rises. They are few (one per job, sink and stream, and one per subtask that was
-//! started anew alone), so their file is replaced whole.
+//! A fence has a name and an epoch. It covers the producer of that name and all producers whose names start with it and
+//! a dot, and rejects their appends with lower epochs in every partition. A fence is durable before it takes effect,
+//! and its epoch never decreases.
+//!
+//! The file is replaced as a whole because fences are few: one per job, sink and stream, plus one per subtask that was
+//! restarted individually.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -32,7 +34,7 @@ struct FencesFile {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Fence {
     name: ProducerId,
-    /// Lower ones are refused.
+    /// The lowest epoch that is accepted.
     epoch: Epoch,
     raised_at_ms: u64,
 }
@@ -41,7 +43,7 @@ struct Fence {
 pub(crate) struct Fences {
     path: PathBuf,
     max: usize,
-    /// Held while a fence is raised: the file has one writer.
+    /// Held while a fence is raised, so that the file has a single writer.
     raising: Mutex<()>,
     raised: RwLock<BTreeMap<String, Fence>>,
 }
@@ -63,10 +65,10 @@ impl Fences {
         Ok(Arc::new(Self { path, max, raising: Mutex::new(()), raised: RwLock::new(raised) }))
     }
 
-    /// Raises a fence, durably; one of that epoch already is fine.
+    /// Durably raises a fence to `epoch`. Does nothing if the fence already has that epoch.
     ///
     /// # Errors
-    /// `FENCED` if a higher epoch has the name; I/O errors.
+    /// `FENCED` if a fence with a higher epoch covers the name, or an I/O error.
     pub(crate) fn raise(&self, name: &ProducerId, epoch: Epoch, now: Millis) -> Result<()> {
         let _raising = self.raising.lock();
         let mut changed = {
@@ -77,7 +79,7 @@ impl Fences {
             }
             raised.clone()
         };
-        // Fences for single producers of a family are not needed beside one for all.
+        // Drop the narrower fences that the new one makes redundant.
         changed.retain(|_, fence| !(covers(name, &fence.name) && fence.epoch <= epoch));
         changed.insert(name.to_string(), Fence { name: name.clone(), epoch, raised_at_ms: now.0 });
         while changed.len() > self.max {
@@ -94,13 +96,13 @@ impl Fences {
         Ok(())
     }
 
-    /// Refuses a producer that is fenced off.
+    /// Rejects a producer whose epoch is fenced.
     pub(crate) fn check(&self, producer: &ProducerId, epoch: Epoch) -> Result<()> {
         check(&self.raised.read(), producer, epoch)
     }
 }
 
-/// Whether a fence of this name is for that producer.
+/// Returns whether a fence named `name` applies to `producer`.
 pub(crate) fn covers(name: &ProducerId, producer: &ProducerId) -> bool {
     let rest = producer.as_str().strip_prefix(name.as_str());
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(PART))

@@ -1,7 +1,8 @@
-//! What retention would delete: whole closed segments, oldest first, by size and by age. Pins are the caller's business.
+//! Computes which closed segments exceed the size and age limits of retention, oldest first. The caller must take pins
+//! into account.
 //!
-//! What is in the active segment stays, so that one is closed when it has an eighth of what is kept, in bytes or in time:
-//! a stream that takes little would otherwise keep for weeks what should go within the hour.
+//! The active segment is never deleted, so it is rolled when it reaches an eighth of the size or age limit. A
+//! low-volume stream could otherwise keep records for weeks that should expire within an hour.
 
 use weir_types::Result;
 use weir_types::store::Retention;
@@ -10,25 +11,25 @@ use weir_types::time::Millis;
 
 use crate::partition::{Partition, SegmentSummary};
 
-/// The head that `retention` asks for.
+/// Returns the offset to which `retention` would advance the head.
 pub(crate) fn target(partition: &Partition, retention: Retention, now: Millis) -> Offset {
     let sealed = partition.sealed();
     cut(&sealed, partition.active().len, retention.max_bytes, oldest_kept(retention, now)).max(partition.head())
 }
 
-/// Segments that are kept at least, where retention sets their size.
+/// The number of segments into which a retention limit is divided.
 const SEGMENTS: u64 = 8;
-/// No segment is closed for retention's sake with less in it, or earlier: each is a file, and takes several fsyncs.
+/// The minimum size and age at which retention rolls a segment. Each segment costs a file and several fsyncs.
 const SEGMENT_BYTES_MIN: u64 = 1 << 20;
 const SEGMENT_MS_MIN: u64 = 10_000;
 
-/// The size at which a stream's segments are closed, where `configured` is that of all.
+/// Returns the size at which a stream's segments are rolled. `configured` is the store-wide setting.
 pub(crate) fn segment_bytes(configured: u64, retention: Retention) -> u64 {
     let part = retention.max_bytes.map(|bytes| (bytes / SEGMENTS).max(SEGMENT_BYTES_MIN));
     part.map_or(configured, |part| part.min(configured))
 }
 
-/// Closes an active segment that has been open for long enough, so that it can go when its time has come.
+/// Rolls the active segment if it is old enough, so that it can be deleted when it expires.
 pub(crate) fn close_old(partition: &Partition, retention: Retention, now: Millis) -> Result<()> {
     let Some(age) = retention.max_age_ms else { return Ok(()) };
     let open_ms = (age / SEGMENTS).max(SEGMENT_MS_MIN).min(age);
@@ -39,7 +40,8 @@ fn oldest_kept(retention: Retention, now: Millis) -> Option<Millis> {
     retention.max_age_ms.map(|age| Millis(now.0.saturating_sub(age)))
 }
 
-/// The first offset of the segment that holds `offset`: as far as whole segments can go before it.
+/// Returns the base offset of the segment that contains `offset`, which is the limit for deleting whole segments before
+/// it.
 pub(crate) fn segment_floor(partition: &Partition, offset: Offset) -> Offset {
     let sealed = partition.sealed();
     let bases = sealed.iter().map(|segment| segment.base).chain([partition.active().base]);

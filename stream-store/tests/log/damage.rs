@@ -1,4 +1,4 @@
-//! Torn writes, flipped bits, lost files.
+//! Tests of torn writes, flipped bits and lost files.
 
 use std::fs::{self, OpenOptions};
 

@@ -1,4 +1,5 @@
-//! What a store does whose process may open no more files. That is the process's limit, so each test has one of its own.
+//! Tests of a store that has reached the limit on open files. The limit applies per process, so each test runs in its
+//! own process.
 
 use std::env;
 use std::fs::File;

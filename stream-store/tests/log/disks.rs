@@ -1,4 +1,4 @@
-//! Full disks and failed fsyncs; what is synced when.
+//! Tests of full disks, failed fsyncs, and the timing of syncs.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! A stream of one partition, its files, and a disk that misbehaves.
+//! Test fixture: a stream with one partition, access to its files, and a disk that injects faults.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,5 +1,5 @@
-//! A disk that lies after a failed fsync, as Linux does: the bytes can be read, count as written, and are gone when the
-//! machine starts again.
+//! Tests with a disk that behaves like Linux after a failed fsync: the bytes remain readable and count as written, but
+//! are gone after a reboot.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! The log under damage: torn writes, flipped bits, full disks, failed fsyncs, restarts, retention.
+//! Tests of the log: torn writes, flipped bits, full disks, failed fsyncs, restarts and retention.
 
 #[cfg(test)]
 mod damage;

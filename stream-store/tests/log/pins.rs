@@ -1,4 +1,4 @@
-//! What moving pins writes, and that those of earlier releases are still there.
+//! Tests of the bytes written when pins move, and of compatibility with the pins of earlier releases.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -1,4 +1,4 @@
-//! What goes by retention and truncation, and what stays.
+//! Tests of which records retention and truncation delete.
 
 use std::fs;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Decisions about all transactions of a family of producers: what a job does at the end of a checkpoint, and when it goes
-//! on from an earlier one.
+//! Tests of the decisions for a whole producer family, which a job makes when a checkpoint completes and when it
+//! resumes from an earlier one.
 
 use tempfile::TempDir;
 use weir_types::Code;

@@ -1,4 +1,4 @@
-//! A stream of two partitions, who writes to it, and what its readers see.
+//! Test fixture: a stream with two partitions, and helpers that write to it and read from it.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,5 @@
-//! Transactions of the embedded store: committed readers see all of a transaction or nothing, in order, and never what
-//! was not committed.
+//! Tests of the embedded store's transactions: read-committed readers see each transaction completely or not at all, in
+//! order, and never see uncommitted records.
 
 #[cfg(test)]
 mod families;

@@ -1,4 +1,4 @@
-//! Random histories, with kills and lost index files in between, against a model of a few lines.
+//! Compares random histories, including kills and lost index files, with a small reference model.
 
 use std::fs;
 

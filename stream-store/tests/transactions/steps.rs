@@ -1,4 +1,4 @@
-//! Every step of a transaction by itself: what it does, what a crash within it leaves, and what stands in its way.
+//! Tests of each transaction step: its effect, recovery from a crash during it, and its preconditions.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -29,9 +29,9 @@ use super::window::CreditWindow;
 use super::wire::{self, Assembler, Incoming};
 use super::{PROTOCOL_VERSION, schema};
 
-/// Channels that a stream may have open.
+/// The maximum number of open channels per stream.
 const CHANNELS_MAX: usize = 65_536;
-/// Credit frames that may wait to be sent.
+/// The maximum number of credit frames that are queued for sending.
 const CREDIT_FRAMES_MAX: usize = 256;
 
 pub(super) struct Service {
@@ -66,14 +66,15 @@ impl DataPlane for Service {
         let shutdown = self.shutdown.clone();
         let taken = CancellationToken::new();
         self.runtime.spawn(stream.run(request.into_inner(), shutdown, taken.clone()));
-        // The peer waits for this end, however long channels take to hand on what has come.
+        // The peer waits for the response stream to end. End it once all frames are received, even if the channels are
+        // still forwarding them.
         Ok(Response::new(Box::pin(ReceiverStream::new(frames).take_until(taken.cancelled_owned()))))
     }
 }
 
 /// One peer's stream.
 struct PeerStream {
-    /// The peer, for people: its address until it has introduced itself.
+    /// The peer's description for logs and errors. It is only the address until the `Hello` frame arrives.
     peer: String,
     caller: weir_net::Peer,
     channels: HashMap<u32, Receiving>,
@@ -86,22 +87,23 @@ struct PeerStream {
     runtime: tokio::runtime::Handle,
 }
 
-/// A channel as the loop over its stream sees it.
+/// The state that the stream's read loop keeps for a channel.
 struct Receiving {
     assembler: Assembler,
     lane: Arc<Lane>,
     queue: mpsc::Sender<Incoming>,
 }
 
-/// What the stream's loop and the channel's task share.
+/// The state shared by the stream's read loop and the channel's task.
 struct Lane {
     /// Credits that the sender has left.
     credits: AtomicI64,
     /// Why the channel broke, for the task to read once its queue has ended.
     broken: OnceLock<Broken>,
-    /// The channel has been refused: what still comes is dropped.
+    /// Whether the channel was rejected, in which case further chunks are dropped.
     refused: AtomicBool,
-    /// Counts what has come and was not handed on; none until the subtask is known.
+    /// The memory account for bytes that were received but not yet forwarded. `None` until the receiving subtask is
+    /// known.
     account: Mutex<Option<MemoryAccount>>,
     held: AtomicI64,
 }
@@ -109,13 +111,13 @@ struct Lane {
 /// Why a channel broke.
 struct Broken {
     error: Error,
-    /// The peer still listens and does not know.
+    /// Whether the peer is still connected and must be told of the failure.
     tell_peer: bool,
 }
 
 impl Lane {
     fn break_off(&self, error: Error, tell_peer: bool) {
-        // The first reason counts.
+        // Keep the first error.
         let _known_already = self.broken.set(Broken { error, tell_peer });
     }
 
@@ -140,7 +142,7 @@ impl Lane {
 }
 
 impl PeerStream {
-    /// Takes the peer's frames; `taken` says when it has sent all that it had to, and no credits are of use to it.
+    /// Processes the peer's frames. Cancels `taken` when the peer has finished sending and needs no more credits.
     async fn run(mut self, mut frames: Streaming<pb::Frame>, shutdown: CancellationToken, taken: CancellationToken) {
         let reason = loop {
             let frame = tokio::select! {
@@ -199,7 +201,7 @@ impl PeerStream {
             }
             Some(Body::Broken(pb::Broken { reason })) => {
                 if let Some(channel) = self.channels.remove(&channel) {
-                    // Whatever it was, here it is but a consequence: the sending subtask reports it itself.
+                    // Treat this as a secondary failure. The sending subtask reports the root cause.
                     let error = Error::unavailable(format!("TaskManager {} aborted an exchange", self.peer));
                     let reason = match reason.map(Error::from) {
                         Some(reason) => error.with_detail(reason.to_string()),
@@ -228,7 +230,8 @@ impl PeerStream {
             account: Mutex::new(None),
             held: AtomicI64::new(0),
         });
-        // Every element costs at least the overhead, so that a queue of this length never refuses what credits admit.
+        // Every element costs at least the fixed overhead, so a queue of this length can hold everything that the
+        // credits allow.
         let elements_max = usize::try_from(self.window_bytes).unwrap_or(usize::MAX) / wire::cost(0) as usize + 2;
         let (queue, elements) = mpsc::channel(elements_max);
         let task = ChannelTask {
@@ -249,7 +252,7 @@ impl PeerStream {
         Ok(())
     }
 
-    /// A chunk that is wrong costs the peer its channel, not the stream.
+    /// Processes a chunk. An invalid chunk fails only its channel, not the whole stream.
     fn chunk(&mut self, number: u32, chunk: pb::Chunk) {
         let Some(channel) = self.channels.get_mut(&number) else { return };
         if channel.lane.refused.load(Ordering::Relaxed) {
@@ -273,7 +276,7 @@ impl PeerStream {
     }
 }
 
-/// A channel's own task.
+/// The task that decodes and forwards the elements of one channel.
 struct ChannelTask {
     number: u32,
     id: ChannelId,
@@ -308,7 +311,7 @@ impl ChannelTask {
         }
     }
 
-    /// Waits for the receiving subtask and checks that both ends mean the same.
+    /// Waits for the receiving subtask, and checks that both ends have the same schema.
     async fn meet(&self) -> Result<Box<Target>> {
         let claim = self.registry.claim(&self.id)?;
         let target = match tokio::time::timeout(self.deploy_timeout, claim).await {
@@ -372,7 +375,7 @@ impl ChannelTask {
     }
 
     async fn answer(&self, body: pb::credit_frame::Body) {
-        // A peer that is gone needs no answer; the stream's loop notices.
+        // Ignore a disconnected peer. The stream's read loop detects that.
         let _peer_gone = self.credits.send(Ok(pb::CreditFrame { channel: self.number, body: Some(body) })).await;
     }
 }

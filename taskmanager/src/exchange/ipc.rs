@@ -16,7 +16,8 @@ use weir_types::{Error, Result};
 
 /// Continuation marker and length of the metadata.
 const PREFIX_BYTES: usize = 8;
-/// More rows than any batch has; bounds what a message without columns can pretend to hold.
+/// The maximum row count, which exceeds that of any real batch. It bounds the count that a message without columns can
+/// claim.
 const ROWS_MAX: i64 = 1 << 24;
 
 /// Encodes the batches of one channel.
@@ -26,16 +27,17 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// An encoder for batches of this schema.
+    /// Creates an encoder for batches of this schema.
     pub(crate) fn new(schema: SchemaRef) -> Result<Self> {
         super::schema::check(&schema)?;
         let mut stream = StreamEncoder::try_new(&schema).map_err(|error| could_not_encode(&error))?;
-        // The stream encoder puts the schema before the first batch. The receiver knows it: let it go with an empty one.
+        // The stream encoder emits the schema before the first batch. The receiver already has it, so encode an empty
+        // batch and discard the output.
         stream.encode(&RecordBatch::new_empty(schema.clone())).map_err(|error| could_not_encode(&error))?;
         Ok(Self { schema, stream })
     }
 
-    /// The encapsulated message, in pieces that share memory with the batch.
+    /// Encodes a batch as an encapsulated IPC message, in buffers that share memory with the batch.
     pub(crate) fn encode(&mut self, rows: &RecordBatch) -> Result<Vec<Buffer>> {
         let schema = rows.schema_ref();
         if !std::sync::Arc::ptr_eq(schema, &self.schema) {
@@ -53,7 +55,8 @@ impl Encoder {
     }
 }
 
-/// Names may differ: the receiver's schema names the columns.
+/// Returns whether two columns have the same type. Names are ignored, because the receiver uses those of its own
+/// schema.
 fn is_same_column(left: &arrow::datatypes::FieldRef, right: &arrow::datatypes::FieldRef) -> bool {
     left.data_type() == right.data_type() || left.data_type().equals_datatype(right.data_type())
 }
@@ -144,7 +147,7 @@ impl<'a> Walk<'a> {
                 let count = self.variadic_counts.next().and_then(|count| u64::try_from(count).ok());
                 let count = count.ok_or_else(|| malformed("a view array has no buffer count"))?;
                 self.buffer(16)?;
-                // Ends at the last buffer at the latest, whatever the count claims.
+                // This fails when the buffers run out, so a bogus count cannot cause a long loop.
                 (0..count).try_for_each(|_| self.buffer(1).map(drop))
             }
             DataType::List(item) | DataType::Map(item, _) => {
@@ -161,7 +164,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Length of the next buffer, which lies within the body and holds values of `width` bytes.
+    /// Checks that the next buffer is within the body and holds whole values of `width` bytes, and returns its length.
     fn buffer(&mut self, width: u64) -> Result<u64> {
         let buffer = self.buffers.next().ok_or_else(|| malformed("it has too few buffers"))?;
         let range = u64::try_from(buffer.offset()).ok().zip(u64::try_from(buffer.length()).ok());

@@ -33,41 +33,42 @@ use crate::fences::Fences;
 
 /// Version of the exchange protocol.
 const PROTOCOL_VERSION: u32 = 1;
-/// What HTTP/2 lets one stream send ahead; credits bound each channel well before.
+/// The HTTP/2 flow control window of a stream. Each channel's credits run out well before it.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
-/// The same for a connection.
+/// The HTTP/2 flow control window of a connection.
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
-/// A peer whose machine is gone is noticed after this interval and [`KEEPALIVE_TIMEOUT`].
+/// The keepalive interval. A dead peer machine is detected after this interval plus [`KEEPALIVE_TIMEOUT`].
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Bounds of the data plane.
+/// The limits and timeouts of the data plane.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// What one channel may send ahead of its receiving subtask; an element may begin while any of it is left.
+    /// The credit window: the bytes that a channel may send ahead of its receiving subtask. An element may start as
+    /// long as any credit remains.
     pub window_bytes: u64,
     /// Shrinks the window of a channel whose receiver is slow.
     pub debloat: DebloatTarget,
-    /// How long an arriving channel waits for its receiving subtask to be deployed here.
+    /// How long an incoming channel waits for its receiving subtask to be deployed here.
     pub deploy_timeout: Duration,
     /// How long connecting to a peer may take.
     pub connect_timeout: Duration,
 }
 
-/// One channel, as either of its ends sees it.
+/// The description of a channel, used at both of its ends.
 #[derive(Clone, Debug)]
 pub struct Channel {
-    /// Its name, the same at both ends.
+    /// The channel's id, which is the same at both ends.
     pub id: ChannelId,
-    /// The columns of its batches.
+    /// The schema of the channel's batches.
     pub schema: SchemaRef,
-    /// The receiving operator, for errors.
+    /// The name of the receiving operator, for error messages.
     pub operator: String,
     /// Ends the channel at once when cancelled.
     pub cancelled: CancellationToken,
 }
 
-/// Where a peer listens for exchanges.
+/// A remote TaskManager and its exchange address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Peer {
     /// The TaskManager.
@@ -86,7 +87,7 @@ pub struct DataPlane {
 }
 
 impl DataPlane {
-    /// A data plane whose network work runs on `runtime`.
+    /// Creates a data plane whose network I/O runs on `runtime`.
     pub fn new(
         own_id: TaskManagerId,
         settings: Settings,
@@ -97,44 +98,45 @@ impl DataPlane {
         Self { registry: Arc::new(registry::Registry::new(Fences::default())), peers, settings, memory, runtime }
     }
 
-    /// An attempt of a job begins here: channels of lower ones are refused from now on.
+    /// Registers the start of a job attempt. Channels of earlier attempts are rejected from now on.
     pub fn begin(&self, job: &JobId, attempt: Attempt) {
         self.registry.begin(job, attempt);
     }
 
-    /// An attempt has ended here: forgets channels that were never opened.
+    /// Registers the end of a job attempt, and discards its channels that were never opened.
     pub fn end(&self, job: &JobId, attempt: Attempt) {
         self.registry.end(job, attempt);
     }
 
-    /// What arrives on `channel` goes into `sender`.
+    /// Forwards the elements that arrive on `channel` to `sender`.
     ///
     /// # Errors
-    /// `UNSUPPORTED` for columns that cannot travel, `INTERNAL` if the channel is known already.
+    /// `UNSUPPORTED` for column types that cannot be sent over the network, or `INTERNAL` if the channel is already
+    /// registered.
     pub fn receive(&self, channel: Channel, sender: ChannelSender) -> Result<()> {
         schema::check(&channel.schema)?;
         self.registry.offer(channel, sender)
     }
 
-    /// What comes out of `receiver` goes to `peer`.
+    /// Forwards the elements from `receiver` to `peer`.
     ///
     /// # Errors
-    /// `UNSUPPORTED` for columns that cannot travel.
+    /// `UNSUPPORTED` for column types that cannot be sent over the network.
     pub fn send(&self, peer: &Peer, channel: Channel, receiver: ChannelReceiver) -> Result<()> {
         let encoder = ipc::Encoder::new(channel.schema.clone())?;
         self.peers.send(peer, channel, encoder, receiver);
         Ok(())
     }
 
-    /// Waits until peers have taken everything that was sent to them.
+    /// Waits until the peers have received everything that was sent to them.
     pub async fn drained(&self) {
         self.peers.drained().await;
     }
 
-    /// Answers peers until `shutdown` is cancelled, then breaks what is left.
+    /// Serves peers until `shutdown` is cancelled, and then fails the remaining channels.
     ///
     /// # Errors
-    /// `IO` if the listener fails.
+    /// `INTERNAL` if the listener fails.
     pub async fn serve(&self, listener: impl Into<Listener>, shutdown: CancellationToken) -> Result<()> {
         let service = inbound::Service {
             registry: self.registry.clone(),

@@ -27,11 +27,13 @@ use super::{
     STREAM_WINDOW_BYTES, ipc, schema, wire,
 };
 
-/// Frames between the channels' tasks and the connection: enough to keep it busy, few enough to take turns.
+/// The capacity of the frame queue between the channel tasks and the connection. It is large enough to keep the
+/// connection busy, and small enough for channels to interleave.
 const FRAMES_MAX: usize = 4;
-/// A credit frame is small, but it may hold an error.
+/// The maximum size of a credit frame, which is normally small but may carry an error.
 const CREDIT_FRAME_BYTES_MAX: usize = 64 << 10;
-/// How long a peer may take to end the answer to a stream that has no channel left. One that is gone is noticed sooner.
+/// How long a peer may take to end its response stream after the last channel has closed. A dead peer is detected
+/// sooner.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Connections to the peers that this TaskManager sends to.
@@ -42,7 +44,7 @@ pub(super) struct Peers {
     runtime: tokio::runtime::Handle,
     /// A connection lives as long as its channels.
     connections: Mutex<HashMap<Peer, Weak<Connection>>>,
-    /// Their streams, which last until the peer has taken everything.
+    /// The tasks of the connections' streams, which run until the peer has received everything.
     streams: TaskTracker,
 }
 
@@ -57,7 +59,7 @@ impl Peers {
         self.streams.wait().await;
     }
 
-    /// Starts sending what comes out of `receiver`.
+    /// Starts a task that sends the elements from `receiver` to `peer`.
     pub(super) fn send(&self, peer: &Peer, channel: Channel, encoder: ipc::Encoder, receiver: ChannelReceiver) {
         let connection = self.connection(peer);
         self.runtime.spawn(send_channel(connection, channel, encoder, receiver));
@@ -89,7 +91,7 @@ struct Connection {
     peer: Peer,
     frames: mpsc::Sender<pb::Frame>,
     lanes: Mutex<Lanes>,
-    /// Tells the stream when no channel is left.
+    /// Notifies the stream's task when the last channel drops the connection.
     _unused: DropGuard,
 }
 
@@ -100,7 +102,7 @@ struct Lanes {
     broken: Option<Error>,
 }
 
-/// A channel as its connection sees it.
+/// The state that a connection keeps for one channel.
 #[derive(Debug, Default)]
 struct Lane {
     credits: AtomicI64,
@@ -138,7 +140,7 @@ impl Connection {
 
     fn credit(&self, frame: pb::CreditFrame) -> Result<()> {
         let lanes = self.lanes();
-        // A channel that has ended here may still be answered.
+        // Credit frames can still arrive for a channel that has already ended here.
         let Some(lane) = lanes.open.get(&frame.channel) else { return Ok(()) };
         match frame.body {
             Some(pb::credit_frame::Body::Bytes(bytes)) => {
@@ -152,7 +154,8 @@ impl Connection {
                 error.message =
                     format!("TaskManager {task_manager} at {address} aborted an exchange: {}", error.message);
                 if matches!(error.code, Code::Cancelled | Code::ResourceExhausted) {
-                    // Here it is but a consequence: nobody cancelled this end, and whose memory is full reports that itself.
+                    // Treat this as a secondary failure: this end was not cancelled, and a peer that is out of memory
+                    // reports that itself.
                     error.code = Code::Unavailable;
                 }
                 let _first_reason_counts = lane.ended.set(error);
@@ -178,7 +181,8 @@ fn lost(peer: &Peer, why: impl Into<String>) -> Error {
     Error::unavailable(format!("lost the exchange with TaskManager {task_manager} at {address}")).with_detail(why)
 }
 
-/// Hands credits to the channels. When the last one has ended, so does the stream; if it ends before, all channels break.
+/// Distributes incoming credits to the channels. The stream ends after the last channel. If it ends earlier, all its
+/// channels fail.
 async fn drive(
     connection: Weak<Connection>,
     opened: impl Future<Output = Result<Streaming<pb::CreditFrame>>>,
@@ -204,7 +208,7 @@ async fn drive(
     }
 }
 
-/// Returns why the stream is lost, or nothing if no channel is left that would lose anything.
+/// Dispatches credit frames until the stream fails, and returns the error. Returns `None` if no channel remains.
 async fn hand_out(connection: &Weak<Connection>, credits: &mut Streaming<pb::CreditFrame>) -> Option<Error> {
     loop {
         let credit = credits.message().await;
@@ -221,8 +225,8 @@ async fn hand_out(connection: &Weak<Connection>, credits: &mut Streaming<pb::Cre
     }
 }
 
-/// Reads the answer to its end, which the peer sends when it has taken every frame. Dropping it before would reset the call,
-/// and cut off the frames that are still on their way.
+/// Reads the response stream to its end, which the peer sends after receiving every frame. Dropping it earlier would
+/// reset the call and lose the frames in flight.
 async fn see_off(mut credits: Streaming<pb::CreditFrame>) {
     let answered = async { while let Ok(Some(_)) = credits.message().await {} };
     if tokio::time::timeout(ENDING_TIMEOUT, answered).await.is_err() {
@@ -255,7 +259,7 @@ fn unreachable(peer: &Peer) -> String {
 }
 
 impl Lane {
-    /// Returns once `done` holds, or with the reason why the channel has ended.
+    /// Waits until `done` returns true. If the channel has failed, returns its error.
     async fn until(&self, done: impl Fn(&Self) -> bool) -> Result<()> {
         loop {
             let changed = self.changed.notified();
@@ -283,7 +287,7 @@ impl Lane {
     }
 }
 
-/// Sends one channel, from open to end of input; whatever goes wrong is told to both ends.
+/// Sends the elements of one channel until the end of input. Failures are reported to both ends.
 async fn send_channel(
     connection: Arc<Connection>,
     channel: Channel,
@@ -304,7 +308,7 @@ async fn send_channel(
         tracing::debug!(channel = %channel.id, peer = %connection.peer.task_manager, %error, "channel interrupted");
         receiver.fail(error.clone());
         let reason = Some((&error).into());
-        // Not if the stream is gone, which breaks the channel over there as well.
+        // If the stream is gone, the channel fails on the peer anyway.
         let _stream_gone = connection.frame(number, pb::frame::Body::Broken(pb::Broken { reason })).await;
     }
     connection.lanes().open.remove(&number);

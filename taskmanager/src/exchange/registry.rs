@@ -16,7 +16,7 @@ use weir_types::{Code, Error, Result};
 use super::Channel;
 use crate::fences::Fences;
 
-/// Channels that may wait for a deployment at a time.
+/// The maximum number of channels that may be waiting for a deployment.
 const WAITING_MAX: usize = 65_536;
 
 /// A channel's receiving subtask.
@@ -26,11 +26,11 @@ pub(super) struct Target {
 }
 
 enum Meeting {
-    /// The subtask is here, the channel has not been opened.
+    /// The subtask is deployed, but the peer has not opened the channel yet.
     Offered(Box<Target>),
-    /// The channel has been opened, the subtask is not here yet.
+    /// The peer has opened the channel, but the subtask is not deployed yet.
     Awaited(oneshot::Sender<Result<Box<Target>>>),
-    /// They have met; nobody may open the channel again.
+    /// The channel is connected to its subtask and cannot be opened again.
     Met,
 }
 
@@ -51,7 +51,7 @@ impl Registry {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refuses channels of lower attempts from now on, those that wait included.
+    /// Fences the channels of earlier attempts, including those that are already waiting.
     pub(super) fn begin(&self, job: &JobId, attempt: Attempt) {
         let mut state = self.lock();
         if state.fences.raise(job, attempt).is_err() {
@@ -67,7 +67,7 @@ impl Registry {
         }
     }
 
-    /// Forgets the attempt's channels: those offered break off, those met are over.
+    /// Removes the attempt's connected and offered channels. An offered channel that was never opened fails.
     pub(super) fn end(&self, job: &JobId, attempt: Attempt) {
         let ended = |id: &ChannelId, meeting: &mut Meeting| {
             id.job == *job && id.attempt == attempt && !matches!(meeting, Meeting::Awaited(_))
@@ -75,7 +75,7 @@ impl Registry {
         self.lock().meetings.retain(|id, meeting| !ended(id, meeting));
     }
 
-    /// The receiving subtask is here.
+    /// Registers the receiving subtask of a channel.
     pub(super) fn offer(&self, channel: Channel, sender: ChannelSender) -> Result<()> {
         let mut state = self.lock();
         let id = channel.id.clone();
@@ -97,7 +97,7 @@ impl Registry {
         Ok(())
     }
 
-    /// A peer has opened a channel: resolves when its subtask is here.
+    /// Registers a channel that a peer has opened. The returned receiver resolves when its subtask is deployed.
     pub(super) fn claim(&self, id: &ChannelId) -> Result<oneshot::Receiver<Result<Box<Target>>>> {
         let mut state = self.lock();
         let State { meetings, fences, waiting } = &mut *state;
@@ -112,7 +112,7 @@ impl Registry {
                 vacant.insert(Meeting::Awaited(opener));
             }
             Entry::Occupied(mut occupied) => match occupied.insert(Meeting::Met) {
-                // The receiver is right here, so that sending cannot fail.
+                // The send cannot fail, because this function still holds the receiver.
                 Meeting::Offered(target) => drop(opener.send(Ok(target))),
                 meeting @ (Meeting::Awaited(_) | Meeting::Met) => {
                     occupied.insert(meeting);
@@ -123,7 +123,7 @@ impl Registry {
         Ok(met)
     }
 
-    /// The opener does not wait any longer.
+    /// Removes a channel that has stopped waiting for its subtask.
     pub(super) fn give_up(&self, id: &ChannelId) {
         let mut state = self.lock();
         if matches!(state.meetings.get(id), Some(Meeting::Awaited(_))) {

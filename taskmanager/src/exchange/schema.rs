@@ -6,12 +6,12 @@
 use arrow::datatypes::{DataType, Field, Fields, Schema};
 use weir_types::{Code, Error, Result};
 
-/// The columns as text: `auction Int64 not null, tags List<item Utf8>`.
+/// Formats the columns as a string, such as `"auction" Int64 not null, "tags" List<"item" Utf8>`.
 pub(crate) fn describe(schema: &Schema) -> String {
     describe_fields(schema.fields())
 }
 
-/// Refuses columns that the exchange protocol does not carry.
+/// Rejects column types that the exchange protocol does not support.
 ///
 /// # Errors
 /// `UNSUPPORTED`, naming the column.

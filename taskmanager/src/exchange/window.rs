@@ -34,7 +34,8 @@ impl CreditWindow {
         self.debloater.record(usize::try_from(cost).unwrap_or(0), None, now);
     }
 
-    /// Returns the credits to grant now, if any. `is_drained` says that no element is queued, so the sender may be waiting.
+    /// Returns the credits to grant now, if any. `is_drained` means that no element is queued, so the sender may be
+    /// waiting.
     pub(super) fn grant(&mut self, is_drained: bool) -> Option<i64> {
         let window = i64::try_from(self.debloater.limit(BYTES_MIN, self.bytes_max)).unwrap_or(i64::MAX);
         let free = window.saturating_sub(self.outstanding);

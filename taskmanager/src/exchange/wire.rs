@@ -14,22 +14,22 @@ use weir_types::{Code, Error, Result};
 
 use super::ipc;
 
-/// Bytes of data in one chunk, at most.
+/// The maximum number of data bytes in one chunk.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
-/// A chunk with its headers: a barrier's, an element's, a frame's.
+/// The maximum size of a frame: a chunk plus the frame, element and barrier headers.
 pub(crate) const FRAME_BYTES_MAX: usize = CHUNK_BYTES + (64 << 10);
-/// A batch that is larger is split by rows.
+/// The size above which a batch is split by rows.
 const ELEMENT_BYTES: u64 = 8 << 20;
-/// Nothing larger is sent or accepted: the limit for a single row.
+/// The maximum size of an element that is sent or accepted, and therefore of a single row.
 pub(crate) const ELEMENT_BYTES_MAX: u64 = 64 << 20;
-/// What an element costs beside its data, so that small ones are bounded in number.
+/// The credits that an element costs in addition to its data. This bounds the number of small elements in flight.
 const ELEMENT_OVERHEAD: u64 = 64;
-/// Smaller pieces of a batch are copied together instead of being passed on one by one.
+/// Buffers of a batch that are smaller than this are concatenated instead of being sent individually.
 const PIECE_BYTES_MIN: usize = 4 << 10;
-/// How much room is made for an element before its bytes have come.
+/// The maximum capacity that is allocated for an element before its data arrives.
 const RESERVE_BYTES_MAX: u64 = 4 << 20;
 
-/// The credits that an element of so many bytes of data takes.
+/// Returns the credits that an element with `bytes` of data costs.
 pub(crate) fn cost(bytes: u64) -> u64 {
     bytes.saturating_add(ELEMENT_OVERHEAD)
 }
@@ -43,7 +43,7 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    /// What it takes from the channel's credits.
+    /// Returns the credits that the element costs.
     pub(crate) fn cost(&self) -> u64 {
         cost(self.bytes)
     }
@@ -75,7 +75,7 @@ impl Iterator for Outgoing {
     }
 }
 
-/// Makes an element ready to be sent: usually one, several if a batch is too large.
+/// Encodes an element for sending. An oversized batch becomes several elements.
 pub(crate) fn encode(encoder: &mut ipc::Encoder, element: &Element) -> Result<VecDeque<Outgoing>> {
     use pb::element::Kind;
     let kind = match element {
@@ -108,7 +108,7 @@ fn encode_batch(
     let bytes = op_bytes + body.iter().map(|piece| piece.len() as u64).sum::<u64>();
     if bytes > ELEMENT_BYTES && rows > 1 {
         let half = rows / 2;
-        // Compacted, because views would bring the bytes of the other half along.
+        // Compact each half, because view arrays would otherwise include the other half's bytes.
         encode_batch(encoder, &batch.slice(0, half).compact()?, passed, out)?;
         return encode_batch(encoder, &batch.slice(half, rows - half).compact()?, passed, out);
     }
@@ -151,7 +151,7 @@ fn join_small(pieces: impl Iterator<Item = Buffer>) -> VecDeque<Bytes> {
     joined
 }
 
-/// An element whose chunks have all come; decoded later, where its credits are given back.
+/// A reassembled element. It is decoded later by the channel's task, which also returns its credits.
 #[derive(Debug)]
 pub(crate) struct Incoming {
     kind: pb::element::Kind,
@@ -159,17 +159,17 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
-    /// What it took from the channel's credits.
+    /// Returns the credits that the element consumed.
     pub(crate) fn cost(&self) -> u64 {
         cost(self.data.len() as u64)
     }
 
-    /// Whether nothing follows on its channel.
+    /// Returns whether this is the channel's end of input.
     pub(crate) fn is_end(&self) -> bool {
         matches!(self.kind, pb::element::Kind::EndOfInput(_))
     }
 
-    /// The element. Batches share memory with the received bytes.
+    /// Decodes the element. Batches share memory with the received bytes.
     pub(crate) fn decode(self, schema: &SchemaRef) -> Result<Element> {
         use pb::element::Kind;
         match self.kind {
@@ -209,7 +209,7 @@ fn malformed(why: &str) -> Error {
     Error::invalid(format!("malformed element from a TaskManager: {why}"))
 }
 
-/// Puts one channel's chunks together. Never holds more than one element, and of that not more than has come.
+/// Reassembles the chunks of one channel into elements. It holds only the received bytes of at most one element.
 #[derive(Debug, Default)]
 pub(crate) struct Assembler(Option<Partial>);
 
@@ -221,7 +221,8 @@ struct Partial {
 }
 
 impl Assembler {
-    /// Takes the next chunk; `admit` is asked for the credits of an element that begins.
+    /// Adds a chunk, and returns the element that it completes, if any. `admit` is called with an element's cost at its
+    /// first chunk.
     pub(crate) fn push(&mut self, chunk: pb::Chunk, admit: impl FnOnce(u64) -> Result<()>) -> Result<Option<Incoming>> {
         let pb::Chunk { element, data } = chunk;
         let mut partial = match (self.0.take(), element) {

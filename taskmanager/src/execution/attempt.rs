@@ -28,64 +28,66 @@ use crate::slots::Slots;
 use crate::tasks::SubtaskKey;
 use crate::writers::SnapshotWriters;
 
-/// Control messages that may wait for a subtask.
+/// The capacity of a subtask's control message queue.
 const CONTROLS_MAX: usize = 64;
 /// A cancelled subtask that does not end by itself is dropped after this time.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(3);
-/// One that cannot even be dropped, as it computes, is left to its thread after so much more.
+/// The additional time after which a subtask that cannot be dropped, because it is still computing, is abandoned with
+/// its thread.
 const DROP_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// What happens to subtasks, beside what they report themselves.
+/// A lifecycle event of a subtask, as opposed to a report that the subtask sends itself.
 #[derive(Debug)]
 pub(crate) enum TaskEvent {
-    /// State is restored, connectors and exchanges are there, and sinks have fenced older attempts.
+    /// The subtask has restored its state, its connectors and exchanges are ready, and its sinks have fenced older
+    /// attempts.
     Running(SubtaskId),
-    /// It is gone from its slot.
+    /// The subtask has ended and no longer occupies its slot.
     Ended(SubtaskId, Result<Outcome>),
 }
 
-/// What attempts run on.
+/// The TaskManager's resources for running attempts.
 pub(crate) struct Host {
-    /// This TaskManager.
+    /// The id of this TaskManager.
     pub(crate) id: TaskManagerId,
-    /// Its compute threads.
+    /// The compute threads.
     pub(crate) slots: Arc<Slots>,
-    /// Its exchanges with others.
+    /// The exchanges with other TaskManagers.
     pub(crate) data_plane: Arc<DataPlane>,
-    /// What state and channels hold.
+    /// The memory budget for state and channels.
     pub(crate) memory: Arc<MemoryBudget>,
     /// Builds sources and sinks.
     pub(crate) connectors: Arc<dyn ConnectorFactory>,
-    /// Where connectors do network and file work.
+    /// The runtime for the network and file I/O of connectors.
     pub(crate) io: tokio::runtime::Handle,
-    /// Where snapshot files are written.
+    /// The threads that write snapshot files.
     pub(crate) writers: SnapshotWriters,
-    /// What snapshots may write.
+    /// The grants that limit how many bytes snapshots may write.
     pub(crate) grants: Arc<SnapshotGrants>,
-    /// Files of checkpoints that are kept here.
+    /// The local copies of checkpoint files.
     pub(crate) copies: Arc<LocalCopies>,
-    /// What a channel may hold.
+    /// The capacity of a channel in bytes.
     pub(crate) channel_bytes: usize,
-    /// Bounds batches and buffers in time.
+    /// The debloating target, which limits batches and buffers by the time needed to consume them.
     pub(crate) debloat: DebloatTarget,
-    /// Where events go.
+    /// The queue of subtask lifecycle events to the control loop.
     pub(crate) events: mpsc::Sender<TaskEvent>,
-    /// Where subtasks' reports go.
+    /// The queue of subtask reports to the control loop.
     pub(crate) reports: mpsc::Sender<SubtaskEvent>,
 }
 
 /// A subtask that has been handed to its slot.
 #[derive(Debug)]
 pub(crate) struct Launched {
-    /// Its inbox; dropping it cancels the subtask.
+    /// The sender of control messages. Dropping it cancels the subtask.
     pub(crate) control: mpsc::Sender<Control>,
-    /// Its counters.
+    /// The subtask's metrics.
     pub(crate) metrics: Arc<SubtaskMetrics>,
-    /// The source that it reads; barriers are let in here.
+    /// The subtask's source operator, if any. Barriers are injected at sources.
     pub(crate) source: Option<OperatorUid>,
-    /// For people: the names of its operators.
+    /// The display name, made of the operators' names.
     pub(crate) name: String,
-    /// Ends it, and its channels, when cancelled.
+    /// The token that cancels the subtask and its channels.
     pub(crate) cancelled: CancellationToken,
 }
 
@@ -95,10 +97,10 @@ impl Host {
         debloated_channel(self.channel_bytes, self.debloat, self.memory.clone())
     }
 
-    /// Starts what `deployment` places here, but for subtasks that run already.
+    /// Starts the subtasks that `deployment` places on this TaskManager, except those that are already `running`.
     ///
     /// # Errors
-    /// If the deployment makes no sense; then nothing of it runs.
+    /// If the deployment is invalid, in which case none of its subtasks is started.
     pub(crate) fn launch(
         &self,
         deployment: &Deployment,
@@ -160,7 +162,7 @@ impl Host {
             memory: self.memory.clone(),
             debloat: self.debloat,
         };
-        // Whoever reports the end takes it.
+        // The first task to report the end takes the id, so the end is reported only once.
         let end = Arc::new(Mutex::new(Some(id)));
         let taken = end.clone();
         let left = events.clone();
@@ -193,7 +195,7 @@ impl Host {
     }
 }
 
-/// Says how a subtask has ended, unless somebody has.
+/// Reports the outcome of a subtask, unless it has already been reported.
 async fn report(end: &Mutex<Option<SubtaskId>>, outcome: Result<Outcome>, events: &mpsc::Sender<TaskEvent>) {
     let unreported = end.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some(id) = unreported {
@@ -202,13 +204,13 @@ async fn report(end: &Mutex<Option<SubtaskId>>, outcome: Result<Outcome>, events
     }
 }
 
-/// Returns so long after the subtask was cancelled.
+/// Waits until `timeout` after the subtask is cancelled.
 async fn overdue(cancelled: CancellationToken, timeout: Duration) {
     cancelled.cancelled().await;
     tokio::time::sleep(timeout).await;
 }
 
-/// What a subtask is built from, as it travels to its slot.
+/// The components from which a subtask is built. They are moved to its slot's thread.
 struct Parts {
     plan: SubtaskPlan,
     inputs: Vec<(ChannelId, ChannelReceiver)>,
@@ -259,7 +261,8 @@ async fn run(
     };
     let _closing_down = events.send(TaskEvent::Running(id)).await;
     tokio::select! {
-        // What breaks off because it is cancelled has not failed; what failed before has, though others are cancelled for it.
+        // An error after cancellation counts as cancelled. An earlier error remains a failure, even though it causes
+        // other subtasks to be cancelled.
         outcome = subtask.run() => outcome.or_else(|error| match cancelled.is_cancelled() {
             true => Ok(Outcome::Cancelled),
             false => Err(error),
@@ -279,10 +282,10 @@ fn panicked(error: tokio::task::JoinError) -> Error {
     Error::internal("a subtask panicked").with_detail(detail).with_hint("See the TaskManager's log for the location.")
 }
 
-/// Makes both ends of every channel meet.
+/// Connects the two ends of each channel.
 struct Wiring<'a> {
     host: &'a Host,
-    /// Ends of local channels whose other end was made first.
+    /// The ends of local channels that are waiting for their subtask to be wired.
     ends: BTreeMap<ChannelId, (Option<ChannelSender>, Option<ChannelReceiver>)>,
 }
 
@@ -336,7 +339,8 @@ impl Wiring<'_> {
         plan.outputs.iter().map(connect).collect()
     }
 
-    /// Both ends of a local channel, for whoever comes first; nothing for whoever comes second.
+    /// Creates a local channel and returns both ends, or neither if the channel was already created for its other
+    /// subtask.
     fn local(&self, id: &ChannelId) -> (Option<ChannelSender>, Option<ChannelReceiver>) {
         if self.ends.contains_key(id) {
             return (None, None);
@@ -346,7 +350,7 @@ impl Wiring<'_> {
     }
 }
 
-/// A channel to or from another TaskManager, which ends with the subtask here.
+/// Describes a channel to or from another TaskManager. The channel is cancelled together with the local subtask.
 fn channel_of(id: &ChannelId, graph: &JobGraph, cancelled: &CancellationToken) -> Result<exchange::Channel> {
     let edge = graph.edges.get(id.edge as usize);
     let described =

@@ -9,17 +9,17 @@ use std::time::Instant;
 use weir_dataflow::metrics::SubtaskMetrics;
 use weir_types::ids::{BarrierId, SubtaskId};
 
-/// Since the barrier was triggered, the share of its time that a subtask spent.
+/// How a subtask has spent its time since the barrier was triggered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Load {
-    /// On processing, in percent.
+    /// The percentage of time spent processing.
     pub(crate) busy_percent: u64,
-    /// On waiting for room downstream, in percent.
+    /// The percentage of time spent backpressured.
     pub(crate) backpressured_percent: u64,
 }
 
-/// The counters of an attempt's subtasks when the barrier of the snapshot in flight was triggered. Whoever has
-/// acknowledged is left out.
+/// The counters of an attempt's subtasks at the time when the in-flight snapshot was triggered. A subtask is removed
+/// once it acknowledges.
 pub(crate) struct Loads {
     pub(crate) barrier: BarrierId,
     since: Instant,
@@ -42,13 +42,13 @@ impl Loads {
         Self { barrier, since: Instant::now(), begun: subtasks.map(begun).collect() }
     }
 
-    /// The load of a subtask that has acknowledged or declined.
+    /// Removes a subtask that has responded to the snapshot, and returns its load.
     pub(crate) fn take(&mut self, subtask: &SubtaskId) -> Option<Load> {
         let begun = self.begun.remove(subtask)?;
         Some(self.load(&begun))
     }
 
-    /// Who has not, and how busy each is.
+    /// Returns the subtasks that have not acknowledged, with their loads.
     pub(crate) fn rest(&self) -> impl Iterator<Item = (&SubtaskId, Load)> {
         self.begun.iter().map(|(id, begun)| (id, self.load(begun)))
     }

@@ -17,22 +17,23 @@ use tokio::task::LocalSet;
 use weir_service::runtime::yield_cores;
 use weir_types::{Code, Error, Result};
 
-/// Subtasks that may wait to be started in one slot.
+/// The maximum number of subtasks that may be queued to start in one slot.
 const STARTS_MAX: usize = 1024;
-/// What threads for snapshot files add to their niceness: on Linux, a fifth of the time of a thread that computes.
+/// The niceness increment of threads that handle snapshot files. On Linux, it gives them a fifth of a compute thread's
+/// CPU share.
 pub(crate) const FILES_NICENESS: i32 = 7;
 
-/// Stack of a thread that computes: expressions are walked recursively, and may be 200 levels deep. Of what is not used, the system
-/// keeps nothing.
+/// The stack size of a compute thread. Expressions are evaluated recursively and can be 200 levels deep. Unused stack
+/// takes no physical memory.
 pub(crate) const STACK_BYTES: usize = 32 << 20;
 
-/// Makes what is to run; called on the slot's thread, because subtasks never leave it.
+/// A closure that creates a subtask's future. It is called on the slot's thread, because subtasks are not `Send`.
 pub(crate) type Start = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
 
-/// The compute threads. They end once this is dropped and what they run has ended.
+/// The compute threads. They exit once this value is dropped and their subtasks have ended.
 pub(crate) struct Slots(Vec<Mutex<mpsc::Sender<Start>>>);
 
-/// The thread that something was started on.
+/// A reference to the thread on which a subtask was started.
 pub(crate) struct Thread {
     slot: u32,
     starts: mpsc::WeakSender<Start>,
@@ -42,12 +43,12 @@ impl Slots {
     /// Starts one compute thread per slot.
     ///
     /// # Errors
-    /// `IO` if the system has no thread left.
+    /// `IO` if a thread cannot be started.
     pub(crate) fn new(count: u32) -> Result<Self> {
         (0..count).map(|slot| start_thread(slot).map(Mutex::new)).collect::<Result<_>>().map(Self)
     }
 
-    /// How many there are.
+    /// Returns the number of slots.
     pub(crate) fn count(&self) -> usize {
         self.0.len()
     }
@@ -60,7 +61,7 @@ impl Slots {
     /// Runs a subtask in a slot.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if there is no such slot, `RESOURCE_EXHAUSTED` if too much waits to be started in it.
+    /// `INVALID_ARGUMENT` if the slot does not exist, or `RESOURCE_EXHAUSTED` if its start queue is full.
     pub(crate) fn start(&self, slot: u32, start: Start) -> Result<Thread> {
         let thread = self.thread(slot)?;
         thread.try_send(start).map_err(|_| {
@@ -69,10 +70,10 @@ impl Slots {
         Ok(Thread { slot, starts: thread.downgrade() })
     }
 
-    /// Leaves a thread to what it computes: its slot gets another one, unless it has that already.
+    /// Abandons a busy thread and gives its slot a new one, unless the thread has already been replaced.
     ///
     /// # Errors
-    /// `IO` if the system has no thread left.
+    /// `IO` if a thread cannot be started.
     pub(crate) fn leave(&self, Thread { slot, starts }: &Thread) -> Result<()> {
         let mut thread = self.thread(*slot)?;
         if starts.upgrade().is_some_and(|busy| busy.same_channel(&thread)) {
@@ -87,7 +88,7 @@ fn start_thread(slot: u32) -> Result<mpsc::Sender<Start>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(1)
         .thread_name(format!("restore-{slot}"))
-        // Of the blocking thread only: the one that computes is no thread of the runtime's.
+        // This affects only the blocking thread, because the runtime does not start the compute thread.
         .on_thread_start(|| yield_cores(FILES_NICENESS))
         .enable_all()
         .build()

@@ -33,8 +33,8 @@ use crate::attempt::{Host, Launched, TaskEvent};
 use crate::fences::Fences;
 use crate::loads::{Load, Loads};
 
-/// Attempts that are over and that no JobManager has let go; beyond it the oldest are forgotten, and their jobs restart if a
-/// new JobManager should still have to know.
+/// The maximum number of ended attempts that are kept until a JobManager releases them. Beyond it, the oldest are
+/// evicted, and their jobs restart if a new leader still needed their outcome.
 const OVER_MAX: usize = 256;
 
 /// The attempts that run here.
@@ -43,11 +43,11 @@ pub(crate) struct Tasks {
     term: Term,
     fences: Fences,
     attempts: BTreeMap<JobId, Running>,
-    /// Deployments that wait for a lower attempt to be gone.
+    /// Deployments that are waiting for an earlier attempt to end.
     waiting: BTreeMap<JobId, Box<Deployment>>,
-    /// What the next attempt of a job takes over: whose it is then, and which subtasks, wherever they run.
+    /// For each job, the next attempt and the subtasks that it takes over, on any TaskManager.
     retained: BTreeMap<JobId, (Attempt, BTreeSet<SubtaskKey>)>,
-    /// Attempts that are over, oldest first.
+    /// The ended attempts, oldest first.
     over: VecDeque<(JobId, Attempt)>,
 }
 
@@ -59,9 +59,9 @@ struct Running {
     attempt: Attempt,
     subtasks: BTreeMap<SubtaskId, Task>,
     cancelled: CancellationToken,
-    /// Of the snapshot in flight.
+    /// The load measurements for the in-flight snapshot.
     loads: Option<Loads>,
-    /// The thread that writes its snapshot files.
+    /// The thread that writes the attempt's snapshot files.
     files: tokio::runtime::Handle,
 }
 
@@ -69,17 +69,17 @@ struct Running {
 pub(crate) struct Task {
     /// The uncommitted transactions of its sinks, once it has finished.
     transactions: Vec<SinkTransaction>,
-    /// As last reported.
+    /// The last reported state.
     pub(crate) state: SubtaskState,
-    /// Its counters.
+    /// The subtask's metrics.
     pub(crate) metrics: Arc<SubtaskMetrics>,
     /// The names of its operators.
     pub(crate) name: String,
     control: Option<mpsc::Sender<Control>>,
-    /// The source that it reads.
+    /// The subtask's source operator, if any.
     source: Option<OperatorUid>,
     cancelled: CancellationToken,
-    /// The attempt that it was started in, by which it calls itself.
+    /// The attempt in which the subtask was started. The subtask keeps this number in its own id.
     started_in: Attempt,
 }
 
@@ -90,7 +90,7 @@ impl Task {
 
     fn cancel(&mut self) {
         self.cancelled.cancel();
-        // A subtask whose control channel closes stops as if told to.
+        // A subtask treats a closed control channel as a cancellation.
         self.control = None;
     }
 }
@@ -105,7 +105,7 @@ impl Running {
         self.subtasks.values_mut().for_each(Task::cancel);
     }
 
-    /// Stops all but these; they are `attempt`'s from now on.
+    /// Transfers the `retained` subtasks to `attempt`, and cancels all others.
     fn retain(&mut self, attempt: Attempt, retained: &BTreeSet<SubtaskKey>) {
         let takes_over = attempt == self.attempt || attempt == self.attempt.next();
         for (id, mut task) in std::mem::take(&mut self.subtasks) {
@@ -113,7 +113,7 @@ impl Running {
             if !stays && !task.state.is_terminal() {
                 task.cancel();
             }
-            // One that has ended cannot be taken over: whoever deploys the attempt hears of that.
+            // An ended subtask cannot be taken over. It is reported as failed when the attempt is deployed.
             let id = if stays && !task.state.is_terminal() { SubtaskId { attempt, ..id } } else { id };
             self.subtasks.insert(id, task);
         }
@@ -134,7 +134,7 @@ impl Tasks {
         }
     }
 
-    /// Refuses a JobManager whose term is over.
+    /// Adopts a JobManager's term, or rejects it if it is stale.
     pub(crate) fn enter_term(&mut self, term: Term) -> Result<()> {
         if term < self.term {
             return Err(Error::fenced(format!("the JobManager's term {term} has been superseded"))
@@ -144,7 +144,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// Carries out a command; what it has to say at once is returned.
+    /// Executes a command, and returns the messages to send immediately.
     pub(crate) fn on_command(&mut self, command: ToTaskManager) -> Vec<FromTaskManager> {
         match command {
             ToTaskManager::Deploy(deployment) => self.deploy(deployment),
@@ -198,7 +198,7 @@ impl Tasks {
         }
     }
 
-    /// Whether a command of this term counts.
+    /// Returns whether a command with this term is accepted, and logs a rejection.
     fn commands(&mut self, term: Term, command: &str, job: &dyn std::fmt::Display) -> bool {
         match self.enter_term(term) {
             Ok(()) => true,
@@ -222,7 +222,7 @@ impl Tasks {
             tracing::warn!(%job, %attempt, %error, "deployment refused");
             return self.failed(&deployment, &error);
         }
-        // From here on, exchanges refuse the attempts below.
+        // From now on, exchanges reject earlier attempts.
         self.host.data_plane.begin(job, attempt);
         let job = job.clone();
         let replaced = self.waiting.insert(job.clone(), deployment);
@@ -247,7 +247,7 @@ impl Tasks {
         subtasks.retain(|id, _| id.attempt == attempt);
         let retained = self.retained.remove(job).filter(|(by, _)| *by == attempt);
         let retained = retained.map(|(_, subtasks)| subtasks).unwrap_or_default();
-        // What should have run on and did not breaks the attempt: it cannot be started alone.
+        // A retained subtask that is no longer running fails the attempt, because it cannot be restarted alone.
         let here = self.placed_here(&deployment).filter(|id| retained.contains(&(id.chain, id.index)));
         let gone = here.filter(|id| !subtasks.contains_key(id)).map(|id| {
             let error = Error::unavailable(format!("subtask {id} ended before the attempt could take it over"));
@@ -277,7 +277,7 @@ impl Tasks {
         messages
     }
 
-    /// Only these subtasks of a job run on, in this attempt.
+    /// Keeps the given subtasks of a job running as part of `attempt`, and cancels the others.
     fn retain(&mut self, job: JobId, attempt: Attempt, subtasks: BTreeSet<SubtaskKey>) {
         if let Err(error) = self.fences.check(&job, attempt) {
             return tracing::warn!(%job, %attempt, %error, "command refused");
@@ -293,7 +293,7 @@ impl Tasks {
         }
     }
 
-    /// What a subtask is called outside of itself: an attempt may have taken it over.
+    /// Translates a subtask's own id to its external id, which differs if a later attempt has taken it over.
     pub(crate) fn named(&self, id: SubtaskId) -> SubtaskId {
         let Some(running) = self.attempts.get(&id.job) else { return id };
         let now = SubtaskId { attempt: running.attempt, ..id.clone() };
@@ -301,7 +301,7 @@ impl Tasks {
         if is_it { now } else { id }
     }
 
-    /// What a subtask's writers ask for, in its name outside.
+    /// Rewrites a grant request to use the subtask's external id.
     pub(crate) fn renamed(&self, message: FromTaskManager) -> FromTaskManager {
         match message {
             FromTaskManager::GrantWanted(wanted) => {
@@ -311,7 +311,7 @@ impl Tasks {
         }
     }
 
-    /// What a subtask calls itself.
+    /// Translates a subtask's external id to its own id, which has the attempt in which it was started.
     fn own_name(&self, id: SubtaskId) -> SubtaskId {
         let task = self.attempts.get(&id.job).and_then(|running| running.subtasks.get(&id));
         let started_in = task.map_or(id.attempt, |task| task.started_in);
@@ -338,7 +338,7 @@ impl Tasks {
     }
 
     fn cancel(&mut self, job: &JobId, attempt: Attempt) -> Vec<FromTaskManager> {
-        // Refused below only if something newer runs, which this command does not mean.
+        // This fails only if a newer attempt is known, which this command does not affect.
         let _newer_runs = self.fences.raise(job, attempt);
         let waiting = match self.waiting.get(job) {
             Some(waiting) if waiting.attempt <= attempt => self.waiting.remove(job),
@@ -348,7 +348,7 @@ impl Tasks {
             tracing::info!(%job, attempt = %running.attempt, "attempt cancelled");
             running.cancel();
         }
-        // What has not started ends at once, and whoever cancels it waits to hear so.
+        // A deployment that has not started ends immediately. Report that, because the JobManager is waiting for it.
         waiting.map_or_else(Vec::new, |waiting| {
             tracing::info!(%job, attempt = %waiting.attempt, "attempt cancelled before it started");
             self.host.data_plane.end(job, waiting.attempt);
@@ -360,7 +360,7 @@ impl Tasks {
         tracing::debug!(%job, %attempt, snapshot = %barrier.snapshot, barrier = %barrier.id, "barrier triggered");
         if let Err(error) = self.runs_here(job, attempt) {
             tracing::warn!(%job, %attempt, snapshot = %barrier.snapshot, %error, "snapshot declined");
-            // In the name of the attempt: which subtasks it should have here is not known.
+            // Decline with a placeholder subtask id, because the attempt's subtasks on this TaskManager are unknown.
             let subtask = SubtaskId { job: job.clone(), chain: ChainId(0), index: SubtaskIndex(0), attempt };
             let (barrier, snapshot) = (barrier.id, barrier.snapshot.clone());
             return vec![FromTaskManager::SnapshotDeclined(SnapshotDeclined { subtask, barrier, snapshot, error })];
@@ -379,7 +379,7 @@ impl Tasks {
         declined.collect()
     }
 
-    /// Gives each source subtask its share of the splits that have come.
+    /// Sends each source subtask the new splits that are assigned to it.
     fn add_splits(&mut self, AddSplits { job, attempt, splits, are_held, .. }: AddSplits) {
         let Some(running) = self.attempts.get_mut(&job).filter(|running| running.attempt == attempt) else {
             return tracing::debug!(%job, %attempt, "received splits for an attempt that is not running here");
@@ -391,14 +391,14 @@ impl Tasks {
             if let Err(mpsc::error::TrySendError::Full(_)) =
                 inbox.try_send(Control::AddSplits { splits: own, are_held })
             {
-                // Nobody else reads them: the next attempt does.
+                // No other subtask would read these splits, so cancel this one and let the next attempt read them.
                 tracing::error!(subtask = %id, "cancelling a subtask that cannot accept new splits: its control queue is full");
                 task.cancel();
             }
         }
     }
 
-    /// Refuses what is meant for an attempt that does not run here.
+    /// Returns an error unless the attempt runs on this TaskManager.
     fn runs_here(&self, job: &JobId, attempt: Attempt) -> Result<()> {
         if self.attempts.get(job).is_some_and(|running| running.attempt == attempt) {
             return Ok(());
@@ -421,7 +421,7 @@ impl Tasks {
             let copies = self.host.copies.clone();
             let job = job.clone();
             let completed = failure.is_none();
-            // On the job's own thread, so that it follows the writing of the files that it deletes.
+            // Use the job's writer thread, so that the deletion runs after the pending writes of those files.
             let files = self.attempts.get(&job).map_or(self.host.writers.spare(), |running| &running.files);
             files.spawn_blocking(move || copies.ended(&job, barrier, completed));
         }
@@ -433,12 +433,13 @@ impl Tasks {
                 tracing::warn!(%snapshot, %subtask, name, busy_percent, backpressured_percent, "had not acknowledged");
             }
         }
-        // Writers that wait for a grant are woken before their subtasks hear of it.
+        // Wake the writers that are waiting for a grant before notifying their subtasks.
         self.host.grants.end(&job, attempt, barrier, &snapshot, failure.clone());
         self.tell(&job, attempt, &Control::Outcome { barrier, failure }, |_| true);
     }
 
-    /// Tells the attempt's subtasks something; returns those that could not be told.
+    /// Sends a control message to the attempt's subtasks that match `concerns`, and returns those that could not
+    /// receive it.
     fn tell(
         &mut self,
         job: &JobId,
@@ -470,7 +471,7 @@ impl Tasks {
         deaf
     }
 
-    /// Takes note of what happened to a subtask.
+    /// Handles a subtask's lifecycle event, and returns the messages for the JobManager.
     pub(crate) fn on_event(&mut self, event: TaskEvent) -> Vec<FromTaskManager> {
         let (id, state) = match event {
             TaskEvent::Running(id) => (id, SubtaskState::Running),
@@ -482,7 +483,7 @@ impl Tasks {
                         if let Some(task) = running.and_then(|running| running.subtasks.get_mut(&named)) {
                             task.transactions = transactions;
                         }
-                        // Its output is durable, and nobody knows.
+                        // At this point the output is durable, but the JobManager has not been told.
                         failpoint::reach("subtask.finished");
                         SubtaskState::Finished
                     }
@@ -498,7 +499,7 @@ impl Tasks {
         messages
     }
 
-    /// Passes on what a subtask reports.
+    /// Handles a subtask's report, and returns the messages for the JobManager.
     pub(crate) fn on_report(&mut self, report: SubtaskEvent) -> Vec<FromTaskManager> {
         match report {
             SubtaskEvent::Drained(id) => self.change(&self.named(id), SubtaskState::Drained),
@@ -511,7 +512,7 @@ impl Tasks {
                     busy_percent = load.map(|load| load.busy_percent),
                     backpressured_percent = load.map(|load| load.backpressured_percent), "snapshot acknowledged");
                 if snapshot.operators.iter().any(|operator| operator.prepared.is_some()) {
-                    // Prepared, and nobody knows.
+                    // At this point the transaction is prepared, but the JobManager has not been told.
                     failpoint::reach("sink.prepared");
                 }
                 vec![FromTaskManager::SnapshotAcked(snapshot)]
@@ -536,7 +537,7 @@ impl Tasks {
             return Vec::new();
         }
         task.state = match state {
-            // Its peer may only have been cancelled a moment earlier.
+            // The error may only mean that a peer was cancelled slightly earlier.
             SubtaskState::Failed(error) if error.code == Code::Unavailable && task.cancelled.is_cancelled() => {
                 SubtaskState::Cancelled
             }
@@ -555,7 +556,7 @@ impl Tasks {
             }
             state => tracing::info!(subtask = %id, ?state, "subtask ended"),
         }
-        // Its last counters, before the state that ends them.
+        // Send the final metrics before the terminal state.
         let messages = vec![FromTaskManager::Heartbeat(vec![task.metrics.progress(id.clone())]), changed];
         if running.is_over() {
             let started_in: BTreeSet<Attempt> = running.subtasks.values().map(|task| task.started_in).collect();
@@ -565,14 +566,14 @@ impl Tasks {
         messages
     }
 
-    /// Counters of every subtask that has not ended.
+    /// Returns the progress of every subtask that has not ended.
     pub(crate) fn progress(&self) -> Vec<SubtaskProgress> {
         let live = self.subtasks().filter(|(_, task)| !task.state.is_terminal());
         live.map(|(id, task)| task.metrics.progress(id.clone())).collect()
     }
 
-    /// Every subtask with its state: ended ones too until [`Tasks::forget_ended`], and those that wait to be started. A
-    /// JobManager that takes over matches this with what was committed.
+    /// Returns the status of every subtask, including those waiting to start, and ended ones until
+    /// [`Tasks::forget_ended`] removes them. A new leader reconciles this list with the replicated log.
     pub(crate) fn statuses(&self) -> Vec<SubtaskStatus> {
         let here = self.subtasks().map(|(id, task)| task.status(id));
         let waiting = self.waiting.values().flat_map(|waiting| self.placed_here(waiting));
@@ -580,12 +581,12 @@ impl Tasks {
         here.chain(waiting).collect()
     }
 
-    /// Every subtask.
+    /// Iterates over the subtasks of all attempts.
     pub(crate) fn subtasks(&self) -> impl Iterator<Item = (&SubtaskId, &Task)> {
         self.attempts.values().flat_map(|running| &running.subtasks)
     }
 
-    /// Deletes copies of the state of jobs that have not run here for long.
+    /// Deletes the local state copies of jobs that have not run here for a long time.
     pub(crate) fn clear_copies(&self) {
         let copies = &self.host.copies;
         if copies.note_running(|job| self.attempts.keys().any(|running| running.as_str() == job)) {
@@ -594,12 +595,12 @@ impl Tasks {
         }
     }
 
-    /// Whether an attempt is over that nobody needs to know of any more.
+    /// Returns whether any ended attempt can be removed.
     pub(crate) fn has_ended(&self) -> bool {
         self.over.len() > OVER_MAX || self.over.iter().any(|over| !self.is_remembered(over))
     }
 
-    /// Forgets attempts that are over and that the JobManager has let go.
+    /// Removes the ended attempts that the JobManager has released, and the oldest ones beyond the limit.
     pub(crate) fn forget_ended(&mut self) {
         let mut over = std::mem::take(&mut self.over);
         let excess = over.len().saturating_sub(OVER_MAX);
@@ -613,19 +614,19 @@ impl Tasks {
         self.host.grants.retain_jobs(|job| self.attempts.contains_key(job) || self.waiting.contains_key(job));
     }
 
-    /// Whether an attempt that is over is still there, and was not cancelled.
+    /// Returns whether an ended attempt is still tracked and has not been released by a cancellation.
     fn is_remembered(&self, (job, attempt): &(JobId, Attempt)) -> bool {
         let running = self.attempts.get(job).filter(|running| running.attempt == *attempt);
         running.is_some_and(|running| !running.cancelled.is_cancelled())
     }
 
-    /// Stops everything; nothing new starts.
+    /// Cancels all attempts and discards the waiting deployments.
     pub(crate) fn cancel_all(&mut self) {
         self.waiting.clear();
         self.attempts.values_mut().for_each(Running::cancel);
     }
 
-    /// Whether nothing runs.
+    /// Returns whether all subtasks have ended.
     pub(crate) fn is_idle(&self) -> bool {
         self.attempts.values().all(Running::is_over)
     }
@@ -648,7 +649,7 @@ impl Task {
     }
 }
 
-/// States only rise; all terminal ones stand at the top.
+/// Returns the rank of a state. A subtask only moves to higher ranks, and all terminal states share the highest.
 fn rank(state: &SubtaskState) -> u8 {
     match state {
         SubtaskState::Starting => 0,

@@ -13,7 +13,7 @@ use weir_types::{Error, Result};
 
 use crate::slots::FILES_NICENESS;
 
-/// See the module's documentation. Handles run blocking work only, in the order in which it was spawned.
+/// The threads that write snapshot files. Their handles run only blocking work, in the order in which it was spawned.
 pub(crate) struct SnapshotWriters {
     by_slot: Vec<Writer>,
     spare: Writer,
@@ -29,14 +29,14 @@ impl SnapshotWriters {
         Ok(Self { by_slot, spare: Writer::new()? })
     }
 
-    /// The thread of the job that has these placements, on the TaskManager `here`.
+    /// Returns the writer thread on the TaskManager `here` for the job with these placements.
     pub(crate) fn of_job(&self, placements: &[Placement], here: &TaskManagerId) -> &Handle {
         let slots = placements.iter().filter(|placement| placement.task_manager == *here);
         let lowest = slots.map(|placement| placement.slot as usize).min();
         &lowest.and_then(|slot| self.by_slot.get(slot)).unwrap_or(&self.spare).handle
     }
 
-    /// The thread that cleans up after jobs that no longer run here.
+    /// Returns the thread that cleans up after jobs that no longer run here.
     pub(crate) fn spare(&self) -> &Handle {
         &self.spare.handle
     }
@@ -53,7 +53,8 @@ impl Writer {
         let runtime = Builder::new_current_thread()
             .max_blocking_threads(1)
             .thread_name("files")
-            // Where cores are short, a snapshot takes longer, but it does not halve the throughput of jobs.
+            // Lower the priority, so that under CPU contention a snapshot takes longer instead of halving the jobs'
+            // throughput.
             .on_thread_start(|| yield_cores(FILES_NICENESS))
             .build()
             .map_err(|error| Error::io("could not start a runtime for snapshot files", &error))?;
@@ -63,7 +64,7 @@ impl Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // The TaskManager ends, and does not wait for files that it will never acknowledge.
+        // The TaskManager is shutting down, so do not wait for files that it will never acknowledge.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }

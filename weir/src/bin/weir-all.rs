@@ -1,5 +1,5 @@
-//! All programs in one file, for packages: it is the one under whose name it is started. They share most of their code, so that four files
-//! would take three times the space.
+//! A multi-call executable for packages, which runs the program under whose name it is invoked. The four programs share
+//! most of their code, so separate executables would take three times the space.
 
 use std::path::Path;
 use std::process::ExitCode;

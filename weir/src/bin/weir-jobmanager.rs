@@ -1,4 +1,4 @@
-//! weir-jobmanager: the JobManager's server.
+//! The `weir-jobmanager` executable, which runs a JobManager.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,5 @@
-//! Writes the manual pages of all programs, and what shells need to complete the command line: `weir-pages DIRECTORY`. Packages hold both.
+//! Generates the manual pages of all programs and the shell completions of the CLI, for inclusion in packages. Usage:
+//! `weir-pages DIRECTORY`.
 
 use std::path::{Path, PathBuf};
 
@@ -22,7 +23,7 @@ fn main() -> std::io::Result<()> {
     pages(weir_cli::command(), &directory)
 }
 
-/// A page for the command line as a whole, and one for each of its commands: `weir-snapshots-list(1)`.
+/// Writes a manual page for the CLI and one for each subcommand, such as `weir-snapshots-list(1)`.
 fn pages(mut command: Command, directory: &Path) -> std::io::Result<()> {
     command.build();
     clap_mangen::generate_to(command, directory)

@@ -1,4 +1,4 @@
-//! weir-store: the stream store's server.
+//! The `weir-store` executable, which runs the stream store server.
 
 use std::process::ExitCode;
 

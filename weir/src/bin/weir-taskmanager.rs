@@ -1,4 +1,4 @@
-//! weir-taskmanager: runs subtasks of jobs.
+//! The `weir-taskmanager` executable, which runs the subtasks of jobs.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! weir: the command line.
+//! The `weir` executable, which is the command-line client.
 
 use std::process::ExitCode;
 

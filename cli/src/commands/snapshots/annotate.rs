@@ -1,4 +1,4 @@
-//! `weir snapshots label`, `note`, `rename`, `pin`, `unpin`: what people say about snapshots.
+//! `weir snapshots label`, `note`, `rename`, `pin` and `unpin`: edit the annotations of a snapshot.
 
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};

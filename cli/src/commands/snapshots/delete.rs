@@ -24,7 +24,8 @@ pub(crate) async fn dispose(global: &Global, snapshot: String, force: bool, wait
     output::print(&format!("savepoint {id} disposed, {} freed\n", output::bytes(reply.bytes_freed)))
 }
 
-/// `weir snapshots delete ID…`: each on its own; the first refusal is the command's, the others are printed.
+/// Runs `weir snapshots delete ID…`, deleting each snapshot independently. Returns the first error and prints the
+/// others.
 pub(super) async fn delete(global: &Global, args: DeleteArgs) -> Result<()> {
     let identity = Identity::load(global)?;
     let owner = identity.owner(&args.owner)?;

@@ -1,4 +1,4 @@
-//! `weir snapshots explain`: the reason first, then how it came about.
+//! `weir snapshots explain`: prints a summary of a snapshot's outcome, followed by its steps and timeline.
 
 use serde_json::{Map, Value, json};
 use weir_proto::pb::client::v1 as pb;
@@ -82,7 +82,7 @@ fn as_text(explanation: &pb::SnapshotExplanation) -> String {
     text
 }
 
-/// What was said, as the log shows it; the job is the same all over.
+/// Formats an event like a log line. Omits the `step` field, and the `job` field, which is the same for all events.
 fn said(event: &pb::TimelineEvent) -> String {
     let fields = event.fields.iter().filter(|field| !matches!(field.name.as_str(), "job" | "step"));
     fields.fold(event.message.clone(), |text, pb::TimelineField { name, value }| format!("{text} {name}={value}"))

@@ -1,4 +1,4 @@
-//! `weir snapshots gc`: what nobody needs any more.
+//! `weir snapshots gc`: removes data that is no longer needed.
 
 use serde_json::{Value, json};
 use weir_proto::pb::client::v1 as pb;

@@ -1,4 +1,4 @@
-//! `weir snapshots import`: a savepoint of another cluster becomes one of this cluster's.
+//! `weir snapshots import`: imports a savepoint from another cluster.
 
 use weir_proto::pb::client::v1 as pb;
 use weir_types::Result;

@@ -1,4 +1,4 @@
-//! `weir snapshots list` and `show`: the catalogue.
+//! `weir snapshots list` and `show`: query the snapshot catalogue.
 
 use serde_json::json;
 use tonic::{Response, Status};
@@ -38,14 +38,14 @@ pub(super) async fn list(global: &Global, args: ListArgs) -> Result<()> {
     output::print(&view::snapshots_table(&snapshots))
 }
 
-/// The whole list, which may be longer than a message.
+/// Fetches the full list, which is streamed because it may not fit into one message.
 async fn listed(
     mut jobmanager: JobManager,
     request: pb::ListSnapshotsRequest,
 ) -> Result<Response<Vec<pb::Snapshot>>, Status> {
     let mut parts = match jobmanager.stream_snapshots(request.clone()).await {
         Ok(parts) => parts.into_inner(),
-        // A JobManager of an earlier release has all of it in one reply.
+        // JobManagers of earlier releases can only return the list in a single reply.
         Err(status) if status.code() == tonic::Code::Unimplemented => {
             return Ok(jobmanager.list_snapshots(request).await?.map(|reply| reply.snapshots));
         }

@@ -47,19 +47,20 @@ pub(crate) async fn run(global: &Global, command: SnapshotsCommand) -> Result<()
     }
 }
 
-/// Snapshots are named by id or by directory; a relative directory is relative to this command, not to the JobManager.
+/// Makes a snapshot's directory absolute, so that it is resolved against the client's working directory and not the
+/// JobManager's. Returns a snapshot id unchanged.
 pub(crate) fn local_path(snapshot: String) -> Result<String> {
     let is_path = snapshot.contains('/') || Path::new(&snapshot).is_dir();
     if is_path { absolute(Path::new(&snapshot)) } else { Ok(snapshot) }
 }
 
-/// What a command's user means, with the namespace to look for it in.
+/// Resolves the arguments to a snapshot reference and the namespace to search.
 fn named(global: &Global, args: SnapshotArgs) -> Result<Named> {
     let namespace = Identity::load(global)?.namespace(&args.namespace)?;
     Ok(Named { text: local_path(args.snapshot)?, namespace })
 }
 
-/// Labels that were written `KEY=VALUE`.
+/// Parses `KEY=VALUE` labels.
 pub(crate) fn labels(texts: &[String]) -> Result<BTreeMap<String, String>> {
     let label = |text: &String| {
         let (key, value) = text
@@ -70,7 +71,7 @@ pub(crate) fn labels(texts: &[String]) -> Result<BTreeMap<String, String>> {
     texts.iter().map(label).collect()
 }
 
-/// An absolute path, also of what is given as a `file://` URL.
+/// Converts a path or a `file://` URL to an absolute path.
 fn absolute(path: &Path) -> Result<String> {
     let path = path.to_str().map_or(Ok(path), |text| location::path(text).map(Path::new))?;
     let path = std::path::absolute(path)
@@ -79,7 +80,8 @@ fn absolute(path: &Path) -> Result<String> {
     path.into_os_string().into_string().map_err(|_| Error::invalid("paths must be valid UTF-8"))
 }
 
-/// An absolute path without `..`: the JobManager takes none, as it would name one directory in two ways.
+/// Resolves the `..` components of an absolute path. The JobManager rejects them, because they would give one directory
+/// several names.
 fn without_parents(path: &Path) -> PathBuf {
     let mut resolved = PathBuf::new();
     for part in path.components() {
@@ -87,7 +89,7 @@ fn without_parents(path: &Path) -> PathBuf {
             resolved.push(part);
             continue;
         }
-        // What is above a link is above the place that it leads to.
+        // After a symlink, `..` refers to the parent of the link's target.
         resolved = resolved.canonicalize().unwrap_or(resolved);
         resolved.pop();
     }

@@ -17,7 +17,7 @@ use crate::{connect, output};
 /// How long `weir stop` waits for the warnings of the stopped job.
 const WARNINGS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often to look how far a snapshot is that is waited for.
+/// The interval for polling a snapshot's progress.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of a savepoint that is durable, and whose output is being committed.
@@ -113,7 +113,7 @@ async fn print_source_warnings(mut jobmanager: JobManager, savepoint: &pb::Snaps
     }
 }
 
-/// Waits for a snapshot, and shows meanwhile how far it is.
+/// Waits for a snapshot while showing its progress.
 pub(super) async fn watching<T>(
     mut jobmanager: JobManager,
     request_id: String,
@@ -123,7 +123,7 @@ pub(super) async fn watching<T>(
         let mut progress = Progress::new();
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            // The request itself says what goes wrong.
+            // Ignore polling errors, because the snapshot request reports its own failure.
             let asked = pb::RequestRef { request_id: request_id.clone() };
             if let Ok(found) = jobmanager.describe_request(asked).await {
                 progress.show(&standing(&found.into_inner()));
@@ -137,7 +137,7 @@ pub(super) async fn watching<T>(
     }
 }
 
-/// How far a request for a snapshot is, in words.
+/// Describes the progress of a snapshot request.
 fn standing(progress: &pb::SnapshotProgress) -> String {
     match &progress.snapshot {
         None if progress.job_starts => "waiting for its job to run".to_owned(),
@@ -167,7 +167,7 @@ pub(crate) async fn cancel(global: &Global, snapshot: Named) -> Result<()> {
     if global.json {
         return output::print_json(&weir_proto::shapes::snapshot(&snapshot));
     }
-    // An import that is still being looked at has no id yet.
+    // An import has no id while its source is still being examined.
     let name = if snapshot.id.is_empty() { &snapshot.directory } else { &snapshot.id };
     output::print(&format!("{} {name} is being cancelled\n", view::kind(&snapshot)))
 }

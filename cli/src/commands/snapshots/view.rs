@@ -1,4 +1,4 @@
-//! Snapshots as tables, text and JSON.
+//! Formats snapshots as tables and text.
 
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Error};
@@ -6,7 +6,7 @@ use weir_types::{Code, Error};
 use crate::output::{self, bytes, count};
 use crate::time;
 
-/// `checkpoint` or `savepoint`.
+/// Returns `checkpoint` or `savepoint`.
 pub(crate) fn kind(snapshot: &pb::Snapshot) -> &'static str {
     kind_of(snapshot.savepoint)
 }
@@ -15,7 +15,7 @@ fn kind_of(savepoint: bool) -> &'static str {
     if savepoint { "savepoint" } else { "checkpoint" }
 }
 
-/// Snapshots for people.
+/// Formats snapshots as a table.
 pub(crate) fn snapshots_table(snapshots: &[pb::Snapshot]) -> String {
     let rows = snapshots.iter().map(|snapshot| {
         let state = if snapshot.failures > 1 {
@@ -44,20 +44,20 @@ pub(crate) fn snapshots_table(snapshots: &[pb::Snapshot]) -> String {
     output::table(&header, &[6, 7, 8, 9], rows)
 }
 
-/// Name, labels, whether it is pinned, and why it failed, on one line.
+/// Formats a snapshot's name, labels, pin status and failure reason on one line.
 fn remarks(snapshot: &pb::Snapshot) -> String {
     let name = Some(snapshot.name.clone()).filter(|name| !name.is_empty());
     let labels = snapshot.labels.iter().map(|(key, value)| format!("{key}={value}"));
     let pinned = snapshot.pinned.then(|| "pinned".to_owned());
     let failure = snapshot.failure.clone().map(|failure| match Error::from(failure) {
-        // Which limit it was is what one looks for in a list; other reasons may be long.
+        // Show which quota was exceeded. For other errors show only the code, because the message may be long.
         refusal if refusal.code == Code::QuotaExceeded => refusal.to_string(),
         error => error.code.to_string(),
     });
     name.into_iter().chain(labels).chain(pinned).chain(failure).collect::<Vec<_>>().join(" ")
 }
 
-/// What people say about a snapshot, for people.
+/// Formats a snapshot's annotations as text.
 pub(crate) fn annotations_text(snapshot: &pb::Snapshot) -> String {
     let mut text = format!("{} {}\n", kind(snapshot), snapshot.id);
     let labels: Vec<_> = snapshot.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -66,7 +66,7 @@ pub(crate) fn annotations_text(snapshot: &pb::Snapshot) -> String {
     text
 }
 
-/// Snapshots that were deleted, for people.
+/// Formats deleted snapshots as a table.
 pub(crate) fn deleted_table(snapshots: &[pb::DeletedSnapshot]) -> String {
     let rows = snapshots.iter().map(|snapshot| {
         let deletion = snapshot.deletion.clone().unwrap_or_default();
@@ -94,7 +94,7 @@ fn dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }
 }
 
-/// How long each subtask's part of a snapshot took.
+/// Formats the per-subtask timings of a snapshot as a table.
 pub(crate) fn timings_table(timings: &[pb::SubtaskTimings]) -> String {
     let rows = timings.iter().map(|timing| {
         vec![
@@ -111,7 +111,7 @@ pub(crate) fn timings_table(timings: &[pb::SubtaskTimings]) -> String {
     output::table(&header, &[0, 1, 2, 3, 4, 5, 6], rows)
 }
 
-/// One snapshot with all its parts, for people.
+/// Formats a snapshot's details as text.
 pub(crate) fn snapshot_text(snapshot: &pb::Snapshot) -> String {
     let mut text = snapshots_table(std::slice::from_ref(snapshot));
     text += &format!(

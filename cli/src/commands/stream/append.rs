@@ -1,5 +1,5 @@
-//! `weir stream append`: lines become records. [`LineCheck`] says which, also for lines that are appended once
-//! ([`super::resume`]).
+//! `weir stream append`: appends input lines to a stream as records. [`LineCheck`] validates the lines, both here and
+//! for exactly-once appends ([`super::resume`]).
 
 use std::time::Instant;
 
@@ -15,15 +15,15 @@ use crate::args::{AppendArgs, Global};
 use crate::connect;
 use crate::output::{self, Progress, count};
 
-/// How many records between two looks at the progress.
+/// The number of records between progress updates.
 const PROGRESS_RECORDS: u64 = 10_000;
-/// What some editors write at the beginning of a file of text, which is no part of it.
+/// The UTF-8 byte order mark, which some editors write at the start of a file. It is not part of the content.
 pub(super) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// Appends what is there, and says how much that was.
+/// Appends all input lines and prints the record count.
 pub(super) async fn append(global: &Global, store: &StoreClient, args: &AppendArgs) -> Result<()> {
     let stream: StreamName = args.stream.parse()?;
-    // First: no stream is made for a file that is not there.
+    // Open the input first, so that no stream is created if the file is missing.
     let mut lines = Lines::open(args)?;
     if let Some(partitions) = args.create {
         create_stream(store, &stream, partitions).await?;
@@ -55,10 +55,10 @@ pub(super) async fn append(global: &Global, store: &StoreClient, args: &AppendAr
     output::print(&format!("{} records appended to {stream} in {:.2?}{malformed}\n", count(appended), begun.elapsed()))
 }
 
-/// Makes a stream of bytes records unless it exists.
+/// Creates a stream of byte records unless it exists, even with different options.
 ///
 /// # Errors
-/// What the store says; one that exists with other options is fine.
+/// Any other error from the store.
 pub(crate) async fn create_stream(store: &StoreClient, stream: &StreamName, partitions: u32) -> Result<()> {
     match store.create_stream(stream, &StreamOptions::new(partitions), true).await {
         Err(error) if error.code == Code::AlreadyExists => Ok(()),
@@ -66,10 +66,10 @@ pub(crate) async fn create_stream(store: &StoreClient, stream: &StreamName, part
     }
 }
 
-/// Appends records and returns their number once all are durable; `progress` is told now and then.
+/// Appends records and returns their count once all are durable. Calls `progress` periodically.
 ///
 /// # Errors
-/// That of the first record which has one; what the store says, `UNAVAILABLE` if it is away for long.
+/// The first error in `records`, or an error from the store, including a prolonged outage.
 pub(crate) async fn append_records(
     store: &StoreClient,
     stream: &StreamName,
@@ -91,7 +91,7 @@ pub(crate) async fn append_records(
     Ok(appended)
 }
 
-/// What may be tried again does so without harm, and this would append the same records twice.
+/// Makes an error during an append non-retryable, because rerunning the command could append records twice.
 fn half_done(error: Error) -> Error {
     if !error.code.is_retryable() {
         return error;
@@ -101,29 +101,30 @@ fn half_done(error: Error) -> Error {
     Error { code: Code::Io, ..error }.with_hint(hint)
 }
 
-/// A line on its way into a stream.
+/// An input line to append to a stream.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Record {
-    /// Picks the partition.
+    /// The key that determines the partition.
     pub key: Option<String>,
     pub line: Vec<u8>,
 }
 
 impl Record {
-    /// A line that is a JSON object; its key is the text of a field, if one is named.
+    /// Creates a record from a line that holds a JSON object. If `key` names a field, that field's value is the record
+    /// key.
     ///
     /// # Errors
-    /// `MALFORMED_RECORD` naming the line, which is the `number`th.
+    /// `MALFORMED_RECORD`, citing `number` as the line number.
     pub(crate) fn of_object(line: Vec<u8>, key: Option<&str>, number: u64) -> Result<Self> {
         let found = json_member(&line, key).map_err(|error| {
-            // The parser's own line is always the first: only the column says something.
+            // The parser sees a single line, so only its column number is meaningful.
             let text = error.to_string();
             let why = text.split(" at line ").next().unwrap_or(&text);
             malformed(number, &format!("column {}: {why}", error.column()))
         })?;
         let text = |field: &str| -> Result<String> {
             let value = found.ok_or_else(|| malformed(number, &format!("it has no field {field:?}")))?;
-            // What is no string is taken as it is written: a number has many digits, or a zero at its end.
+            // Use non-string values verbatim, because parsing a number could lose digits or trailing zeros.
             let string = value.starts_with('"').then(|| serde_json::from_str(value).ok()).flatten();
             Ok(string.unwrap_or_else(|| value.to_owned()))
         };
@@ -132,10 +133,10 @@ impl Record {
     }
 }
 
-/// Says which lines become records, as the arguments of the command want it.
+/// A validator that converts input lines to records according to the command's arguments.
 pub(super) struct LineCheck<'a> {
     args: &'a AppendArgs,
-    /// How many were left out.
+    /// The number of malformed lines that were skipped.
     pub(super) malformed: u64,
 }
 
@@ -144,7 +145,7 @@ impl<'a> LineCheck<'a> {
         Self { args, malformed: 0 }
     }
 
-    /// The record of the `number`th line; none, if it is malformed and such lines are left out.
+    /// Converts line `number` to a record. Returns `None` if the line is malformed and `--skip-malformed` is set.
     ///
     /// # Errors
     /// `MALFORMED_RECORD`.
@@ -161,10 +162,10 @@ impl<'a> LineCheck<'a> {
         Record::of_object(line, self.args.key.as_deref(), number).map(Some).or_else(|error| self.leave_out(error))
     }
 
-    /// Counts a line that cannot be appended, and says so, if such lines are to be left out.
+    /// Counts and reports a line that is skipped because it cannot be appended.
     ///
     /// # Errors
-    /// The error given, if they are not.
+    /// `error`, unless `--skip-malformed` is set.
     pub(super) fn leave_out<T>(&mut self, error: Error) -> Result<Option<T>> {
         if !self.args.skip_malformed {
             return Err(error);
@@ -175,7 +176,7 @@ impl<'a> LineCheck<'a> {
         Ok(None)
     }
 
-    /// What people are told of the lines that were left out.
+    /// Returns the part of the summary that reports skipped lines, or an empty string if there are none.
     pub(super) fn summary(&self) -> String {
         match self.malformed {
             0 => String::new(),

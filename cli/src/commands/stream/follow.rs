@@ -1,5 +1,7 @@
-//! A file that is followed, as by `tail -F`: whatever takes its name is read after it, one file after the other. Each
-//! is kept open from when it is seen, however long it takes to read those before it, and whatever becomes of it.
+//! Follows a file across rotations, like `tail -F`.
+//!
+//! The files that successively appear at the path are read in order. Each is held open from the moment it is detected,
+//! so it stays readable even if it is renamed or deleted while earlier files are still being read.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Seek};
@@ -12,35 +14,35 @@ use tokio::sync::mpsc;
 use weir_service::report;
 use weir_types::{Error, Result};
 
-/// How often a name is looked at, and a file that was read to its end.
+/// The interval for polling the path for a rotation, and a fully read file for new data.
 pub(super) const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
-/// So many looks in a row must find nothing more in a file whose name another one has taken: not all that write to it
-/// notice that at once.
+/// The number of consecutive polls that must find no new data before the reader leaves a rotated file. Writers may not
+/// notice a rotation immediately.
 pub(super) const LAST_LOOKS: u32 = 5;
-/// So many files are kept open until they are read.
+/// The maximum number of open files that are queued for reading.
 const FILES_AHEAD: usize = 100;
 
-/// The file that is read, and those that come after it.
+/// The file being read, and the queue of its successors.
 pub(super) struct Followed {
-    /// Has one position with its reader.
+    /// The current file, which shares its position with its reader.
     file: Arc<File>,
     later: mpsc::Receiver<File>,
     successor: Option<Successor>,
 }
 
-/// The file that has taken the name of the one that is read.
+/// The file that has replaced the current file at the followed path.
 struct Successor {
     file: File,
-    /// How long the one that is read was at the last look, and how many looks before that had found the same.
+    /// The length of the current file at the last poll. `looks` counts the preceding polls that saw the same length.
     length: u64,
     looks: u32,
 }
 
 impl Followed {
-    /// Follows the name of a file.
+    /// Starts following `path`, beginning with the open `file`.
     ///
     /// # Errors
-    /// `IO` if nobody can look at the name.
+    /// `IO` if the file's metadata cannot be read or the watcher thread cannot be started.
     pub(super) fn start(path: &Path, file: File) -> Result<Self> {
         let name =
             Name::of(path, &file).map_err(|error| Error::io(format!("could not stat {}", path.display()), &error))?;
@@ -53,18 +55,18 @@ impl Followed {
         Self { file: Arc::new(file), later, successor: None }
     }
 
-    /// Reads on where the file was read to.
+    /// Returns a reader that continues from the file's current position.
     pub(super) fn reader(&self) -> Box<dyn BufRead + Send> {
         Box::new(BufReader::with_capacity(1 << 16, Arc::clone(&self.file)))
     }
 
-    /// Goes back to the beginning of the file.
+    /// Seeks to the start of the file.
     pub(super) fn rewind(&mut self) -> io::Result<()> {
         self.file.rewind()
     }
 
-    /// Turns to the beginning of what is to be read next, and says why; none, if more may come where it is. Called when
-    /// all was read.
+    /// Handles truncation and rotation at the end of the file, by rewinding or by switching to the next file. Returns
+    /// the reason, or `None` if the caller should wait for more data at the current position.
     pub(super) fn turn(&mut self) -> io::Result<Option<&'static str>> {
         let own = self.file.metadata()?;
         if !own.is_file() {
@@ -72,7 +74,8 @@ impl Followed {
         }
         let length = own.len();
         if length < self.file.stream_position()? {
-            // Whoever has copied it away lets others go on writing to it: the rest of a begun line comes first.
+            // After a copy-and-truncate rotation, writers keep using this file, so it starts with the rest of any
+            // partial line.
             self.rewind()?;
             return Ok(Some("was truncated"));
         }
@@ -88,18 +91,19 @@ impl Followed {
         Ok(None)
     }
 
-    /// Whether nothing more is expected: then a last line without its end is one.
+    /// Returns whether the current file is considered complete, in which case an unterminated last line counts as a
+    /// line.
     pub(super) fn is_over(&self) -> bool {
         self.successor.as_ref().is_some_and(|next| next.looks == LAST_LOOKS)
     }
 }
 
-/// The name of a file, which others may take.
+/// A path that is watched for file rotation.
 pub(super) struct Name {
     path: PathBuf,
-    /// The last file that had it. It is open until it was read, so that no other one has these numbers.
+    /// The last file seen at the path. It stays open until it has been read, so its inode cannot be reused.
     last: FileId,
-    /// Why it could not be looked at the last time.
+    /// The error of the last poll, if it failed.
     refused: Option<io::ErrorKind>,
 }
 
@@ -111,19 +115,19 @@ impl Name {
         Ok(Self { path: path.to_owned(), last: id(&file.metadata()?), refused: None })
     }
 
-    /// Hands over the files that take the name, until nobody wants them any more.
+    /// Sends each new file that appears at the path to `files`, until the receiver is dropped.
     fn watch(mut self, files: &mpsc::Sender<File>) {
         while !files.is_closed() {
             if let Some(file) = self.look() {
-                // Whether anybody takes it is seen above.
+                // The loop condition detects a closed channel.
                 let _ = files.blocking_send(file);
             }
             std::thread::sleep(FOLLOW_INTERVAL);
         }
     }
 
-    /// The file that has taken the name since the last one. What keeps it from being opened may pass: it is said once,
-    /// and the next look tries again.
+    /// Returns the file at the path if it is a new one. Errors may be transient, so each is reported once and the next
+    /// poll retries.
     pub(super) fn look(&mut self) -> Option<File> {
         let error = match self.find() {
             Ok(found) => {
@@ -142,7 +146,7 @@ impl Name {
 
     fn find(&mut self) -> io::Result<Option<File>> {
         let found = fs::metadata(&self.path)?;
-        // While it is empty, whoever writes may not know of it yet.
+        // Ignore an empty file, because writers may not have switched to it yet.
         if id(&found) == self.last || !found.is_file() || found.len() == 0 {
             return Ok(None);
         }
@@ -156,10 +160,10 @@ fn id(metadata: &fs::Metadata) -> FileId {
     (metadata.dev(), metadata.ino())
 }
 
-/// Runs what may block on a thread of its own.
+/// Runs a blocking function on a dedicated thread.
 ///
 /// # Errors
-/// `IO` if there can be no thread.
+/// `IO` if the thread cannot be started.
 pub(super) fn in_background(name: &str, run: impl FnOnce() + Send + 'static) -> Result<()> {
     let started = std::thread::Builder::new().name(name.to_owned()).spawn(run);
     started.map(drop).map_err(|error| Error::io(format!("the thread {name:?} could not be started"), &error))

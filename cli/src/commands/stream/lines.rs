@@ -1,5 +1,7 @@
-//! Lines for `weir stream append --producer`, and how far they have come. No line is repeated, and none is left out;
-//! `docs/operations/stream-store.md` says how far that holds for files that are rotated.
+//! Reads input lines and tracks their position for `weir stream append --producer`.
+//!
+//! No line is repeated or lost. `docs/operations/stream-store.md` describes the limits of this guarantee for rotated
+//! files.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -17,32 +19,32 @@ use super::append::BYTE_ORDER_MARK;
 use super::follow::{FOLLOW_INTERVAL, Followed, in_background};
 use crate::args::AppendArgs;
 
-/// What stands for it where a file is named.
+/// The file name that means standard input.
 const STANDARD_INPUT: &str = "-";
-/// What files begin with that are compressed.
+/// The magic bytes of compressed files.
 const GZIP: &[u8] = &[0x1f, 0x8b];
 const BZIP2: &[u8] = b"BZh";
-/// Lines that are read before they can be appended.
+/// The maximum number of lines that are read ahead of the producer.
 const LINES_AHEAD: usize = 256;
-/// A file is known by so many lines at its beginning: more than a heading has, and few enough that a crash of the
-/// machine, which takes away the end, mostly leaves them.
+/// The number of leading lines in a file's fingerprint. It is large enough to reach past a header, and small enough
+/// that these lines usually survive a machine crash that loses the end of the file.
 const KNOWN_LINES: u64 = 100;
-/// In a position as the store keeps it, this many bits are the number of lines.
+/// The number of low bits that hold the line count in a position as encoded for the store.
 const LINES_BITS: u32 = 40;
 
-/// How far a file was read.
+/// A read position in a file.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Position {
-    /// How many lines.
+    /// The number of lines read.
     pub(super) lines: u64,
-    /// A hash of the first ones, which tells one file from another; 0 if it is not known.
+    /// The fingerprint that identifies the file: a hash of its first lines, or 0 if unknown.
     print: u64,
 }
 
 impl Position {
-    /// Behind one more line. One without its end may have grown when it is read again, and says nothing.
+    /// Returns the position after `line`. An unterminated line may still grow, so it does not affect the fingerprint.
     fn behind(self, line: &[u8], is_whole: bool) -> Self {
-        // Zeros may be a hole that a file has at one time only.
+        // Ignore leading zero bytes, which may be a temporary hole in the file.
         let known = line.iter().position(|byte| *byte != 0).map_or(&[][..], |first| &line[first..]);
         let print = match is_whole && self.lines < KNOWN_LINES {
             true => (xxh3_64_with_seed(known, self.print) >> LINES_BITS).max(1),
@@ -64,34 +66,37 @@ impl From<Position> for u64 {
     }
 }
 
-/// What comes next of a file.
+/// The next item read from a file.
 #[derive(Debug, PartialEq)]
 pub(super) enum Next {
-    /// A line, and where it ends. Of one that is too long for any record there is only so much that it still is.
+    /// A line and its end position. An oversized line is truncated to a length that is still too long for a record.
     Line(Vec<u8>, Position),
-    /// What follows is from the beginning: the file was cut short, or is another one.
+    /// Reading restarts from the beginning, because the file was truncated or replaced.
     Anew,
 }
 
-/// Lines that are not empty, of a file that may still be written to. An empty record would mean something: that a row is gone.
+/// A reader of the non-empty lines of a file that may still be growing. Empty lines are skipped, because an empty
+/// record would be a tombstone.
 pub(super) struct Lines {
     reader: Box<dyn BufRead + Send>,
     name: String,
-    /// Lines are bytes, whatever they are, and not text.
+    /// Whether lines are arbitrary bytes instead of text.
     is_raw: bool,
-    /// The file, if it is followed: then a last line without its end may still grow.
+    /// Set if the file is followed, in which case an unterminated last line may still grow.
     followed: Option<Followed>,
     position: Position,
     partial: Vec<u8>,
-    /// So many bytes of the partial line were read before the file was cut short: they are not in it any more.
+    /// The number of bytes of `partial` that were read before a truncation and are no longer in the file.
     cut: usize,
-    /// Whether the partial line was appended already, as it was.
+    /// Whether the partial line has already been appended in its incomplete form.
     is_appended: bool,
 }
 
 impl Lines {
+    /// Opens the input that `args` specifies.
+    ///
     /// # Errors
-    /// `NOT_FOUND` or `IO` if the file cannot be opened, `INVALID_ARGUMENT` if it cannot be followed.
+    /// `NOT_FOUND` or `IO` if the file cannot be opened; `INVALID_ARGUMENT` if it cannot be followed.
     pub(super) fn open(args: &AppendArgs) -> Result<Self> {
         let lines = match args.file.as_deref().filter(|_| args.follow) {
             Some(path) => Self::follow(path)?,
@@ -100,7 +105,7 @@ impl Lines {
         Ok(Self { is_raw: args.raw, ..lines })
     }
 
-    /// The lines of a file or of standard input.
+    /// Opens a file or standard input without following it.
     fn of(file: Option<&PathBuf>, is_raw: bool) -> Result<Self> {
         let (reader, name) = open_reader(file, is_raw)?;
         Ok(Self::new(reader, name, None))
@@ -123,12 +128,14 @@ impl Lines {
         Self { reader, name, is_raw: false, followed, position, partial: Vec::new(), cut: 0, is_appended: false }
     }
 
-    /// Passes over what was appended, and says from where on lines come: from there, if the file begins with the same
-    /// ones. One that is followed goes on at its end, if it has only lost some in a crash of its machine, and otherwise
-    /// at its beginning: it is another one. To be called first.
+    /// Skips the lines that were already appended, and returns the position at which reading resumes. Must be called
+    /// before any other read.
+    ///
+    /// The result is `appended` if the file has the same fingerprint and is long enough. Otherwise, a followed file
+    /// resumes at its end if it has only lost lines in a machine crash, or at its beginning if it is a different file.
     ///
     /// # Errors
-    /// As [`Lines::next`].
+    /// See [`Lines::next`].
     pub(super) fn resume(&mut self, appended: Position) -> Result<Position> {
         let mut is_known = false;
         loop {
@@ -137,7 +144,7 @@ impl Lines {
                 break;
             }
         }
-        // Whoever does not follow a file takes its end for that of a line.
+        // An earlier run without `--follow` may have appended the unterminated last line.
         let is_begun = self.position.lines + 1 == appended.lines && !self.partial.is_empty();
         if is_known && (is_begun || self.position.lines == appended.lines) {
             self.is_appended = is_begun;
@@ -152,11 +159,11 @@ impl Lines {
         Ok(self.position)
     }
 
-    /// Reads on a thread of its own: a pipe may be silent for long, and what came before is to be seen meanwhile. It
-    /// ends with the lines, or when nobody takes them any more.
+    /// Reads lines on a dedicated thread, so that earlier lines can be committed while a read from a pipe blocks. The
+    /// thread exits at the end of the input or when the receiver is dropped.
     ///
     /// # Errors
-    /// `IO` if there can be no thread.
+    /// `IO` if the thread cannot be started.
     pub(super) fn read_ahead(mut self) -> Result<mpsc::Receiver<Result<Next>>> {
         let (sender, receiver) = mpsc::channel(LINES_AHEAD);
         in_background("lines", move || {
@@ -173,14 +180,15 @@ impl Lines {
                         Err(error) => Err(error),
                     },
                 };
-                // Whether anybody takes it is seen above.
+                // The loop condition detects a closed channel.
                 let _ = sender.blocking_send(next);
             }
         })?;
         Ok(receiver)
     }
 
-    /// Goes on at a beginning, if no more comes of what was read. Called when there is no line.
+    /// Restarts reading if the file was truncated or replaced, and returns whether it did. Called when no line is
+    /// available.
     fn begins_anew(&mut self) -> Result<bool> {
         let Some(followed) = &mut self.followed else { return Ok(false) };
         let Some(what) = followed.turn().map_err(|error| unreadable(&self.name, &error))? else { return Ok(false) };
@@ -189,7 +197,7 @@ impl Lines {
         Ok(true)
     }
 
-    /// Reads from the beginning of a file, with which a begun line goes on.
+    /// Resets the reader for the beginning of a file. A partial line that has not been appended continues there.
     fn begin(&mut self) {
         if let Some(followed) = &self.followed {
             self.reader = followed.reader();
@@ -201,7 +209,7 @@ impl Lines {
         self.cut = self.partial.len();
     }
 
-    /// The next line; none, if there is none yet.
+    /// Returns the next line, or `None` if none is available yet.
     ///
     /// # Errors
     /// `IO`.
@@ -221,7 +229,7 @@ impl Lines {
             if !self.is_raw {
                 line.truncate(text);
             }
-            // What was read before a cut is not there when the file is read again.
+            // Exclude bytes from before a truncation, because a later run will not find them in the file.
             if let Some(own @ [_, ..]) = line.get(std::mem::take(&mut self.cut)..text) {
                 self.position = self.position.behind(own, is_whole);
             }
@@ -231,13 +239,13 @@ impl Lines {
         }
     }
 
-    /// Reads to the end of a line, or as far as there is one, and passes over zeros before it. Nobody wrote them: the
-    /// file was cut short, and a program that does not append went on where it was.
+    /// Reads to the end of the line or of the available data, skipping leading zero bytes. Such bytes are the hole that
+    /// appears when a file is truncated and a writer without append mode continues at its old offset.
     fn read_line(&mut self) -> io::Result<()> {
         while self.partial.len() == self.cut {
             let read = self.reader.fill_buf()?;
             if read.is_empty() {
-                // Asked again, a terminal would wait for more.
+                // Do not read again after EOF, because a terminal would block for more input.
                 return Ok(());
             }
             let zeros = read.iter().take_while(|byte| **byte == 0).count();
@@ -253,7 +261,7 @@ impl Lines {
             };
             let end = memchr::memchr(b'\n', read);
             let length = end.map_or(read.len(), |end| end + 1);
-            // A file without any ends of lines must not fill the memory.
+            // Cap the line length, so that a file without line breaks cannot exhaust memory.
             let room = MAX_BLOCK_BYTES.saturating_sub(self.partial.len());
             self.partial.extend_from_slice(&read[..length.min(room)]);
             if end.is_some() && length > room {
@@ -267,10 +275,10 @@ impl Lines {
     }
 }
 
-/// All lines of a text file, without empty lines and without a byte order mark.
+/// Reads all non-empty lines of a text file, dropping any byte order mark.
 ///
 /// # Errors
-/// `NOT_FOUND` or `IO` if it cannot be read, `MALFORMED_RECORD` for a line that is no text.
+/// `NOT_FOUND` or `IO` if the file cannot be read; `MALFORMED_RECORD` if a line is not UTF-8.
 pub(crate) fn read_lines(file: &PathBuf) -> Result<Vec<String>> {
     let mut lines = Lines::of(Some(file), false)?;
     let mut texts = Vec::new();
@@ -289,8 +297,10 @@ pub(crate) fn read_lines(file: &PathBuf) -> Result<Vec<String>> {
     Ok(texts)
 }
 
-/// A file or standard input, with its name for people. A file is decompressed if its first bytes say that it is compressed;
-/// where lines may be any bytes, its name must say so too.
+/// Opens a file or standard input, and returns the reader and a display name.
+///
+/// A file is decompressed if it starts with the magic bytes of gzip or bzip2. Raw lines may contain any bytes, so in
+/// raw mode the file's extension must indicate compression as well.
 fn open_reader(file: Option<&PathBuf>, is_raw: bool) -> Result<(Box<dyn BufRead + Send>, String)> {
     let Some(path) = file.filter(|path| *path != Path::new(STANDARD_INPUT)) else {
         return Ok((Box::new(BufReader::with_capacity(1 << 16, io::stdin())), "standard input".to_owned()));
@@ -311,7 +321,7 @@ fn open_reader(file: Option<&PathBuf>, is_raw: bool) -> Result<(Box<dyn BufRead 
     Ok((reader, name))
 }
 
-/// Whether a file's name says that it is compressed.
+/// Returns whether the file's extension indicates compression.
 fn is_compressed(path: &Path) -> bool {
     let extension = path.extension().and_then(|extension| extension.to_str());
     extension.is_some_and(|extension| {
@@ -319,7 +329,7 @@ fn is_compressed(path: &Path) -> bool {
     })
 }
 
-/// Opens a file that a user has named.
+/// Opens a user-specified file.
 fn open_file(path: &Path) -> Result<File> {
     File::open(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Error::not_found(format!("the file {} does not exist", path.display())),

@@ -1,4 +1,4 @@
-//! `weir stream …`: records go in and out as lines of text.
+//! `weir stream …`: manages streams, and appends and reads their records as lines of text.
 
 pub(crate) mod append;
 mod follow;
@@ -93,7 +93,7 @@ fn list(global: &Global, streams: &BTreeMap<StreamName, Result<StreamInfo>>) -> 
     output::print(&output::table(&header, &[2, 3, 4], streams.iter().map(row)))
 }
 
-/// What is wrong with the first partition that has a fault, and how many others have one; empty, if all are well.
+/// Describes the first faulty partition and counts the other faulty ones. Returns an empty string if all are healthy.
 fn partition_faults(partitions: &[PartitionInfo]) -> String {
     let mut faults = partitions.iter().filter_map(|info| Some((info.partition, info.fault.as_ref()?)));
     let Some((partition, fault)) = faults.next() else { return String::new() };
@@ -136,7 +136,7 @@ fn print_stream(global: &Global, info: &StreamInfo) -> Result<()> {
     output::print(&format!("{text}\n\n{table}"))
 }
 
-/// Drops the pins of all of these holders, or of none if one of them has none.
+/// Removes the pins of all `holders`. Fails without removing any if one of the holders has no pin.
 async fn unpin(global: &Global, store: &StoreClient, stream: &StreamName, holders: &[String]) -> Result<()> {
     let pins = store.pins(stream).await?;
     if let Some(unknown) = holders.iter().find(|holder| !pins.iter().any(|pin| pin.holder.as_str() == **holder)) {
@@ -201,7 +201,7 @@ async fn truncate(global: &Global, store: &StoreClient, stream: &str, before: &[
     output::print(&text)
 }
 
-/// All committed records of a stream as of now, as lines, partition by partition.
+/// Reads all currently committed records of a stream as lines, partition by partition.
 ///
 /// # Errors
 /// `NOT_FOUND`; `CORRUPT` if the stream is damaged.

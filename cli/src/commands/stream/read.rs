@@ -1,4 +1,4 @@
-//! `weir stream read`: records as lines, Arrow rows as JSON.
+//! `weir stream read`: prints byte records as lines and Arrow rows as JSON.
 
 use std::borrow::Cow;
 
@@ -20,10 +20,10 @@ use crate::args::{Global, ReadArgs};
 use crate::connect;
 use crate::output;
 
-/// Prints what is there, or for ever what comes with `--follow`.
+/// Prints the existing records and, with `--follow`, keeps printing new ones.
 ///
 /// # Errors
-/// `NOT_FOUND` for the stream or partition; `CORRUPT` if the stream is damaged.
+/// `NOT_FOUND` if the stream or partition does not exist; `CORRUPT` if the stream is damaged.
 pub(crate) async fn read(global: &Global, store: &StoreClient, args: ReadArgs) -> Result<()> {
     let stream: StreamName = args.stream.parse()?;
     let info = store.describe_stream(&stream).await?;
@@ -43,7 +43,7 @@ pub(crate) async fn read(global: &Global, store: &StoreClient, args: ReadArgs) -
     let until =
         StreamCut(partitions.iter().map(|p| (p.partition, end(p).max(p.head.max(Offset(args.from))))).collect());
     let until = (!args.follow).then_some(until);
-    // Whoever follows a stream waits in any case.
+    // With `--follow`, wait indefinitely for an unavailable store.
     let give_up_after = (!args.follow).then_some(connect::PATIENCE);
     let options = ReaderOptions { until, isolation: args.isolation, give_up_after, ..ReaderOptions::default() };
     let mut reader = Reader::open(store, &stream, from, options);
@@ -62,7 +62,7 @@ pub(crate) async fn read(global: &Global, store: &StoreClient, args: ReadArgs) -
     Ok(())
 }
 
-/// A record with its place, as JSON.
+/// The JSON form of a record, including its partition and offset.
 #[derive(Serialize)]
 struct Placed<'a> {
     partition: PartitionId,
@@ -70,12 +70,13 @@ struct Placed<'a> {
     key: Option<Cow<'a, str>>,
     event_time_ms: Option<i64>,
     value: Value<'a>,
-    /// The bytes, where the value is only what can be shown of them.
+    /// The exact bytes, if they are not valid UTF-8 and `value` is therefore lossy.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
 }
 
-/// What is JSON already is not quoted once more, and stays as it was written, but for its line breaks: a record is a line.
+/// A record's value in JSON output. Valid JSON is embedded verbatim instead of being quoted, except that line breaks
+/// are replaced to keep each record on one line.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Value<'a> {
@@ -90,13 +91,13 @@ impl<'a> Value<'a> {
         if !json.get().contains(BREAKS) {
             return Self::Json(Cow::Borrowed(json));
         }
-        // They stand between tokens, where a blank does as well: strings have none.
+        // JSON has raw line breaks only between tokens, where a space is equivalent.
         let line = RawValue::from_string(json.get().replace(BREAKS, " "));
         line.map_or(Self::Text(text), |line| Self::Json(Cow::Owned(line)))
     }
 }
 
-/// A record per line: as it is, or in an object with its place and key.
+/// Formats one record per line, either verbatim or as a JSON object with its partition, offset and key.
 fn records(block: &ReadBlock, take: usize, as_json: bool, verbose: bool) -> Result<Vec<u8>> {
     let mut out = Vec::new();
     for (record, offset) in block.records()?.take(take).zip(block.first.0..) {
@@ -121,21 +122,21 @@ fn records(block: &ReadBlock, take: usize, as_json: bool, verbose: bool) -> Resu
     Ok(out)
 }
 
-/// An Arrow row per line, as JSON.
+/// Formats one Arrow row per line, as JSON.
 fn rows(block: &ReadBlock, schema: &SchemaRef, take: usize, as_json: bool, verbose: bool) -> Result<Vec<u8>> {
     let batch = block.to_batch(schema, None)?;
     let batch = batch.slice(0, batch.num_rows().min(take));
     let failed = |error: arrow::error::ArrowError| {
         Error::internal("rows could not be written as JSON").with_detail(error.to_string())
     };
-    // The writer would put its complaint in the value's place.
+    // Check dates and times first, because the writer would print its error message as the value.
     batch.columns().iter().try_for_each(|column| weir_functions::calendar::check(column.as_ref())).map_err(
         |error| {
             Error::new(Code::MalformedRecord, "a row has a date or time value that is out of range")
                 .with_detail(error.to_string())
         },
     )?;
-    // Left out, a null would be lost where it says something: an entry of a map.
+    // Write nulls explicitly, or map entries with a null value would be lost.
     let mut writer = WriterBuilder::new().with_explicit_nulls(true).build::<_, LineDelimited>(Vec::new());
     writer.write(&batch).and_then(|()| writer.finish()).map_err(failed)?;
     let mut out = Vec::new();
@@ -152,7 +153,7 @@ fn rows(block: &ReadBlock, schema: &SchemaRef, take: usize, as_json: bool, verbo
     Ok(out)
 }
 
-/// The bytes as they are.
+/// Writes `value` verbatim as one line, prefixed with its partition and offset if `verbose` is set.
 fn line(out: &mut Vec<u8>, block: &ReadBlock, offset: u64, value: &[u8], verbose: bool) {
     if verbose {
         out.extend(format!("{}\t{offset}\t", block.partition).into_bytes());

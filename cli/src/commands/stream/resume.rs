@@ -1,5 +1,5 @@
-//! `weir stream append --producer NAME`: each line of a file is appended once, however often the command is killed and
-//! run again. With `--follow` it goes on with what is written to the file later, also when the file is rotated.
+//! `weir stream append --producer NAME`: appends each line of a file exactly once, no matter how often the command is
+//! killed and rerun. With `--follow`, it also appends lines that are written later, including across file rotations.
 
 use std::time::Duration;
 
@@ -21,15 +21,15 @@ use crate::args::{AppendArgs, Global};
 use crate::connect;
 use crate::output::{self, Progress, count};
 
-/// Lines, and bytes of them, that become visible together; no more than about that is kept in memory.
+/// The number of pending lines or bytes that triggers a commit. These also roughly bound memory use.
 const COMMIT_LINES: usize = 10_000;
 const COMMIT_BYTES: usize = 16 << 20;
-/// Lines wait no longer than this for more of them to become visible together.
+/// The maximum time that a commit waits for more lines.
 const COMMIT_AFTER: Duration = Duration::from_millis(200);
-/// How long it may take to commit what was read when the command is told to end. Readers would wait for it otherwise.
+/// The time allowed for committing pending lines at shutdown. A transaction left open would block readers.
 const END_WITHIN: Duration = Duration::from_secs(3);
 
-/// Appends what is missing, and says how much that was.
+/// Appends the lines that the stream does not have yet, and prints their count.
 pub(super) async fn append(global: &Global, args: &AppendArgs, name: &str) -> Result<()> {
     let (stream, name): (StreamName, ProducerId) = (args.stream.parse()?, ProducerId::new(name)?);
     let end = Shutdown::new();
@@ -41,7 +41,7 @@ pub(super) async fn append(global: &Global, args: &AppendArgs, name: &str) -> Re
         };
     }
     let target = Target { args, store: connect::store(global).await?, stream, name, end };
-    // First: no stream is made for a file that is not there.
+    // Open the input first, so that no stream is created if the file is missing.
     let lines = Lines::open(args)?;
     let producer = target.open().await?;
     let mut feed = target.feed(lines, producer.position())?;
@@ -62,11 +62,11 @@ pub(super) async fn append(global: &Global, args: &AppendArgs, name: &str) -> Re
     ))
 }
 
-/// Whoever follows a file is there for longer than a disk is full, or a store away.
+/// Follows a file and appends its lines, retrying indefinitely while the store is unavailable or its disk is full.
 async fn follow(mut target: Target<'_>) -> Result<()> {
-    // First, as above; what takes its name is noticed from now on.
+    // Open the input first, so that a missing file fails early and rotations are detected from now on.
     let mut lines = Lines::open(target.args)?;
-    // Another store that answers at the address later knows nothing of what this one has.
+    // Bind to this store's identity, because another store at the same address would not have its data.
     let own = patiently(|| target.store.identity()).await?;
     target.store = target.store.only(own.as_ref())?;
     let mut backoff = Backoff::default();
@@ -84,13 +84,13 @@ async fn follow(mut target: Target<'_>) -> Result<()> {
                 break;
             }
         }
-        // Somebody else has appended under this name meanwhile: the file says what is missing.
+        // Another process has appended under this producer name. Reread the file to find the missing lines.
         lines = Lines::open(target.args)?;
     }
 }
 
-/// Requests the end when the process is asked for it, and returns when that has taken too long: a store that is away, for
-/// one, gives up by itself what was not committed.
+/// Requests shutdown on SIGTERM or SIGINT, and returns when the grace period has expired. The store itself aborts
+/// anything that could not be committed in time, for example because the store was unreachable.
 async fn end_on_signal(end: &Shutdown) -> Result<()> {
     let refused = |error: std::io::Error| Error::io("could not install the signal handlers", &error);
     let mut terminate = signal(SignalKind::terminate()).map_err(refused)?;
@@ -114,7 +114,7 @@ async fn patiently<T, F: Future<Output = Result<T>>>(mut attempt: impl FnMut() -
     }
 }
 
-/// Waits until it is time for another try, if one is worth it.
+/// Waits for the backoff delay if `error` is transient, and returns the error otherwise.
 async fn wait_after(error: Error, backoff: &mut Backoff) -> Result<()> {
     if !error.code.is_retryable() && error.code != Code::ResourceExhausted {
         return Err(error);
@@ -127,18 +127,18 @@ async fn wait_after(error: Error, backoff: &mut Backoff) -> Result<()> {
     Ok(())
 }
 
-/// Where lines go, and under which name.
+/// The destination stream and the producer name.
 struct Target<'a> {
     args: &'a AppendArgs,
     store: StoreClient,
     stream: StreamName,
     name: ProducerId,
-    /// No more is read once this is requested; what was read is committed.
+    /// The shutdown signal, which stops reading and commits the lines already read.
     end: Shutdown,
 }
 
 impl Target<'_> {
-    /// Takes over from the last producer of this name.
+    /// Opens the producer, taking over from the previous producer with the same name.
     async fn open(&self) -> Result<ResumableProducer> {
         if let Some(partitions) = self.args.create {
             create_stream(&self.store, &self.stream, partitions).await?;
@@ -146,10 +146,10 @@ impl Target<'_> {
         ResumableProducer::open(&self.store, &self.stream, self.name.clone()).await
     }
 
-    /// As [`Target::open`], after a failure, if that may pass.
+    /// Reopens the producer with [`Target::open`] after `error`, if the error is recoverable.
     async fn reopen(&self, error: Error, backoff: &mut Backoff) -> Result<ResumableProducer> {
         if error.code == Code::NotFound && self.args.create.is_some() {
-            // The stream went with its store, which was replaced.
+            // The store was replaced, and the stream was lost with it.
             report::say(&format!("{error}; creating it again\n"));
         } else {
             wait_after(error, backoff).await?;
@@ -157,7 +157,7 @@ impl Target<'_> {
         patiently(|| self.open()).await
     }
 
-    /// The lines after those that were appended, up to `position`.
+    /// Creates a feed of the lines after the committed `position`.
     fn feed(&self, mut lines: Lines, position: u64) -> Result<Feed<'_>> {
         let appended = Position::from(position);
         let begin = lines.resume(appended)?;
@@ -181,25 +181,27 @@ impl Target<'_> {
     }
 }
 
-/// Lines on their way from a file into a stream.
+/// The lines in flight from a file to a stream.
 struct Feed<'a> {
     lines: mpsc::Receiver<Result<Next>>,
     check: LineCheck<'a>,
-    /// How far the file is committed.
+    /// The committed position in the file.
     committed: Position,
-    /// The lines after that. They are kept until they are committed as well, as their file may be gone by then.
+    /// The lines read after `committed`. They are kept until they are committed, because their file may be gone before
+    /// a retry.
     pending: Vec<Pending>,
     pending_bytes: usize,
-    /// What comes after them, before anything more is read: the place in the file from which it goes on, or an error.
+    /// A new file position to commit, or an error to return, after the pending lines are committed and before reading
+    /// continues.
     after: Option<Result<Position>>,
-    /// How many records were committed, of all files.
+    /// The number of committed records across all files.
     appended: u64,
 }
 
 struct Pending {
-    /// None, if the line is left out.
+    /// `None` if the line is skipped.
     record: Option<Record>,
-    /// Where the line ends.
+    /// The position after the line.
     end: Position,
 }
 
@@ -209,7 +211,7 @@ impl<'a> Feed<'a> {
         Self { lines, check, committed, pending: Vec::new(), pending_bytes: 0, after: None, appended: 0 }
     }
 
-    /// Appends lines until there are no more. If that fails, another producer can go on.
+    /// Appends lines until the input ends. After an error, it can be called again with a new producer.
     async fn append(&mut self, target: &Target<'_>, mut producer: ResumableProducer) -> Result<()> {
         let mut sent = 0;
         let mut commit_at = Instant::now();
@@ -222,7 +224,8 @@ impl<'a> Feed<'a> {
                 };
                 match producer.send(key.as_deref().map(str::as_bytes), line, None).await {
                     Ok(()) => sent += 1,
-                    // It is too long for any producer. Nothing was read after it, and what comes before is shown.
+                    // The line is too long for any producer. It is the last line read, and the lines before it are
+                    // still committed.
                     Err(error) if error.code == Code::InvalidArgument => {
                         let what = format!("line {} cannot be appended", end.lines);
                         match self.check.leave_out(Error::invalid(what).with_detail(error.to_string())) {
@@ -249,14 +252,15 @@ impl<'a> Feed<'a> {
                 },
                 Some(Ok(Next::Anew)) => self.after = Some(Ok(Position::default())),
                 Some(Err(error)) => self.after = Some(Err(error)),
-                // What came before the end is shown in any case; left undecided, it would keep readers waiting.
+                // Always commit pending lines, even before an error or shutdown, because an undecided transaction
+                // blocks readers.
                 None if !self.pending.is_empty() => {
                     self.commit(&mut producer, self.read()).await?;
                     sent = 0;
                     progress.show(&format!("{} records appended to {}", count(self.appended), target.stream));
                 }
                 None => match self.after.clone() {
-                    // Whoever goes on later finds the file as it is now.
+                    // Commit the new position, so that it matches the file that a later run will find.
                     Some(Ok(position)) => self.commit(&mut producer, position).await?,
                     Some(Err(error)) => return Err(error),
                     None => return Ok(()),
@@ -265,7 +269,7 @@ impl<'a> Feed<'a> {
         }
     }
 
-    /// What comes next; none, if that has to wait for a commit, or if there is nothing more.
+    /// Returns the next item, or `None` if a commit is due or the input has ended.
     async fn next(&mut self, end: &Shutdown, commit_at: Instant) -> Option<Result<Next>> {
         if self.after.is_some() || self.pending.len() >= COMMIT_LINES || self.pending_bytes >= COMMIT_BYTES {
             return None;
@@ -281,7 +285,7 @@ impl<'a> Feed<'a> {
         }
     }
 
-    /// How far the file was read.
+    /// Returns the position after the last line read.
     fn read(&self) -> Position {
         self.pending.last().map_or(self.committed, |last| last.end)
     }
@@ -292,9 +296,11 @@ impl<'a> Feed<'a> {
         Ok(())
     }
 
-    /// Whether this can go on after `position`, up to which all is committed: it is where it was, or where the last
-    /// commit was to get, whether that was answered or not. A store that knows of none has replaced a lost one: it gets
-    /// what that one did not have.
+    /// Reconciles the feed with the store's committed `position`, and returns whether the feed can resume from it.
+    ///
+    /// It can if `position` is unchanged, or is the target of the last commit, even an unacknowledged one. It also can
+    /// if the store has no position: such a store has replaced a lost one, and receives the lines that were not
+    /// committed there.
     fn goes_on_at(&mut self, position: Position) -> bool {
         if self.pending.is_empty() && self.after == Some(Ok(position)) {
             (self.committed, self.after) = (position, None);

@@ -1,4 +1,4 @@
-//! `weir stream transactions …`: what is not decided yet, and ending it by hand.
+//! `weir stream transactions …`: lists undecided transactions and aborts them manually.
 
 use serde_json::json;
 use weir_store_client::StoreClient;
@@ -13,8 +13,8 @@ use crate::{output, time};
 /// Runs a `stream transactions` command.
 ///
 /// # Errors
-/// `NOT_FOUND` for a stream or a transaction; `FAILED_PRECONDITION` for a committed one, and for a prepared one without
-/// `--force`.
+/// `NOT_FOUND` if the stream or a transaction does not exist; `FAILED_PRECONDITION` when aborting a committed
+/// transaction, or a prepared one without `--force`.
 pub(crate) async fn run(global: &Global, store: &StoreClient, command: TransactionCommand) -> Result<()> {
     match command {
         TransactionCommand::List { stream } => list(global, &store.transactions(&stream.parse()?).await?),

@@ -1,4 +1,4 @@
-//! Tokens that count, and all the ways in which one does not.
+//! Tests of JWT validation: the accepted tokens and each reason for rejection.
 
 use serde_json::json;
 use weir_testkit::issuer::Signer;

@@ -1,4 +1,4 @@
-//! The paths that the options of a table name, held against its roots.
+//! Checks that the paths in a table's options are under its permitted roots.
 
 use std::path::Path;
 
@@ -6,10 +6,10 @@ pub use weir_durable::bounds::Bounds;
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
 
-/// What the keys of options end in that name a file.
+/// The key suffixes of options whose value is a path.
 const PATH_KEYS: [&str; 3] = ["path", ".location", "schema-file"];
 
-/// The files and directories that a table's options name.
+/// Returns the files and directories that a table's options refer to.
 pub fn paths(table: &ConnectorSpec) -> impl Iterator<Item = &Path> {
     table.options.iter().filter_map(|(key, value)| {
         let is_url = key.ends_with("url") && value.trim_start().starts_with("file:");
@@ -18,10 +18,10 @@ pub fn paths(table: &ConnectorSpec) -> impl Iterator<Item = &Path> {
     })
 }
 
-/// Holds all that a table names against its roots.
+/// Checks that all paths of a table are under its permitted roots.
 ///
 /// # Errors
-/// As [`Bounds::resolve`].
+/// See [`Bounds::resolve`].
 pub fn check(table: &ConnectorSpec) -> Result<()> {
     let bounds = Bounds::of(table);
     paths(table).try_for_each(|path| bounds.check(path))

@@ -1,15 +1,17 @@
-//! What the JobManager does for connectors that have something outside of Weir: it finds the splits of their tables, holds what
-//! snapshots go on from, and carries out what was decided about output.
+//! The JobManager side of connectors to external systems. It discovers splits, retains the data that snapshots resume
+//! from, and commits or aborts output.
 //!
-//! A connector whose splits follow from its options, and whose output is seen as it is written, has no part in this and is not in the
-//! list. Nothing here decides: when and in what order these calls come is the coordinator's business. Any of them may come again, after
-//! a failure or from the next leader, and must find the same end.
+//! A connector needs no entry here if its splits follow from its options and its output is visible as soon as it is
+//! written.
+//!
+//! This crate makes no decisions: the coordinator determines when and in which order it is called. Every call must be
+//! idempotent, because it may be repeated after a failure or by the next leader.
 
 pub mod bounds;
 mod handle;
 pub mod secrets;
 
-// Links into the connectors' folders, which `cargo package` follows.
+// These modules are symlinks into the connectors' directories, which `cargo package` follows.
 pub mod filesystem;
 mod kafka;
 pub mod stream_store;
@@ -35,7 +37,7 @@ use weir_types::{Code, Error, Result};
 
 pub use self::handle::Handle;
 
-/// The connectors that have something outside of Weir.
+/// The connectors that work with an external system.
 const CONNECTORS: &[(ConnectorKind, &dyn Control)] = &[
     (kinds::filesystem::KIND, &filesystem::Files),
     (kinds::kafka::KIND, &kafka::Kafka),
@@ -46,36 +48,40 @@ const CONNECTORS: &[(ConnectorKind, &dyn Control)] = &[
 /// How long planning waits for the sizes of tables.
 const SIZES_WITHIN: Duration = Duration::from_secs(2);
 
-/// A table that grows says nothing of its size before it has so many rows: its job is often there before they are.
+/// The minimum row count at which an unbounded table's size is used as an estimate. Jobs often start before their data
+/// arrives.
 const TELLING_ROWS: u64 = 1000;
 
-/// What the JobManager does for a connector. It is asked about its own tables only; `store` is the cluster's stream store.
+/// The JobManager-side operations of a connector. Methods are called only for the connector's own tables, and `store`
+/// is the cluster's stream store.
 #[async_trait]
 pub trait Control: Send + Sync {
-    /// The splits of a table, where a new job begins to read them. This is asked again when a job is restored: what has come since is
-    /// then read as well.
+    /// Returns a table's splits at the start positions of a new job. Also called on restore, so that splits added since
+    /// the snapshot are read too.
     async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         let kind = source.spec.connector.kind;
         Err(Error::new(Code::Unsupported, format!("connector {kind} is not a source")))
     }
 
-    /// About how many rows a table has now; none: nobody can say.
+    /// Estimates a table's current row count. Returns `None` if it is unknown.
     async fn rows(&self, _store: &StoreClient, _table: &ConnectorSpec) -> Option<u64> {
         None
     }
 
-    /// How often the leader looks for splits that have come to a table while a job reads it; none: never. Such a table has no end.
+    /// Returns the interval at which the leader discovers new splits for a running job, or `None` if discovery is off.
+    /// A table with discovery is unbounded.
     fn discovery_interval(&self, _table: &ConnectorSpec) -> Option<Duration> {
         None
     }
 
-    /// The splits that a table has now, which a job reads already: new ones at their beginnings, whatever the table says of where a
-    /// job begins. Those that the job knows may be left out. Of tables with a [`Control::discovery_interval`] only.
+    /// Returns the current splits of a table that a job is reading. New splits start at their beginning, regardless of
+    /// the table's startup mode. Known splits may be omitted. Called only for tables with a
+    /// [`Control::discovery_interval`].
     async fn look_again(&self, _store: &StoreClient, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
         Err(Error::internal(format!("connector {} has no new splits", source.table.kind)))
     }
 
-    /// What the tables hold at the moment, by source and split, as far as that can be said.
+    /// Returns the range of data that is currently available, by source and split, where it is known.
     async fn extents(
         &self,
         _store: &StoreClient,
@@ -84,9 +90,10 @@ pub trait Control: Send + Sync {
         Ok(BTreeMap::new())
     }
 
-    /// What is no longer there of what would have to be read from these positions on; none: it is all there, or nobody can say.
+    /// Checks whether data needed to resume from `positions` has been removed.
     ///
-    /// The error in `Ok` is `OFFSET_TRUNCATED`, with what is missing as its detail.
+    /// Returns `Some` with an `OFFSET_TRUNCATED` error whose detail lists the missing data, or `None` if no data is
+    /// known to be missing.
     async fn lost(
         &self,
         _store: &StoreClient,
@@ -96,7 +103,7 @@ pub trait Control: Send + Sync {
         Ok(None)
     }
 
-    /// Which tables, of those that are to be read on from these positions, were deleted, in words; none: they are all there.
+    /// Describes the deleted tables among those needed to resume from `positions`. Returns `None` if all of them exist.
     async fn deleted(
         &self,
         _store: &StoreClient,
@@ -106,14 +113,14 @@ pub trait Control: Send + Sync {
         Ok(None)
     }
 
-    /// An attempt begins: these subtasks read these splits. With `pin_start`, where it starts is held until the job has a snapshot of its
-    /// own; subtasks in `retained` run on from where they are.
+    /// Called when an attempt starts, with the assignment of splits to subtasks. With `pin_start`, the start positions
+    /// are pinned until the job has its own snapshot. Subtasks in `retained` continue from their current positions.
     async fn assign(&self, _store: &StoreClient, _sources: &JobSources<'_>, _to: &Assignment<'_>) -> Result<()> {
         Ok(())
     }
 
-    /// A snapshot begins: from now on, whatever it may have to be read again from stays there. A refusal ends it before any barrier is sent.
-    /// Those in `superseded` go when it is complete.
+    /// Called when a snapshot starts, to retain all data that a restore from it may need. An error aborts the snapshot
+    /// before any barrier is sent. The `superseded` snapshots are dropped when this one completes.
     async fn begin_snapshot(
         &self,
         _store: &StoreClient,
@@ -125,7 +132,7 @@ pub trait Control: Send + Sync {
         Ok(())
     }
 
-    /// All subtasks have written their parts of a snapshot: these are its positions.
+    /// Called with a snapshot's source positions once all subtasks have written their parts.
     async fn acknowledge(
         &self,
         _store: &StoreClient,
@@ -137,15 +144,15 @@ pub trait Control: Send + Sync {
         Ok(())
     }
 
-    /// A snapshot is complete: what lies before its positions is no longer needed for it.
+    /// Called when a snapshot completes. The snapshot no longer needs the data before its positions.
     async fn keep(&self, _store: &StoreClient, _sources: &JobSources<'_>, _entry: &SnapshotEntry) -> Result<()> {
         Ok(())
     }
 
-    /// A snapshot has failed: nothing is held for it any more.
+    /// Releases the data retained for a failed snapshot.
     async fn give_up(&self, _store: &StoreClient, _sources: &JobSources<'_>, _snapshot: &SnapshotId) {}
 
-    /// A snapshot was refused before it began. Only for whoever shows that to people.
+    /// Records that a snapshot was rejected before it started. This is for display only.
     async fn note_refusal(
         &self,
         _store: &StoreClient,
@@ -155,7 +162,7 @@ pub trait Control: Send + Sync {
     ) {
     }
 
-    /// A snapshot is about to be deleted: nothing is held for it any more.
+    /// Releases the data retained for a snapshot that is about to be deleted.
     async fn forget(&self, _store: &StoreClient, _sources: &JobSources<'_>, _snapshot: &SnapshotId) -> Result<()> {
         Ok(())
     }
@@ -163,11 +170,11 @@ pub trait Control: Send + Sync {
     /// Records outside of Weir that a job has read all of its input, after its output is committed. It may be called repeatedly.
     async fn finish(&self, _sources: &JobSources<'_>) {}
 
-    /// A job has ended: what it held by itself goes.
+    /// Releases the resources that the job itself holds, after it has ended.
     async fn end(&self, _store: &StoreClient, _sources: &JobSources<'_>) {}
 
-    /// Looks for snapshots that cannot be gone on from any more, because somebody has taken away by force what is to be read. This is
-    /// called every few seconds, so that it should ask little.
+    /// Finds snapshots that can no longer be restored because their source data was forcibly removed. This is called
+    /// every few seconds, so it must be cheap.
     async fn look_for_losses(
         &self,
         _store: &StoreClient,
@@ -177,19 +184,19 @@ pub trait Control: Send + Sync {
         Ok(())
     }
 
-    /// Before an attempt writes to a sink: leaves there what its subtasks know the place by, if a wrong one could look like the right
-    /// one.
+    /// Writes a marker by which subtasks verify a sink's destination, if a wrong destination could be mistaken for it.
+    /// Called before an attempt writes to the sink.
     async fn mark(&self, _job: &JobRecord, _sink: &CommittedSink) -> Result<()> {
         Ok(())
     }
 
-    /// Commits and aborts the transactions of a sink as `settlement` specifies. `transactions` are those that it commits and that
-    /// are not confirmed yet; success confirms each of them. This is called only for tables for which
-    /// [`Connector::output`](weir_types::connector::Connector::output) returns a place.
+    /// Commits and aborts the transactions of a sink as `settlement` specifies. `transactions` lists the commits that
+    /// are not confirmed yet, and success confirms all of them. Called only for tables for which
+    /// [`Connector::output`](weir_types::connector::Connector::output) returns a destination.
     ///
     /// # Errors
-    /// `OUTPUT_LOST` if the settlement was carried out except for transactions that no longer exist. The detail names them. The
-    /// call is repeated after any other error.
+    /// `OUTPUT_LOST` if the settlement succeeded except for transactions that no longer exist, which the detail lists.
+    /// The call is retried after any other error.
     async fn resolve_output(
         &self,
         _store: &StoreClient,
@@ -232,7 +239,8 @@ pub trait Control: Send + Sync {
         Vec::new()
     }
 
-    /// A job has ended and its output is settled for good: nothing but that stays behind. If it is abandoned, no other job goes on from it.
+    /// Removes everything but the committed output, after a job has ended and its output is finally resolved. If the
+    /// job is abandoned, no other job will resume from it.
     async fn close(&self, _job: &JobRecord, _sink: &CommittedSink, _is_abandoned: bool) {}
 }
 
@@ -245,25 +253,25 @@ pub struct NewSource<'a> {
     pub operator: &'a Operator,
     /// The scan.
     pub spec: &'a SourceSpec,
-    /// What may be taken over from jobs that have ended.
+    /// The policy for reusing names that ended jobs still hold.
     pub names: Names<'a>,
-    /// A snapshot says where it goes on, in the splits that there were.
+    /// Whether the job is restored, in which case the snapshot supplies the positions of its splits.
     pub is_restored: bool,
     /// The source's positions in that snapshot, or `None` if the snapshot does not have the source.
     pub restored_splits: Option<&'a [SplitPosition]>,
 }
 
-/// What may be done with names, as those of reader groups, that jobs which have ended still hold.
+/// The policy for names, such as reader group names, that are still held by the given ended jobs.
 #[derive(Clone, Copy, Debug)]
 pub enum Names<'a> {
-    /// They are free: what bears them is deleted.
+    /// Take over the names, deleting the objects that have them.
     TakeOver(&'a BTreeSet<JobId>),
-    /// They would be free; nothing is changed.
+    /// Treat the names as free, but change nothing (a dry run).
     LookOver(&'a BTreeSet<JobId>),
 }
 
 impl Names<'_> {
-    /// Whether a job's names are free.
+    /// Returns whether the names held by `job` may be reused.
     pub fn are_free_of(self, job: &JobId) -> bool {
         match self {
             Names::TakeOver(ended) | Names::LookOver(ended) => ended.contains(job),
@@ -271,12 +279,12 @@ impl Names<'_> {
     }
 }
 
-/// What a source will read.
+/// The result of a source's split discovery.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DiscoveredSplits {
     /// All splits, at the positions where a new job begins.
     pub splits: Vec<SplitPosition>,
-    /// The reader group of the stream store that keeps the job's place.
+    /// The stream store reader group that tracks the job's positions.
     pub group: Option<ReaderGroup>,
     /// Warnings for the user who submits the job.
     pub warnings: Vec<String>,
@@ -297,36 +305,36 @@ pub struct Reads<'a> {
     pub table: &'a ConnectorSpec,
 }
 
-/// A job, with its sources that read tables of one connector.
+/// A job and those of its sources that use one connector.
 #[derive(Clone, Debug)]
 pub struct JobSources<'a> {
     /// The job.
     pub job: &'a JobRecord,
-    /// These of its sources.
+    /// The sources that use the connector.
     pub reads: Vec<Reads<'a>>,
 }
 
-/// Who reads what in an attempt.
+/// The assignment of splits to subtasks in an attempt.
 #[derive(Clone, Copy, Debug)]
 pub struct Assignment<'a> {
     /// The attempt.
     pub attempt: Attempt,
-    /// Splits and their readers, those of other connectors too.
+    /// The splits and their readers, including those of other connectors.
     pub splits: &'a [SplitAssignment],
-    /// The attempt does not start from a snapshot of the job itself.
+    /// Whether to pin the start positions, because the attempt does not start from one of the job's own snapshots.
     pub pin_start: bool,
-    /// Subtasks that run on.
+    /// The subtasks that keep running from the previous attempt.
     pub retained: &'a BTreeSet<SubtaskKey>,
 }
 
-/// The catalogue of snapshots as it is at the moment.
+/// Read access to the current snapshot catalogue.
 pub trait Catalogue: Send + Sync {
-    /// Shows it to `look`, which must be quick: nothing is committed meanwhile.
+    /// Calls `look` with the current state. The callback must be quick, because it blocks commits.
     fn show(&self, look: &mut dyn FnMut(&State));
 }
 
 impl dyn Catalogue + '_ {
-    /// What `read` makes of it.
+    /// Applies `read` to the current state and returns its result.
     pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> Option<R> {
         let mut read = Some(read);
         let mut found = None;
@@ -335,29 +343,29 @@ impl dyn Catalogue + '_ {
     }
 }
 
-/// A snapshot that cannot be gone on from any more.
+/// A snapshot that can no longer be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// Its job.
+    /// The snapshot's job.
     pub job: JobId,
     /// The snapshot.
     pub snapshot: SnapshotId,
-    /// What has gone, and by what.
+    /// A description of the lost data and the cause.
     pub reason: String,
 }
 
-/// What does it for a connector; none: there is nothing to be done.
+/// Returns a connector's `Control` implementation, or `None` if it needs none.
 pub fn of(kind: ConnectorKind) -> Option<&'static dyn Control> {
     CONNECTORS.iter().find(|(known, _)| *known == kind).map(|(_, control)| *control)
 }
 
-/// All there are.
+/// Returns all `Control` implementations.
 pub fn all() -> impl Iterator<Item = &'static dyn Control> {
     CONNECTORS.iter().map(|(_, control)| *control)
 }
 
-/// About how many rows tables have, of those that say so soon and lie within the bounds. Whatever is wrong with one is found where it is
-/// to be read.
+/// Estimates the row counts of the tables that are within `bounds` and respond in time. Errors are ignored, because
+/// they surface when a table is read.
 pub async fn sizes(store: &StoreClient, tables: &[(&String, &ConnectorSpec)], bounds: &bounds::Bounds) -> TableRows {
     let mut sizes = TableRows::new();
     let measured = async {
@@ -372,12 +380,12 @@ pub async fn sizes(store: &StoreClient, tables: &[(&String, &ConnectorSpec)], bo
     sizes
 }
 
-/// How often new splits of a table are looked for while a job reads it; none: never.
+/// Returns a table's split discovery interval, or `None` if discovery is off.
 pub fn discovery_interval(table: &ConnectorSpec) -> Option<Duration> {
     of(table.kind).and_then(|control| control.discovery_interval(table))
 }
 
-/// The sources of a job by the connector that they read tables of; those that have nothing outside of Weir are left out.
+/// Groups a job's sources by connector, omitting connectors without a `Control` implementation.
 pub fn sources<'a>(graph: &'a JobGraph, records: &'a [SourceRecord]) -> Vec<(&'static dyn Control, Vec<Reads<'a>>)> {
     let reads = reads(graph, records);
     let of = |(kind, control): &(ConnectorKind, &'static dyn Control)| {
@@ -397,10 +405,10 @@ fn reads<'a>(graph: &'a JobGraph, records: &'a [SourceRecord]) -> Vec<Reads<'a>>
     records.iter().filter_map(|source| Some(Reads { source, table: table(source)? })).collect()
 }
 
-/// A table that keeps a job from ever finishing by itself.
+/// Returns the name of an unbounded source table of the job, if there is one.
 fn endless_table(job: &JobRecord) -> Option<&str> {
     let is_endless = |Reads { source, table }: &Reads<'_>| {
-        // A file ends without anybody knowing where.
+        // A file split is bounded even though its end is unknown.
         let has_open_split =
             table.kind != kinds::filesystem::KIND && source.splits.iter().any(|split| split.end.is_none());
         has_open_split || discovery_interval(table).is_some()
@@ -408,7 +416,7 @@ fn endless_table(job: &JobRecord) -> Option<&str> {
     reads(&job.graph, &job.sources).into_iter().find(is_endless).map(|reads| reads.source.table.as_str())
 }
 
-/// The number of lost transactions that an error names.
+/// The maximum number of lost transactions listed in an error.
 const LOST_SHOWN: usize = 8;
 
 /// Returns `OUTPUT_LOST` if `lost`, which describes one transaction in each entry, is not empty.
@@ -425,7 +433,8 @@ fn check_lost(sink: &CommittedSink, mut lost: Vec<String>) -> Result<()> {
     Err(Error::new(Code::OutputLost, message).with_detail(lost.join("; ")))
 }
 
-/// The warning for a restored sink whose topic or stream is not the one that has the snapshot's transactions.
+/// Returns the warning for a restored sink whose topic or stream differs from the one that has the snapshot's
+/// transactions.
 fn replaced_destination_warning(sink: &CommittedSink) -> String {
     format!(
         "{} is not the one to which the snapshot's transactions were written, so they are not committed now. Their rows are missing \
@@ -434,7 +443,7 @@ fn replaced_destination_warning(sink: &CommittedSink) -> String {
     )
 }
 
-/// Runs file work on a thread of its own.
+/// Runs file I/O on the blocking thread pool.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work)
         .await

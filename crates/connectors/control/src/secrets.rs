@@ -1,6 +1,8 @@
-//! Secrets that a table names and does not hold: `'secret:NAME'` is one of the job's namespace, `'secret:env:NAME'` and
-//! `'secret:file:PATH'` are any variable and file. Each process that needs one reads it where it runs, when it needs it; nothing keeps or
-//! passes it on.
+//! Resolves references to secrets in table options.
+//!
+//! `'secret:NAME'` refers to a secret of the job's namespace. `'secret:env:NAME'` and `'secret:file:PATH'` refer to an
+//! arbitrary environment variable or file. Each process reads a secret locally when it needs it, and never stores or
+//! forwards the value.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -10,14 +12,14 @@ use weir_types::graph::ConnectorSpec;
 use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
 
-/// The options that say whose secrets a table's are, and where their files lie. No script can give them.
+/// Internal options that hold the namespace and the directory of a table's secrets. Scripts cannot set them.
 pub(crate) const NAMESPACE: &str = "$namespace";
 pub(crate) const DIRECTORY: &str = "$secrets";
 
-/// The table with its secrets in place of their names. Not to be shown, stored or sent.
+/// Returns a copy of the table with its secret references resolved. The result must not be displayed, stored or sent.
 ///
 /// # Errors
-/// `FAILED_PRECONDITION` if one is not there, `INVALID_ARGUMENT` for another kind of place.
+/// `FAILED_PRECONDITION` if a secret is missing; `INVALID_ARGUMENT` if a reference is malformed.
 pub fn resolved(table: &ConnectorSpec) -> Result<ConnectorSpec> {
     let mut resolved = table.clone();
     for (key, place) in named(table) {
@@ -26,7 +28,8 @@ pub fn resolved(table: &ConnectorSpec) -> Result<ConnectorSpec> {
     Ok(resolved)
 }
 
-/// Tells a table that names secrets which namespace they are of, and below which directory each namespace has its files.
+/// Sets the namespace and secrets directory of a table that refers to namespace secrets. `directory` has one
+/// subdirectory per namespace.
 pub fn place(table: &mut ConnectorSpec, namespace: &str, directory: Option<&str>) {
     if named(table).any(|(_, place)| !place.contains(':')) {
         table.options.insert(NAMESPACE.to_owned(), namespace.to_owned());
@@ -34,12 +37,12 @@ pub fn place(table: &mut ConnectorSpec, namespace: &str, directory: Option<&str>
     }
 }
 
-/// An option that names a variable or a file of its own choice.
+/// Returns the key of an option that refers to an arbitrary environment variable or file, if there is one.
 pub fn anywhere(table: &ConnectorSpec) -> Option<&str> {
     named(table).find(|(_, place)| place.contains(':')).map(|(key, _)| key)
 }
 
-/// The options that name their secrets, and how.
+/// Returns the key and reference of each option that refers to a secret.
 fn named(table: &ConnectorSpec) -> impl Iterator<Item = (&str, &str)> {
     let is_secret = |key: &str| table.kind.descriptor().option(key).is_some_and(|option| option.secret);
     let named = table.options.iter().filter_map(|(key, value)| Some((key.as_str(), value.strip_prefix(SECRET)?)));
@@ -75,13 +78,14 @@ fn read(table: &ConnectorSpec, key: &str, place: &str) -> Result<String> {
     }
 }
 
-/// Whether a name leads into no other namespace, as a file or as a part of a variable.
+/// Returns whether `name` is a valid secret name, which cannot escape its namespace as a file name or as part of a
+/// variable name.
 fn is_name(name: &str) -> bool {
     name.split(['_', '-']).all(|part| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric()))
 }
 
 fn text_of(file: &Path) -> std::io::Result<String> {
-    // Editors end the last line, too.
+    // Strip the trailing newline that editors add.
     Ok(std::fs::read_to_string(file)?.trim_end_matches(['\r', '\n']).to_owned())
 }
 

@@ -1,7 +1,7 @@
-//! The formats of records, with their options: what planning needs to know of them. How they are read and written is in
+//! The record formats and their options, as the planner sees them. The decoders and encoders are in
 //! `crates/connectors/src/format`.
 //!
-//! A connector names those that its tables can have in its `Descriptor`; it then has their options too.
+//! A connector lists its supported formats in its `Descriptor`, and thereby accepts their options.
 
 mod avro;
 mod changes;
@@ -10,9 +10,9 @@ pub use avro::*;
 pub use changes::*;
 use weir_types::connector::{CHANGELOG_MODE, DEBEZIUM_JSON, Format, OptionKind, OptionSpec, UPSERT};
 
-/// The option that says what numbers in columns of times count.
+/// The option that gives the unit of numbers in TIMESTAMP and TIME columns.
 pub const TIMESTAMP_UNIT: &str = "json.timestamp-unit";
-/// The option that gives numbers in TIME columns another unit than those in TIMESTAMP columns.
+/// The option that overrides the timestamp unit for numbers in TIME columns.
 pub const TIME_UNIT: &str = "json.time-unit";
 /// The option that gives the unit of numbers in DATE columns.
 pub const DATE_UNIT: &str = "json.date-unit";
@@ -22,7 +22,7 @@ const ON_ERROR: &str =
 const FOR_FLINK: &str =
     "accepted for Flink compatibility: maps have no NULL keys, and decimals are always written in plain notation";
 
-/// Options that everything written as JSON has, whatever it is called.
+/// Expands to a format's own options plus those common to all JSON-based formats.
 macro_rules! json_options {
     ($format:literal, [$($own:expr),* $(,)?]) => {
         &[
@@ -70,7 +70,7 @@ const DATE_NUMBERS: OptionSpec = OptionSpec::optional(
     "source: the unit of numbers in DATE columns; default days",
 );
 
-/// An object of JSON per row.
+/// One JSON object per row.
 pub static JSON: Format = Format::new(
     "json",
     json_options!(
@@ -93,7 +93,7 @@ pub static JSON: Format = Format::new(
     ),
 );
 
-/// Lines of fields with delimiters.
+/// Lines of delimiter-separated fields.
 pub static CSV: Format = Format {
     is_positional: true,
     ..Format::new(
@@ -175,7 +175,7 @@ pub static CSV: Format = Format {
     )
 };
 
-/// One column, as its bytes.
+/// A single column, stored as raw bytes.
 pub static RAW: Format = Format {
     is_positional: true,
     ..Format::new(
@@ -201,7 +201,7 @@ pub static RAW: Format = Format {
     )
 };
 
-/// Files of columns.
+/// Columnar Parquet files.
 pub static PARQUET: Format = Format::new(
     "parquet",
     &[
@@ -234,7 +234,7 @@ pub static PARQUET: Format = Format::new(
 const PARQUET_TIMES: &str = "accepted for Flink compatibility: timestamps are written as INT64 in their own unit, without time zone \
      conversion";
 
-/// Messages of Protobuf.
+/// Protobuf messages.
 pub static PROTOBUF: Format = Format::new(
     "protobuf",
     &[
@@ -286,7 +286,8 @@ pub static PROTOBUF: Format = Format::new(
     ],
 );
 
-/// What a connector's tables have that can only be read in order of their changes, or written as the newest version of a row.
+/// The option that makes a table an upsert changelog, which must be read in order and is written as the latest version
+/// of each row.
 pub(crate) const UPSERTS: OptionSpec = OptionSpec::optional(
     CHANGELOG_MODE,
     OptionKind::Choice(&["append", UPSERT]),
@@ -294,11 +295,11 @@ pub(crate) const UPSERTS: OptionSpec = OptionSpec::optional(
      the row; sources ignore the old row of a change; default append",
 );
 
-/// All of them that have records.
+/// All record-based formats.
 pub const ALL: &[&Format] =
     &[&JSON, &CSV, &RAW, &AVRO, &AVRO_CONFLUENT, &PROTOBUF, &DEBEZIUM, &DEBEZIUM_AVRO, &CANAL, &MAXWELL, &OGG];
 
-/// Their names, and that of the one which only files have.
+/// The names of the record-based formats and of `parquet`, which is available only for files.
 pub(crate) const NAMES: &[&str] = &[
     "json",
     "csv",
@@ -314,7 +315,7 @@ pub(crate) const NAMES: &[&str] = &[
     "parquet",
 ];
 
-/// The format of this name.
+/// Looks up a record-based format by name.
 pub fn find(name: &str) -> Option<&'static Format> {
     ALL.iter().copied().find(|format| format.name == name)
 }

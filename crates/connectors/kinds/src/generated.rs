@@ -1,4 +1,5 @@
-//! What sources that make their rows have in common: they deal them out to splits, each of which knows its share by its name.
+//! Split handling shared by the sources that generate rows. The rows are distributed over the splits, and a split's
+//! name encodes its share.
 
 use weir_types::connector::Refusal;
 use weir_types::graph::ConnectorSpec;
@@ -8,7 +9,7 @@ use weir_types::splits::SPLITS_MAX;
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
-/// Index and count of `split-<index>-of-<count>`.
+/// Parses the index and count from `split-<index>-of-<count>`.
 pub(crate) fn parse_share(name: &str) -> Option<(u64, u64)> {
     let (index, count) = name.strip_prefix("split-")?.split_once("-of-")?;
     let index = index.parse().ok()?;
@@ -16,7 +17,7 @@ pub(crate) fn parse_share(name: &str) -> Option<(u64, u64)> {
     (index < count && count <= SPLITS_MAX).then_some((index, count))
 }
 
-/// How many splits a generator has: the option `splits`, or one per subtask.
+/// Returns a generator's number of splits: the `splits` option, or one per subtask by default.
 pub(crate) fn shares(table: &ConnectorSpec, parallelism: Parallelism) -> Result<u64> {
     let count = table.integer("splits", u64::from(parallelism.get()))?;
     if count == 0 || count > SPLITS_MAX {
@@ -25,15 +26,15 @@ pub(crate) fn shares(table: &ConnectorSpec, parallelism: Parallelism) -> Result<
     Ok(count)
 }
 
-/// A split at its beginning.
+/// Returns a split positioned at offset 0.
 pub(crate) fn split(name: String, end: Option<u64>) -> SplitPosition {
     SplitPosition::new(name, 0, end)
 }
 
-/// Rows a second, over all splits.
+/// Returns the total rate of all splits, in rows per second.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if there would be none.
+/// `INVALID_ARGUMENT` unless the rate is a positive integer.
 pub fn rows_per_second(table: &ConnectorSpec) -> Result<u64, Refusal> {
     const KEY: &str = "rows-per-second";
     match table.integer(KEY, 10_000) {
@@ -43,23 +44,24 @@ pub fn rows_per_second(table: &ConnectorSpec) -> Result<u64, Refusal> {
     }
 }
 
-/// One share of a table's rows: split `index` of `count` has every `count`th row, so that the few rows of a slow table come
-/// from all subtasks too.
+/// One split's share of a generated table. Split `index` has every `count`th row, so that even a low-rate table
+/// produces rows in all subtasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowShare {
-    /// Which share, from 0.
+    /// The zero-based index of the split.
     pub index: u64,
-    /// Of how many.
+    /// The number of splits.
     pub count: u64,
-    /// When the job was created. Row 0 is due then, and as this is in the split's name, it stays so whatever breaks.
+    /// The job's creation time, at which row 0 is due. It is part of the split's name, so it survives failures.
     pub since: Millis,
 }
 
 impl RowShare {
-    /// All splits at their beginnings, for a job that is created now, of a table with so many rows; none: without end.
+    /// Returns the initial splits of a job created at `now`. `rows` is the table's row count, or `None` if it is
+    /// unbounded.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for options out of range.
+    /// `INVALID_ARGUMENT` if an option is out of range.
     pub fn all(
         table: &ConnectorSpec,
         parallelism: Parallelism,
@@ -74,15 +76,15 @@ impl RowShare {
         Ok((0..count).map(share).collect())
     }
 
-    /// The split's name, `split-<index>-of-<count>-since-<ms>`.
+    /// Returns the split's name, `split-<index>-of-<count>-since-<ms>`.
     pub fn name(self) -> String {
         format!("split-{}-of-{}-since-{}", self.index, self.count, self.since.0)
     }
 
-    /// The split of this name.
+    /// Parses a split name.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if it is not a name that [`RowShare::name`] gives.
+    /// `INVALID_ARGUMENT` if the name does not have the format of [`RowShare::name`].
     pub fn parse(name: &str) -> Result<Self> {
         let parse = || {
             let (share, since) = name.rsplit_once("-since-")?;
@@ -92,12 +94,12 @@ impl RowShare {
         parse().ok_or_else(|| Error::invalid(format!("{name:?} is not a split of generated rows")))
     }
 
-    /// The number, among all rows, of the split's row `position`.
+    /// Returns the table-wide row number of the row at `position` in this split.
     pub fn row_number(self, position: u64) -> u64 {
         position.saturating_mul(self.count).saturating_add(self.index)
     }
 
-    /// How many of the first `rows` rows of the table belong to the split.
+    /// Returns how many of the table's first `rows` rows belong to this split.
     pub fn rows_before(self, rows: u64) -> u64 {
         rows.saturating_sub(self.index).div_ceil(self.count)
     }

@@ -1,13 +1,14 @@
-//! What planner and JobManager need to know of every connector before anything runs: options, metadata columns, changes, push-downs, what
-//! tells its tables apart. Pure, and small, so that whoever reads a graph can link it.
+//! The planning-time description of every connector, for the planner and the JobManager: options, metadata columns,
+//! changelog modes, pushdowns and table identity. The crate is small and has no side effects, so any code that reads a
+//! job graph can depend on it.
 //!
-//! This is the list of connectors; `CONTRIBUTING.md` says how to add one.
+//! This file lists all connectors. `CONTRIBUTING.md` explains how to add one.
 
 pub mod formats;
 pub mod generated;
 pub mod secrets;
 
-// Links into the connectors' folders, which `cargo package` follows.
+// These modules are symlinks into the connectors' directories, which `cargo package` follows.
 pub mod blackhole;
 pub mod client;
 pub mod datagen;
@@ -27,7 +28,7 @@ use weir_types::subscription::Subscription;
 
 pub use formats::{DEBEZIUM_SCHEMA, TIMESTAMP_UNIT};
 
-/// Every connector, in the order in which people are told of them.
+/// All connectors, in the order in which they are listed to users.
 pub const ALL: &[ConnectorKind] = &[
     stream_store::KIND,
     filesystem::KIND,
@@ -42,7 +43,7 @@ pub const ALL: &[ConnectorKind] = &[
     client::KIND,
 ];
 
-/// The connector of this name.
+/// Looks up a connector by name.
 pub fn find(name: &str) -> Option<ConnectorKind> {
     ALL.iter().copied().find(|kind| kind.as_str() == name)
 }
@@ -52,23 +53,23 @@ pub fn subscription(kind: ConnectorKind) -> Option<&'static dyn Subscription> {
     if [kafka::KIND, kafka::UPSERT_KIND].contains(&kind) { Some(&kafka::positions::TopicSubscription) } else { None }
 }
 
-/// Those that a table can name.
+/// Returns the connectors that a table definition can use, which excludes internal ones.
 pub fn nameable() -> impl Iterator<Item = ConnectorKind> {
     ALL.iter().copied().filter(|kind| !kind.descriptor().is_internal)
 }
 
-/// What VALUES and queries without FROM stand on: one row, with a column that says nothing.
+/// Returns the source for VALUES and for queries without FROM, which has one row with a dummy column.
 pub fn single_row() -> ConnectorSpec {
     ConnectorSpec { kind: single_row::KIND, options: BTreeMap::new() }
 }
 
-/// What shows the rows of a query that writes no table, after this name if there is one.
+/// Returns the sink that prints the rows of a query without a target table, prefixed with `name` if given.
 pub fn results(name: Option<&str>) -> ConnectorSpec {
     let options = name.map(|name| (print::IDENTIFIER.to_owned(), name.to_owned()));
     ConnectorSpec { kind: print::KIND, options: options.into_iter().collect() }
 }
 
-/// What brings the rows of a query to the client that waits for them under this name.
+/// Returns the sink that delivers rows to the client that is waiting for `query`.
 pub fn to_client(query: &str) -> ConnectorSpec {
     let options = BTreeMap::from([(client::QUERY.to_owned(), query.to_owned())]);
     ConnectorSpec { kind: client::KIND, options }

@@ -1,10 +1,10 @@
-//! Secrets in what people wrote: scripts are shown again, to others too, but passwords in them are not.
+//! Masks secrets in scripts and options, which may be displayed later, including to other users.
 
 use weir_types::connector::{ConnectorKind, MASK, SECRET, has_login};
 
 use crate::nameable;
 
-/// Parts of keys whose values nobody is shown, as in Flink, whichever connector they are for.
+/// Substrings that mark an option key as secret for any connector, as in Flink.
 const PARTS: [&str; 13] = [
     "password",
     "secret",
@@ -21,28 +21,28 @@ const PARTS: [&str; 13] = [
     "private-key",
 ];
 
-/// What is shown of an option's value.
+/// Returns an option's value for display, masked if it contains a secret.
 pub fn shown<'a>(key: &str, value: &'a str) -> &'a str {
     if value.starts_with(SECRET) || !(is_secret(key) || has_login(value)) { value } else { MASK }
 }
 
-/// Whether the value of an option is a secret, by its name or to any connector that has the option.
+/// Returns whether an option is secret, based on its key or on any connector's declaration of it.
 fn is_secret(key: &str) -> bool {
     let lower = key.to_lowercase();
     let is_marked = |kind: ConnectorKind| kind.descriptor().option(key).is_some_and(|option| option.secret);
     PARTS.iter().any(|part| lower.contains(part)) || nameable().any(is_marked)
 }
 
-/// A script with its secrets masked: the values in `'key' = 'value'` of options that are one, unless they only say where it is.
+/// Masks the value of each secret `'key' = 'value'` option in a script. References to secrets stay visible.
 pub fn masked(script: &str) -> String {
     let mut out = String::with_capacity(script.len());
-    // The last text in quotes, and what has come since, but for comments.
+    // `key` is the last string literal, and `since` is the text after it, without comments.
     let mut rest = script;
     let mut key = None;
     let mut since = String::new();
     while let Some(begin) = rest.find(['\'', '"', '`', '-', '/']) {
         let (before, from) = rest.split_at(begin);
-        // The slashes of an unquoted URL begin no comment.
+        // The slashes of an unquoted URL do not start a comment.
         let is_url = before.ends_with(':') && from.starts_with("//");
         let length =
             if is_url { from.len() - from.trim_start_matches('/').len() } else { token(from, has_escapes(before)) };
@@ -81,7 +81,7 @@ fn has_escapes(before: &str) -> bool {
         .is_some_and(|rest| !rest.ends_with(|last: char| last.is_alphanumeric() || last == '_'))
 }
 
-/// The length of the quoted text or comment that begins here, or of a character that begins neither.
+/// Returns the length of the quoted token or comment at the start of `text`, or 1 if there is neither.
 fn token(text: &str, has_escapes: bool) -> usize {
     let until = |end: &str| text[2..].find(end).map_or(text.len(), |at| 2 + at + end.len());
     match text.as_bytes() {
@@ -95,7 +95,7 @@ fn token(text: &str, has_escapes: bool) -> usize {
                 if has_escapes && byte == b'\\' {
                     bytes.next();
                 }
-                // Twice, it stands for itself.
+                // A doubled quote is an escaped quote.
                 if byte == *quote && bytes.next_if(|(_, next)| next == quote).is_none() {
                     return at + 1;
                 }

@@ -1,4 +1,4 @@
-//! What planning needs to know of `blackhole`.
+//! The planning-time description of the `blackhole` connector.
 
 use weir_types::changelog::Takes;
 use weir_types::connector::{Connector, ConnectorKind, Descriptor, Partitions};

@@ -9,7 +9,7 @@ use weir_types::snapshot::Barrier;
 
 use crate::Runtime;
 
-/// The connector.
+/// The runtime of the `blackhole` connector.
 pub(crate) struct Blackhole;
 
 impl Runtime for Blackhole {

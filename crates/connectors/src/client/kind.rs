@@ -1,15 +1,15 @@
-//! What planning needs to know of the sink that brings the rows of a query to the client that waits for them.
+//! The planning-time description of the sink that delivers query results to a waiting client.
 
 use weir_types::changelog::Takes;
 use weir_types::connector::{Connector, ConnectorKind, Descriptor, OptionKind, OptionSpec, Partitions};
 use weir_types::graph::ConnectorSpec;
 
-/// Brings rows to a client.
+/// The sink that delivers rows to a client.
 pub const KIND: ConnectorKind = ConnectorKind::new(&Client);
 
 struct Client;
 
-/// The option with the name under which the client waits.
+/// The option that identifies the query that the client is waiting for.
 pub const QUERY: &str = "query";
 
 static CLIENT: Descriptor = Descriptor {

@@ -1,9 +1,11 @@
-//! The sink that brings the rows of a query to the client that waits for them. What talks to the JobManager is no connector's affair:
-//! TaskManagers bring the sink themselves, and elsewhere there is none.
+//! A placeholder for the sink that delivers query results to a waiting client.
+//!
+//! That sink communicates with the JobManager, which connectors do not do. TaskManagers therefore supply the
+//! implementation, and it is unavailable elsewhere.
 
 use crate::Runtime;
 
-/// The connector.
+/// The runtime of the `client` connector.
 pub(crate) struct Client;
 
 impl Runtime for Client {}

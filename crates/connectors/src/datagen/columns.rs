@@ -1,5 +1,5 @@
-//! Columns of generated values, made whole. A value is drawn by the table's name, the column's and the row's number, so that
-//! it does not depend on what else is read.
+//! Generates `datagen` values one column at a time. A value is derived from the table name, column name and row number,
+//! so it does not depend on which other columns are read.
 
 use std::collections::HashSet;
 use std::io::Write;
@@ -25,17 +25,17 @@ use crate::random::{Draw, Draws};
 
 const DAY_MS: i64 = 86_400_000;
 
-/// The rows of a batch, or the elements that their collections have.
+/// The rows of a batch to generate, or the elements of their collections.
 #[derive(Debug, Default)]
 pub(super) struct Rows {
-    /// Of each its number in the whole table.
+    /// The table-wide number of each row.
     pub(super) numbers: Vec<u64>,
-    /// When it is due, in ms since the epoch; empty if no column asks.
+    /// The due time of each row, in ms since the epoch. Empty if no column needs it.
     pub(super) due_ms: Vec<i64>,
 }
 
 impl Rows {
-    /// The elements of collections of a length.
+    /// Expands each row into `length` collection elements.
     fn elements(&self, length: u32) -> Self {
         let elements = |row: &u64| {
             let first = row.wrapping_mul(length.into());
@@ -48,21 +48,21 @@ impl Rows {
     }
 }
 
-/// Makes the values of a column, or of a part of one.
+/// The value generator of a column or nested field.
 #[derive(Debug)]
 pub(super) struct Column {
     data_type: DataType,
     values: Values,
     draws: Draws,
-    /// For what else there is to draw of a value: its length, or further digits.
+    /// A second random stream, for a value's length or additional digits.
     more: Draws,
     nulls: Draws,
-    /// Fields of a ROW; the element, or key and value, of a collection.
+    /// The generators of a ROW's fields, an ARRAY's element, or a MAP's key and value.
     parts: Vec<Column>,
 }
 
 impl Column {
-    /// A column of a type that `values` were read for; `table` are the draws of its table.
+    /// Creates a generator. `values` must have been parsed for `data_type`, and `table` is the table's random stream.
     pub(super) fn new(table: Draws, data_type: &DataType, values: Values) -> Self {
         let part = |field: &FieldRef, values: &Values| Self::new(table, field.data_type(), values.clone());
         let parts = match (data_type, &values.kind) {
@@ -82,15 +82,15 @@ impl Column {
         Self { data_type: data_type.clone(), draws, more: draws.part(1), nulls: draws.part(2), parts, values }
     }
 
-    /// Whether any value depends on when its row is due.
+    /// Returns whether any value depends on the due time of its row.
     pub(super) fn tells_time(&self) -> bool {
         matches!(self.values.kind, Kind::Time { .. }) || self.parts.iter().any(Self::tells_time)
     }
 
-    /// The values of `rows`.
+    /// Generates the values for `rows`.
     ///
     /// # Errors
-    /// If the type is none that can be made.
+    /// Fails if the type is not supported.
     pub(super) fn array(&self, rows: &Rows) -> Result<ArrayRef, ArrowError> {
         let count = rows.numbers.len();
         let rate = self.values.null_rate;
@@ -200,7 +200,7 @@ impl Column {
         start.wrapping_add(row as i64)
     }
 
-    /// Texts of hexadecimal digits, or bytes.
+    /// Generates strings or binary values. Random strings consist of hexadecimal digits.
     fn texts(&self, rows: &Rows, is_text: bool) -> (OffsetBuffer<i32>, Vec<u8>) {
         let mut bytes = Vec::new();
         let mut ends = Vec::with_capacity(rows.numbers.len() + 1);
@@ -267,7 +267,7 @@ impl Column {
         })
     }
 
-    /// Maps of the entries whose keys come up first.
+    /// Generates maps, keeping only the first entry for each key.
     fn maps(
         &self,
         rows: &Rows,
@@ -309,7 +309,7 @@ impl Column {
     }
 }
 
-/// Uniform in `0..bound`, from the bits of two draws.
+/// Returns a uniform value in `0..bound`, using the 128 bits of two draws.
 fn below_wide(high: Draw, low: Draw, bound: u128) -> u128 {
     let high = u128::from(high.0);
     let low = u128::from(low.0);
@@ -318,7 +318,7 @@ fn below_wide(high: Draw, low: Draw, bound: u128) -> u128 {
     high * above + ((high * below) >> 64) + ((low * above) >> 64)
 }
 
-/// Eight digits, the highest first: all of them at once, a byte for each.
+/// Formats `bits` as eight hexadecimal digits, most significant first. All digits are computed at once in a `u64`.
 fn hexadecimal(bits: u32) -> [u8; 8] {
     let mut digits = u64::from(bits);
     digits = (digits | digits << 16) & 0x0000_ffff_0000_ffff;

@@ -1,7 +1,7 @@
-//! The `datagen` source: random values and sequences.
+//! The `datagen` source, which generates random values and sequences.
 //!
-//! A row is a pure function of its number, the table's name and options, and the time at which the job was created, which
-//! splits carry in their names: any split, any batch cut and any restart position gives the same rows.
+//! A row is a pure function of its number, the table's name and options, and the job's creation time, which is encoded
+//! in the split names. The rows are therefore the same for any number of splits, batch size or restart position.
 
 mod columns;
 #[cfg(test)]
@@ -23,10 +23,10 @@ use crate::Runtime;
 use crate::random::Draws;
 use crate::shares::{Split, Splits, Step, elapsed_ms};
 
-/// Batches of wide rows have fewer of them.
+/// The approximate size limit of a batch, which reduces the row count for wide rows.
 const BATCH_BYTES: u64 = 4 << 20;
 
-/// The connector.
+/// The runtime of the `datagen` connector.
 pub(crate) struct Datagen;
 
 impl Runtime for Datagen {
@@ -35,14 +35,14 @@ impl Runtime for Datagen {
     }
 }
 
-/// Makes the rows of its splits.
+/// The source that generates the rows of a subtask's splits.
 struct DatagenSource {
     schema: SchemaRef,
     columns: Vec<Column>,
     splits: Splits<RowShare>,
-    /// Rows a second.
+    /// The rate in rows per second.
     rate: u64,
-    /// The number of rows that fit into the bytes of a batch.
+    /// The number of rows that fit into `BATCH_BYTES`.
     rows_max: u64,
     batch_size: BatchSize,
     rows: Rows,
@@ -79,7 +79,7 @@ impl DatagenSource {
         })
     }
 
-    /// The next batch of a split, of rows before its position `limit`.
+    /// Generates the next batch of a split, stopping before position `limit`.
     fn generate(&mut self, index: usize, limit: u64) -> Result<SourceEvent> {
         let split = &mut self.splits.all[index];
         let rows_max = self.rows_max.min(self.batch_size.rows() as u64);

@@ -1,4 +1,4 @@
-//! Exact rows, ranges and shares.
+//! Tests of the determinism, value ranges and NULL rates of `datagen`.
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::datatypes::{Decimal128Type, Float64Type, Int8Type, Int32Type, Int64Type, TimestampMillisecondType};

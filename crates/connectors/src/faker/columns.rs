@@ -18,10 +18,10 @@ use crate::random::Draws;
 
 const DAY_MS: i64 = 86_400_000;
 
-/// What a value depends on, beside its column.
+/// The per-row inputs from which a column's value is derived.
 #[derive(Clone, Copy)]
 pub(super) struct Seed {
-    /// The number of the row, or of the element among those of all rows.
+    /// The table-wide number of the row or collection element.
     pub(super) number: u64,
     pub(super) due_ms: i64,
 }
@@ -44,7 +44,7 @@ impl Column {
     }
 }
 
-/// One value for each seed, none of them NULL.
+/// Generates one non-NULL value per seed.
 fn generate(made: &Made, data_type: &DataType, draws: Draws, seeds: &[Seed]) -> Result<ArrayRef, ArrowError> {
     match (made, data_type) {
         (Made::Text(expression), _) => {
@@ -55,7 +55,7 @@ fn generate(made: &Made, data_type: &DataType, draws: Draws, seeds: &[Seed]) -> 
                 expression.write(draws.at(seed.number).0, &mut text);
                 texts.append_value(&text);
             }
-            // What cannot be read as the column's type is no NULL.
+            // A string that cannot be cast to the column's type is an error, not NULL.
             cast_with_options(&texts.finish(), data_type, &CastOptions { safe: false, ..CastOptions::default() })
         }
         (Made::Time(range), _) => {
@@ -84,7 +84,7 @@ fn generate(made: &Made, data_type: &DataType, draws: Draws, seeds: &[Seed]) -> 
     }
 }
 
-/// The seeds of `length` elements for each row.
+/// Returns the seeds of `length` elements for each row.
 fn of_elements(rows: &[Seed], length: usize) -> Vec<Seed> {
     let length = length as u64;
     let elements =
@@ -92,7 +92,8 @@ fn of_elements(rows: &[Seed], length: usize) -> Vec<Seed> {
     rows.iter().copied().flat_map(elements).collect()
 }
 
-/// A map for every `length` seeds, with each key once. Without a generator of values, a value counts how often its key was drawn.
+/// Generates one map per `length` seeds, with duplicate keys merged. Without a value generator, each value is the count
+/// of its key, as in a MULTISET.
 fn map(
     (key, value): (&Made, Option<&Made>),
     entries: &FieldRef,
@@ -131,7 +132,7 @@ fn map(
     Ok(Arc::new(MapArray::try_new(Arc::clone(entries), OffsetBuffer::from_lengths(lengths), pairs, None, false)?))
 }
 
-/// Times in ms as a column of their type.
+/// Converts milliseconds since the epoch to a column of `data_type`.
 fn times(ms: impl Iterator<Item = Option<i64>>, data_type: &DataType) -> Result<ArrayRef, ArrowError> {
     fn scaled<T: ArrowPrimitiveType<Native = i64>>(
         ms: impl Iterator<Item = Option<i64>>,

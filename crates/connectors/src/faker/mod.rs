@@ -1,7 +1,7 @@
-//! The `faker` source: rows of values that look real.
+//! The `faker` source, which generates realistic-looking values.
 //!
-//! A row is a pure function of its number, the table's name and options, and the time at which the job was created, as those of `datagen`
-//! are: any split, any batch cut and any restart position gives the same rows.
+//! As with `datagen`, a row is a pure function of its number, the table's name and options, and the job's creation
+//! time. The rows are therefore the same for any number of splits, batch size or restart position.
 
 mod columns;
 #[cfg(test)]
@@ -23,7 +23,7 @@ use crate::Runtime;
 use crate::random::Draws;
 use crate::shares::{Split, Splits, Step, elapsed_ms};
 
-/// The connector.
+/// The runtime of the `faker` connector.
 pub(crate) struct Faker;
 
 impl Runtime for Faker {
@@ -32,12 +32,12 @@ impl Runtime for Faker {
     }
 }
 
-/// Makes the rows of its splits.
+/// The source that generates the rows of a subtask's splits.
 struct FakerSource {
     schema: SchemaRef,
     columns: Vec<Column>,
     splits: Splits<RowShare>,
-    /// Rows a second.
+    /// The rate in rows per second.
     rate: u64,
     batch_size: BatchSize,
 }
@@ -68,7 +68,7 @@ impl FakerSource {
         })
     }
 
-    /// The next batch of a split, of rows before its position `limit`.
+    /// Generates the next batch of a split, stopping before position `limit`.
     fn generate(&mut self, index: usize, limit: u64) -> Result<SourceEvent> {
         let Split { share, position, .. } = self.splits.all[index];
         let next = limit.min(position.saturating_add(self.batch_size.rows() as u64));

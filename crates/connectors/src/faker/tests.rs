@@ -1,4 +1,4 @@
-//! Rows as scripts ask for them, the same however they are read, and what is refused.
+//! Tests that `faker` rows match their expressions and are deterministic, and that invalid expressions are rejected.
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{Int32Type, TimestampMillisecondType};

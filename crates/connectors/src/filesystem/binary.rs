@@ -1,5 +1,5 @@
-//! Files whose records are no lines: containers of Avro, whose positions are bytes, and records that each come behind their length, as Protobuf
-//! has them, whose positions count records. Reading ends when a chunk is not taken.
+//! Reads binary record files: Avro containers, whose positions are byte offsets, and length-prefixed records such as
+//! Protobuf's, whose positions are record counts. Reading stops when the `take` callback returns `false`.
 
 use std::io::{self, BufReader, Read};
 use std::path::Path;
@@ -12,7 +12,7 @@ use super::{in_file, input};
 use crate::format::RECORD_BYTES_MAX;
 use crate::format::avro::container::Blocks;
 
-/// Reads the blocks of a container from a byte on, up to the one that begins at `end` or behind it.
+/// Reads the blocks of an Avro container that start at or after byte `from` and before `end`.
 pub(super) fn read_blocks(
     path: &Path,
     (from, end): (u64, Option<u64>),
@@ -22,7 +22,7 @@ pub(super) fn read_blocks(
     let in_file = |error| in_file(path, error);
     let mut blocks = Blocks::open(input::file(path)?).map_err(in_file)?;
     blocks.go_to(from).map_err(in_file)?;
-    // What the blocks are read by comes first, whatever the position is.
+    // Always send the schema first, regardless of the start position.
     let mut chunk = Chunk { next: Some(blocks.position()), ..Chunk::default() };
     blocks.schema(&mut chunk.bytes);
     chunk.records.push((0, chunk.bytes.len(), 0));
@@ -41,13 +41,13 @@ pub(super) fn read_blocks(
         }
     }
     if !chunk.records.is_empty() {
-        // Nobody listens if the subtask was cancelled meanwhile.
+        // Ignore the result, because the subtask may have been cancelled.
         take(chunk);
     }
     Ok(())
 }
 
-/// Reads records that come behind their lengths, but for the first `skip` ones.
+/// Reads length-prefixed records, skipping the first `skip`.
 pub(super) fn read_delimited(
     path: &Path,
     skip: u64,
@@ -87,7 +87,7 @@ pub(super) fn read_delimited(
     }
 }
 
-/// Appends a record; false at the end of the file.
+/// Appends the next record to `out`. Returns `false` at the end of the file.
 fn read_one(input: &mut impl Read, out: &mut Vec<u8>) -> io::Result<bool> {
     let mut length = 0_u64;
     let mut place = 0;

@@ -1,4 +1,4 @@
-//! Folders of a table of files, named by the values of columns as Hive and Flink have them: `dt=2026-01-01/hm=00%3A05`.
+//! Encodes and parses partition directory names in the style of Hive and Flink: `dt=2026-01-01/hm=00%3A05`.
 
 use std::fmt::Write as _;
 
@@ -10,13 +10,13 @@ use weir_types::{Code, Error, Result, partition};
 
 use crate::format::parquet::equals_ignoring_case;
 
-/// The folder of rows whose value is NULL or empty, unless `partition.default-name` says otherwise.
+/// The partition name for NULL and empty values, unless `partition.default-name` overrides it.
 pub(super) const DEFAULT_NAME: &str = "__DEFAULT_PARTITION__";
 
 /// The name that Hive, Spark, pyarrow, pandas, Polars and DuckDB give the partition of NULL.
 const HIVE_DEFAULT_NAME: &str = "__HIVE_DEFAULT_PARTITION__";
 
-/// Whether a value in a directory name stands for NULL in a table with this `partition.default-name`.
+/// Returns whether a value in a directory name means NULL, given the table's `partition.default-name`.
 pub(super) fn is_null_partition(value: &str, default_name: &str) -> bool {
     value == default_name || value == HIVE_DEFAULT_NAME
 }
@@ -41,7 +41,7 @@ pub(super) fn check_partition_type(key: &str, column: &ArrayRef, data_type: &Dat
         .with_hint("Declare the column as STRING, or set 'partition.default-name' if the value stands for NULL."))
 }
 
-/// Appends `name=value` as a directory's name.
+/// Appends the escaped directory name `name=value` to `path`.
 pub(super) fn push_directory(name: &str, value: &str, path: &mut String) {
     // A leading dot would hide the directory.
     let name = name.strip_prefix('.').inspect(|_| path.push_str("%2E")).unwrap_or(name);
@@ -58,15 +58,16 @@ pub(super) fn push_directory(name: &str, value: &str, path: &mut String) {
     }
 }
 
-/// As in Flink: what a shell, a URL or Hive would read as something else is written as `%XX`.
+/// Returns whether a character needs no escaping. As in Flink, characters that are special to shells, URLs or Hive are
+/// written as `%XX`.
 fn is_safe(character: char) -> bool {
     !(character.is_ascii_control() || "\"#%'*/:=?\\{}[]^".contains(character))
 }
 
-/// The value of column `name` in a file's path relative to its table, as text.
+/// Returns the value of partition column `name` from a file's table-relative path.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the path has no such directory.
+/// `INVALID_ARGUMENT` if the path has no directory for the column.
 pub(super) fn value_in(path: &str, name: &str) -> Result<String> {
     let directories = path.rsplit_once('/').map_or("", |(directories, _)| directories);
     let find = |is_column: &dyn Fn(&str) -> bool| {
@@ -94,7 +95,7 @@ fn unescape(text: &str) -> Option<String> {
                 bytes.push(byte);
                 rest = &after[2..];
             }
-            // A percent sign that escapes nothing stands for itself.
+            // A percent sign without a valid escape sequence is literal.
             None => {
                 bytes.push(*first);
                 rest = after;

@@ -1,4 +1,5 @@
-//! The forms in which people and programs save the same rows, each with its right result.
+//! Tests that the CSV and JSON variants written by common tools are read correctly, and that ambiguous ones are
+//! rejected.
 
 use std::fs;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::format::json_lines::JsonEncoder;
 use crate::format::{Encode, Records};
 use crate::testing::Table;
 
-/// What the rows of most forms are.
+/// The expected rows of most variants.
 const ROWS: &str = r#"{"id":1,"price":2.50,"paid":true,"day":"2026-01-31","at":"2026-01-31 10:00:00","name":"Ann"}
 {"id":2,"price":null,"paid":false,"day":null,"at":null,"name":"Bö, B."}
 "#;
@@ -33,7 +34,7 @@ fn columns() -> Vec<Field> {
     ]
 }
 
-/// What a table says of a file, as lines of JSON.
+/// Reads `file` through a filesystem table, and returns the rows as JSON lines.
 async fn read(format: &str, columns: Vec<Field>, file: &[u8], options: Options<'_>) -> Result<String> {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("file");

@@ -1,5 +1,5 @@
-//! The text of a file, whatever it is wrapped in: decompressed, and in UTF-8. What a file holds says its first bytes, as names are
-//! changed and lost on the way.
+//! Opens input files, decompressing them and converting text to UTF-8. Compression and encoding are detected from the
+//! first bytes, because file names are unreliable.
 
 use std::fs::File;
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
@@ -9,25 +9,26 @@ use bzip2::read::MultiBzDecoder;
 use flate2::read::MultiGzDecoder;
 use weir_types::{Code, Error, Result};
 
-/// As many bytes tell all kinds apart.
+/// The number of leading bytes needed to detect any known file type.
 const SIGNATURE_BYTES: usize = 10;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const READ_BYTES: usize = 64 << 10;
 
 pub(super) type Input = Box<dyn Read>;
 
-/// Opens a file of text.
+/// Opens a text file as a decompressed UTF-8 stream.
 ///
 /// # Errors
-/// `NOT_FOUND` if there is none, `IO` if it cannot be read, `UNSUPPORTED` if it is packed in a way that is not known.
+/// `NOT_FOUND` if the file does not exist; `IO` if it cannot be read; `UNSUPPORTED` for an unsupported compression or
+/// encoding.
 pub(super) fn open(path: &Path) -> Result<Input> {
     text(unpacked(path)?, path)
 }
 
-/// Opens a file as it is.
+/// Opens a file without decompressing or transcoding it.
 ///
 /// # Errors
-/// `NOT_FOUND` if there is none, `IO` if it cannot be read.
+/// `NOT_FOUND` if the file does not exist; `IO` if it cannot be read.
 pub(super) fn file(path: &Path) -> Result<File> {
     File::open(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Error::new(Code::NotFound, format!("file {} does not exist", path.display()))
@@ -36,17 +37,17 @@ pub(super) fn file(path: &Path) -> Result<File> {
     })
 }
 
-/// Opens a file, and unpacks what is packed.
+/// Opens a file, and decompresses it if necessary.
 ///
 /// # Errors
-/// As [`open`].
+/// See [`open`].
 pub(super) fn unpacked(path: &Path) -> Result<Input> {
     let failed = |error: io::Error| Error::io(format!("cannot open {}", path.display()), &error);
     let (signature, input) = begin(Box::new(file(path)?)).map_err(failed)?;
     Ok(match signature.as_slice() {
         [0x1f, 0x8b, 8, ..] => Box::new(MultiGzDecoder::new(input)),
         [b'B', b'Z', b'h', b'1'..=b'9', 0x31, 0x41, 0x59, 0x26, 0x53, 0x59] => Box::new(MultiBzDecoder::new(input)),
-        // An empty file, packed.
+        // An empty bzip2 stream.
         [b'B', b'Z', b'h', b'1'..=b'9', 0x17, 0x72, 0x45, 0x38, 0x50, 0x90] => Box::new(MultiBzDecoder::new(input)),
         [b'P', b'A', b'R', b'1', ..] if has_parquet_footer(file(path)?).map_err(failed)? => {
             return Err(Error::new(Code::Unsupported, format!("file {} is in Parquet format", path.display()))
@@ -65,8 +66,8 @@ pub(super) fn unpacked(path: &Path) -> Result<Input> {
     })
 }
 
-/// Whether a file ends as Parquet does: with the length of a footer that fits into the file, and `PAR1`. The first four
-/// bytes alone prove nothing, because a text can begin with the same letters.
+/// Returns whether a file ends with a plausible Parquet footer length and `PAR1`. The leading magic bytes are not
+/// enough, because a text file can start with the same letters.
 fn has_parquet_footer(mut file: File) -> io::Result<bool> {
     let mut trailer = [[0; 4]; 2];
     let Some(start) = file.metadata()?.len().checked_sub(size_of_val(&trailer) as u64) else { return Ok(false) };
@@ -76,23 +77,23 @@ fn has_parquet_footer(mut file: File) -> io::Result<bool> {
     Ok(magic == *b"PAR1" && u64::from(u32::from_le_bytes(length)) < start)
 }
 
-/// What else a file may be packed as.
+/// Returns the name of the unsupported compression format that `signature` indicates, if any.
 fn packed(signature: &[u8]) -> Option<&'static str> {
     const KINDS: [(&[u8], &str); 3] =
         [(b"PK\x03\x04", "zip (it may be an Excel workbook)"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ\0", "xz")];
     KINDS.iter().find(|(begin, _)| signature.starts_with(begin)).map(|(_, kind)| *kind)
 }
 
-/// The first bytes, and the same input with them.
+/// Peeks at the first bytes. Returns them together with an input that still includes them.
 fn begin(mut input: Input) -> io::Result<(Vec<u8>, Input)> {
     let mut first = Vec::with_capacity(SIGNATURE_BYTES);
     input.by_ref().take(SIGNATURE_BYTES as u64).read_to_end(&mut first)?;
     Ok((first.clone(), Box::new(Cursor::new(first).chain(input))))
 }
 
-/// The text in UTF-8, without the mark that says what it is in.
+/// Converts the input to UTF-8 and strips its byte order mark.
 fn text(input: Input, path: &Path) -> Result<Input> {
-    // What cannot be read fails where its line is known.
+    // Defer a read error, so that it is reported with a line number.
     let mut first = Vec::with_capacity(SIGNATURE_BYTES);
     let mut input = input;
     let begun = input.by_ref().take(SIGNATURE_BYTES as u64).read_to_end(&mut first);
@@ -104,7 +105,7 @@ fn text(input: Input, path: &Path) -> Result<Input> {
         }
         [0xff, 0xfe, ..] => (2, Some(u16::from_le_bytes as fn([u8; 2]) -> u16)),
         [0xfe, 0xff, ..] => (2, Some(u16::from_be_bytes as fn([u8; 2]) -> u16)),
-        // Text has no NULs: these are the other halves of its first characters.
+        // Text has no NUL characters, so these zeros are the high bytes of UTF-16 code units.
         [one, 0, other, 0, ..] if *one > 0 && *other > 0 => (0, Some(u16::from_le_bytes as fn([u8; 2]) -> u16)),
         [0, one, 0, other, ..] if *one > 0 && *other > 0 => (0, Some(u16::from_be_bytes as fn([u8; 2]) -> u16)),
         bytes if bytes.starts_with(BYTE_ORDER_MARK) => (BYTE_ORDER_MARK.len(), None),
@@ -122,7 +123,7 @@ fn text(input: Input, path: &Path) -> Result<Input> {
     })
 }
 
-/// Fails with an error that came too early.
+/// A reader that returns a deferred error.
 struct Failing(Option<io::Error>);
 
 impl Read for Failing {
@@ -131,12 +132,12 @@ impl Read for Failing {
     }
 }
 
-/// UTF-16 as UTF-8; half a pair stands for no character.
+/// A reader that transcodes UTF-16 to UTF-8. Unpaired surrogates become the replacement character.
 struct Utf16 {
     input: Input,
-    /// Two bytes in the order of the file.
+    /// Decodes a code unit in the file's byte order.
     unit: fn([u8; 2]) -> u16,
-    /// Read, and not whole characters yet.
+    /// Input bytes that do not form a complete character yet.
     bytes: Vec<u8>,
     text: Cursor<Vec<u8>>,
 }
@@ -154,7 +155,7 @@ impl Read for Utf16 {
             }
             let mut units: Vec<u16> = self.bytes.chunks_exact(2).map(|pair| (self.unit)([pair[0], pair[1]])).collect();
             let mut rest = self.bytes.len() % 2;
-            // The other half of a pair is still to come; at the end nothing is.
+            // Hold back a trailing high surrogate until its low surrogate arrives, except at the end of the input.
             if added > 0 && units.last().is_some_and(|unit| (0xd800..0xdc00).contains(unit)) {
                 units.pop();
                 rest += 2;

@@ -1,4 +1,4 @@
-//! What planning needs to know of `filesystem`, and how files are named as splits.
+//! The planning-time description of the `filesystem` connector, and the naming of file splits.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use crate::formats::{
     UPSERTS,
 };
 
-/// Files in a directory.
+/// The connector that reads and writes files in a directory.
 pub const KIND: ConnectorKind = ConnectorKind::new(&Files);
 
-/// The option that says how often a lookup join reads files anew.
+/// The option for the interval at which a lookup join reloads its files.
 pub const LOOKUP_RELOAD_INTERVAL: &str = "lookup.full-cache.periodic-reload.interval";
 
-/// The option that says how often files are looked for that have come.
+/// The option for the interval at which a source discovers new files.
 const MONITOR_INTERVAL: &str = "source.monitor-interval";
 
 /// The option that closes a part file which has not been written to for some time.
@@ -188,16 +188,16 @@ impl Connector for Files {
         skips_header.then(|| warning.to_owned()).into_iter().collect()
     }
 
-    /// Files appear at checkpoints anyway.
+    /// Output is always transactional, because files become visible only at checkpoints.
     fn output(&self, table: &ConnectorSpec) -> Result<Option<OutputTarget>> {
         Ok(Some(OutputTarget::local("directory", path(table)?.to_owned())))
     }
 }
 
-/// The file or directory of a table; Flink's scripts write it as a URI.
+/// Returns the table's file or directory, without the `file://` prefix that Flink scripts use.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` without one.
+/// `INVALID_ARGUMENT` if the `path` option is missing.
 pub fn path(table: &ConnectorSpec) -> Result<&str> {
     let path = table.required("path")?;
     Ok(path.strip_prefix("file://").unwrap_or(path))
@@ -250,20 +250,22 @@ fn canonical_file_url(path: &str) -> Option<String> {
     Some(format!("file://{}", local.or_else(|| rest.strip_prefix("//")).unwrap_or(rest)))
 }
 
-/// How often files are looked for that have come while a job reads the table; none: it has those that were there when the job began.
+/// Returns the interval for discovering new files, or `None` if the job reads only the files that existed when it
+/// started.
 pub fn monitor_interval(table: &ConnectorSpec) -> Option<Duration> {
     let interval_ms = table.duration_ms(MONITOR_INTERVAL, 0).ok();
     interval_ms.filter(|interval_ms| *interval_ms > 0).map(Duration::from_millis)
 }
 
-/// Whether a source reads a file of this path, relative to the table's directory. As in Flink, names that start with `.` or
-/// `_` are hidden.
+/// Returns whether a source reads the file at this table-relative path. As in Flink, names that start with `.` or `_`
+/// are hidden.
 pub fn is_visible_file(relative: &str) -> bool {
     let mut names = relative.rsplit('/');
     names.next().is_some_and(is_visible_name) && names.all(is_visible_directory)
 }
 
-/// Whether a source looks into a directory of this name. As in Spark, a partition such as `_date=2026-01-01` is not hidden.
+/// Returns whether a source descends into a directory with this name. As in Spark, a partition such as
+/// `_date=2026-01-01` is not hidden.
 pub fn is_visible_directory(name: &str) -> bool {
     is_visible_name(name) || (name.starts_with('_') && name.contains('='))
 }
@@ -272,8 +274,8 @@ fn is_visible_name(name: &str) -> bool {
     !name.is_empty() && !name.starts_with(['.', '_'])
 }
 
-/// The name of the split that reads one file: `file-` and the path relative to the table's `path` (just the file's name
-/// if `path` is a file), with what is unsafe in names percent-encoded.
+/// Returns a file's split name: `file-` followed by the percent-encoded path relative to the table's `path`. If `path`
+/// is itself a file, the relative path is the file's name.
 pub fn file_split(relative: &str) -> String {
     let mut name = String::from("file-");
     for byte in relative.bytes() {
@@ -286,16 +288,16 @@ pub fn file_split(relative: &str) -> String {
     name
 }
 
-/// The split of the whole file that a split of this name reads, perhaps in part.
+/// Strips the part number from a split name, leaving the split name of the whole file.
 pub fn whole_file(split: &str) -> &str {
-    // Names have no such character: it is behind them, before the number of a part.
+    // `@` only ever precedes the part number, because it is percent-encoded in paths.
     split.split_once('@').map_or(split, |(file, _)| file)
 }
 
-/// The relative path that a split of this name reads.
+/// Decodes the relative path from a split name.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if it is not a name that [`file_split`] gives.
+/// `INVALID_ARGUMENT` if the name does not have the format of [`file_split`].
 pub fn parse_file(split: &str) -> Result<String> {
     let decode = |encoded: &str| {
         let mut bytes = Vec::with_capacity(encoded.len());
@@ -319,8 +321,8 @@ pub fn parse_file(split: &str) -> Result<String> {
         .ok_or_else(|| Error::invalid(format!("{split:?} is not a split of a directory")))
 }
 
-/// Files as splits, in order of their paths, numbers in them by value: what a sink has written first is read first. `relative` paths
-/// are those found below the table's `path`.
+/// Creates one split per table-relative path. Splits are sorted by path, comparing numbers by value, so that a sink's
+/// files are read in the order in which it wrote them.
 pub fn files(relative: impl IntoIterator<Item = String>) -> Vec<SplitPosition> {
     let mut paths: Vec<String> = relative.into_iter().collect();
     paths.sort_unstable();
@@ -338,10 +340,10 @@ pub fn files(relative: impl IntoIterator<Item = String>) -> Vec<SplitPosition> {
         .collect()
 }
 
-/// Containers of Avro can be read from any byte on, side by side: a part of one has so many at most.
+/// The split size for Avro containers, which can be read from any byte offset and therefore in parallel.
 const PART_BYTES: u64 = 128 << 20;
 
-/// The splits of a file that can be read in parts: itself, if it is small.
+/// Divides a splittable file into splits of `PART_BYTES`. A small file remains a single split.
 pub fn parts(file: SplitPosition, bytes: u64) -> Vec<SplitPosition> {
     let count = bytes.div_ceil(PART_BYTES);
     if count < 2 {
@@ -350,14 +352,14 @@ pub fn parts(file: SplitPosition, bytes: u64) -> Vec<SplitPosition> {
     let part = |part: u64| SplitPosition {
         split: format!("{}@{part}", file.split),
         offset: part * PART_BYTES,
-        // What comes behind the last one's end, if the file has grown, is read as well.
+        // The last split is open-ended, in case the file grows.
         end: (part + 1 < count).then_some((part + 1) * PART_BYTES),
         ..file.clone()
     };
     (0..count).map(part).collect()
 }
 
-/// A path as pairs of a text and the number behind it, which is compared by its length first.
+/// Returns a natural sort key that alternates the text and numbers of a path. Numbers compare by length first.
 fn numbers_by_value(path: &str) -> Vec<(String, usize, String)> {
     let mut parts = Vec::new();
     let mut rest = path;

@@ -1,7 +1,7 @@
-//! Cuts a stream of bytes into records: lines, or for CSV lines outside of quotes.
+//! Splits a byte stream into records at line breaks, except at those inside quoted CSV fields.
 //!
-//! Blank lines are no records. A record's number counts records before it in the file, so that it means the same however
-//! the bytes arrive.
+//! Empty lines are skipped unless the framing makes them records. A position is a count of preceding records, so it
+//! does not depend on how the input is buffered.
 
 use std::io::Read;
 
@@ -11,18 +11,18 @@ use weir_types::{Code, Error, Result};
 use crate::format::RECORD_BYTES_MAX;
 use crate::format::csv_fields::Marks;
 
-/// Bytes of records in a batch, about.
+/// The approximate number of record bytes per batch.
 pub(super) const CHUNK_BYTES: usize = 512 << 10;
-/// Read at once: it fits into the cache of a core, beside the columns that come of it.
+/// The size of one read, chosen so that the input and the decoded columns fit into a core's cache together.
 const READ_BYTES: usize = 128 << 10;
 
-/// Some records of a file, in order.
+/// A run of consecutive records from a file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Chunk {
     pub(super) bytes: Vec<u8>,
-    /// Where each record starts and ends in `bytes`, and its line in the file, from 1.
+    /// The start and end of each record in `bytes`, and its one-based line number in the file.
     pub(super) records: Vec<(usize, usize, u64)>,
-    /// The position behind them, where that does not count records.
+    /// The position after the last record, for formats whose positions are not record counts.
     pub(super) next: Option<u64>,
 }
 
@@ -31,7 +31,7 @@ impl Chunk {
         self.records.iter().map(|(start, end, _)| &self.bytes[*start..*end])
     }
 
-    /// The same for lines, as texts, if all of them are UTF-8.
+    /// Returns the records of a text file as strings, or `None` unless all of them are valid UTF-8.
     pub(super) fn texts(&self) -> Option<impl Iterator<Item = &str>> {
         let first = self.records.first()?.0;
         let last = self.records.last()?.1;
@@ -43,29 +43,29 @@ impl Chunk {
         self.records.len()
     }
 
-    /// The line on which a record starts.
+    /// Returns the number of the line on which a record starts.
     pub(super) fn line(&self, index: usize) -> u64 {
         self.records.get(index).map_or(0, |(_, _, line)| *line)
     }
 }
 
-/// How records are told apart.
+/// The rule that delimits records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Framing {
-    /// A line each. Lines end as the first one does, with CR if nothing else follows it.
+    /// One record per line. Lines end with LF or CRLF, or with a lone CR if the first line does.
     Lines {
-        /// An empty line is a record too.
+        /// Whether an empty line counts as a record.
         has_empty: bool,
     },
-    /// CSV: line breaks within quotes belong to the record; outside, LF, CR and both end it.
+    /// CSV records, which end at an LF, CR or CRLF outside of quotes.
     Csv {
         marks: Marks,
-        /// An empty line is a record too, as in a table of one column.
+        /// Whether an empty line counts as a record, as it does in a single-column table.
         has_empty: bool,
     },
 }
 
-/// Where a CSV reader is within a record.
+/// The state of the CSV scanner within a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     LineStart,
@@ -74,7 +74,7 @@ enum State {
     Plain,
     Quoted,
     QuoteInQuoted,
-    /// Behind an escape character.
+    /// After an escape character.
     PlainEscaped,
     QuotedEscaped,
 }
@@ -82,31 +82,31 @@ enum State {
 /// Reads records from bytes.
 pub(super) struct RecordReader<R> {
     input: R,
-    /// So much of it is read at a time.
+    /// The number of bytes to read at a time.
     read_bytes: usize,
-    /// It is told when the lines before it have been counted.
+    /// A read error that is deferred until the lines before it have been counted.
     failure: Option<std::io::Error>,
     framing: Framing,
-    /// The last records. Behind them, from `start` on, lie bytes that are not cut yet, and were looked at up to `seen`.
+    /// The records returned last. The bytes from `start` onwards are not split yet, and have been scanned up to `seen`.
     chunk: Chunk,
     start: usize,
     seen: usize,
     state: State,
-    /// The line at `start`, and at `seen`.
+    /// The line numbers at `start` and at `seen`.
     start_line: u64,
     seen_line: u64,
-    /// Records to pass over: the header and those before the position to read from.
+    /// The number of records still to skip before the start position.
     skip: u64,
-    /// What ends a line.
+    /// The line terminator.
     line_end: u8,
-    /// The last record has ended with CR, to which an LF may belong.
+    /// Whether the last record ended with a CR, which may be the first half of a CRLF.
     after_return: bool,
     begun: bool,
     ended: bool,
 }
 
 impl<R: Read> RecordReader<R> {
-    /// Reads on after the first `skip` records.
+    /// Creates a reader that skips the first `skip` records.
     pub(super) fn new(input: R, framing: Framing, skip: u64) -> Self {
         Self {
             input,
@@ -127,15 +127,16 @@ impl<R: Read> RecordReader<R> {
         }
     }
 
-    /// Passes over so many of the records that follow.
+    /// Skips the given number of upcoming records.
     pub(super) fn pass(&mut self, records: u64) {
         self.skip += records;
     }
 
-    /// The next records, at most `records_max` and no more than one reading brings; none at the end.
+    /// Returns up to `records_max` records, reading more input only if no complete record is buffered. Returns `None`
+    /// at the end of the input.
     ///
     /// # Errors
-    /// `IO` if the bytes cannot be read, `MALFORMED_RECORD` for a record of monstrous length.
+    /// `IO` if the input cannot be read; `MALFORMED_RECORD` if a record exceeds the size limit.
     pub(super) fn next_chunk(&mut self, records_max: usize) -> Result<Option<&Chunk>> {
         if !self.begun {
             self.find_line_end()?;
@@ -168,13 +169,13 @@ impl<R: Read> RecordReader<R> {
         Ok(Some(&self.chunk).filter(|chunk| chunk.len() > 0))
     }
 
-    /// Forgets what was cut off.
+    /// Discards the consumed bytes from the buffer.
     fn drop_read(&mut self) {
         self.chunk.bytes.drain(..self.start);
         (self.seen, self.start) = (self.seen - self.start, 0);
     }
 
-    /// Looks at how the first line ends.
+    /// Detects the line terminator from the first line.
     fn find_line_end(&mut self) -> Result<()> {
         loop {
             match memchr::memchr2(b'\n', b'\r', &self.chunk.bytes)
@@ -192,7 +193,7 @@ impl<R: Read> RecordReader<R> {
         }
     }
 
-    /// Cuts off the next line, or record, that is complete. Returns its place in the buffer without its line break.
+    /// Consumes the next complete record, and returns its range in the buffer without the line break.
     #[inline(always)]
     fn cut(&mut self) -> Option<(usize, usize)> {
         if self.after_return {
@@ -233,13 +234,14 @@ impl<R: Read> RecordReader<R> {
         Some((start, if has_return { end - 1 } else { end }))
     }
 
-    /// Where the record of CSV ends that begins at `start`, and is seen up to `seen`.
+    /// Finds the end of the CSV record that begins at `start`, resuming the scan at `seen`.
     fn csv_end(&mut self, marks: Marks) -> Option<usize> {
         let quote = marks.quote.unwrap_or(b'\n');
         let escape = marks.escape.unwrap_or(b'\n');
         let mut at = self.seen;
         loop {
-            // Between the bytes that could hold a line break, or are one, only the last one counts: whether it ends a field.
+            // Jump to the next line break, quote or escape. Only the last skipped byte other than padding affects the
+            // state, as it may end a field.
             if matches!(self.state, State::FieldStart | State::Plain | State::Quoted | State::Comment) {
                 let next =
                     scan::find(&self.chunk.bytes, at, [b'\n', b'\r', quote, escape]).unwrap_or(self.chunk.bytes.len());
@@ -290,7 +292,7 @@ impl<R: Read> RecordReader<R> {
             .with_detail(format!("It has more than {RECORD_BYTES_MAX} bytes."))
             .with_hint("Look for a missing line break, or in CSV a missing quote."));
         }
-        // Into memory as it is: setting it to zero first would cost a fifth of reading JSON.
+        // Read into spare capacity, because zeroing it first would cost a fifth of the time to read JSON.
         let read = match self.failure.take() {
             Some(error) => Err(error),
             None => self.input.by_ref().take(self.read_bytes as u64).read_to_end(&mut self.chunk.bytes),
@@ -305,7 +307,8 @@ impl<R: Read> RecordReader<R> {
 }
 
 impl State {
-    /// As every CSV reader goes: a quote opens only at the start of a field, and two within quotes stand for one.
+    /// Returns the state after `byte`. As in other CSV readers, a quote opens only at the start of a field, and a
+    /// doubled quote inside quotes is a literal quote.
     fn after(self, byte: u8, marks: Marks) -> Self {
         let Marks { delimiter, quote, escape, has_comments, .. } = marks;
         match (self, byte) {

@@ -1,4 +1,4 @@
-//! Files that a lookup join asks: they are read once, or again and again.
+//! Loads a filesystem table for a lookup join, either once or periodically.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use weir_types::{Error, Result};
 
 use crate::lookup::{Sender, load};
 
-/// Reads files, and reads them anew as often as the table says.
+/// Loads the table's files, and reloads them at the configured interval.
 pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()> {
     let spec = &context.spec.table.connector;
     let interval_ms = spec.duration_ms(LOOKUP_RELOAD_INTERVAL, 0)?;
@@ -40,12 +40,12 @@ pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()
                 (read, backoff) = (true, Backoff::default());
                 Duration::from_millis(interval_ms)
             }
-            // What was read before is better than nothing.
+            // If a reload fails, keep serving the previous rows.
             Err(error) if read => {
                 let pause = backoff.failed();
                 let message = format!("lookup table {table} could not be reloaded, so its previous rows are used");
                 context.warnings.raise(table, Error::unavailable(message).with_detail(error.to_string()));
-                // It may have been read for long until it failed.
+                // The failed load may have been expensive, so pause for at least as long as it took.
                 pause.max(begun.elapsed())
             }
             Err(error) => return Err(error),

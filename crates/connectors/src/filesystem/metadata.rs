@@ -1,4 +1,4 @@
-//! What is known of a file without reading it: its metadata columns, and by them whether anybody wants its rows.
+//! Computes a file's metadata and partition columns without reading it, and uses them to prune files.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ use crate::format::layout::is_format_metadata;
 /// The metadata columns of a scan.
 pub(super) struct Metadata {
     schema: SchemaRef,
-    /// By column.
+    /// The metadata key of each column.
     keys: Vec<String>,
-    /// The partition of rows without a value.
+    /// The partition name that stands for NULL.
     default_partition: String,
     filter: Option<Expr>,
 }
@@ -39,7 +39,8 @@ impl Metadata {
         })
     }
 
-    /// Whether any row of a file may be wanted. If that cannot be said it is read, and what is wrong shows with its rows.
+    /// Returns whether any row of a file can match the split filter. Returns `true` if evaluation fails, so that the
+    /// error surfaces when the file is read.
     pub(super) fn is_wanted(&self, path: &Path, relative: &str) -> bool {
         let Some(filter) = &self.filter else { return true };
         let holds = || {
@@ -53,7 +54,7 @@ impl Metadata {
         holds().unwrap_or(true)
     }
 
-    /// The value of a key for so many rows of a file.
+    /// Returns a column that repeats a file's value of the metadata `key` for `rows` rows.
     pub(super) fn column(&self, key: &str, (path, relative): (&Path, &str), rows: usize) -> Result<ArrayRef> {
         let unknown =
             |error: std::io::Error| Error::io(format!("could not determine {key} of {}", path.display()), &error);

@@ -1,4 +1,4 @@
-//! Files in a directory, or in those of its partitions: a source of every format, and a sink that appends part
+//! The filesystem connector for plain or partitioned directories: a source for all formats, and a sink that writes part
 //! files.
 
 mod binary;
@@ -37,7 +37,7 @@ use crate::format::csv::CsvOptions;
 use crate::format::csv::header::HeaderCheck;
 use crate::lookup::Sender;
 
-/// The connector.
+/// The runtime of the `filesystem` connector.
 pub(crate) struct Files;
 
 #[async_trait(?Send)]
@@ -66,13 +66,13 @@ fn in_file(path: &Path, error: Error) -> Error {
 /// How a table's files are read.
 #[derive(Clone, Copy, Debug)]
 enum Reading {
-    /// Texts; those of CSV may have a header.
+    /// Text records. CSV files may have a header.
     Texts(Framing, Option<HeaderCheck>),
-    /// Records behind their lengths.
+    /// Length-prefixed records.
     Delimited,
-    /// Containers of Avro.
+    /// Avro container files.
     Blocks,
-    /// Columns of Parquet.
+    /// Parquet files.
     RowGroups,
 }
 
@@ -81,20 +81,20 @@ impl Reading {
         Ok(match format::name(spec) {
             "csv" => {
                 let options = CsvOptions::new(spec)?;
-                // Others write NULL like this where there is nothing else to write.
+                // In a single-column file, other tools write NULL as an empty line.
                 let framing = Framing::Csv { marks: options.marks, has_empty: columns == 1 };
                 Self::Texts(framing, options.header())
             }
             "avro" => Self::Blocks,
             "parquet" => Self::RowGroups,
-            // An empty text is one, too.
+            // In the `raw` format, an empty line is an empty string.
             name if format::is_text(spec) => Self::Texts(Framing::Lines { has_empty: name == "raw" }, None),
             _ => Self::Delimited,
         })
     }
 }
 
-/// What the names of a table's files end in.
+/// Returns the file extension for a table's format.
 fn extension(spec: &ConnectorSpec) -> &str {
     match format::name(spec) {
         "raw" => "txt",

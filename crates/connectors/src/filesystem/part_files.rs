@@ -1,7 +1,7 @@
-//! The part files of one subtask in one attempt: opened, rolled, prepared.
+//! Opens, rolls and prepares the part files of one subtask in one attempt.
 //!
-//! A file that has grown large or old is closed, and waits under its name for the next barrier. At a barrier nothing stays open,
-//! so that a restored job never has to go on with a file.
+//! A file that reaches the size or age limit is closed, and keeps its in-progress name until the next barrier. All
+//! files are closed at a barrier, so a restored job never has to resume writing a file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -31,42 +31,42 @@ use crate::writer::BlockingOutput;
 
 const ROLL_BYTES: u64 = 128 << 20;
 const ROLL_INTERVAL_MS: u64 = 30 * 60_000;
-/// Files that are open at a time; beyond it the one that was written to longest ago is closed.
+/// The maximum number of open files. At the limit, the least recently written file is closed.
 const OPEN_MAX: usize = 64;
-/// What the row groups of all open files may take; beyond it the largest one ends.
+/// The memory limit for the Parquet row groups of all open files. Above it, the largest row group is flushed.
 const ROW_GROUPS_BYTES: usize = 64 << 20;
 
-/// What a sink hands over.
+/// A message from the sink to its file writer.
 pub(super) enum Piece {
-    /// Whole records of one partition.
+    /// Complete records for one partition.
     Records {
         partition: Arc<Partition>,
-        /// When the partition is complete.
+        /// The clock time at which the partition is complete.
         due_ms: Option<i64>,
         records: Records,
     },
-    /// What the clock shows at the barrier that comes next.
+    /// The reading of the partition-commit clock for the next barrier.
     Clock(Option<i64>),
 }
 
-/// See the module's documentation.
+/// The writer of one subtask's part files.
 pub(super) struct PartFiles {
     table: PathBuf,
     bounds: Bounds,
     has_marker: bool,
     uid: String,
-    /// The next file.
+    /// The name of the next file.
     next: PartName,
     roll_bytes: u64,
     roll_interval: Duration,
     inactivity_interval: Duration,
-    /// How records lie in a file.
+    /// The layout of records within a file.
     framing: Framing,
-    /// By the path of their partition.
+    /// The open files, keyed by partition path.
     open: BTreeMap<String, Open>,
-    /// Closed since the last barrier: their directories and names.
+    /// The directories and names of the files closed since the last barrier.
     closed: Vec<(PathBuf, PartName)>,
-    /// The name of the mark of complete partitions, if they get one.
+    /// The name of the success file, if complete partitions get one.
     mark: Option<String>,
     clock_ms: Option<i64>,
     writes: u64,
@@ -79,11 +79,11 @@ struct Open {
     bytes: u64,
     since: Instant,
     last_write: Instant,
-    /// Number of the last write.
+    /// The sequence number of the last write, used to find the least recently written file.
     written: u64,
-    /// For a block that is not full yet.
+    /// The buffered records of an incomplete Avro block.
     waiting: Waiting,
-    /// Of a file of Parquet.
+    /// The writer of a Parquet file.
     columns: Option<Writer>,
 }
 
@@ -93,7 +93,7 @@ impl Open {
         self.file.write_all(bytes)
     }
 
-    /// Appends records as they lie in a file; what belongs to a block or a row group that is not full yet waits.
+    /// Appends records with the file's framing. Records of an incomplete block or row group are buffered.
     fn add(&mut self, framing: &Framing, records: &Records) -> std::io::Result<()> {
         let mut bytes = Vec::new();
         match (framing, &mut self.columns) {
@@ -105,7 +105,7 @@ impl Open {
         self.append(&bytes)
     }
 
-    /// Appends what has waited, and what a file ends with.
+    /// Writes the buffered records and the file's footer, if it has one.
     fn end(&mut self, framing: &Framing) -> std::io::Result<()> {
         let mut bytes = self.columns.take().map_or(Ok(Vec::new()), Writer::close)?;
         if let Framing::Container(container) = framing {
@@ -152,7 +152,7 @@ impl PartFiles {
         Error::io(format!("cannot {what} in {}", self.table.display()), error)
     }
 
-    /// Nothing may be written where the JobManager, who commits it, does not look.
+    /// Checks the marker file, so that nothing is written to a directory that the JobManager cannot see and commit.
     fn check_in_sight(&self) -> Result<()> {
         let PartName { family, attempt, .. } = &self.next;
         let is_there = marker::is_there(&self.table, family, *attempt);
@@ -167,14 +167,14 @@ impl PartFiles {
             .with_hint("Mount the same storage at this path on the JobManager and all TaskManagers."))
     }
 
-    /// Opens a partition's next file, and leaves behind when the partition is complete.
+    /// Opens a partition's next file, and records on disk when the partition will be complete.
     fn open(&mut self, path: &str, due_ms: Option<i64>) -> Result<Open> {
         if self.open.len() >= OPEN_MAX
             && let Some(oldest) = self.open.iter().min_by_key(|(_, open)| open.written).map(|(path, _)| path.clone())
         {
             self.close(&oldest)?;
         }
-        // What belongs to no partition lies where it will be read, hidden.
+        // An unpartitioned table keeps its hidden files directly in its own directory.
         let directory = if path.is_empty() { self.table.clone() } else { self.table.join(STAGED).join(path) };
         self.bounds.check(&directory)?;
         let begin = |name: &str| OpenOptions::new().write(true).create_new(true).open(directory.join(name));
@@ -201,7 +201,7 @@ impl PartFiles {
         Ok(Open { file, name, directory, bytes: 0, since, last_write: since, written, waiting, columns })
     }
 
-    /// Makes a partition's file durable; nothing more is written to it.
+    /// Finishes, syncs and closes a partition's open file.
     fn close(&mut self, path: &str) -> Result<()> {
         if let Some(mut open) = self.open.remove(path) {
             open.end(&self.framing).map_err(|error| self.failed("write a part file", &error))?;
@@ -226,7 +226,7 @@ impl PartFiles {
         weir_durable::sync_directory(directory).map_err(|error| self.failed("sync a directory", &error))
     }
 
-    /// Leaves behind what the clock shows at a barrier.
+    /// Durably records the partition-commit clock at a barrier.
     fn note_clock(&self, at: BarrierId) -> Result<()> {
         let root = self.table.join(STAGED);
         let PartName { family, attempt, subtask, .. } = &self.next;

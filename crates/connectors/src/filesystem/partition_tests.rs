@@ -1,4 +1,5 @@
-//! Files of partitions: rows lie where their columns say, whole and once, and a partition is marked when it is complete.
+//! Tests of partitioned tables: each row is written exactly once to the right partition, and complete partitions get a
+//! success file.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Divides rows among the partitions of a table, and says when a partition is complete.
+//! Assigns rows to the partitions of a table, and computes when each partition is complete.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,21 +16,22 @@ use weir_types::{Error, Result};
 
 use super::folders::{DEFAULT_NAME, push_directory};
 
-/// Rows that change their partition more often within a batch are sorted first.
+/// A batch with more than this many runs of same-partition rows is sorted by partition first.
 const RUNS_MAX: usize = 16;
-/// Partitions that are remembered; beyond it they are worked out anew.
+/// The capacity of the partition cache, which is cleared when it is full.
 const KNOWN_MAX: usize = 4096;
 
-/// A directory of a table.
+/// A partition directory of a table.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Partition {
-    /// Relative to the table: `dt=2026-01-01/hm=00%3A05`; empty for a table without partitions.
+    /// The table-relative path, such as `dt=2026-01-01/hm=00%3A05`. Empty for an unpartitioned table.
     pub(super) path: String,
-    /// When it is complete, by the clock of the rule; none: nobody is told. By processing time, that is the delay alone.
+    /// The time at which the partition is complete, or `None` without a commit policy. With the `process-time` trigger,
+    /// this is only the delay.
     pub(super) due_ms: Option<i64>,
 }
 
-/// The columns that a table is partitioned by, in their order.
+/// A partitioner that routes rows by the table's ordered partition columns.
 pub(super) struct Partitions {
     columns: Vec<(usize, String)>,
     default_name: String,
@@ -38,13 +39,13 @@ pub(super) struct Partitions {
     known: HashMap<String, Arc<Partition>>,
 }
 
-/// When a partition is complete.
+/// The partition-commit policy, which decides when a partition is complete.
 #[derive(Clone, Debug)]
 pub(super) struct Completion {
     delay_ms: i64,
-    /// Where a partition's name has its time; none: by processing time.
+    /// The extractor of a partition's time from its name, or `None` to use processing time.
     time: Option<Extractor>,
-    /// The name of the file that says so.
+    /// The name of the success file.
     pub(super) mark: String,
 }
 
@@ -60,7 +61,7 @@ fn failed(error: ArrowError) -> Error {
 }
 
 impl Completion {
-    /// As the table's options say; none if nobody is told.
+    /// Reads the policy from the table's options. Returns `None` if none is configured.
     pub(super) fn of(spec: &ConnectorSpec) -> Result<Option<Self>> {
         if spec.text("sink.partition-commit.policy.kind").is_none() {
             return Ok(None);
@@ -76,7 +77,7 @@ impl Completion {
         Ok(Some(Self { delay_ms, time, mark: mark.to_owned() }))
     }
 
-    /// Whether a partition's own time counts, and so event time.
+    /// Returns whether the trigger is `partition-time`, which follows event time.
     pub(super) fn is_by_event_time(&self) -> bool {
         self.time.is_some()
     }
@@ -98,7 +99,7 @@ impl Extractor {
         Ok(Self { pattern, formatter, zone: name.to_owned() })
     }
 
-    /// When a partition begins, in ms since the epoch.
+    /// Returns a partition's start time in ms since the epoch.
     fn begins_ms(&self, values: &[(&str, &str)]) -> Result<i64> {
         let text = match &self.pattern {
             None => values.first().map_or("", |(_, value)| value).to_owned(),
@@ -125,7 +126,7 @@ impl Extractor {
 }
 
 impl Partitions {
-    /// The partitions of a table; a table without any has one, its directory.
+    /// Creates the partitioner of a table. An unpartitioned table has a single partition, which is its directory.
     pub(super) fn of(spec: &SinkSpec) -> Result<Self> {
         let columns = spec.metadata.iter().filter_map(|(column, key)| {
             let (place, name) = parse_key(key)?;
@@ -137,15 +138,15 @@ impl Partitions {
         Ok(Self { columns, default_name, completion, known: HashMap::new() })
     }
 
-    /// When partitions are complete, if anybody is told.
+    /// Returns the partition-commit policy, if the table is partitioned and has one.
     pub(super) fn completion(&self) -> Option<&Completion> {
         self.completion.as_ref().filter(|_| !self.columns.is_empty())
     }
 
-    /// The rows of each partition, those of one partition in order.
+    /// Splits a batch by partition, preserving the row order within each partition.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if a partition's name should have a time and has none.
+    /// `INVALID_ARGUMENT` if a required partition time cannot be extracted from the partition's name.
     pub(super) fn divide(&mut self, batch: &Batch) -> Result<Vec<(Arc<Partition>, Batch)>> {
         if self.columns.is_empty() {
             return Ok(vec![(self.partition(&[])?, batch.clone())]);
@@ -167,7 +168,7 @@ impl Partitions {
         divided.collect()
     }
 
-    /// The values of the partition columns as texts; NULL and the empty text have the default name.
+    /// Casts the partition columns to strings, replacing NULL and empty values with the default partition name.
     fn names(&self, batch: &Batch) -> Result<Vec<ArrayRef>> {
         let column = |(column, _): &(usize, String)| -> Result<ArrayRef> {
             let texts = cast(batch.rows.column(*column), &DataType::Utf8).map_err(failed)?;
@@ -181,7 +182,7 @@ impl Partitions {
         self.columns.iter().map(column).collect()
     }
 
-    /// Row numbers by partition, and within one in their order.
+    /// Returns the row indices, stably sorted by partition.
     fn order(&self, names: &[ArrayRef], rows: usize) -> Result<UInt32Array> {
         let numbers: ArrayRef = Arc::new(UInt32Array::from_iter_values(0..rows as u32));
         let columns =

@@ -1,12 +1,14 @@
-//! Appends part files to a directory, or to the directories of its partitions.
+//! The filesystem sink, which writes part files to a directory or to its partition directories.
 //!
-//! A subtask writes hidden files, syncs them at the barrier and renames them, still hidden, so that their names say under
-//! which barrier they are prepared; then new ones begin. The JobManager makes files visible when a snapshot that covers them is
-//! complete, and removes what nobody prepared, or what lies behind the snapshot that the job goes on from
-//! ([`weir_connector_control::filesystem::parts`]). Every row is there once, and lines are never torn.
+//! A subtask writes hidden files. At a barrier, it syncs them, renames them to hidden names that include the barrier,
+//! and starts new files. The JobManager makes files visible once a snapshot that covers them completes. It deletes
+//! files that were never prepared, or that were prepared after the snapshot that the job resumes from
+//! ([`weir_connector_control::filesystem::parts`]). Every row appears exactly once, and no partial line is ever
+//! visible.
 //!
-//! Where partitions are marked as complete, a subtask also leaves behind when each of them will be, and at every barrier what
-//! its clock shows: the JobManager marks them with the same decision ([`weir_connector_control::filesystem::staged`]).
+//! With a partition-commit policy, a subtask also records each partition's due time and, at every barrier, its own
+//! clock. The JobManager writes the success files as part of the same commit
+//! ([`weir_connector_control::filesystem::staged`]).
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -31,7 +33,7 @@ pub(super) struct FilesystemSink {
     table: String,
     written: ChangeEncoding,
     partitions: Partitions,
-    /// The columns that are in the files.
+    /// The indices of the columns that are stored in the files.
     stored: Vec<usize>,
     encoder: Box<dyn Encode>,
     watermark: Watermark,
@@ -58,7 +60,7 @@ impl FilesystemSink {
         })
     }
 
-    /// Tells the files what the clock shows by which partitions are complete, before they are prepared.
+    /// Sends the partition-commit clock to the file writer. Called before files are prepared.
     fn show_clock(&self) -> Result<()> {
         let shown_ms = match self.partitions.completion() {
             None => return Ok(()),

@@ -1,8 +1,11 @@
-//! Reads files, one after the other: a file is a split, its position counts records.
+//! The filesystem source, which reads files one at a time. A file is a split, and its position is a record count, or a
+//! byte offset in an Avro container.
 //!
-//! Bytes are read, decompressed and cut into records in a thread of the file's own, at most [`CHUNKS_AHEAD`] chunks ahead. It decodes
-//! lines and Parquet too; the compute thread decodes the other formats, whose schemas may have to be waited for. Going on
-//! from a position reads the file from its beginning and passes over what comes before.
+//! A dedicated thread per file reads, decompresses and splits the input, at most [`CHUNKS_AHEAD`] chunks ahead. That
+//! thread also decodes text formats and Parquet. The compute thread decodes the other formats, which may have to wait
+//! for a schema.
+//!
+//! To resume from a record count, the source rereads the file from the start and skips the earlier records.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -32,7 +35,7 @@ use crate::format::rows::{DecodeWarning, Decoded, Decoder};
 use crate::format::{self, parquet};
 use crate::thread;
 
-/// Chunks that wait to be taken.
+/// The maximum number of chunks queued between the reader thread and the compute thread.
 const CHUNKS_AHEAD: usize = 2;
 
 /// Reads the files of its splits.
@@ -49,12 +52,12 @@ pub(super) struct FilesystemSource {
     metadata: Metadata,
     layout: Layout,
     batch_size: BatchSize,
-    /// Files may still come.
+    /// Whether new files may be discovered.
     is_monitored: bool,
     files: Vec<SplitFile>,
     /// The file that is being read.
     current: Option<Open>,
-    /// What is to be told before the next rows.
+    /// The events to emit before the next rows.
     news: VecDeque<SourceEvent>,
     skipped: u64,
     warnings: SourceWarnings,
@@ -73,7 +76,7 @@ impl SplitFile {
         Ok(Self { relative, position: split.offset, end: split.end, finished: split.finished })
     }
 
-    /// What is to be told of it first. Files that wait for their turn are not idle.
+    /// Returns the split's initial event. A queued file reports a backlog, so that it is not considered idle.
     fn news(&self, split: usize) -> SourceEvent {
         match self.finished {
             true => SourceEvent::SplitFinished { split },
@@ -86,14 +89,14 @@ struct Open {
     split: usize,
     path: PathBuf,
     chunks: mpsc::Receiver<Result<Read>>,
-    /// Read, and not decoded yet.
+    /// A chunk that has been received but not decoded yet.
     chunk: Option<Read>,
 }
 
-/// What a file's thread hands over.
+/// A message from a file's reader thread.
 enum Read {
     Records(Chunk),
-    /// The rows of so many records.
+    /// Decoded rows, and the number of records that they came from.
     Rows(Decoded, usize),
     /// The file has been read, and its thread returns the decoder.
     Decoder(Box<Decoder>),
@@ -136,7 +139,7 @@ impl FilesystemSource {
         self.bounds.check(&path)?;
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         if !self.metadata.is_wanted(&path, &file.relative) {
-            // Without a sender, it is at its end.
+            // Dropping the sender makes the pruned file end immediately.
             return Ok(Open { split, path, chunks, chunk: None });
         }
         let theirs = path.clone();
@@ -147,7 +150,8 @@ impl FilesystemSource {
         let connector = self.connector.clone();
         let io = self.io.clone();
         let lent = self.decoder.take_if(|_| matches!(reading, Reading::Texts(..)));
-        // Who clears a directory may be faster than a job that finds new files there. Of a part, others may have been read.
+        // A file in a monitored directory may be deleted before it is read. Tolerate that only for whole files, because
+        // other splits of a divided file may have been read.
         let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none();
         let table = self.table.clone();
         let root = self.root.clone();
@@ -157,7 +161,7 @@ impl FilesystemSource {
             let read = thread::guarded(|| match reading {
                 Reading::Texts(framing, header) => {
                     let names = columns.fields().iter().map(|field| field.name().clone()).collect();
-                    // The decoder is not returned by the thread of a file that turns out to be deleted.
+                    // Create a new decoder if the previous one was lost with the thread of a deleted file.
                     let decoder = lent.map_or_else(|| format::file_decoder(&connector, columns, &io), Ok)?;
                     let mut texts = Texts { framing, header, columns: names, decoder };
                     texts.read(&theirs, position, &batch_size, take_rows)?;
@@ -175,7 +179,7 @@ impl FilesystemSource {
                 read => read,
             };
             if let Err(error) = read {
-                // Nobody listens if the subtask was cancelled meanwhile.
+                // The receiver is gone if the subtask was cancelled.
                 let _ = sender.blocking_send(Err(error));
             }
         })?;
@@ -275,11 +279,11 @@ impl Source for FilesystemSource {
     }
 }
 
-/// A file that was deleted before anything was read of it has no rows.
+/// Skips a file that was deleted before any of it was read.
 ///
 /// # Errors
-/// `missing` if it is not known to be deleted, `UNAVAILABLE` if all others are missing with it: where a directory is not mounted, none of
-/// its files may be taken for read.
+/// `missing` if the deletion cannot be confirmed. `UNAVAILABLE` if the whole directory is empty, because it may be
+/// unmounted and its files must not be marked as read.
 fn pass_over(table: &str, root: &Path, path: &Path, missing: Error) -> Result<()> {
     let is_gone = path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
     let Some(mut others) = std::fs::read_dir(root).ok().filter(|_| is_gone) else { return Err(missing) };
@@ -298,7 +302,7 @@ fn pass_over(table: &str, root: &Path, path: &Path, missing: Error) -> Result<()
     Ok(())
 }
 
-/// Reads a file of Parquet to its end, or until no more is wanted.
+/// Reads a Parquet file until it ends or `take` returns `false`.
 fn read_parquet(
     path: &Path,
     columns: SchemaRef,

@@ -1,4 +1,4 @@
-//! Sources read exactly what is in the files, from every position; sinks' files appear whole, at barriers.
+//! Tests that sources read files exactly, from any position, and that sinks publish only complete files, at barriers.
 
 use std::fs;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! Files of lines, decoded piece by piece as they are read: the text does not leave the cache of the core that has read it.
+//! Decodes line-based files chunk by chunk on the reader thread, so that the input stays in that core's cache.
 
 use std::io::Read;
 use std::path::Path;
@@ -11,10 +11,10 @@ use super::{in_file, input};
 use crate::format::csv::header::HeaderCheck;
 use crate::format::rows::{DecodeWarning, Decoded, Decoder};
 
-/// Values in a batch, at most: short lines may stand for rows of thousands of NULLs.
+/// The maximum number of values per batch. A short line can decode to a row with thousands of NULLs.
 const VALUES_MAX: usize = 1 << 20;
 
-/// How a file of lines becomes rows.
+/// The reader and decoder of a line-based file.
 pub(super) struct Texts {
     pub(super) framing: Framing,
     /// Present if the file begins with a header.
@@ -25,10 +25,11 @@ pub(super) struct Texts {
 }
 
 impl Texts {
-    /// Gives `take` the rows of all records but the first `skip` ones, with how many records they are of, until it wants no more.
+    /// Decodes the file after its first `skip` records. Passes each batch and its record count to `take`, until that
+    /// returns `false`.
     ///
     /// # Errors
-    /// `NOT_FOUND`, `IO`, `UNSUPPORTED` for the file; `MALFORMED_RECORD`.
+    /// `NOT_FOUND`, `IO` or `UNSUPPORTED` if the file cannot be read; `MALFORMED_RECORD`.
     pub(super) fn read(
         &mut self,
         path: &Path,

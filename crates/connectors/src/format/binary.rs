@@ -1,4 +1,4 @@
-//! Values that come as what they are, and not as texts.
+//! Appends typed values from binary formats to a column, without parsing them from text.
 
 use arrow_schema::DataType;
 use weir_functions::time::per_second;
@@ -8,7 +8,8 @@ use super::scalars::fits_float;
 use super::times::SECONDS_A_DAY;
 
 impl Column {
-    /// Appends an integer, or what the column counts; false if it is out of range, or the column has none.
+    /// Appends an integer, or a date or time in the column's unit. Returns `false` if it is out of range or the column
+    /// has another type.
     pub(super) fn push_integer(&mut self, value: i64) -> bool {
         let Values::Integers(values, count) = &mut self.values else { return false };
         let fits = match count {
@@ -23,7 +24,7 @@ impl Column {
         self.valid_if(fits)
     }
 
-    /// Appends a floating-point number; false if it overflows a FLOAT, or the column has another type.
+    /// Appends a floating-point number. Returns `false` if it overflows a FLOAT or the column has another type.
     pub(super) fn push_float(&mut self, value: f64) -> bool {
         if matches!(self.data_type(), DataType::Float32) && !fits_float(value) {
             return false;
@@ -33,7 +34,8 @@ impl Column {
         self.valid_if(true)
     }
 
-    /// Appends the digits of a DECIMAL of the column's scale; false if they are too many, or the column has none.
+    /// Appends an unscaled DECIMAL at the column's scale. Returns `false` if it exceeds the precision or the column has
+    /// another type.
     pub(super) fn push_digits(&mut self, digits: i128) -> bool {
         let DataType::Decimal128(precision, _) = *self.data_type() else { return false };
         let Values::Decimals(values) = &mut self.values else { return false };
@@ -44,7 +46,7 @@ impl Column {
         self.valid_if(fits)
     }
 
-    /// Appends bytes as they are; false if the column has none.
+    /// Appends raw bytes. Returns `false` if the column has another type.
     pub(super) fn push_bytes(&mut self, value: &[u8]) -> bool {
         let Values::Bytes(bytes, ends) = &mut self.values else { return false };
         bytes.extend_from_slice(value);

@@ -1,4 +1,4 @@
-//! Single values of columns that are written.
+//! Reads individual values from Arrow arrays for the encoders.
 
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::{
@@ -8,7 +8,7 @@ use arrow::datatypes::{
 };
 use arrow_schema::{DataType, TimeUnit};
 
-/// A value of a column of texts.
+/// Returns a value of a string column.
 pub(super) fn text(array: &dyn Array, row: usize) -> &str {
     match array.as_string_opt::<i32>() {
         Some(texts) => texts.value(row),
@@ -16,7 +16,7 @@ pub(super) fn text(array: &dyn Array, row: usize) -> &str {
     }
 }
 
-/// An integer, or what a column of days or times counts.
+/// Returns an integer, or a date or time as a number in the column's unit. Returns `None` for other types.
 pub(super) fn integer(array: &dyn Array, row: usize) -> Option<i64> {
     use DataType::{Date32, Int8, Int16, Int32, Int64, Time32, Time64, Timestamp};
     Some(match array.data_type() {

@@ -1,4 +1,5 @@
-//! Columns as they are read, value by value. What a text or a number says to a column is the same in every format.
+//! Column builders for the decoders. They convert strings and numbers to a column's type in the same way for every
+//! format.
 
 use std::sync::Arc;
 
@@ -22,45 +23,45 @@ const DOUBTFUL_TIME: &str = "a number in a TIME column is read in the unit of th
 const DOUBTFUL_TIMESTAMP: &str = "a number in a TIMESTAMP column is read in the unit of the column's precision, but may count \
     another one; set 'json.timestamp-unit' to 's', 'ms', 'us' or 'ns'";
 
-/// How values that are no texts of their own were written, where somebody says so.
+/// The encoding of numeric times and binary decimals, as declared by an option or an embedded schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ValueEncoding {
-    /// Numbers in columns of dates and times have these units, or else the unit of their type.
+    /// Numbers in date and time columns have these units, which default to the unit of the column's type.
     Counting(Units),
-    /// Strings are the unscaled value of a decimal of this scale, in base64. Numbers are never base64.
+    /// Strings hold the base64-encoded unscaled value of a decimal with this scale. Numbers are read normally.
     Unscaled(i8),
 }
 
-/// Some values of one column, which may grow by one or lose the last ones.
+/// A column builder that can append values and roll back the most recent ones.
 pub(super) struct Column {
     field: FieldRef,
     nulls: NullsBuilder,
     pub(super) values: Values,
     written: ValueEncoding,
-    /// That of the last timestamp.
+    /// The cached minute of the last parsed timestamp.
     minute: times::Minute,
 }
 
 pub(super) enum Values {
     Booleans(BooleanBufferBuilder),
-    /// Integers, and what counts days or parts of a second.
+    /// Integers, dates and times.
     Integers(Vec<i64>, Count),
     Floats(Vec<f64>),
     Decimals(Vec<i128>),
-    /// Texts, or bytes: all of them, and where each ends.
+    /// The concatenated bytes of all values, and their offsets.
     Texts(Vec<u8>, Vec<i32>),
     Bytes(Vec<u8>, Vec<i32>),
     Rows(Columns),
-    /// The elements of all lists, and where each list ends.
+    /// The elements of all lists, and the offsets of the lists.
     Lists(Box<Column>, Vec<i32>),
-    /// Keys and values of all maps, and where each map ends.
+    /// The keys and values of all maps, and the offsets of the maps.
     Maps(Box<[Column; 2]>, Vec<i32>),
 }
 
-/// What a column of integers counts.
+/// The unit of an integer-backed column.
 #[derive(Clone, Copy)]
 pub(super) enum Count {
-    /// Integers up to this one, and down to the one below its negative.
+    /// Plain integers in the range `-max - 1..=max`, where `max` is this value.
     Ones(i64),
     Days,
     TimeOfDay(TimeUnit),
@@ -120,13 +121,13 @@ impl Column {
         self.nulls.len()
     }
 
-    /// Whether it holds plain integers.
+    /// Returns whether the column holds plain integers, as opposed to dates or times.
     #[inline(always)]
     pub(super) fn is_integer(&self) -> bool {
         matches!(self.values, Values::Integers(_, Count::Ones(_)))
     }
 
-    /// Whether it holds texts, which take anything as it is written.
+    /// Returns whether this is a string column, which accepts any value verbatim.
     pub(super) fn is_text(&self) -> bool {
         matches!(self.values, Values::Texts(..))
     }
@@ -135,7 +136,7 @@ impl Column {
         self.nulls.is_null(row)
     }
 
-    /// Says how its values are written, and those within it.
+    /// Sets the value encoding of this column and of its nested columns.
     pub(super) fn expect(&mut self, written: ValueEncoding) {
         self.written = written;
         match &mut self.values {
@@ -146,7 +147,7 @@ impl Column {
         }
     }
 
-    /// Appends what a text says; false if that is no value of the column's type.
+    /// Parses `text` as the column's type and appends it. Returns `false` if it is not a valid value.
     #[inline(always)]
     pub(super) fn push_text(&mut self, text: &str) -> bool {
         let Values::Texts(bytes, ends) = &mut self.values else {
@@ -178,8 +179,8 @@ impl Column {
         self.valid_if(fits)
     }
 
-    /// Appends an integer that was found, if the column has plain integers and room for it, and answers what was found with it; none
-    /// if the value has to be looked at more closely.
+    /// Appends an already scanned integer if the column holds plain integers and the value is in range. Returns the
+    /// second part of `found`, or `None` if the caller must use the slow path.
     #[inline(always)]
     pub(super) fn push_small_integer<T>(&mut self, found: Option<(i64, T)>) -> Option<T> {
         let Values::Integers(values, Count::Ones(greatest)) = &mut self.values else { return None };
@@ -189,7 +190,8 @@ impl Column {
         Some(rest)
     }
 
-    /// The same for a DECIMAL that comes next, with the place behind it.
+    /// Appends the short DECIMAL at `cursor`. Returns the cursor after it, or `None` if the caller must use the slow
+    /// path.
     #[inline(always)]
     pub(super) fn push_small_decimal<'a>(&mut self, cursor: Cursor<'a>) -> Option<Cursor<'a>> {
         let (Values::Decimals(values), DataType::Decimal128(precision, scale)) =
@@ -204,7 +206,7 @@ impl Column {
         Some(behind)
     }
 
-    /// Appends a number that is written in these characters; false if it is no value of the column's type.
+    /// Parses a numeric literal and appends it. Returns `false` if it is not a valid value of the column's type.
     pub(super) fn push_number(&mut self, number: &str) -> bool {
         let fits = match &mut self.values {
             Values::Integers(values, count) => {
@@ -218,7 +220,8 @@ impl Column {
         self.valid_if(fits)
     }
 
-    /// Returns a warning if the last value, which was a number, is a date or time whose unit is not declared and may be another one.
+    /// Returns a warning if the last value, a numeric date or time without a declared unit, may have been read in the
+    /// wrong unit.
     #[inline]
     pub(super) fn unit_warning(&self) -> Option<&'static str> {
         let (Values::Integers(values, count), ValueEncoding::Counting(units)) = (&self.values, &self.written) else {
@@ -237,7 +240,7 @@ impl Column {
         }
     }
 
-    /// Appends a truth value; false if the column has none.
+    /// Appends a boolean. Returns `false` unless this is a BOOLEAN or string column.
     pub(super) fn push_boolean(&mut self, value: bool) -> bool {
         match &mut self.values {
             Values::Booleans(values) => values.append(value),
@@ -247,7 +250,7 @@ impl Column {
         self.valid_if(true)
     }
 
-    /// Notes a value that was appended, if there is one.
+    /// Marks the value just appended as non-NULL if `fits` is set, and returns `fits`.
     #[inline(always)]
     pub(super) fn valid_if(&mut self, fits: bool) -> bool {
         if fits {
@@ -256,7 +259,7 @@ impl Column {
         fits
     }
 
-    /// Ends a row, list or map whose parts were appended.
+    /// Completes a row, list or map after its children have been appended.
     pub(super) fn end_nested(&mut self) {
         match &mut self.values {
             Values::Lists(elements, ends) => _ = end(elements.len(), ends),
@@ -278,7 +281,7 @@ impl Column {
         Ok(())
     }
 
-    /// Appends a NULL where the whole row around it is none, or is known to be replaced.
+    /// Appends a NULL without checking nullability, for a value whose enclosing row is NULL or will be replaced.
     pub(super) fn push_nothing(&mut self) {
         match &mut self.values {
             Values::Booleans(values) => values.append(false),
@@ -293,9 +296,9 @@ impl Column {
         self.nulls.push(false);
     }
 
-    /// Keeps the first `rows` values; what was begun beyond them goes too.
+    /// Keeps the first `rows` values and discards the rest, including any partly appended value.
     pub(super) fn truncate(&mut self, rows: usize) {
-        // Where nested values end counts from a first 0.
+        // The offsets start with 0, so there is one more offset than there are rows.
         let keep = |ends: &mut Vec<i32>| {
             ends.truncate(rows + 1);
             ends.last().map_or(0, |end| *end as usize)
@@ -316,7 +319,7 @@ impl Column {
         self.nulls.truncate(rows);
     }
 
-    /// What is wrong with a value that does not fit.
+    /// Builds the error for a value that does not match the column's type.
     pub(super) fn misfit(&self, value: &str) -> DecodeError {
         let shown: String = value.chars().take(100).collect();
         let cut = if shown.len() < value.len() { "…" } else { "" };
@@ -324,15 +327,15 @@ impl Column {
         DecodeError::of(what).within(self.name())
     }
 
-    /// Whether it holds dates or times.
+    /// Returns whether the column holds dates or times.
     pub(super) fn is_temporal(&self) -> bool {
         types::is_temporal(self.field.data_type())
     }
 
-    /// All values; the column is empty then.
+    /// Builds an Arrow array from the values, and leaves the builder empty.
     ///
     /// # Errors
-    /// If they are no array, as when there are too many.
+    /// Fails if the values do not form a valid array, for example because there are too many.
     pub(super) fn finish(&mut self) -> Result<ArrayRef, ArrowError> {
         let rows = self.nulls.len();
         let nulls = self.nulls.finish();
@@ -411,15 +414,15 @@ fn push<T>(values: &mut Vec<T>, value: Option<T>) -> bool {
     value.map(|value| values.push(value)).is_some()
 }
 
-/// Notes where a nested value ends. More than 2 GiB are refused when the array is made.
+/// Appends the end offset of a variable-length value. Offsets saturate at `i32::MAX` (2 GiB).
 fn end(at: usize, ends: &mut Vec<i32>) -> bool {
     ends.push(i32::try_from(at).unwrap_or(i32::MAX));
     true
 }
 
-/// The values, with room for as many again in their place.
+/// Takes the values, leaving an empty vector with capacity for a batch of the same size.
 fn renew<T>(values: &mut Vec<T>) -> Vec<T> {
-    // A little more: one that is outgrown would be copied into twice the memory.
+    // Add some slack, because outgrowing the vector would copy it into twice the memory.
     let room = Vec::with_capacity(values.len() + values.len() / 16);
     std::mem::replace(values, room)
 }

@@ -1,4 +1,5 @@
-//! CSV as in RFC 4180: fields in quotes may hold delimiters, line breaks and doubled quotes. Columns are found by place.
+//! The `csv` format, following RFC 4180. Quoted fields may contain delimiters, line breaks and doubled quotes. Columns
+//! are matched by position.
 
 mod ambiguity;
 pub(crate) mod header;
@@ -26,13 +27,13 @@ pub(crate) const IGNORE_ERRORS: &str = "csv.ignore-parse-errors";
 const SKIPPED_LINES: &str = "a malformed CSV record of several lines was skipped; if it lacks a closing quote, the records \
     in those lines were skipped with it";
 
-/// How CSV is read and written.
+/// The options for reading and writing CSV.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CsvOptions {
     pub(crate) marks: Marks,
-    /// Sets the parts of an ARRAY or a ROW apart, within its field.
+    /// The separator between the elements of an ARRAY or the fields of a ROW within one CSV field.
     element_delimiter: u8,
-    /// Text that stands for NULL. Without one, an empty field is NULL, but for a STRING.
+    /// The string that represents NULL. Without one, an empty field is NULL, except in a STRING column.
     null_literal: Option<NullLiteral>,
     /// An empty field is NULL in a STRING column too, even in quotes.
     empty_string_as_null: bool,
@@ -61,7 +62,7 @@ impl CsvOptions {
             (None, true) => None,
             (given, false) => Some(given.unwrap_or(b'"')),
         };
-        // A quote that escapes quotes is what they do anyway.
+        // Ignore an escape character that equals the quote, because doubled quotes are always recognised.
         let escape = escape.filter(|escape| Some(*escape) != quote);
         if quote == Some(delimiter) || escape == Some(delimiter) {
             return Err(Error::invalid("the CSV field delimiter must differ from the quote and escape characters"));
@@ -84,12 +85,13 @@ impl CsvOptions {
         })
     }
 
-    /// The check of the first line of a file, if that line is a header.
+    /// Returns the header check, if files start with a header.
     pub(crate) fn header(&self) -> Option<HeaderCheck> {
         self.ignore_first_line.then_some(HeaderCheck { marks: self.marks, ignore_empty_rows: self.ignore_empty_rows })
     }
 
-    /// Whether a field stands for NULL. Only strings and arrays can be empty, and spaces count only in strings.
+    /// Determines whether a field represents NULL. Only strings and arrays can be empty, and spaces are significant
+    /// only in strings.
     #[inline(always)]
     fn match_null(&self, column: &Column, written: &str, text: &str) -> NullMatch {
         let null = self.null_literal.as_ref();
@@ -110,7 +112,7 @@ impl CsvOptions {
     }
 }
 
-/// An option that is one character of ASCII, which may be written as in Java: `\\t`, `\\u0001`.
+/// Parses an option that is a single ASCII character, which may be a Java escape such as `\t` or `\u0001`.
 fn character(spec: &ConnectorSpec, option: &str) -> Result<Option<u8>> {
     let Some(text) = spec.text(option) else { return Ok(None) };
     let escaped = match text {
@@ -130,7 +132,7 @@ fn character(spec: &ConnectorSpec, option: &str) -> Result<Option<u8>> {
     }
 }
 
-/// Whether a field can hold values of a type.
+/// Returns whether CSV can represent `data_type`.
 fn has_type(data_type: &DataType) -> bool {
     match data_type {
         DataType::List(element) => is_scalar(element.data_type()),
@@ -139,10 +141,10 @@ fn has_type(data_type: &DataType) -> bool {
     }
 }
 
-/// A decoder of a table's rows.
+/// Creates a CSV decoder for a table.
 ///
 /// # Errors
-/// `UNSUPPORTED` for a column that CSV has no values for.
+/// `UNSUPPORTED` if CSV cannot represent a column.
 pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, options: &CsvOptions) -> Result<Decoder> {
     check_types("csv", &schema, has_type)?;
     if schema.fields().is_empty() {
@@ -157,17 +159,19 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, options: &CsvOpti
     Decoder::new(spec, Some(IGNORE_ERRORS), schema, Box::new(lines))
 }
 
-/// Reads records of CSV.
+/// The reader of CSV records.
 struct Lines {
     options: CsvOptions,
-    /// No integer is, or has in it, anything that the options give a meaning.
+    /// Whether the integer fast path is safe, because no integer can contain a delimiter, quote or escape, or equal the
+    /// null literal.
     has_plain_integers: bool,
     warnings: PendingWarnings,
     unescaped: String,
 }
 
 impl Lines {
-    /// Appends fields to as many columns as there are. Answers how many the record has, and whether the last one is empty.
+    /// Appends a record's fields to the columns, ignoring extra fields. Returns the field count and whether the last
+    /// field is empty.
     fn push_fields(&mut self, record: &str, rows: &mut Rows) -> Result<(usize, bool), DecodeError> {
         let marks = self.options.marks;
         let mut next = Some(0);
@@ -231,7 +235,7 @@ impl Lines {
         ended
     }
 
-    /// Ends the row of a record that has `count` fields, more or fewer than the table has columns.
+    /// Accepts or rejects a record whose field count differs from the table's column count.
     fn end_uneven_row(
         &mut self,
         record: &str,
@@ -256,12 +260,13 @@ impl Lines {
         }
     }
 
-    /// Whether the only surplus field of a record comes from a delimiter at its end, and the table allows that.
+    /// Returns whether a record's only extra field comes from a trailing delimiter that the table allows.
     fn has_trailing_delimiter(&self, count: usize, is_last_empty: bool, width: usize) -> bool {
         self.options.allow_trailing_delimiter && count == width + 1 && is_last_empty
     }
 
-    /// The error for a record with a wrong number of fields. It explains more than the error for a value in the wrong column.
+    /// Returns an error if the record has the wrong number of fields. This is more helpful than the type error of a
+    /// shifted value.
     #[cold]
     fn wrong_count(&mut self, record: &str, width: usize) -> Option<DecodeError> {
         let marks = self.options.marks;
@@ -277,7 +282,8 @@ impl Lines {
     }
 }
 
-/// Whether a field that equals the null literal could also be a value of its column, as `-1` is an INT and `NULL` is not.
+/// Returns whether a field that equals the null literal is also a valid value of its column. For example, `-1` is a
+/// valid INT and `NULL` is not.
 fn can_be_value(column: &mut Column, text: &str) -> bool {
     match &column.values {
         Values::Texts(..) | Values::Lists(..) => true,
@@ -316,7 +322,7 @@ impl Read for Lines {
     }
 }
 
-/// Appends a field that is no single value: an ARRAY or a ROW, or else one that does not fit.
+/// Appends a field as an ARRAY or ROW. For any other column, handles the field as a type mismatch.
 fn push_parts(column: &mut Column, text: &str, options: &CsvOptions, misfits: &mut Misfits) -> Result<(), DecodeError> {
     let mut parts = text.split(char::from(options.element_delimiter));
     let mut push = |column: &mut Column, part: &str| {
@@ -364,7 +370,7 @@ fn push_postgresql_array(column: &mut Column, inner: &str, misfits: &mut Misfits
     Ok(())
 }
 
-/// The flaw with what may be behind it.
+/// Adds a hint about the likely cause: an undeclared null literal or a header line.
 fn explained(flaw: DecodeError, column: &Column, text: &str, options: &CsvOptions) -> DecodeError {
     const NULLS: [&str; 8] = ["null", "\\n", "na", "n/a", "none", "nan", "nil", "-"];
     let text = text.trim();
@@ -423,7 +429,7 @@ impl Encode for CsvEncoder {
     }
 }
 
-/// Rejects an ARRAY whose field would be read back as an array of PostgreSQL. `flat` has the arrays of `schema` as strings.
+/// Rejects an ARRAY that would be read back as a PostgreSQL array. `flat` holds the arrays of `schema` as strings.
 fn check_braces(schema: &SchemaRef, flat: &RecordBatch) -> Result<()> {
     for (field, column) in schema.fields().iter().zip(flat.columns()) {
         let (DataType::List(_), Some(arrays)) = (field.data_type(), column.as_string_opt::<i32>()) else { continue };

@@ -1,18 +1,18 @@
-//! Cuts a record of CSV into its fields.
+//! Splits a CSV record into fields.
 
 use weir_functions::scan;
 
 use super::DecodeError;
 
-/// What sets fields apart, as a table's options say.
+/// A CSV dialect: the special characters that a table's options define.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Marks {
     pub(crate) delimiter: u8,
-    /// Stands around fields that hold delimiters, line breaks or itself, doubled.
+    /// The character that encloses fields containing delimiters, line breaks or quotes. It is doubled inside a field.
     pub(crate) quote: Option<u8>,
-    /// Stands before a character that is to be taken as it is.
+    /// The character that escapes the next character.
     pub(crate) escape: Option<u8>,
-    /// Lines that begin with `#` are no records.
+    /// Lines that begin with `#` are comments.
     pub(crate) has_comments: bool,
     /// Spaces and tabs around a field are not part of it.
     pub(crate) trims_spaces: bool,
@@ -31,13 +31,13 @@ impl Marks {
         has_postgresql_escapes: false,
     };
 
-    /// Whether a byte is dropped at either end of a field.
+    /// Returns whether `byte` is trimmed from the ends of a field.
     #[inline(always)]
     pub(crate) fn is_padding(self, byte: u8) -> bool {
         self.trims_spaces && matches!(byte, b' ' | b'\t') && byte != self.delimiter
     }
 
-    /// Whether a record has several fields and all of them are blank.
+    /// Returns whether a record has several fields and all of them are blank.
     #[inline(always)]
     pub(super) fn is_empty_row(self, record: &str) -> bool {
         // For almost all records this ends at the first or second byte.
@@ -54,10 +54,10 @@ impl Marks {
         read.is_ok() && count > 1 && are_blank
     }
 
-    /// Gives the fields of a record to `take`, in order: how it is written, and what it says. `unescaped` is scratch.
+    /// Calls `take` with the raw text and the decoded value of each field, in order. `unescaped` is a scratch buffer.
     ///
     /// # Errors
-    /// What `take` returns, and for quotes that are missing or misplaced.
+    /// Fails if `take` fails, or if a quote is missing or misplaced.
     pub(super) fn fields(
         self,
         record: &str,
@@ -71,7 +71,7 @@ impl Marks {
         Ok(())
     }
 
-    /// The same for the one field that begins at `start`. Answers where the next one begins, if one does.
+    /// Calls `take` for the field that begins at `start`. Returns the start of the next field, if there is one.
     #[inline(always)]
     pub(super) fn field(
         self,
@@ -84,7 +84,7 @@ impl Marks {
         if self.trims_spaces {
             start += bytes[start..].iter().take_while(|byte| self.is_padding(**byte)).count();
         }
-        // Most fields say what is written, or what stands between their quotes.
+        // Fast path: most fields need no unescaping, so their value is a slice of the record.
         let is_quoted = self.quote.is_some() && bytes.get(start).copied() == self.quote;
         let simple = match self.quote.filter(|_| is_quoted) {
             Some(quote) => scan::find(bytes, start + 1, [quote, self.escape.unwrap_or(quote)])
@@ -113,7 +113,8 @@ impl Marks {
         take(written, text).map(|()| next)
     }
 
-    /// The same for a field that is an integer of few digits, and nothing else.
+    /// Parses the field at `start` if it is just a short integer. Returns the value and the start of the next field, if
+    /// any.
     #[inline(always)]
     pub(super) fn integer(self, record: &str, start: usize) -> Option<(i64, Option<usize>)> {
         let (value, length) = scan::integer(&record.as_bytes()[start..])?;
@@ -123,7 +124,8 @@ impl Marks {
         }
     }
 
-    /// The field that a text begins with, in quotes, and what follows its delimiter.
+    /// Decodes the quoted field at the start of `text` into `unescaped`. Returns the raw field and the text after its
+    /// delimiter.
     fn quoted<'a>(self, text: &'a str, unescaped: &mut String) -> Result<(&'a str, Option<&'a str>), DecodeError> {
         unescaped.clear();
         let bytes = text.as_bytes();
@@ -157,7 +159,7 @@ impl Marks {
         }
     }
 
-    /// The same without quotes.
+    /// Like `quoted`, for an unquoted field.
     fn plain<'a>(self, text: &'a str, unescaped: &mut String) -> (&'a str, Option<&'a str>) {
         unescaped.clear();
         let bytes = text.as_bytes();

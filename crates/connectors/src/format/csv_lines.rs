@@ -1,5 +1,5 @@
-//! Rows as lines of CSV, written column type by column type: what most tables consist of (integers, texts, timestamps) takes no
-//! formatter per value, and neighbouring times share the text of their second.
+//! Writes rows as CSV lines. Integers, strings and timestamps have fast paths that avoid a generic formatter, and
+//! consecutive timestamps within the same second reuse the formatted date and time.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use super::written::{TIMESTAMP_FORMAT, TIMESTAMP_LTZ_FORMAT};
 
 const DAY_SECONDS: i64 = 86_400;
 
-/// At the beginning of a file this would be a mark of its encoding, and no text.
+/// The byte order mark, which a reader would strip from an unquoted value at the start of a file.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
-/// If the dialect gives one of these characters a meaning, integers or timestamps may need quotes.
+/// The characters of integers and timestamps. If one of them is special in the dialect, these values may need quotes.
 const INTEGER_CHARACTERS: &[u8] = b"0123456789-";
 const TIMESTAMP_CHARACTERS: &[u8] = b"0123456789-+:. ";
 
@@ -33,10 +33,10 @@ const OPTIONS: FormatOptions<'static> = FormatOptions::new()
     .with_timestamp_format(Some(TIMESTAMP_FORMAT))
     .with_timestamp_tz_format(Some(TIMESTAMP_LTZ_FORMAT));
 
-/// Appends a line per row. Without a null literal, NULL is an empty field.
+/// Appends one line per row. Without a null literal, NULL is an empty field.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a text that would need quotes where there are none.
+/// `INVALID_ARGUMENT` if a value needs quotes and quoting is disabled.
 pub(super) fn write(rows: &RecordBatch, marks: Marks, null: Option<&NullLiteral>, records: &mut Records) -> Result<()> {
     let columns: Vec<ArrayRef> = rows.columns().iter().map(widened).collect::<Result<_, _>>().map_err(failed)?;
     let cells = columns.iter().map(|column| Cells::new(column.as_ref(), marks, &OPTIONS));
@@ -65,7 +65,7 @@ pub(super) fn write(rows: &RecordBatch, marks: Marks, null: Option<&NullLiteral>
                 push_marked(&out.split_off(start), marks, out)?;
             }
         }
-        // The line of an only column is empty for NULL, as others write and read it.
+        // In a single-column table, an empty line conventionally means NULL, so quote an empty string.
         if let (true, Some(quote), false) =
             (out.len() == start, marks.quote, cells.iter().any(|cells| cells.is_null(row)))
         {
@@ -84,7 +84,8 @@ fn push_null(null: &NullLiteral, marks: Marks, out: &mut Vec<u8>) -> Result<()> 
     Ok(())
 }
 
-/// Quotes or escapes the field from `start` on, which equals the null literal, as far as the dialect can express that.
+/// Quotes or escapes the field at `start`, if the dialect allows, to distinguish it from the null literal that it
+/// equals.
 #[cold]
 fn mark_as_value(start: usize, marks: Marks, out: &mut Vec<u8>) -> Result<()> {
     if marks.quote.is_some() {
@@ -103,10 +104,10 @@ fn failed(error: ArrowError) -> Error {
     Error::internal("rows cannot be written as CSV").with_detail(error.to_string())
 }
 
-/// The same rows with each ARRAY and ROW as the text of its parts, between which a delimiter stands.
+/// Replaces each ARRAY and ROW column with a string of its elements, joined by `delimiter`.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a part that would be read as two because it contains the delimiter, or as NULL because it equals `null`.
+/// `INVALID_ARGUMENT` if an element would be misread because it contains the delimiter or equals `null`.
 pub(super) fn flattened(rows: RecordBatch, delimiter: u8, null: &str) -> Result<RecordBatch> {
     if !rows.columns().iter().any(|column| column.data_type().is_nested()) {
         return Ok(rows);
@@ -120,7 +121,7 @@ pub(super) fn flattened(rows: RecordBatch, delimiter: u8, null: &str) -> Result<
 }
 
 fn joined(name: &str, column: &ArrayRef, delimiter: u8, null: &str) -> Result<ArrayRef> {
-    // Quotes come around the whole.
+    // Elements are not quoted individually, because the joined field is quoted as a whole.
     let marks = Marks { delimiter: b'\n', quote: None, ..Marks::STANDARD };
     let lists = column.as_list_opt::<i32>();
     let parts = lists.map_or_else(|| column.as_struct().columns(), |lists| std::slice::from_ref(lists.values()));
@@ -169,7 +170,7 @@ fn joined(name: &str, column: &ArrayRef, delimiter: u8, null: &str) -> Result<Ar
     Ok(Arc::new(StringArray::try_from_binary(texts.finish()).map_err(failed)?))
 }
 
-/// Integers of all widths as one type, and strings in one layout.
+/// Casts all integer types to `Int64`, and string views to `Utf8`.
 fn widened(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     match column.data_type() {
         DataType::Int8 | DataType::Int16 | DataType::Int32 => cast(column, &DataType::Int64),
@@ -178,17 +179,17 @@ fn widened(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     }
 }
 
-/// The values of one column.
+/// A type-specific writer for the values of one column.
 enum Cells<'a> {
     Integers(&'a Int64Array),
     Texts {
         array: &'a StringArray,
-        /// None of them needs quotes.
+        /// Whether no value in the column needs quotes.
         are_plain: bool,
     },
     Times {
         array: &'a TimestampMillisecondArray,
-        /// The second that `shown` is the text of.
+        /// The second whose formatted form is cached in `shown`.
         second: Option<i64>,
         shown: String,
     },
@@ -229,7 +230,7 @@ impl<'a> Cells<'a> {
         }
     }
 
-    /// Appends a value that is there; `text` is scratch.
+    /// Appends a non-NULL value. `text` is a scratch buffer.
     fn write(&mut self, row: usize, marks: Marks, text: &mut String, out: &mut Vec<u8>) -> Result<()> {
         match self {
             Self::Integers(array) => push_integer(array.value(row), out),
@@ -255,7 +256,7 @@ impl<'a> Cells<'a> {
                 text.clear();
                 write!(text, "{}", formatter.value(row))
                     .map_err(|_| Error::internal("could not format a value as a string"))?;
-                // Java reads no other names of them.
+                // Java parses only these spellings of infinity.
                 let text = match text.as_str() {
                     "inf" => "Infinity",
                     "-inf" => "-Infinity",
@@ -268,7 +269,7 @@ impl<'a> Cells<'a> {
     }
 }
 
-/// Whether nothing in the text means anything in CSV. One pass without branches, which the compiler makes wide.
+/// Returns whether `text` has no special CSV characters. The loop is branch-free, so that the compiler vectorises it.
 pub(super) fn is_plain(text: &[u8], marks: Marks) -> bool {
     let Marks { delimiter, quote, escape, has_comments, .. } = marks;
     let comment = if has_comments { b'#' } else { delimiter };
@@ -300,7 +301,7 @@ fn push_text(text: &[u8], marks: Marks, out: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// Appends a text so that nothing in it means anything: in quotes, or with the escape character before what would.
+/// Appends `text` in quotes or, if quoting is disabled, with its special characters escaped.
 fn push_marked(text: &[u8], marks: Marks, out: &mut Vec<u8>) -> Result<()> {
     match (marks.quote, marks.escape) {
         (Some(quote), escape) => {
@@ -315,7 +316,8 @@ fn push_marked(text: &[u8], marks: Marks, out: &mut Vec<u8>) -> Result<()> {
         }
         (None, Some(escape)) => {
             for (at, byte) in text.iter().enumerate() {
-                // Letters mean something else behind it.
+                // Escape the first byte only if it is special or not ASCII, because an escaped letter can denote a
+                // control character.
                 if !is_plain(&[*byte], marks) || (at == 0 && !byte.is_ascii()) {
                     out.push(escape);
                 }

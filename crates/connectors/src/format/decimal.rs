@@ -16,7 +16,7 @@ const UNSCALED_BYTES_MAX: usize = 1024;
 const SCALE_MAX: u64 = 2500;
 
 impl Column {
-    /// Whether the column holds integers, decimals or floating-point numbers.
+    /// Returns whether the column holds integers, decimals or floating-point numbers.
     pub(super) fn is_numeric(&self) -> bool {
         matches!(self.values, Values::Decimals(_) | Values::Floats(_) | Values::Integers(_, Count::Ones(_)))
     }
@@ -67,7 +67,7 @@ fn plain_notation(unscaled: &[u8], scale: i64) -> Option<String> {
     Some(format!("{sign}{whole}.{fraction}"))
 }
 
-/// The decimal digits of the absolute value of an integer in two's complement.
+/// Returns the decimal digits of the absolute value of a two's-complement integer.
 fn magnitude(unscaled: &[u8], is_negative: bool) -> String {
     const LIMB: u64 = 1_000_000_000;
     // Limbs of nine digits, the least significant first.

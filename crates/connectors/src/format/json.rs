@@ -1,6 +1,6 @@
-//! JSON that is read: an object is a row, and an array of objects is several.
+//! The decoder of the `json` format. An object is one row, and an array of objects is several rows.
 //!
-//! Fields are found by name, unknown ones are passed over, missing ones are null unless the table forbids it.
+//! Fields are matched by name. Unknown fields are skipped, and missing fields are NULL unless the table requires them.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -22,12 +22,12 @@ use super::{Column, Columns, DecodeError, check_types, is_scalar};
 /// The option that skips malformed records.
 pub(crate) const IGNORE_ERRORS: &str = "json.ignore-parse-errors";
 
-/// Whether JSON has values of a type.
+/// Returns whether JSON can represent `data_type`.
 pub(super) fn has_type(data_type: &DataType) -> bool {
     is_scalar(data_type) || matches!(data_type, DataType::Struct(_) | DataType::List(_) | DataType::Map(..))
 }
 
-/// The units that a table declares for numbers in columns of dates and times.
+/// Returns the units that a table declares for numbers in date and time columns.
 pub(super) fn numbers(spec: &ConnectorSpec) -> ValueEncoding {
     let per_day = |option: &str| match spec.text(option)? {
         "d" => Some(1),
@@ -41,17 +41,17 @@ pub(super) fn numbers(spec: &ConnectorSpec) -> ValueEncoding {
     ValueEncoding::Counting(Units { date: per_day(DATE_UNIT), time: per_day(TIME_UNIT).or(timestamp), timestamp })
 }
 
-/// The hint for a number that does not fit a column of dates or times.
+/// Returns the hint for a number that does not fit a date or time column.
 fn unit_hint(column: &Column) -> String {
     let option =
         if matches!(column.values, Values::Integers(_, Count::TimeOfDay(_))) { TIME_UNIT } else { TIMESTAMP_UNIT };
     format!("Set '{option}' to the unit of such numbers: 's', 'ms', 'us' or 'ns'.")
 }
 
-/// A decoder of a table's rows.
+/// Creates a JSON decoder for a table.
 ///
 /// # Errors
-/// `UNSUPPORTED` for a column that JSON has no values for, `INVALID_ARGUMENT` for options that contradict each other.
+/// `UNSUPPORTED` if JSON cannot represent a column; `INVALID_ARGUMENT` for conflicting options.
 pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder> {
     check_types("json", &schema, has_type)?;
     let objects = Objects { is_complete: spec.needs_all_fields()?, ..Objects::default() };
@@ -63,9 +63,9 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder
 /// Reads objects into columns.
 #[derive(Default)]
 pub(super) struct Objects {
-    /// Every column must be there, though it may be null.
+    /// Whether every column must have a field, even if its value is null.
     is_complete: bool,
-    /// For texts that are not as they are written.
+    /// A scratch buffer for unescaped strings.
     text: String,
     hasher: RandomState,
     /// Set when an object has no member for some column. Change formats reset and read it to detect partial rows.
@@ -106,7 +106,7 @@ impl Read for Objects {
     }
 }
 
-/// A record's text.
+/// Validates a record as UTF-8 and returns it as a string.
 pub(super) fn text(record: &[u8]) -> Result<&str, DecodeError> {
     simdutf8::basic::from_utf8(record).map_err(|_| {
         DecodeError::of("the data is not valid UTF-8")
@@ -134,7 +134,7 @@ impl Objects {
         rows.end(RowOp::Insert)
     }
 
-    /// Reads the object that comes next into columns that have `at` values each.
+    /// Decodes the object at the cursor into row `at`, which must be the current length of the columns.
     pub(super) fn object(
         &mut self,
         columns: &mut Columns,
@@ -156,7 +156,7 @@ impl Objects {
             };
             let column = &mut columns.all[place];
             if column.len() > at {
-                // Of a name that comes twice the last value counts.
+                // For a duplicate field name, the last value wins.
                 column.truncate(at);
             } else {
                 filled += 1;
@@ -217,7 +217,7 @@ impl Objects {
             .map_err(|flaw| if column.is_temporal() { flaw.with_hint(unit_hint(column)) } else { flaw })
     }
 
-    /// An object or an array.
+    /// Decodes an object or an array into `column`.
     #[inline(never)]
     fn nested(
         &mut self,
@@ -259,7 +259,7 @@ impl Objects {
         Ok(())
     }
 
-    /// The entries of a map. Of a key that comes twice the last value counts.
+    /// Decodes the entries of a map. For a duplicate key, the last value wins.
     fn entries(
         &mut self,
         entries: &mut [Column; 2],
@@ -285,7 +285,7 @@ impl Objects {
             return Ok(());
         }
         let last: HashMap<u64, usize> = names.iter().copied().zip(0..).collect();
-        // Seldom enough to read them once more.
+        // Duplicates are rare, so roll back and parse the map again.
         keys.truncate(first);
         values.truncate(first);
         *cursor = start;
@@ -303,8 +303,8 @@ impl Objects {
     }
 }
 
-/// Refuses a record that lacks a column. In a table of upserts, what deletes the row of a key has nothing but the key and the
-/// mark that it does; all others lack the mark.
+/// Rejects a record that lacks a column. In an upsert table, a delete needs only the key and the delete marker, and
+/// other records omit the marker.
 fn check_complete(columns: &Columns, at: usize) -> Result<(), DecodeError> {
     let is_mark = |column: &&Column| column.name() == DELETED_COLUMN;
     if columns.all.iter().find(is_mark).is_some_and(|mark| mark.len() > at) {

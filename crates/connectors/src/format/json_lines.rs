@@ -1,5 +1,7 @@
-//! JSON that is written: an object per row with all of its fields, timestamps in Flink's SQL format or in ISO 8601, intervals as
-//! numbers of milliseconds or months; and the texts of records' keys.
+//! The JSON encoder for rows and record keys.
+//!
+//! Each row becomes one object with all its fields. Timestamps use Flink's SQL format or ISO 8601, and intervals are
+//! numbers of milliseconds or months.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -18,15 +20,16 @@ use weir_types::{Error, Result};
 use super::written::presentable;
 use super::{Encode, Records, check_types, json, setting};
 
-/// No more room is made for a row before it is written.
+/// The maximum number of bytes reserved per row before encoding.
 const ROW_BYTES_EXPECTED: usize = 1024;
 
-/// Writes timestamps and intervals as Flink does, and texts without looking at each character where none needs an escape.
+/// A factory of encoders that write timestamps and intervals as Flink does, and copy strings directly if they need no
+/// escaping.
 #[derive(Debug)]
 struct Values {
-    /// What stands between date and time.
+    /// The separator between date and time.
     between: char,
-    /// Zeros at the end of a fraction are left out so many at a time.
+    /// Trailing zeros of fractional seconds are trimmed in groups of this many digits.
     digits: usize,
 }
 
@@ -63,7 +66,7 @@ impl EncoderFactory for Values {
 
 struct Texts<'a> {
     texts: &'a StringArray,
-    /// None of them has a character to escape.
+    /// Whether no string in the column needs escaping.
     are_plain: bool,
 }
 
@@ -88,7 +91,7 @@ impl Encoder for Texts<'_> {
     }
 }
 
-/// One pass without branches, which the compiler makes wide.
+/// Returns whether `text` needs no escaping. The loop is branch-free, so that the compiler vectorises it.
 fn is_plain(text: &[u8]) -> bool {
     !text.iter().fold(false, |found, byte| found | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\'))
 }
@@ -99,7 +102,7 @@ struct Moments {
     end: &'static str,
     between: char,
     digits: usize,
-    /// The last second that was written, which its neighbours share.
+    /// The last second written and its formatted form, which consecutive rows often share.
     shown: Option<(i64, String)>,
 }
 
@@ -143,20 +146,20 @@ fn unwritable(error: &ArrowError) -> Error {
 /// Encodes JSON objects.
 pub(crate) struct JsonEncoder {
     is_iso_8601: bool,
-    /// Fields are there even if they are NULL.
+    /// Whether NULL fields are written instead of omitted.
     has_nulls: bool,
-    /// Room for a row, by what the last ones took.
+    /// The bytes to reserve per row, estimated from the previous batch.
     row_bytes: usize,
 }
 
 impl JsonEncoder {
-    /// An encoder without options.
+    /// Creates an encoder with default options.
     #[cfg(test)]
     pub(crate) fn new(schema: &SchemaRef) -> Result<Self> {
         Self::with(false, true, schema)
     }
 
-    /// An encoder as a table's options want it.
+    /// Creates an encoder from a table's options.
     pub(crate) fn of(spec: &ConnectorSpec, schema: &SchemaRef) -> Result<Self> {
         let leaves_nulls_out = setting(spec, "encode.ignore-null-fields").and_then(parse_boolean).unwrap_or(false);
         Self::with(setting(spec, "timestamp-format.standard") == Some("ISO-8601"), !leaves_nulls_out, schema)
@@ -191,8 +194,8 @@ impl Encode for JsonEncoder {
     }
 }
 
-/// The text of every row, as a record's key: of one column the value itself (text as it is, anything else as JSON; null is
-/// no key), of several columns a JSON array.
+/// Encodes each row as a record key. A single column gives its value: a string verbatim, any other type as JSON, and no
+/// key for NULL. Several columns give a JSON array.
 pub(crate) fn keys(columns: &RecordBatch) -> Result<Vec<Option<Vec<u8>>>> {
     let only: Option<&ArrayRef> = match columns.columns() {
         [column] => Some(column),
@@ -203,7 +206,8 @@ pub(crate) fn keys(columns: &RecordBatch) -> Result<Vec<Option<Vec<u8>>>> {
         return Ok(text.as_string::<i32>().iter().map(|text| text.map(|text| text.as_bytes().to_vec())).collect());
     }
     let mut bytes = Vec::new();
-    // Streams have such keys from earlier releases: one that is written otherwise is another key.
+    // This encoding must not change, because existing streams contain keys from earlier releases and keys are compared
+    // as bytes.
     let values = Values { between: ' ', digits: 3 };
     let builder = WriterBuilder::new().with_explicit_nulls(true).with_encoder_factory(Arc::new(values));
     let mut writer = builder.with_struct_mode(StructMode::ListOnly).build::<_, LineDelimited>(&mut bytes);

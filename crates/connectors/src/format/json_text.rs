@@ -7,18 +7,18 @@ use weir_functions::scan;
 
 use super::DecodeError;
 
-/// Objects and arrays nested deeper are malformed.
+/// The maximum nesting depth of objects and arrays.
 const DEPTH_MAX: usize = 512;
 
-/// A text that is expected at some place.
+/// A string that is expected in the input, prepared for word-wise comparison.
 #[derive(Default)]
 pub(super) struct Expected {
     text: String,
-    /// Its first bytes as numbers, each with the bits of it that the text has.
+    /// The first bytes as 64-bit words, each with a mask of the bits in use.
     words: [(u64, u64); WORDS],
 }
 
-/// Most names fit into so many, with what stands around them.
+/// The number of words compared, which covers most field names with their punctuation.
 const WORDS: usize = 3;
 
 impl Expected {
@@ -42,7 +42,7 @@ impl Expected {
     }
 }
 
-/// A place in a text of JSON.
+/// A position in a JSON text.
 #[derive(Clone, Copy)]
 pub(super) struct Cursor<'a> {
     text: &'a str,
@@ -54,18 +54,18 @@ impl<'a> Cursor<'a> {
         Self { text, at: 0 }
     }
 
-    /// Goes to another place of the same text.
+    /// Moves to another position in the same text.
     #[inline(always)]
     pub(super) fn go_to(&mut self, place: Self) {
         self.at = place.at;
     }
 
-    /// What was passed over since another place.
+    /// Returns the text consumed since `start`.
     pub(super) fn since(&self, start: Self) -> &'a str {
         &self.text[start.at..self.at]
     }
 
-    /// Passes over this text, if it comes next.
+    /// Consumes `expected` if it comes next, and returns whether it did.
     #[inline(always)]
     pub(super) fn pass_text(&mut self, expected: &Expected) -> bool {
         let comes = expected.begins(&self.text.as_bytes()[self.at..]);
@@ -73,13 +73,14 @@ impl<'a> Cursor<'a> {
         comes
     }
 
-    /// All that follows.
+    /// Returns the remaining input.
     #[inline(always)]
     pub(super) fn rest(self) -> &'a [u8] {
         &self.text.as_bytes()[self.at..]
     }
 
-    /// A number of some length that was found next and the place behind it, if nothing else stands right behind it.
+    /// Validates a number scanned at the cursor, given as its value and length. Returns the value and the cursor after
+    /// it if a delimiter follows and it has no leading zero.
     #[inline(always)]
     pub(super) fn number<T>(self, found: Option<(T, usize)>) -> Option<(T, Self)> {
         let (value, length) = found?;
@@ -87,13 +88,13 @@ impl<'a> Cursor<'a> {
         (ends && !has_leading_zero(self.rest())).then_some((value, Self { at: self.at + length, ..self }))
     }
 
-    /// The same for an integer of few digits.
+    /// Parses a short integer, and returns it with the cursor after it.
     #[inline(always)]
     pub(super) fn small_integer(self) -> Option<(i64, Self)> {
         self.number(scan::integer(self.rest()))
     }
 
-    /// The place behind the number that comes next, if it has few digits, with or without a point.
+    /// Returns the cursor after the next number if it is a short integer or decimal without an exponent.
     #[inline(always)]
     pub(super) fn plain_number(self) -> Option<Self> {
         let (_, mut length) = scan::integer(self.rest())?;
@@ -105,7 +106,8 @@ impl<'a> Cursor<'a> {
         self.number(Some(((), length))).map(|((), behind)| behind)
     }
 
-    /// The place behind this text and a blank, if one follows, and the byte there; none unless the text comes next.
+    /// Matches `expected` and an optional space. Returns the cursor after them and the byte at that position, or `None`
+    /// if there is no match.
     #[inline(always)]
     pub(super) fn behind(self, expected: &Expected) -> Option<(Self, u8)> {
         let bytes = self.text.as_bytes();
@@ -119,14 +121,15 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The text in the quotes that come next and the place behind them, if it has no escapes.
+    /// Returns the string at the cursor and the cursor after it, or `None` if the string has escapes or is
+    /// unterminated.
     #[inline(always)]
     pub(super) fn plain_string(self) -> Option<(&'a str, Self)> {
         let end = scan::find(self.text.as_bytes(), self.at + 1, [b'"', b'\\'])?;
         (self.text.as_bytes()[end] == b'"').then(|| (&self.text[self.at + 1..end], Self { at: end + 1, ..self }))
     }
 
-    /// The first byte of what comes next.
+    /// Skips whitespace and returns the next byte without consuming it.
     #[inline(always)]
     pub(super) fn peek(&mut self) -> Option<u8> {
         match self.text.as_bytes().get(self.at) {
@@ -142,12 +145,12 @@ impl<'a> Cursor<'a> {
         rest.get(blanks).copied()
     }
 
-    /// Passes over the byte that was seen.
+    /// Consumes the peeked byte.
     pub(super) fn pass(&mut self) {
         self.at += 1;
     }
 
-    /// Moves to the next member or element and returns true, or passes over the `closing` bracket and returns false.
+    /// Moves to the next member or element and returns `true`, or consumes the `closing` bracket and returns `false`.
     /// The cursor must be after the opening bracket or after a value.
     #[inline(always)]
     fn next_item(&mut self, opening: u8, closing: u8) -> Result<bool, DecodeError> {
@@ -173,12 +176,13 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Whether another element follows; passes over the end of the array if none does.
+    /// Returns whether another array element follows. If not, consumes the closing bracket.
     pub(super) fn has_element(&mut self) -> Result<bool, DecodeError> {
         self.next_item(b'[', b']')
     }
 
-    /// Moves to the opening quote of the next member's name and returns true, or passes over the end of the object.
+    /// Moves to the opening quote of the next member's name and returns `true`, or consumes the closing brace and
+    /// returns `false`.
     #[inline(always)]
     fn has_member(&mut self) -> Result<bool, DecodeError> {
         let has_member = self.next_item(b'{', b'}')?;
@@ -188,7 +192,7 @@ impl<'a> Cursor<'a> {
         Ok(has_member)
     }
 
-    /// The name of the next member; `None` after the last one, in which case the end of the object is skipped.
+    /// Reads the name of the next member. After the last member, consumes the closing brace and returns `None`.
     pub(super) fn name<'s>(&mut self, unescaped: &'s mut String) -> Result<Option<&'s str>, DecodeError>
     where
         'a: 's,
@@ -210,7 +214,7 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// The text in the quotes that come next.
+    /// Reads the string at the cursor, using `unescaped` as a buffer if it has escapes.
     #[inline(always)]
     pub(super) fn string<'s>(&mut self, unescaped: &'s mut String) -> Result<&'s str, DecodeError>
     where
@@ -229,7 +233,7 @@ impl<'a> Cursor<'a> {
         Ok(unescaped)
     }
 
-    /// Appends the rest of a text, from behind a backslash on.
+    /// Unescapes the rest of a string, starting just after a backslash.
     fn unescape(&mut self, unescaped: &mut String) -> Result<(), DecodeError> {
         let text = self.text;
         unescaped.push(self.escape()?);
@@ -245,14 +249,14 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Where the next quote or backslash is.
+    /// Returns the offset of the next quote or backslash.
     #[inline(always)]
     fn special(text: &str, start: usize) -> Result<usize, DecodeError> {
         scan::find(text.as_bytes(), start, [b'"', b'\\'])
             .ok_or_else(|| DecodeError::of("a string has no closing quote"))
     }
 
-    /// Reads the character that is written after a backslash.
+    /// Decodes the escape sequence after a backslash.
     fn escape(&mut self) -> Result<char, DecodeError> {
         let Some(byte) = self.text.as_bytes().get(self.at) else {
             return Err(DecodeError::of("a string has no closing quote"));
@@ -270,7 +274,8 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// The character of a code, or of two that are a surrogate pair. Half a pair stands for no character.
+    /// Decodes a `\u` escape, or two that form a surrogate pair. An unpaired surrogate becomes the replacement
+    /// character.
     fn code(&mut self) -> Result<char, DecodeError> {
         let high = self.unit().ok_or_else(|| DecodeError::of("a string has \\u without four hexadecimal digits"))?;
         if (0xd800..0xdc00).contains(&high) && self.text.as_bytes()[self.at..].starts_with(b"\\u") {
@@ -291,7 +296,7 @@ impl<'a> Cursor<'a> {
         unit
     }
 
-    /// The number, truth value or null that comes next, as it is written.
+    /// Reads a number, boolean or null, and returns its raw text.
     pub(super) fn word(&mut self) -> Result<&'a str, DecodeError> {
         let rest = &self.text.as_bytes()[self.at..];
         if let [b'n', b'u', b'l', b'l', b',' | b'}', ..] = rest {
@@ -302,7 +307,7 @@ impl<'a> Cursor<'a> {
         let length = rest.iter().position(|byte| !is_part(byte)).unwrap_or(rest.len());
         let word = &self.text[self.at..self.at + length];
         self.at += length;
-        // The last ones are Python's and JavaScript's.
+        // `NaN` and the infinities are the spellings of Python and JavaScript.
         let is_known = matches!(word, "null" | "true" | "false" | "NaN" | "Infinity" | "-Infinity");
         if is_known || is_number(word.as_bytes()) {
             return Ok(word);
@@ -311,7 +316,7 @@ impl<'a> Cursor<'a> {
         Err(DecodeError::of(format!("'{shown}' is not a valid JSON value")))
     }
 
-    /// Passes over the value that comes next, and gives its text.
+    /// Skips the next value and returns its raw text.
     #[inline(always)]
     pub(super) fn skip(&mut self) -> Result<&'a str, DecodeError> {
         self.peek();
@@ -319,7 +324,7 @@ impl<'a> Cursor<'a> {
         self.pass_value().map(|()| self.since(start))
     }
 
-    /// The same without its text.
+    /// Skips the next value.
     #[inline(always)]
     pub(super) fn pass_value(&mut self) -> Result<(), DecodeError> {
         match self.peek() {
@@ -337,7 +342,7 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// Passes over the object or array that comes next, without recursion.
+    /// Skips the next object or array, without recursion.
     fn pass_nested(&mut self) -> Result<(), DecodeError> {
         // One bit per open bracket, set for an object.
         let mut objects = [0_u64; DEPTH_MAX / 64];
@@ -374,7 +379,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The values of some members of the object that comes next, as they are written; null is none.
+    /// Reads the next object and returns the raw values of the named members. Missing and null members are `None`.
     pub(super) fn members<const N: usize>(&mut self, names: [&str; N]) -> Result<[Option<&'a str>; N], DecodeError> {
         if self.peek() != Some(b'{') {
             return Err(DecodeError::of("not a JSON object"));
@@ -411,13 +416,13 @@ fn truncated() -> DecodeError {
     DecodeError::of("the record ends in the middle of a value")
 }
 
-/// Whether the number at the start of `text` has a zero before another digit of its integer part.
+/// Returns whether the number at the start of `text` has a leading zero, which JSON forbids.
 #[inline(always)]
 fn has_leading_zero(text: &[u8]) -> bool {
     matches!(text, [b'0', b'0'..=b'9', ..] | [b'-', b'0', b'0'..=b'9', ..])
 }
 
-/// Whether `word` is a number in the grammar of JSON.
+/// Returns whether `word` is a valid JSON number.
 fn is_number(word: &[u8]) -> bool {
     fn after_digits(text: &[u8]) -> Option<&[u8]> {
         let digits = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -433,7 +438,7 @@ fn is_number(word: &[u8]) -> bool {
     rest.is_some_and(<[u8]>::is_empty) && !has_leading_zero(word)
 }
 
-/// Appends a text that is known to be JSON, without the blanks outside of its strings.
+/// Appends valid JSON with all whitespace outside of strings removed.
 pub(super) fn push_without_blanks(json: &str, out: &mut String) {
     let mut in_string = false;
     let mut escaped = false;

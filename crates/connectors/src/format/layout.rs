@@ -1,4 +1,4 @@
-//! Where a scan's columns come from: the records themselves, or what is known about each record (metadata columns).
+//! Maps each column of a scan to its origin: the record's content, or the connector's metadata about the record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use weir_types::{Error, Result};
 
 use super::change;
 
-/// Whether the format, and not the connector, provides the metadata of this key.
+/// Returns whether the metadata `key` is provided by the format instead of the connector.
 pub(crate) fn is_format_metadata(key: &str) -> bool {
     change::metadata::column_name(key).is_some()
 }
 
-/// A scan's schema, taken apart.
+/// A scan's schema, divided into decoded columns and connector metadata columns.
 #[derive(Debug)]
 pub(crate) struct Layout {
     scan: SchemaRef,
     /// The columns that are decoded from records, including the metadata columns of the format.
     pub(crate) physical: SchemaRef,
-    /// Per column of the scan.
+    /// The origin of each column of the scan.
     columns: Vec<Column>,
 }
 
@@ -31,7 +31,7 @@ enum Column {
 }
 
 impl Layout {
-    /// `metadata` has the metadata columns' places and keys.
+    /// Creates the layout. `metadata` maps the index of each metadata column to its key.
     pub(crate) fn new(scan: &SchemaRef, metadata: &BTreeMap<usize, String>) -> Self {
         let mut physical = Vec::new();
         let mut columns = Vec::new();
@@ -50,10 +50,11 @@ impl Layout {
         Self { scan: Arc::clone(scan), physical: Arc::new(Schema::new(physical)), columns }
     }
 
-    /// The scan's rows; `metadata` makes the column of a key, of the given type, with a value per row.
+    /// Combines decoded and metadata columns into the scan's rows. `metadata` builds the column for a key and type,
+    /// with one value per row.
     ///
     /// # Errors
-    /// What `metadata` returns; `MALFORMED_RECORD` if a column that is NOT NULL has a null.
+    /// Any error from `metadata`; `MALFORMED_RECORD` if a NOT NULL column contains NULL.
     pub(crate) fn assemble(
         &self,
         physical: &RecordBatch,

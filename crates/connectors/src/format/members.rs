@@ -1,4 +1,4 @@
-//! The columns of a row, and which of them the members of an object of JSON are for.
+//! The column builders of a row, and the matching of JSON object members to them.
 
 use std::collections::HashMap;
 
@@ -8,29 +8,29 @@ use arrow_schema::{ArrowError, Fields};
 use super::json_text::{Cursor, Expected};
 use super::{Column, DecodeError};
 
-/// With more columns, names are looked up in a table.
+/// The maximum column count for a linear search by name. Wider rows use a hash map.
 const SEARCHED_MAX: usize = 16;
 
-/// Of so many members of an object, and of so long ones, it is remembered how they were written.
+/// The limits on the number and length of cached member prefixes.
 const MEMBERS_MAX: usize = 1024;
 const MEMBER_BYTES_MAX: usize = 128;
 
 /// The columns of a row.
 pub(super) struct Columns {
     pub(super) all: Vec<Column>,
-    /// Where each one is, if there are many.
+    /// The index of each column by name. Empty if a linear search is used.
     places: HashMap<String, usize>,
-    /// How the members of the last object were written, from the end of the value before to the colon: the next one is probably written
-    /// alike, and then its names need no reading.
+    /// The prefix of each member of the previous object, from the end of the preceding value through the colon. The
+    /// next object usually has the same layout, so its names can be compared instead of parsed.
     members: Vec<(Expected, Member)>,
 }
 
-/// What a member of an object is.
+/// The destination of an object member's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Member {
-    /// The value of a column.
+    /// The column with this index.
     Column(usize),
-    /// Nothing that is read.
+    /// No column, so the value is skipped.
     Unknown,
 }
 
@@ -41,10 +41,11 @@ impl Columns {
         Self { all: fields.iter().map(Column::new).collect(), places, members: Vec::new() }
     }
 
-    /// Reads on in an object, behind so many members, as long as they are written as in the last one, and have numbers or texts that
-    /// need no closer look. The columns had `rows` values each. Answers how many members that were, and how many of them were columns.
+    /// Decodes members on the fast path, starting at member index `before`, while they match the cached layout and have
+    /// simple numbers or strings. `rows` is the length of the columns before this object. Returns the number of members
+    /// consumed and the number of columns filled.
     ///
-    /// Nothing in here takes the cursor's address, so that it stays in registers.
+    /// The loop never takes the cursor's address, so the cursor stays in registers.
     #[inline(always)]
     pub(super) fn usual_members(&mut self, before: usize, rows: usize, cursor: &mut Cursor<'_>) -> (usize, usize) {
         let mut here = *cursor;
@@ -96,7 +97,7 @@ impl Columns {
         self.other_member(before, start, cursor, unescaped)
     }
 
-    /// The same where it is not written as in the last object, from `start` on.
+    /// Parses a member name that does not match the cache, and caches its prefix from `start`.
     fn other_member<'a>(
         &mut self,
         before: usize,
@@ -107,7 +108,8 @@ impl Columns {
         let Some(name) = cursor.name(unescaped)? else { return Ok(None) };
         let member = self.place(name).map_or(Member::Unknown, Member::Column);
         let written = cursor.since(start);
-        // A member is remembered only at its own index: the first one has no comma before it, and the others must have one.
+        // A prefix is cached only at its own index, because the first member has no leading comma and the others must
+        // have one.
         if written.len() > MEMBER_BYTES_MAX || before >= MEMBERS_MAX {
             self.members.truncate(before);
         } else if before <= self.members.len() {

@@ -1,6 +1,7 @@
-//! Formats: bytes to rows and back.
+//! Record formats, which decode bytes to rows and encode rows to bytes.
 //!
-//! A format appends what a record says to [`Columns`]; what is no record is taken back from there, so that it leaves nothing.
+//! A decoder appends the values of each record to [`Columns`]. The values of a malformed record are rolled back, so
+//! that it leaves no partial row.
 
 pub(crate) mod avro;
 mod binary;
@@ -47,14 +48,14 @@ use self::protobuf::ProtobufEncoder;
 use self::raw::RawEncoder;
 use self::rows::Decoder;
 
-/// Records that are longer are malformed: a lost quote must not swallow a whole file into memory.
+/// The maximum size of a record, so that a missing quote cannot pull a whole file into memory.
 pub(crate) const RECORD_BYTES_MAX: usize = 16 << 20;
 
-/// Decodes the records of a table, as its option `format` and those of the format say. Tables whose keys have a format too ask once more, with
-/// the options of that under the same names. `io` is where a schema registry is asked.
+/// Creates the decoder for a table's `format` and format options. A table with a key format calls this a second time,
+/// passing the key format's options under the same names. Schema registry requests run on `io`.
 ///
 /// # Errors
-/// `UNSUPPORTED` for a column that the format has no values for, `INVALID_ARGUMENT` for wrong options.
+/// `UNSUPPORTED` if the format cannot represent a column; `INVALID_ARGUMENT` for invalid options.
 pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> Result<Decoder> {
     match name(spec) {
         "json" => json::decoder(spec, schema),
@@ -69,18 +70,18 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> R
     }
 }
 
-/// Decodes what is read of a table's files. Those of Avro say themselves how they are written.
+/// Creates the decoder for a table's files. Unlike Avro records, Avro files embed their schema.
 ///
 /// # Errors
-/// Those of [`decoder`].
+/// See [`decoder`].
 pub(crate) fn file_decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> Result<Decoder> {
     if name(spec) == "avro" { avro::file_decoder(spec, schema) } else { decoder(spec, schema, io) }
 }
 
-/// Encodes the rows of a table, in the same way.
+/// Creates the encoder for a table's `format` and format options.
 ///
 /// # Errors
-/// Those of [`decoder`].
+/// See [`decoder`].
 pub(crate) fn encoder(spec: &ConnectorSpec, schema: &SchemaRef, io: &Handle) -> Result<Box<dyn Encode>> {
     Ok(match name(spec) {
         "json" | DEBEZIUM_JSON | "canal-json" | "maxwell-json" | "ogg-json" => Box::new(JsonEncoder::of(spec, schema)?),
@@ -94,10 +95,10 @@ pub(crate) fn encoder(spec: &ConnectorSpec, schema: &SchemaRef, io: &Handle) -> 
     })
 }
 
-/// Encodes rows for files; how records lie in them comes with it.
+/// Creates the encoder and the record framing for a table's files.
 ///
 /// # Errors
-/// Those of [`decoder`].
+/// See [`decoder`].
 pub(crate) fn file_encoder(
     spec: &ConnectorSpec,
     schema: &SchemaRef,
@@ -114,30 +115,30 @@ pub(crate) fn file_encoder(
     Ok((encoder(spec, schema, io)?, if is_text(spec) { Framing::Lines } else { Framing::Delimited }))
 }
 
-/// How records lie in a file that is written.
+/// The layout of records in an output file.
 pub(crate) enum Framing {
-    /// A line each.
+    /// One record per line.
     Lines,
-    /// Each behind its length, as a varint.
+    /// Each record is prefixed with its length as a varint.
     Delimited,
-    /// In blocks.
+    /// The blocks of an Avro container.
     Container(Container),
-    /// Column by column.
+    /// The columnar row groups of a Parquet file.
     RowGroups(parquet::write::Files),
 }
 
-/// Appends a record behind its length, as it lies in a file.
+/// Appends a record with its varint length prefix.
 pub(crate) fn push_delimited(record: &[u8], out: &mut Vec<u8>) {
     protobuf::wire::push_varint(record.len() as u64, out);
     out.extend_from_slice(record);
 }
 
-/// Whether records are lines in a file.
+/// Returns whether the table's format stores records as lines in a file.
 pub(crate) fn is_text(spec: &ConnectorSpec) -> bool {
     matches!(name(spec), "csv" | "raw") || name(spec).ends_with("json")
 }
 
-/// The format of a table's records.
+/// Returns the name of the table's format, which defaults to `json`.
 pub(crate) fn name(spec: &ConnectorSpec) -> &str {
     spec.text("format").unwrap_or("json")
 }
@@ -146,12 +147,13 @@ fn unknown(format: &str) -> Error {
     Error::invalid(format!("unknown record format '{format}'"))
 }
 
-/// The value of an option that all kinds of JSON have: under the name of the table's format, or else under that of `json`.
+/// Returns an option common to the JSON-based formats, looking first under the table's format name and then under
+/// `json`.
 fn setting<'a>(spec: &'a ConnectorSpec, option: &str) -> Option<&'a str> {
     spec.text(&format!("{}.{option}", name(spec))).or_else(|| spec.text(&format!("json.{option}")))
 }
 
-/// The option that skips malformed records, under the name that the table has it by.
+/// Returns the key under which the table sets `ignore-parse-errors`.
 fn ignore_option(spec: &ConnectorSpec) -> String {
     let own = format!("{}.ignore-parse-errors", name(spec));
     if spec.text(&own).is_none() && spec.text(json::IGNORE_ERRORS).is_some() {
@@ -164,7 +166,7 @@ fn ignore_option(spec: &ConnectorSpec) -> String {
 /// Encodes rows of one format, a record per row.
 #[async_trait(?Send)]
 pub(crate) trait Encode {
-    /// Waits until rows can be written: a registry may have to learn their schema first. Nothing is lost if this is given up.
+    /// Waits until rows can be encoded, for example until the schema is registered. This method is cancellation-safe.
     async fn ready(&mut self) -> Result<()> {
         Ok(())
     }
@@ -173,51 +175,52 @@ pub(crate) trait Encode {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Records) -> Result<()>;
 }
 
-/// Records that were written, one behind the other.
+/// A buffer of consecutive encoded records.
 #[derive(Debug, Default)]
 pub(crate) struct Records {
-    /// All of them. What is written as text has a line feed behind each record, which does not belong to it, so that these are the lines of a file.
+    /// The bytes of all records. Text formats add a line feed after each record, outside its range, so that the buffer
+    /// can be written to a file directly.
     pub(crate) bytes: Vec<u8>,
     places: Vec<(usize, usize)>,
-    /// In their place, rows that a file keeps column by column.
+    /// The rows for a columnar file format, which uses these instead of `bytes`.
     pub(crate) batches: Vec<RecordBatch>,
 }
 
 impl Records {
-    /// The memory that they take.
+    /// Returns the memory use in bytes.
     pub(crate) fn size(&self) -> usize {
         self.bytes.len() + self.batches.iter().map(|rows| Batch::inserts(rows.clone()).bytes()).sum::<usize>()
     }
 
-    /// Each of them.
+    /// Iterates over the encoded records.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.places.iter().map(|(start, end)| &self.bytes[*start..*end])
     }
 
-    /// Ends the record that was begun at `start`.
+    /// Ends the record that began at `start`.
     fn end(&mut self, start: usize) {
         self.places.push((start, self.bytes.len()));
     }
 
-    /// Ends the record that was begun at `start`, and its line.
+    /// Ends the record that began at `start`, and appends a line feed.
     fn end_line(&mut self, start: usize) {
         self.places.push((start, self.bytes.len()));
         self.bytes.push(b'\n');
     }
 }
 
-/// What is wrong with a record. It is boxed, so that the result of reading a value fits into registers.
+/// An error in a record. It is boxed, so that the result of decoding a value fits into registers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DecodeError(Box<Findings>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Findings {
-    /// The column that it is about, with those around it.
+    /// The dot-separated path of the affected column.
     column: String,
     reason: String,
-    /// What to do about it, if that is known.
+    /// A suggested fix, if one is known.
     hint: Option<String>,
-    /// Where in the record it is, if that is long.
+    /// The byte offset of the error within a long record.
     from: usize,
     /// The record is well formed, but the table cannot read it correctly. `ignore-parse-errors` does not skip such a record.
     is_of_table: bool,
@@ -229,25 +232,25 @@ impl DecodeError {
         Self(Box::new(Findings { reason: reason.into(), ..Findings::default() }))
     }
 
-    /// The same, in this column.
+    /// Prepends `column` to the error's column path.
     fn within(mut self, column: &str) -> Self {
         let inner = &self.0.column;
         self.0.column = if inner.is_empty() { column.to_owned() } else { format!("{column}.{inner}") };
         self
     }
 
-    /// The same, of this column if it does not say so yet.
+    /// Attributes the error to `column`, unless it already names a column.
     fn of_column(self, column: &Column) -> Self {
         if self.0.column.is_empty() { self.within(column.name()) } else { self }
     }
 
-    /// Marks the flaw as one that `ignore-parse-errors` does not cover.
+    /// Marks the error as one that `ignore-parse-errors` does not cover.
     fn of_table(mut self) -> Self {
         self.0.is_of_table = true;
         self
     }
 
-    /// The same, at this byte.
+    /// Sets the error's byte offset.
     fn at(mut self, from: usize) -> Self {
         self.0.from = from;
         self
@@ -268,10 +271,10 @@ impl std::fmt::Display for DecodeError {
     }
 }
 
-/// Refuses columns of types that a format has no text for.
+/// Rejects columns whose types the format cannot represent.
 ///
 /// # Errors
-/// `UNSUPPORTED` naming the column.
+/// `UNSUPPORTED`, naming the column.
 fn check_types(format: &str, schema: &SchemaRef, has: impl Fn(&DataType) -> bool) -> Result<()> {
     let refused = |field: &&arrow_schema::Field| !has(field.data_type());
     match schema.flattened_fields().into_iter().find(refused) {
@@ -287,7 +290,7 @@ fn check_types(format: &str, schema: &SchemaRef, has: impl Fn(&DataType) -> bool
     }
 }
 
-/// Types whose values are plain text in any format.
+/// Returns whether `data_type` is a scalar type that has a plain text form.
 fn is_scalar(data_type: &DataType) -> bool {
     use DataType::{Binary, Boolean, Date32, Decimal128, Time32, Time64, Timestamp, Utf8, Utf8View};
     data_type.is_signed_integer()

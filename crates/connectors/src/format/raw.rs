@@ -1,4 +1,4 @@
-//! `raw`: a record is the value of an only column, as its bytes.
+//! The `raw` format, in which the bytes of a record are the value of the table's only column.
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type};
@@ -11,7 +11,7 @@ use super::columns::Values;
 use super::rows::{Decoder, Read, Rows};
 use super::{DecodeError, Encode, Records, check_types};
 
-/// How texts and numbers are written.
+/// The byte encoding of strings and numbers.
 #[derive(Clone, Copy, Debug)]
 struct Bytes {
     charset: Charset,
@@ -24,7 +24,7 @@ enum Charset {
     Ascii,
     Latin1,
     Windows1252,
-    /// With a mark that says which byte comes first; without one, the higher.
+    /// UTF-16 with a byte order mark; big-endian if the mark is missing.
     Utf16,
     Utf16Be,
     Utf16Le,
@@ -42,7 +42,8 @@ const CHARSETS: [(&str, Charset); 9] = [
     ("UTF-16LE", Charset::Utf16Le),
 ];
 
-/// What windows-1252 has from 0x80 to 0x9f, where ISO-8859-1 has control characters; five of them are none.
+/// The windows-1252 characters for 0x80 to 0x9f, where ISO-8859-1 has control characters. Five of these bytes are
+/// unassigned.
 const WINDOWS_1252: [char; 32] = [
     '€', '\u{fffd}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{fffd}', 'Ž', '\u{fffd}', '\u{fffd}',
     '‘', '’', '“', '”', '•', '–', '—', '˜', '™', 'š', '›', 'œ', '\u{fffd}', 'ž', 'Ÿ',
@@ -59,7 +60,7 @@ impl Bytes {
         Ok(Self { charset: *charset, is_little_endian: spec.text("raw.endianness") == Some("little-endian") })
     }
 
-    /// The bytes of a number, the highest first.
+    /// Returns the record's bytes in big-endian order, or `None` if it is not `N` bytes long.
     fn number<const N: usize>(self, record: &[u8]) -> Option<[u8; N]> {
         let mut bytes: [u8; N] = record.try_into().ok()?;
         if self.is_little_endian {
@@ -77,7 +78,7 @@ impl Bytes {
 }
 
 impl Charset {
-    /// The text of some bytes. What stands for no character is U+FFFD, but in UTF-8, where it is none at all.
+    /// Decodes a string. Returns `None` for invalid UTF-8; the other charsets replace invalid bytes with U+FFFD.
     fn decode(self, bytes: &[u8]) -> Option<std::borrow::Cow<'_, str>> {
         let single = |high: fn(u8) -> char| {
             bytes.iter().map(|byte| if byte.is_ascii() { char::from(*byte) } else { high(*byte) }).collect::<String>()
@@ -99,7 +100,7 @@ impl Charset {
         })
     }
 
-    /// Appends a text. What the charset lacks is a question mark, as in Java.
+    /// Appends an encoded string. Unmappable characters become `?`, as in Java.
     fn encode(self, text: &str, out: &mut Vec<u8>) {
         match self {
             Self::Utf8 => out.extend_from_slice(text.as_bytes()),
@@ -142,7 +143,8 @@ fn check(schema: &SchemaRef) -> Result<()> {
     })
 }
 
-/// What separates several texts in a record, if the table says so; written as in Java.
+/// Returns the delimiter between the strings of a record, if the table sets one. The option may use the escapes `\r`,
+/// `\n` and `\t`.
 fn delimiter(spec: &ConnectorSpec, schema: &SchemaRef) -> Result<Option<String>> {
     const OPTION: &str = "raw.line-delimiter";
     let Some(written) = spec.text(OPTION) else { return Ok(None) };
@@ -154,17 +156,17 @@ fn delimiter(spec: &ConnectorSpec, schema: &SchemaRef) -> Result<Option<String>>
     Ok(Some(delimiter))
 }
 
-/// A decoder of a table's rows.
+/// Creates a decoder for a table's rows.
 ///
 /// # Errors
-/// `UNSUPPORTED` for more than a column, or one that has no such bytes; `INVALID_ARGUMENT` for an unknown charset.
+/// `UNSUPPORTED` unless there is exactly one column of a supported type; `INVALID_ARGUMENT` for an unknown charset.
 pub(super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder> {
     check(&schema)?;
     let raw = Raw { bytes: Bytes::new(spec)?, delimiter: delimiter(spec, &schema)? };
     Decoder::new(spec, None, schema, Box::new(raw))
 }
 
-/// Reads records of one value, or of several texts.
+/// Decodes records that hold one value, or several delimited strings.
 struct Raw {
     bytes: Bytes,
     delimiter: Option<String>,
@@ -174,7 +176,7 @@ impl Read for Raw {
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         let Some(delimiter) = &self.delimiter else { return self.bytes.read(record, rows) };
         let text = self.bytes.charset.decode(record).ok_or_else(|| DecodeError::of("the data is not valid UTF-8"))?;
-        // The last one may have it behind, too.
+        // A trailing delimiter does not start another row.
         let text = text.strip_suffix(delimiter.as_str()).unwrap_or(&text);
         text.split(delimiter.as_str()).try_for_each(|part| {
             rows.columns.all.iter_mut().for_each(|column| _ = column.push_text(part));
@@ -217,7 +219,7 @@ fn bytes(count: usize) -> String {
     if count == 1 { "the byte".to_owned() } else { format!("a record of {count} bytes") }
 }
 
-/// Writes the values of an only column.
+/// Encodes the values of a table's only column.
 pub(super) struct RawEncoder {
     bytes: Bytes,
     delimiter: String,
@@ -237,7 +239,7 @@ impl Encode for RawEncoder {
         for row in 0..column.len() {
             let start = out.bytes.len();
             let bytes = &mut out.bytes;
-            // As in Flink, NULL has no bytes.
+            // As in Flink, NULL is encoded as an empty value.
             if column.is_valid(row) {
                 match column.data_type() {
                     DataType::Utf8 => format.charset.encode(column.as_string::<i32>().value(row), bytes),

@@ -1,4 +1,4 @@
-//! Records to rows, many at a time: one each as a rule, but a record may also bring none, or several.
+//! Decodes batches of records into rows. A record usually yields one row, but may yield none or several.
 
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::buffer::ScalarBuffer;
@@ -13,44 +13,44 @@ use weir_types::{Code, Error, Result};
 use super::columns::ValueEncoding;
 use super::{Column, Columns, DecodeError};
 
-/// Values of the rows of one record: an array of objects that say nothing must not fill the memory.
+/// The maximum number of values in the rows of one record, so that an array of empty objects cannot exhaust memory.
 const RECORD_VALUES_MAX: usize = 16 << 20;
 
 /// Reads records of one format.
 #[async_trait(?Send)]
 pub(crate) trait Read: Send {
-    /// Whether records are no texts, and shown as such.
+    /// Returns whether records are binary, in which case errors show them in hexadecimal.
     fn is_binary(&self) -> bool {
         false
     }
 
-    /// Learns what has to be known to read these records, which may take long.
+    /// Fetches anything needed to decode these records, such as their schemas. This may take a long time.
     async fn prepare(&mut self, _records: &[&[u8]]) -> Result<()> {
         Ok(())
     }
 
-    /// Appends the rows that a record says.
+    /// Decodes a record and appends its rows.
     ///
     /// # Errors
-    /// If it is malformed. What was appended until then is taken back.
+    /// If the record is malformed. The caller then discards the values that were already appended.
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError>;
 
-    /// The same for one that is known to be UTF-8.
+    /// Like `read`, for a record that is known to be valid UTF-8.
     fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         self.read(record.as_bytes(), rows)
     }
 }
 
-/// Rows that were read.
+/// The rows decoded so far for the current batch.
 pub(crate) struct Rows {
     pub(super) columns: Columns,
     /// The columns that the envelope of a change event fills: metadata, and the delete marker of an upsert table.
     pub(super) envelope: Columns,
-    /// What each of them stands for.
+    /// The `RowOp` of each row.
     ops: Vec<u8>,
-    /// Those of the records before the one at hand.
+    /// The number of rows that precede the current record.
     begun: usize,
-    /// Those that the record at hand should have brought.
+    /// The number of malformed rows skipped in the current record.
     lost: usize,
     pub(super) misfits: Misfits,
     /// Warnings about the current record. A format raises each of its warnings only once.
@@ -73,10 +73,10 @@ impl Rows {
         self.ops.len()
     }
 
-    /// Ends a row whose values were appended.
+    /// Completes a row whose values have been appended.
     ///
     /// # Errors
-    /// If the record has too many.
+    /// If the current record has too many rows.
     #[inline]
     pub(super) fn end(&mut self, op: RowOp) -> Result<(), DecodeError> {
         self.ops.push(op as u8);
@@ -86,7 +86,8 @@ impl Rows {
         Ok(())
     }
 
-    /// Gives up all rows of the record at hand behind the first `kept` ones, so many, if malformed ones are skipped; whether they are.
+    /// If parse errors are ignored, truncates the batch to `kept` rows and counts `rows` rows as skipped. Returns
+    /// whether parse errors are ignored.
     pub(super) fn lose(&mut self, kept: usize, rows: usize) -> bool {
         if self.misfits.become_null {
             self.truncate(kept);
@@ -95,7 +96,7 @@ impl Rows {
         self.misfits.become_null
     }
 
-    /// Takes back all that the record at hand has brought, so that it can be read again.
+    /// Discards the rows of the current record, so that it can be decoded again.
     pub(super) fn start_over(&mut self) {
         self.truncate(self.begun);
         self.misfits.found = false;
@@ -108,19 +109,20 @@ impl Rows {
     }
 }
 
-/// What becomes of values that do not fit their columns.
+/// The handling of values that do not fit their columns.
 pub(super) struct Misfits {
     become_null: bool,
-    /// Whether the record at hand has some.
+    /// Whether the current record has such a value.
     found: bool,
     dialect: Option<Dialect>,
     /// Whether a column has received NULL in place of [`Dialect::placeholder`] in the current record.
     pub(super) found_placeholder: bool,
-    /// A warning about a value of the current record that fits its column only doubtfully.
+    /// A warning about a value of the current record that was accepted, but may have been misinterpreted.
     pub(super) warning: Option<&'static str>,
 }
 
-/// The values that only the producers of one format write. They are tried after a value has failed to fit, so they cost other values nothing.
+/// Non-standard values that the producers of one format write. They are tried only after normal parsing has failed, so
+/// they do not slow down other values.
 pub(super) struct Dialect {
     /// Returns the standard spelling of a value for this column, if the value has another one.
     pub(super) respell: fn(&Column, &str) -> Option<String>,
@@ -129,10 +131,10 @@ pub(super) struct Dialect {
 }
 
 impl Misfits {
-    /// Appends NULL for a value that does not fit, where that is wanted.
+    /// Handles a value that does not fit its column: tries the dialect, then appends NULL if parse errors are ignored.
     ///
     /// # Errors
-    /// What is wrong with it, where that counts.
+    /// If the value can neither be parsed nor replaced with NULL.
     pub(super) fn handle(&mut self, column: &mut Column, value: &str) -> Result<(), DecodeError> {
         if let Some(dialect) = &self.dialect {
             if dialect.placeholder.as_deref() == Some(value) {
@@ -152,16 +154,16 @@ impl Misfits {
     }
 }
 
-/// The rows of some records.
+/// The result of decoding a batch of records.
 pub(crate) struct Decoded {
     pub(crate) rows: RecordBatch,
-    /// What each of them stands for, if not all are inserts; as in [`weir_dataflow::element::Batch`].
+    /// The change kind of each row, or `None` if all are inserts, as in [`weir_dataflow::element::Batch`].
     pub(crate) ops: Option<ScalarBuffer<u8>>,
-    /// The record that each of them comes from, if they are not one each.
+    /// The index of the record that each row comes from, or `None` if every record yielded exactly one row.
     pub(crate) records: Option<Vec<u32>>,
-    /// Records that were none.
+    /// The number of malformed records that were skipped.
     pub(crate) skipped: usize,
-    /// Records with values that did not fit, and are NULL.
+    /// The number of records in which a value did not fit its column and was replaced with NULL.
     pub(crate) misfits: usize,
     /// Warnings that this decoder has not raised before.
     pub(crate) warnings: Vec<DecodeWarning>,
@@ -200,7 +202,7 @@ impl Decoded {
     }
 }
 
-/// What has become of the records of a batch so far.
+/// Counts and warnings for the records of the current batch.
 #[derive(Default)]
 struct Tally {
     records: u32,
@@ -212,7 +214,7 @@ struct Tally {
 }
 
 impl Tally {
-    /// Another record has brought so many rows.
+    /// Counts a record that yielded `rows` rows.
     #[inline]
     fn count(&mut self, rows: usize) {
         if rows != 1 || self.origins.is_some() {
@@ -223,7 +225,7 @@ impl Tally {
     }
 }
 
-/// Makes rows of records.
+/// Decodes records into rows.
 pub(crate) struct Decoder {
     schema: SchemaRef,
     /// Selects the fields of the schema that are in [`Rows::envelope`].
@@ -231,16 +233,16 @@ pub(crate) struct Decoder {
     format: Box<dyn Read>,
     rows: Rows,
     tally: Tally,
-    /// The option that skips what is no record, if there is one, and whether it does.
+    /// The name of the option that skips malformed records, if the format has one. `ignores` is its value.
     ignore_option: Option<String>,
     ignores: bool,
 }
 
 impl Decoder {
-    /// A decoder of rows with this schema.
+    /// Creates a decoder for rows with this schema.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the option that skips malformed records has no such value.
+    /// `INVALID_ARGUMENT` if the value of `ignore_option` is not a boolean.
     pub(crate) fn new(
         spec: &ConnectorSpec,
         ignore_option: Option<&str>,
@@ -282,7 +284,7 @@ impl Decoder {
         Ok(Self { schema, is_envelope, format, rows, tally: Tally::default(), ignore_option, ignores })
     }
 
-    /// Says how values are written.
+    /// Sets the value encoding that all columns expect.
     pub(super) fn expect(&mut self, written: ValueEncoding) {
         self.rows.columns.all.iter_mut().for_each(|column| column.expect(written));
     }
@@ -293,27 +295,27 @@ impl Decoder {
         self
     }
 
-    /// Waits until all is known that these records are read by: their schemas may be in a registry. Nothing is lost if this is given up.
+    /// Fetches anything needed to decode these records, such as their schemas from a registry. Cancel-safe.
     ///
     /// # Errors
-    /// If that can never be known.
+    /// If fetching fails permanently.
     pub(crate) async fn prepare(&mut self, records: &[&[u8]]) -> Result<()> {
         self.format.prepare(records).await
     }
 
-    /// The rows of some records; `place` says where one of them came from.
+    /// Decodes a batch of records. `place` describes the location of the record with a given index.
     ///
     /// # Errors
-    /// `MALFORMED_RECORD` naming the first bad record's place, unless bad ones are skipped.
+    /// `MALFORMED_RECORD` with the location of the first malformed record, unless such records are skipped.
     pub(crate) fn decode(&mut self, records: &[&[u8]], place: impl Fn(usize) -> String) -> Result<Decoded> {
         self.append(records.iter().copied(), place)?;
         self.finish()
     }
 
-    /// The same in parts, of which [`Decoder::finish`] gives the rows.
+    /// Decodes records into the current batch, which [`Decoder::finish`] returns.
     ///
     /// # Errors
-    /// As [`Decoder::decode`]; nothing is left of any part then.
+    /// As [`Decoder::decode`]. The whole batch is then discarded.
     pub(crate) fn append<'r>(
         &mut self,
         records: impl Iterator<Item = &'r [u8]>,
@@ -322,7 +324,7 @@ impl Decoder {
         self.append_by(records, place, |format, record, rows| format.read(record, rows))
     }
 
-    /// The same for texts, which are cheaper to check all at once.
+    /// Like [`Decoder::append`], for strings. This lets the caller validate UTF-8 in bulk, which is cheaper.
     ///
     /// # Errors
     /// As [`Decoder::append`].
@@ -370,10 +372,10 @@ impl Decoder {
         Ok(())
     }
 
-    /// The rows of the records that were appended.
+    /// Returns the rows of the appended records and starts a new batch.
     ///
     /// # Errors
-    /// `INTERNAL` if they are too many for a batch.
+    /// `INTERNAL` if the rows do not fit into one batch.
     pub(crate) fn finish(&mut self) -> Result<Decoded> {
         let options = RecordBatchOptions::new().with_row_count(Some(self.rows.len()));
         let columns = self.finish_columns();
@@ -418,7 +420,7 @@ impl Decoder {
             .with_hint(hint)
     }
 
-    /// What a record begins with.
+    /// Formats the start of a record for an error message.
     fn excerpt(&self, record: &[u8]) -> String {
         let shown = &record[..record.len().min(if self.format.is_binary() { 40 } else { 200 })];
         let text = if self.format.is_binary() {

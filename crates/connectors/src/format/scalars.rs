@@ -1,4 +1,4 @@
-//! Numbers, truth values and bytes as records write them.
+//! Parsing and encoding of the numbers, booleans and binary values in records.
 
 use base64::Engine;
 use base64::engine::DecodePaddingMode;
@@ -11,7 +11,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Digits behind the point that are looked at to tell an integer.
+/// The number of fractional digits that are checked to decide whether a number is an integer.
 const FRACTION_DIGITS: i8 = 18;
 
 /// The powers of ten that an `i64` holds.
@@ -25,7 +25,7 @@ const POWERS: [i64; 19] = {
     powers
 };
 
-/// An integer; `5.0` and `5e1` are some, `5.7` is none.
+/// Parses an integer. Accepts `5.0` and `5e1`, but not `5.7`.
 pub(super) fn integer(text: &str) -> Option<i64> {
     if let Ok(value) = text.parse() {
         return Some(value);
@@ -37,7 +37,8 @@ pub(super) fn integer(text: &str) -> Option<i64> {
     i64::try_from(whole).ok().filter(|_| is_whole)
 }
 
-/// The DECIMAL of few digits that a text begins with, and its length, if it fits without rounding. A digit may follow it.
+/// Parses a short DECIMAL at the start of `text`, if it fits without rounding. Returns its unscaled value and the
+/// number of bytes consumed. More digits may follow those bytes.
 #[inline(always)]
 pub(super) fn small_decimal(text: &[u8], precision: u8, scale: i8) -> Option<(i128, usize)> {
     let power = |digits: usize| POWERS.get(digits).copied().map(i128::from);
@@ -55,11 +56,11 @@ pub(super) fn small_decimal(text: &[u8], precision: u8, scale: i8) -> Option<(i1
     Some((if text[0] == b'-' { -value } else { value }, length + digits + usize::from(digits > 0)))
 }
 
-/// A FLOAT or a DOUBLE; one that is too large for its type is none.
+/// Parses a FLOAT or DOUBLE. Returns `None` if the value overflows the type.
 pub(super) fn float(text: &str, is_single: bool) -> Option<f64> {
     let text = text.trim();
     let value = if is_single { text.parse::<f32>().ok()?.into() } else { text.parse::<f64>().ok()? };
-    // Only what says so is infinite.
+    // Accept infinity only if it is spelled out, not as the result of overflow.
     (value.is_finite() || !text.bytes().any(|byte| byte.is_ascii_digit())).then_some(value)
 }
 
@@ -99,12 +100,12 @@ pub(super) fn fits_float(value: f64) -> bool {
     (value as f32).is_finite() || !value.is_finite()
 }
 
-/// The power of ten that a scale stands for.
+/// Returns ten to the power of the scale's magnitude, saturating at `i128::MAX`.
 pub(super) fn power(scale: i8) -> i128 {
     10_i128.checked_pow(u32::from(scale.unsigned_abs())).unwrap_or(i128::MAX)
 }
 
-/// An integer in two's complement, the highest byte first.
+/// Decodes a big-endian two's complement integer.
 pub(super) fn integer_of(bytes: &[u8]) -> Option<i128> {
     let sign = if bytes.first().is_some_and(|first| *first >= 0x80) { 0xff } else { 0 };
     let (high, low) = bytes.split_at(bytes.len().saturating_sub(16));
@@ -113,7 +114,7 @@ pub(super) fn integer_of(bytes: &[u8]) -> Option<i128> {
     is_padding.then(|| low.iter().fold(start, |digits: i128, byte| (digits << 8) | i128::from(*byte)))
 }
 
-/// Digits of one scale as those of another. What is behind the last place is rounded half up.
+/// Converts an unscaled decimal value from one scale to another, rounding half up.
 pub(super) fn rescaled(digits: i128, from: i8, to: i8) -> Option<i128> {
     if to >= from {
         return digits.checked_mul(power(to - from));
@@ -123,7 +124,7 @@ pub(super) fn rescaled(digits: i128, from: i8, to: i8) -> Option<i128> {
     Some(digits.checked_add(half)? / by)
 }
 
-/// Bytes as they are written.
+/// Encodes bytes as padded base64.
 pub(super) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }

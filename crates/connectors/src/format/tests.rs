@@ -1,4 +1,4 @@
-//! What formats read and write, exactly; round trips of arbitrary values.
+//! Tests of the exact input and output of formats, and round trips of arbitrary values.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Dates and times in records: texts as people and programs write them, and numbers that count a unit.
+//! Parses the dates and times in records, given either as strings in common notations or as numbers of some time unit.
 
 use std::ops::RangeInclusive;
 
@@ -8,19 +8,19 @@ use arrow_schema::TimeUnit;
 use chrono::Utc;
 use weir_functions::time::{DAY, Local, parse_exact, parse_time, per_second};
 
-/// From the year 1 to the year 9999, in days and in seconds since the epoch: what DATE and TIMESTAMP hold.
+/// The range of DATE and TIMESTAMP (years 1 to 9999), in days and in seconds since the epoch.
 const DAYS: RangeInclusive<i64> = -719_162..=2_932_896;
 pub(super) const SECONDS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 /// From 1900 to 2100, in seconds: the times that business data usually holds, dates of birth included.
 const PLAUSIBLE_SECONDS: RangeInclusive<i64> = -2_208_988_800..=4_102_444_800;
-/// Smaller numbers are never suspected of counting another unit, because test data often counts from zero.
+/// Smaller numbers are never suspected of being in the wrong unit, because test data often counts from zero.
 const SUSPECTED_MIN: u64 = 100_000_000;
 /// 0001-01-01, and the first and last second of 9999-12-31, which stand for "always" and "never" in many tables.
 const LIMIT_SECONDS: [i64; 3] = [*SECONDS.start(), *SECONDS.end() + 1 - DAY, *SECONDS.end()];
 
 pub(super) const SECONDS_A_DAY: i64 = DAY;
 
-/// The nanoseconds of the last one of so many digits behind the point.
+/// `NANOS[n]` is the value in nanoseconds of the nth fractional digit of a second.
 const NANOS: [u32; 10] = [1_000_000_000, 100_000_000, 10_000_000, 1_000_000, 100_000, 10_000, 1_000, 100, 10, 1];
 
 const UNITS: [TimeUnit; 4] = [TimeUnit::Second, TimeUnit::Millisecond, TimeUnit::Microsecond, TimeUnit::Nanosecond];
@@ -40,7 +40,7 @@ impl Units {
     }
 }
 
-/// A timestamp's text, in UTC: without a zone it is taken for that.
+/// Parses a timestamp and converts it to UTC. A timestamp without a zone is assumed to be in UTC.
 pub(super) fn timestamp(text: &str) -> Option<Local> {
     if let Some(time) = usual(text.as_bytes()) {
         return Some(time);
@@ -52,12 +52,13 @@ pub(super) fn timestamp(text: &str) -> Option<Local> {
     if let Ok(time) = string_to_datetime(&Utc, text) {
         return Some(Local { seconds: time.timestamp(), nanos: time.timestamp_subsec_nanos() });
     }
-    // Days and hours of one digit; a year of two says no century.
+    // Accept single-digit days and hours, but not two-digit years, whose century is ambiguous.
     let (local, offset) = parse_exact(text).filter(|_| text.as_bytes().get(4) == Some(&b'-'))?;
     Some(Local { seconds: local.seconds - offset.unwrap_or(0), ..local })
 }
 
-/// A minute as it is written, and its first second: timestamps that follow one another mostly share it.
+/// A cache of the last parsed minute: its text and its start in epoch seconds. Consecutive timestamps usually share
+/// their minute.
 pub(super) struct Minute([u8; 16], i64);
 
 impl Default for Minute {
@@ -67,7 +68,7 @@ impl Default for Minute {
 }
 
 impl Minute {
-    /// As [`timestamp`].
+    /// Like [`timestamp`], but reuses the cached minute.
     #[inline(always)]
     pub(super) fn timestamp(&mut self, text: &str) -> Option<Local> {
         if let Some((minute, rest)) = text.as_bytes().split_first_chunk()
@@ -83,7 +84,7 @@ impl Minute {
     }
 }
 
-/// Parses a date as days since the epoch. Of a timestamp, it is the day that is written, whatever the offset from UTC.
+/// Parses a date as days since the epoch. For a timestamp, returns its date part and ignores the UTC offset.
 pub(super) fn date(text: &str) -> Option<i64> {
     let text = text.trim();
     if let Some((day, zone @ [b'+' | b'-' | b'Z' | b'z', ..])) = text.as_bytes().split_at_checked("yyyy-MM-dd".len()) {
@@ -96,18 +97,19 @@ pub(super) fn date(text: &str) -> Option<i64> {
     timestamp(text.split([' ', 'T', 't']).next()?).map(Local::days)
 }
 
-/// A time's text, as nanoseconds of the day.
+/// Parses a time of day as nanoseconds since midnight.
 pub(super) fn time(text: &str) -> Option<i64> {
     let text = text.trim();
     let nanos = match clock(text.as_bytes()) {
         Some((time, nanos, [])) => Local::from_parts((1970, 1, 1), time, nanos)?.to_unit(TimeUnit::Nanosecond)?,
-        // Digits alone may be anything.
+        // Require a colon, because a bare number is ambiguous.
         _ => Time64NanosecondType::parse(text).filter(|_| text.contains(':')).or_else(|| parse_time(text))?,
     };
     (0..DAY * 1_000_000_000).contains(&nanos).then_some(nanos)
 }
 
-/// `yyyy-MM-dd`, then with a blank or `T` `HH:mm`, with or without seconds, their fraction and an offset from UTC.
+/// Parses `yyyy-MM-dd`, optionally followed by a space or `T` and `HH:mm` with optional seconds, fraction and UTC
+/// offset.
 fn usual(text: &[u8]) -> Option<Local> {
     let (date, rest) = text.split_at_checked(10)?;
     if date[4] != b'-' || date[7] != b'-' {
@@ -123,10 +125,10 @@ fn usual(text: &[u8]) -> Option<Local> {
     if rest.is_empty() { Some(local) } else { Some(Local { seconds: local.seconds - offset(rest)?, ..local }) }
 }
 
-/// A time of day: hours, minutes and seconds, nanoseconds, and what follows.
+/// A parsed time of day: (hour, minute, second), nanoseconds, and the remaining input.
 type Clock<'a> = ((u32, u32, u32), u32, &'a [u8]);
 
-/// `HH:mm`, then `:ss`, then a fraction behind a point or a comma.
+/// Parses `HH:mm`, optionally followed by `:ss` and a fraction after a point or comma.
 #[inline(always)]
 fn clock(text: &[u8]) -> Option<Clock<'_>> {
     let (minutes, rest) = text.split_at_checked(5)?;
@@ -139,7 +141,7 @@ fn clock(text: &[u8]) -> Option<Clock<'_>> {
     Some(((hour, minute, second), nanos, rest))
 }
 
-/// The same behind the minutes.
+/// Parses the optional `:ss` and fraction. Returns the seconds, the nanoseconds and the remaining input.
 #[inline(always)]
 fn seconds(text: &[u8]) -> Option<(u32, u32, &[u8])> {
     let [b':', tens, ones, rest @ ..] = text else { return Some((0, 0, text)) };
@@ -154,7 +156,8 @@ fn seconds(text: &[u8]) -> Option<(u32, u32, &[u8])> {
     Some((second, number(known)? * NANOS[known.len()], rest))
 }
 
-/// `Z`, `+02`, `+02:00`, `+0200` or, as zones had them before there was a standard, `+00:53:28`: seconds east of UTC.
+/// Parses a UTC offset as seconds east of UTC: `Z`, `+02`, `+02:00`, `+0200`, or a historical offset such as
+/// `+00:53:28`.
 fn offset(text: &[u8]) -> Option<i64> {
     let text = text.strip_prefix(b" ").unwrap_or(text);
     let (sign, mut rest) = match text {
@@ -184,9 +187,11 @@ fn number(digits: &[u8]) -> Option<u32> {
     digits.iter().try_fold(0, |value, digit| digit.is_ascii_digit().then(|| value * 10 + u32::from(digit - b'0')))
 }
 
-/// A number as a timestamp of a unit; `counted` says what it counts by how many of that a day has, otherwise it is the unit.
-/// Returns `None` for a number that probably counts another unit: it is beyond the year 9999, or a coarser unit gives a
-/// plausible time or one of the limits.
+/// Parses a number as a timestamp in `unit`. `counted` is the number's declared unit, in units per day; it defaults to
+/// `unit`.
+///
+/// Returns `None` if the number is probably in another unit: it is outside the years 1 to 9999, or no unit is declared
+/// and a coarser unit gives a plausible time or one of `LIMIT_SECONDS`.
 pub(super) fn timestamp_of(number: &str, unit: TimeUnit, counted: Option<i64>) -> Option<i64> {
     let value = rescaled(number, counted, unit)?;
     let is_common = |seconds: i64| PLAUSIBLE_SECONDS.contains(&seconds) || LIMIT_SECONDS.contains(&seconds);
@@ -195,8 +200,8 @@ pub(super) fn timestamp_of(number: &str, unit: TimeUnit, counted: Option<i64>) -
     (is_meant && SECONDS.contains(&value.div_euclid(per_second(unit)))).then_some(value)
 }
 
-/// Whether a number that was read in its column's unit may count another one: the next coarser unit gives a valid time too,
-/// or the time is implausible.
+/// Returns whether a number that was read in its column's unit may be in another unit: the next coarser unit also gives
+/// a valid time, or the time is implausible.
 pub(super) fn may_count_another_unit(value: i64, unit: TimeUnit) -> bool {
     const VALID_IF_COARSER: RangeInclusive<i64> = *SECONDS.start() / 1000..=*SECONDS.end() / 1000;
     let seconds = value.div_euclid(per_second(unit));
@@ -212,14 +217,16 @@ pub(super) fn may_not_count_days(days: i64) -> bool {
     !PLAUSIBLE_SECONDS.contains(&(days * DAY)) && !LIMIT_SECONDS.contains(&(days * DAY))
 }
 
-/// Whether a number that was read in the unit of its TIME column may count another one. Every number of milliseconds in a day is
-/// also a valid number of microseconds, which Debezium sends for most TIME columns, whatever their precision.
+/// Returns whether a number that was read in the unit of its TIME column may be in another unit. Every number of
+/// milliseconds in a day is also a valid number of microseconds, which Debezium sends for most TIME columns regardless
+/// of their precision.
 pub(super) fn time_may_count_another_unit(value: i64, unit: TimeUnit) -> bool {
     value != 0 && (unit <= TimeUnit::Millisecond || value < DAY * per_second(unit) / 1000)
 }
 
-/// A number as a DATE. Unless its unit is declared, it counts days, because Debezium sends days beside timestamps in milliseconds.
-/// It then has the unit of timestamps only if it is a midnight in that unit, or too large for days.
+/// Parses a number as a DATE. If no date unit is declared, the number is taken as days, because Debezium sends dates in
+/// days alongside timestamps in milliseconds. The timestamp unit is then used only if the number is a midnight in that
+/// unit, or is too large for days.
 pub(super) fn date_of(number: &str, units: Units) -> Option<i64> {
     let is_midnight = |number: i64| units.timestamp.is_some_and(|per_day| number % per_day == 0);
     if units.date.is_none()
@@ -231,12 +238,13 @@ pub(super) fn date_of(number: &str, units: Units) -> Option<i64> {
     DAYS.contains(&days).then_some(days)
 }
 
-/// A number as a time of day in a unit.
+/// Parses a number as a time of day in `unit`.
 pub(super) fn time_of(number: &str, unit: TimeUnit, counted: Option<i64>) -> Option<i64> {
     rescaled(number, counted, unit).filter(|value| (0..DAY * per_second(unit)).contains(value))
 }
 
-/// A number of what is counted, or of the unit itself, in this unit, without what is finer.
+/// Parses a number and converts it to `unit`, rounding down. `counted` is the number's unit, in units per day; it
+/// defaults to `unit`.
 fn rescaled(number: &str, counted: Option<i64>, unit: TimeUnit) -> Option<i64> {
     const BILLION: i128 = 1_000_000_000;
     let to = DAY * per_second(unit);

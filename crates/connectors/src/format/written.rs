@@ -1,4 +1,5 @@
-//! Rows as texts show them: instants in UTC, bytes in base64. What no text can show is refused, and not written as something else.
+//! Prepares rows for text formats: converts instants to UTC and binary values to base64. Values that cannot be
+//! represented are rejected rather than altered.
 
 use std::sync::Arc;
 
@@ -9,15 +10,16 @@ use weir_types::{Code, Error, Result};
 
 use super::scalars;
 
-/// How timestamps are written, as Flink's SQL format has them; fractions as long as needed: 0, 3, 6 or 9 digits.
+/// The output format of timestamps, as in Flink's `SQL` timestamp format. The fraction has 0, 3, 6 or 9 digits, as
+/// needed.
 pub(super) const TIMESTAMP_FORMAT: &str = "%Y-%m-%d %H:%M:%S%.f";
-/// The same for TIMESTAMP_LTZ, which is written in UTC.
+/// The output format of TIMESTAMP_LTZ, which is written in UTC.
 pub(super) const TIMESTAMP_LTZ_FORMAT: &str = "%Y-%m-%d %H:%M:%S%.fZ";
 
-/// The rows with nothing in them that a text format cannot write.
+/// Converts rows to types that a text format can write.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` naming the column, for a date or time that no calendar has.
+/// `INVALID_ARGUMENT`, naming the column, if a date or time is out of range.
 pub(super) fn presentable(rows: &RecordBatch) -> Result<RecordBatch> {
     let schema = rows.schema();
     for (field, column) in schema.fields().iter().zip(rows.columns()) {
@@ -32,10 +34,10 @@ pub(super) fn presentable(rows: &RecordBatch) -> Result<RecordBatch> {
     RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).map_err(failed)
 }
 
-/// Refuses dates and times that no calendar has.
+/// Rejects dates and times that are out of range.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` naming the column.
+/// `INVALID_ARGUMENT`, naming the column.
 pub(crate) fn check(name: &str, column: &dyn Array) -> Result<()> {
     weir_functions::calendar::check(column).map_err(|error| {
         let reason = match error {
@@ -46,7 +48,7 @@ pub(crate) fn check(name: &str, column: &dyn Array) -> Result<()> {
     })
 }
 
-/// Whether values of a type are shown as those of another.
+/// Returns whether values of this type must be converted before they are written as text.
 fn differs(data_type: &DataType) -> bool {
     match data_type {
         DataType::Binary => true,

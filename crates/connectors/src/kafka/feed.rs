@@ -28,9 +28,9 @@ use super::silence::Silence;
 
 /// How often the task checks for partitions that cannot be fetched.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The key of the warning about them.
+/// The key of the warning about partitions that cannot be fetched.
 const STALL_WARNING: &str = "fetch";
-/// The number of partitions that this warning names.
+/// The maximum number of partitions that the stall warning lists.
 const NAMED_MAX: usize = 8;
 
 /// A partition to read.
@@ -99,7 +99,7 @@ impl Feed {
         loop {
             let silent_at = if self.has_watermark { self.silence.due() } else { None };
             tokio::select! {
-                // In this order: a partition is silent only if there is nothing to be read.
+                // Poll in order, so that a partition is reported as silent only when no batch is ready.
                 biased;
                 assignment = assignments.recv() => {
                     let Some(Assignment { partition, from, until }) = assignment else { return Ok(()) };

@@ -1,4 +1,4 @@
-//! What is known about records beside what they hold, as columns.
+//! Builds the metadata columns of Kafka records, such as the offset, timestamp and headers.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use weir_types::{Error, Result};
 
 use super::rows::Item;
 
-/// The column of this key, with a value for each row: of the records in `from`, or of one each.
+/// Builds the metadata column `key`. `from` holds the record index of each row; if it is `None`, there is one row per
+/// record.
 pub(super) fn column(key: &str, data_type: &DataType, items: &[Item<'_>], from: Option<&[u32]>) -> Result<ArrayRef> {
     let all: Vec<u32>;
     let from = match from {
@@ -42,7 +43,7 @@ pub(super) fn column(key: &str, data_type: &DataType, items: &[Item<'_>], from: 
     })
 }
 
-/// Headers as maps; of a name that comes twice the last value counts.
+/// Converts record headers to maps. If a name occurs more than once, its last value wins.
 fn headers<'a, 'b: 'a>(
     data_type: &DataType,
     items: impl Iterator<Item = &'a Item<'b>>,

@@ -1,4 +1,5 @@
-//! Topics of Apache Kafka: a source that reads partitions, and a sink that writes records, in transactions that snapshots decide about.
+//! The runtime of the Apache Kafka connector: a source that reads partitions, and a sink that can write in transactions
+//! that are committed with snapshots.
 
 mod feed;
 mod metadata;
@@ -20,7 +21,7 @@ use weir_types::{Error, Result};
 
 use crate::Runtime;
 
-/// No broker answers: one is asked again.
+/// Backs off before retrying a request while the brokers are unavailable.
 async fn pause(backoff: &mut Backoff, error: &Error) {
     let pause = backoff.failed();
     if backoff.is_news() {
@@ -29,7 +30,7 @@ async fn pause(backoff: &mut Backoff, error: &Error) {
     tokio::time::sleep(pause).await;
 }
 
-/// Both connectors: options tell them apart.
+/// The runtime of both `kafka` and `upsert-kafka`, which differ only in their options.
 pub(crate) struct Kafka;
 
 #[async_trait(?Send)]

@@ -1,4 +1,4 @@
-//! Upserts that wait to be written for a while, so that only the newest of each key are: `sink.buffer-flush.*`.
+//! Buffers upserts so that only the latest record of each key is written. Implements the `sink.buffer-flush.*` options.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use weir_types::graph::ConnectorSpec;
 
 use super::sink::send;
 
-/// See the module's documentation.
+/// A buffer of the latest record of each key.
 pub(super) struct Newest {
     rows_max: usize,
     interval: Duration,
-    /// Rows that came since.
+    /// The number of rows received since the last flush.
     rows: usize,
     records: HashMap<(String, Vec<u8>), Waiting>,
-    /// When they are written at the latest, if there are any.
+    /// The deadline of the next flush, or `None` if the buffer is empty.
     due: Option<Instant>,
 }
 
@@ -29,7 +29,7 @@ struct Waiting {
 }
 
 impl Newest {
-    /// None if every row is written at once.
+    /// Creates the buffer of a table, or returns `None` if buffering is disabled.
     pub(super) fn of(table: &ConnectorSpec) -> Result<Option<Self>> {
         let rows_max = usize::try_from(table.integer("sink.buffer-flush.max-rows", 0)?).unwrap_or(usize::MAX);
         let interval = Duration::from_millis(table.duration_ms("sink.buffer-flush.interval", 0)?);
@@ -37,7 +37,7 @@ impl Newest {
         Ok(waits.then(|| Self { rows_max, interval, rows: 0, records: HashMap::new(), due: None }))
     }
 
-    /// Keeps a record in place of an older one of its key; whether they are to be written now.
+    /// Buffers a record, replacing any earlier one with the same key. Returns whether the buffer must now be flushed.
     pub(super) fn keep(&mut self, record: &NewRecord<'_>) -> bool {
         let key = (record.topic.to_owned(), record.key.unwrap_or_default().to_vec());
         let header = |(name, value): &(&str, Option<&[u8]>)| ((*name).to_owned(), value.map(<[u8]>::to_vec));
@@ -53,12 +53,12 @@ impl Newest {
         self.rows >= self.rows_max
     }
 
-    /// When they are to be written, whatever comes.
+    /// Returns the deadline of the next flush, or `None` if the buffer is empty.
     pub(super) fn due(&self) -> Option<Instant> {
         self.due
     }
 
-    /// Writes them.
+    /// Sends all buffered records to the producer.
     pub(super) async fn write(&mut self, producer: &mut Producer) -> Result<()> {
         (self.rows, self.due) = (0, None);
         for ((topic, key), waiting) in self.records.drain() {

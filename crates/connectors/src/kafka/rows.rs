@@ -1,7 +1,8 @@
-//! Records to rows: columns of their values and of their keys, marks of what deletes rows, and what is known about each record.
+//! Decodes Kafka records into rows, combining value columns, key columns, the delete marker and metadata columns.
 //!
-//! As in Flink, a column that both values and keys have is the value's, and a record without a value brings nothing, unless it deletes the row of
-//! its key. Nor does one without a key, where the table needs it.
+//! As in Flink, a column that is in both the key and the value is read from the value. A tombstone (a record without a
+//! value) yields no row, unless the table treats it as a delete of its key. A record without a key is skipped if the
+//! table requires one.
 
 use std::sync::Arc;
 
@@ -37,30 +38,30 @@ impl Item<'_> {
     }
 }
 
-/// What records bring.
+/// The result of decoding a batch of records.
 pub(super) struct Read {
     pub(super) rows: RecordBatch,
-    /// What each row stands for, as in [`weir_dataflow::element::Batch`].
+    /// The change kind of each row, as in [`weir_dataflow::element::Batch`].
     pub(super) ops: Option<ScalarBuffer<u8>>,
-    /// Records that were none.
+    /// The number of records that were skipped because they were malformed or lacked a required key.
     pub(super) skipped: usize,
 }
 
-/// Makes rows of records.
+/// Decodes Kafka records into rows.
 pub(super) struct Rows {
     table: String,
     /// The warnings of the source, including those of its formats.
     pub(super) warnings: SourceWarnings,
     layout: Layout,
-    /// Where each column comes from that records hold.
+    /// The origin of each physical column.
     columns: Vec<Source>,
     values: Decoder,
     keys: Option<Decoder>,
-    /// A record without a value deletes a row.
+    /// Whether a tombstone deletes the row of its key.
     has_deletes: bool,
 }
 
-/// The places of a column. The mark of deletes has none.
+/// The index of a column in the decoded value and in the decoded key. The delete marker has neither.
 #[derive(Clone, Copy)]
 struct Source {
     in_value: Option<usize>,
@@ -90,7 +91,7 @@ impl Rows {
             }
             columns.push(Source { in_value, in_key });
         }
-        // Columns of keys that nobody reads are left out.
+        // Omit the key columns that the query does not read.
         let place = |at: usize| of_keys[..at].iter().flatten().count();
         for column in &mut columns {
             column.in_key = column.in_key.map(place);
@@ -109,7 +110,7 @@ impl Rows {
         })
     }
 
-    /// The rows of some records. Cancelling it loses nothing.
+    /// Decodes records into rows. Cancel-safe.
     pub(super) async fn decode(&mut self, items: &[Item<'_>]) -> Result<Read> {
         let values: Vec<&[u8]> = items.iter().filter_map(|item| item.record.value).collect();
         let is_live = |index: &u32| items[*index as usize].record.value.is_some();
@@ -120,7 +121,7 @@ impl Rows {
         let item = |index: usize| &items[live.map_or(index, |live| live[index] as usize)];
         let decoded = self.values.decode(&values, |index| item(index).place())?;
         decoded.count_losses(&self.table, &self.warnings);
-        // The record of each row, if they are not one each.
+        // The record index of each row, or `None` if there is exactly one row per record.
         let mut from = match (live, decoded.records) {
             (None, records) => records,
             (Some(live), None) => Some(live.to_vec()),
@@ -149,7 +150,8 @@ impl Rows {
         Ok(Read { rows, ops, skipped })
     }
 
-    /// Which rows have the columns of keys that must not be NULL; none: all have. As in Flink, others are none.
+    /// Returns a mask of the rows that have a value in every NOT NULL key column, or `None` if all rows do. As in
+    /// Flink, the other rows are skipped.
     fn with_keys(&self, rows: &RecordBatch) -> Option<BooleanArray> {
         let columns = self.columns.iter().zip(self.layout.physical.fields()).zip(rows.columns());
         let needed = columns.filter(|((column, field), _)| column.in_key.is_some() && !field.is_nullable());
@@ -160,7 +162,8 @@ impl Rows {
         nulls.filter(|nulls| nulls.null_count() > 0).map(|nulls| BooleanArray::new(nulls.into_inner(), None))
     }
 
-    /// Rows with these values, of the records in `from` or of one each.
+    /// Combines decoded values with their key columns. `from` holds the record index of each row; if it is `None`,
+    /// there is one row per record.
     async fn upserts(&mut self, items: &[Item<'_>], from: Option<&[u32]>, values: &RecordBatch) -> Result<RecordBatch> {
         if self.columns.iter().all(|column| column.in_value.is_some()) {
             return Ok(values.clone());
@@ -179,7 +182,7 @@ impl Rows {
         self.physical(columns, values.num_rows())
     }
 
-    /// Rows of which nothing is left but their keys.
+    /// Builds the rows for the tombstones in `dead`. Only their key columns and the delete marker are set.
     async fn deleted(&mut self, items: &[Item<'_>], dead: &[u32]) -> Result<RecordBatch> {
         let keys = self.keys(items, dead.iter().copied()).await?;
         let column = |(column, field): (&Source, &Arc<Field>)| -> ArrayRef {
@@ -193,7 +196,7 @@ impl Rows {
         self.physical(columns, dead.len())
     }
 
-    /// The keys of these records, a row each.
+    /// Decodes the keys of the given records, one row per record.
     async fn keys(&mut self, items: &[Item<'_>], of: impl Iterator<Item = u32>) -> Result<RecordBatch> {
         let Some(decoder) = &mut self.keys else { return Err(Error::internal("the source has no key decoder")) };
         let of: Vec<&Item<'_>> = of.map(|index| &items[index as usize]).collect();
@@ -221,7 +224,7 @@ impl Rows {
     }
 }
 
-/// What must not be NULL is checked when a row has all of its columns.
+/// Makes all fields nullable. NOT NULL constraints are checked later, when the row has all of its columns.
 fn nullable(schema: &SchemaRef) -> SchemaRef {
     let field = |field: &Arc<Field>| field.as_ref().clone().with_nullable(true);
     Arc::new(Schema::new(schema.fields().iter().map(field).collect::<Vec<_>>()))
@@ -233,7 +236,7 @@ fn unfit(error: &ArrowError) -> Error {
 
 type Ordered<'a> = (&'a RecordBatch, Vec<u32>);
 
-/// Rows in the order of their records.
+/// Interleaves upserts and deletes in record order. Also returns the record index of each row.
 fn merged((upserts, alive): Ordered<'_>, (deletes, dead): Ordered<'_>) -> Result<(RecordBatch, Option<Vec<u32>>)> {
     let mut order: Vec<(u32, (usize, usize))> = Vec::with_capacity(alive.len() + dead.len());
     order.extend(alive.into_iter().enumerate().map(|(row, record)| (record, (0, row))));

@@ -1,5 +1,7 @@
-//! Partitions that bring nothing. Event time waits for each that is not idle, and by default none ever is: whoever wonders why windows do not end
-//! finds in the log and in a metric for whom they wait.
+//! Reports silent partitions in the log and in a metric.
+//!
+//! The watermark waits for every partition that is not idle, and by default partitions never become idle. The report
+//! shows users which partitions keep their windows from firing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,18 +11,18 @@ use tokio::time::Instant;
 use tracing::info;
 use weir_kafka_client::TopicPartition;
 
-/// A partition is named that has brought nothing for so long.
+/// A partition is reported after it has delivered no records for this long.
 const NAMED_AFTER: Duration = Duration::from_secs(60);
 
-/// When each partition has last brought something.
+/// Tracks when each partition last delivered records.
 #[derive(Default)]
 pub(super) struct Silence {
     since: BTreeMap<TopicPartition, Instant>,
-    /// Those that were named, and have brought nothing since.
+    /// The partitions that were reported and are still silent.
     named: BTreeMap<TopicPartition, Named>,
 }
 
-/// The metric of a partition is 1 for as long as this lives.
+/// Holds the `weir_source_silent` gauge of a partition at 1 until it is dropped.
 struct Named(Gauge);
 
 impl Named {
@@ -38,7 +40,7 @@ impl Drop for Named {
 }
 
 impl Silence {
-    /// A partition has brought records, or is read from now on.
+    /// Restarts the timer of a partition that has delivered records or has just been assigned.
     pub(super) fn ends(&mut self, partition: &TopicPartition, now: Instant) {
         match self.since.get_mut(partition) {
             Some(since) => *since = now,
@@ -49,18 +51,19 @@ impl Silence {
         }
     }
 
-    /// A partition is not read any more.
+    /// Stops tracking a partition that is no longer read.
     pub(super) fn forget(&mut self, partition: &TopicPartition) {
         self.since.remove(partition);
         self.named.remove(partition);
     }
 
-    /// When the next partition is to be named.
+    /// Returns when the next partition is due to be reported.
     pub(super) fn due(&self) -> Option<Instant> {
         self.since.values().min().map(|since| *since + NAMED_AFTER)
     }
 
-    /// Those that are to be named now. They are once, until they have brought something again.
+    /// Marks the partitions that are due as reported, and returns their names. A partition is reported once per period
+    /// of silence.
     fn due_at(&mut self, table: &str, now: Instant) -> Vec<String> {
         let due: Vec<TopicPartition> = self
             .since
@@ -75,7 +78,7 @@ impl Silence {
         due.iter().map(ToString::to_string).collect()
     }
 
-    /// Names them.
+    /// Reports the partitions that are due.
     pub(super) fn tell(&mut self, table: &str, now: Instant) {
         let partitions = self.due_at(table, now).join(", ");
         info!(

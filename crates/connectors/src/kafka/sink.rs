@@ -1,6 +1,10 @@
-//! Writes rows as records. At a barrier everything is flushed: it is on the brokers before the barrier is acknowledged. At least once: readers see
-//! rows as they are written, and a job that restarts writes again what it had written after its last checkpoint. Exactly once: rows are written
-//! in transactions, which are prepared at barriers and committed with the snapshots.
+//! The Kafka sink. Unless the delivery guarantee is `none`, all records reach the brokers before a barrier is
+//! acknowledged.
+//!
+//! - At least once: consumers see rows immediately, and a restarted job writes the rows after its last checkpoint
+//!   again.
+//! - Exactly once: rows are written in transactions, which are prepared at barriers and committed when snapshots
+//!   complete.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,11 +43,12 @@ use crate::writer::{Output, Writer};
 pub(super) struct KafkaSink {
     table: String,
     written: ChangeEncoding,
-    /// Columns of values.
+    /// The indexes of the columns in the record value.
     values: Vec<usize>,
     encoder: Box<dyn Encode>,
     keys: Option<Keys>,
-    /// Changes of a row stay in order by going to one partition, if no key sees to that.
+    /// The columns that select the partition of a change if records have no key. They keep the changes of a row in one
+    /// partition, and therefore in order.
     placed_by: Vec<usize>,
     topic: Option<usize>,
     time: Option<usize>,
@@ -51,12 +56,12 @@ pub(super) struct KafkaSink {
     writer: Writer<Piece>,
 }
 
-/// The columns of keys, and how they are written.
+/// The key columns and their encoder.
 struct Keys {
     columns: Vec<usize>,
     schema: SchemaRef,
     encoder: Box<dyn Encode>,
-    /// A key is the bytes of its only column. As in Flink, NULL is no key then, rather than an empty one.
+    /// Whether the key format is `raw`. As in Flink, NULL then produces a null key rather than an empty one.
     is_raw: bool,
 }
 
@@ -64,12 +69,12 @@ struct Keys {
 struct Piece {
     values: Records,
     keys: Option<Vec<Option<Vec<u8>>>>,
-    /// What chooses the partitions, without being written.
+    /// The partitioning key of each row, which is not written to the record.
     places: Option<Vec<Option<Vec<u8>>>>,
     topics: Option<StringArray>,
     times: Option<ArrayRef>,
     headers: Option<MapArray>,
-    /// Which records have no value, because their rows are gone.
+    /// Marks the rows that are written as tombstones.
     deletes: Option<BooleanBuffer>,
 }
 
@@ -159,7 +164,7 @@ impl KafkaSink {
     }
 }
 
-/// The columns of keys, by their places among those that are written.
+/// Returns the indexes of the key columns in the sink's input schema.
 fn key_places(context: &SinkContext) -> Result<Vec<usize>> {
     let spec = &context.spec;
     let connector = &context.spec.connector;
@@ -181,7 +186,7 @@ fn key_places(context: &SinkContext) -> Result<Vec<usize>> {
     key_columns(connector).iter().map(place).collect()
 }
 
-/// Schemas of a registry are named after the topic, unless the table says otherwise.
+/// Defaults the schema registry subject to `<topic>-key` or `<topic>-value`.
 fn with_subject(format: &ConnectorSpec, topics: &Topics, of: &str) -> ConnectorSpec {
     let mut format = format.clone();
     if let (Some(name), Some(topic)) =
@@ -252,21 +257,21 @@ impl Sink for KafkaSink {
     }
 }
 
-/// The io runtime's end.
+/// The part of the sink that runs on the I/O runtime.
 struct Sender {
     client: Client,
     to: Places,
-    /// Barriers wait until the brokers have everything.
+    /// Whether a barrier waits until all records have reached the brokers.
     is_flushed: bool,
-    /// Exactly once.
+    /// The transaction state, if delivery is exactly-once.
     transactions: Option<Transactions>,
-    /// Upserts that wait, if they do.
+    /// The upsert buffer, if buffering is enabled.
     newest: Option<Newest>,
     debloat: DebloatTarget,
     producer: Option<Producer>,
 }
 
-/// Where records go.
+/// Selects the topic and partition of each record.
 struct Places {
     topics: Topics,
     /// All records of a subtask go to one partition.
@@ -275,7 +280,7 @@ struct Places {
 }
 
 impl Places {
-    /// The topic of a row.
+    /// Returns the topic of a row. `known` caches the topics that were already validated.
     fn topic<'a>(&'a self, piece: &'a Piece, row: usize, known: &mut BTreeSet<&'a str>) -> Result<&'a str> {
         if let Some(topic) = self.topics.only() {
             return Ok(topic);
@@ -293,7 +298,7 @@ impl Places {
         Ok(topic)
     }
 
-    /// The partition of a row, if that is not left to the client.
+    /// Returns the partition of a row, or `None` to let the producer choose.
     async fn partition(&self, producer: &mut Producer, topic: &str, place: Option<&[u8]>) -> Result<Option<i32>> {
         if !self.is_fixed && place.is_none() {
             return Ok(None);
@@ -339,7 +344,7 @@ impl Sender {
     }
 }
 
-/// Queues a record, however long that takes. What a producer has failed with for good is no matter of waiting.
+/// Queues a record, retrying for as long as the brokers are unavailable. Any other error is returned immediately.
 pub(super) async fn send(producer: &mut Producer, record: &NewRecord<'_>) -> Result<()> {
     let mut backoff = Backoff::default();
     loop {

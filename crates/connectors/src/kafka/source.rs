@@ -1,7 +1,8 @@
-//! Reads partitions of topics: a partition is a split, its position is the next offset.
+//! The Kafka source. Each partition is a split, whose position is the next offset to read.
 //!
-//! A task on the io runtime ([`Feed`]) keeps reading ahead, bounded by the client's buffers and by [`QUEUED_BYTES_MAX`] here. Partitions with something to
-//! read take turns by batches, so that one that is far behind does not hold up the others.
+//! A task on the I/O runtime ([`Feed`]) fetches ahead, limited by the client's buffers and by [`QUEUED_BYTES_MAX`].
+//! Partitions that have records are read round-robin, one batch at a time, so that a partition with a large backlog
+//! does not starve the others.
 
 use std::collections::VecDeque;
 
@@ -21,9 +22,9 @@ use weir_types::{Error, Result};
 use super::feed::{Assignment, Delivery, Feed};
 use super::rows::{Item, Read, Rows};
 
-/// Batches that wait for the compute thread.
+/// The capacity of the channel to the compute thread, in batches.
 const BATCHES_AHEAD: usize = 16;
-/// No more batches are taken while so many bytes wait to be decoded.
+/// The source stops receiving batches while this many bytes are waiting to be decoded.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
 /// Reads the partitions of its splits.
@@ -50,17 +51,17 @@ struct Split {
     reported: bool,
     /// The partition was deleted, and no records have arrived since.
     is_absent: bool,
-    /// The broker has nothing behind what has arrived; not known before it has answered.
+    /// Whether the broker has no records beyond those received. False until the first response.
     caught_up: bool,
-    /// What was last said of that; as long as nothing was, the split passes for caught up.
+    /// The last reported value of `caught_up`. Until the first report, the runtime assumes that the split is caught up.
     told_caught_up: bool,
-    /// Behind the last record that can be read, as of the newest batch.
+    /// The offset after the last readable record, as of the latest batch.
     readable: i64,
     lag: Gauge,
     queue: VecDeque<Queued>,
 }
 
-/// A batch of which some records may have been taken.
+/// A fetched batch, of which the first `taken` records have been consumed.
 struct Queued {
     batch: Batch,
     taken: usize,
@@ -92,20 +93,20 @@ impl Split {
         (!self.finished).then(|| Assignment { partition: partition.clone(), from: *position, until: *end })
     }
 
-    /// How many records are left for now.
+    /// Returns the current lag in records.
     fn left(&self) -> u64 {
         let end = self.end.map_or(self.readable, |end| self.readable.min(end));
         (end - self.position.offset).max(0).unsigned_abs()
     }
 
-    /// Everything before this position is done. Its offset may be a lower one, after a truncation or in a re-created topic.
+    /// Moves the split to a new position. The offset can decrease after a log truncation or in a re-created topic.
     fn advance(&mut self, to: Position) {
         self.position = Position { offset: self.end.map_or(to.offset, |end| to.offset.min(end)), ..to };
         self.finished = self.end.is_some_and(|end| self.position.offset >= end);
         self.lag.set(self.left() as f64);
     }
 
-    /// Takes in a batch, and returns the bytes that it adds to the queue.
+    /// Enqueues a batch, and returns the number of bytes added to the queue.
     fn on_batch(&mut self, batch: Batch) -> usize {
         self.readable = batch.ends.readable;
         self.caught_up = batch.next_offset >= batch.ends.readable;
@@ -136,7 +137,7 @@ impl Split {
     }
 }
 
-/// Whoever reads the partition from now on, perhaps in another process, says how far behind it is.
+/// Resets the lag gauge. The partition's next reader, possibly in another process, reports its own lag.
 impl Drop for Split {
     fn drop(&mut self) {
         self.lag.set(0.0);
@@ -159,7 +160,7 @@ impl KafkaSource {
         let (sender, deliveries) = mpsc::channel(BATCHES_AHEAD);
         io.spawn(async move {
             if let Err(error) = feed.run(assigned, &sender).await {
-                // Nobody listens if the subtask was cancelled meanwhile.
+                // The receiver is gone if the subtask has been cancelled.
                 let _ = sender.send(Err(error)).await;
             }
         });
@@ -196,7 +197,7 @@ impl KafkaSource {
         Ok(())
     }
 
-    /// Whether a split without records here is caught up, if that is news.
+    /// Returns a backlog event for a split with an empty queue whose `caught_up` has changed since the last report.
     fn backlog(&mut self) -> Option<SourceEvent> {
         let is_news =
             |split: &Split| split.queue.is_empty() && !split.finished && split.caught_up != split.told_caught_up;
@@ -206,13 +207,13 @@ impl KafkaSource {
         Some(SourceEvent::Backlog { split: index, is_empty: split.caught_up })
     }
 
-    /// The next split, in turn, that has records.
+    /// Returns the next split that has records, in round-robin order.
     fn next_split(&self) -> Option<usize> {
         let count = self.splits.len();
         (1..=count).map(|step| (self.turn + step) % count).find(|index| !self.splits[*index].queue.is_empty())
     }
 
-    /// The next records of a split as rows. Nothing is taken before it is done, so that it may be cancelled.
+    /// Decodes the next records of a split. Cancel-safe, because records are dequeued only after they are decoded.
     async fn read(&mut self, index: usize) -> Result<SourceEvent> {
         let split = &mut self.splits[index];
         let (items, next) = gather(&split.queue, self.batch_size.rows(), split.end);
@@ -239,7 +240,7 @@ impl KafkaSource {
 impl Source for KafkaSource {
     async fn next(&mut self) -> Result<SourceEvent> {
         loop {
-            // First, as it may tell that splits are finished.
+            // Process deliveries first, because they can finish splits.
             while self.queued_bytes < QUEUED_BYTES_MAX {
                 let Ok(delivery) = self.deliveries.try_recv() else { break };
                 self.accept(delivery?)?;
@@ -287,7 +288,7 @@ impl Source for KafkaSource {
     fn add_splits(&mut self, splits: Vec<SplitPosition>) -> Result<()> {
         for split in &splits {
             let split = Split::new(split, &self.table)?;
-            // Nobody reads any more if the subtask is about to fail: then that says why.
+            // Sending fails only if the fetch task has failed, which reports its own error.
             split.assignment().into_iter().for_each(|assignment| drop(self.assignments.send(assignment)));
             self.splits.push(split);
         }
@@ -295,7 +296,7 @@ impl Source for KafkaSource {
     }
 }
 
-/// The next records of a queue, at most `max` and none at or behind `end`, and the position after them.
+/// Returns up to `max` queued records with offsets below `end`, and the position after them.
 fn gather(queue: &VecDeque<Queued>, max: usize, end: Option<i64>) -> (Vec<Item<'_>>, Position) {
     let mut items = Vec::new();
     let mut next = Position::default();
@@ -311,7 +312,7 @@ fn gather(queue: &VecDeque<Queued>, max: usize, end: Option<i64>) -> (Vec<Item<'
     (items, next)
 }
 
-/// Removes the first `count` records; returns the bytes of the batches that are done.
+/// Removes the first `count` records, and returns the size in bytes of the fully consumed batches.
 fn take(queue: &mut VecDeque<Queued>, mut count: usize) -> usize {
     let mut bytes = 0;
     while let Some(queued) = queue.front_mut() {

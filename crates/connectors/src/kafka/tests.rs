@@ -1,4 +1,4 @@
-//! Rows through a real Kafka. Where none is installed, these tests pass with a message.
+//! Tests against a real Kafka broker. If Kafka is not installed, they print a message and pass.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -14,7 +14,7 @@ use weir_types::{Code, Error, Result};
 
 use super::pause;
 
-/// See the module's documentation.
+/// The open and prepared transactions of one sink subtask.
 pub(super) struct Transactions {
     family: String,
     has_checkpoints: bool,
@@ -33,7 +33,7 @@ struct Undecided {
 }
 
 impl Transactions {
-    /// None is open yet.
+    /// Creates the state of a subtask that has no open transaction.
     pub(super) fn new(family: String, context: &SinkContext) -> Self {
         Self {
             family,
@@ -44,7 +44,7 @@ impl Transactions {
         }
     }
 
-    /// Makes sure that what is sent next belongs to a transaction.
+    /// Begins a transaction unless one is already open.
     pub(super) async fn enter(&mut self, producer: &mut Producer) -> Result<()> {
         let mut backoff = Backoff::default();
         while self.open_since.is_none() {
@@ -102,7 +102,7 @@ impl Transactions {
         error
     }
 
-    /// A completed snapshot covers the transactions that were prepared up to this barrier.
+    /// Stops tracking the transactions prepared up to this barrier, which a completed snapshot now covers.
     pub(super) fn committed(&mut self, at: BarrierId) {
         self.undecided.retain(|transaction| transaction.barrier > at);
     }

@@ -1,4 +1,4 @@
-//! Tables as the lookup joins of planned scripts ask them.
+//! Tests of lookup tables, opened as the lookup joins of planned scripts open them.
 
 use std::fs;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! From a scan's schema to batches: which columns, nested fields and kinds of events are wanted, and the batch of a
-//! selection of events.
+//! Determines which columns, nested fields and event kinds a Nexmark scan needs, and builds batches of the selected
+//! events.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use weir_types::{Error, Result};
 use super::fields::{Field, Generator};
 use super::sequence::{Kind, Kinds, Runs};
 
-/// The column that tells an event's kind.
+/// The column that holds an event's kind.
 const EVENT_TYPE: &str = "event_type";
 
 #[derive(Debug)]
@@ -30,12 +30,12 @@ enum Column {
     Absent(ArrayRef),
 }
 
-/// What a scan produces.
+/// The columns and event kinds that a scan produces.
 #[derive(Debug)]
 pub(super) struct Scan {
     schema: SchemaRef,
     columns: Vec<Column>,
-    /// The kinds whose events are rows.
+    /// The event kinds that pass the pushed-down filters.
     pub(super) kinds: Kinds,
 }
 
@@ -61,10 +61,10 @@ impl Scan {
         Ok(Self { schema, columns, kinds })
     }
 
-    /// The rows of `runs`.
+    /// Generates the rows for `runs`.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the schema forbids nulls where events of other kinds have them.
+    /// `INVALID_ARGUMENT` if a column is NOT NULL, but is null for events of another kind.
     pub(super) fn batch(&self, generator: &Generator, runs: &Runs) -> Result<RecordBatch> {
         let arrays = self.columns.iter().map(|column| column.array(generator, runs)).collect::<Result<_>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(runs.rows));
@@ -129,7 +129,7 @@ impl Column {
     }
 }
 
-/// Where rows are of `kind`; none: everywhere.
+/// Returns a validity mask of the rows of `kind`, or `None` if all rows are of that kind.
 fn validity(kind: Kind, runs: &Runs) -> Option<NullBuffer> {
     if runs.runs.iter().all(|run| run.kind == kind) {
         return None;

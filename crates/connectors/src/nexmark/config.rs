@@ -12,20 +12,20 @@ pub(super) const FIRST_AUCTION_ID: u64 = 1000;
 pub(super) const FIRST_PERSON_ID: u64 = 1000;
 pub(super) const FIRST_CATEGORY_ID: u64 = 10;
 pub(super) const CATEGORIES: u64 = 5;
-/// A bid goes to a hot auction with probability 1 − 1/2 …
+/// A bid is for a hot auction with probability 1 − 1/2.
 pub(super) const HOT_AUCTION_RATIO: u64 = 2;
-/// … comes from a hot bidder with 1 − 1/4 …
+/// A bid comes from a hot bidder with probability 1 − 1/4.
 pub(super) const HOT_BIDDER_RATIO: u64 = 4;
-/// … and through a hot channel with 1 − 1/2; an auction has a hot seller with 1 − 1/4.
+/// A bid uses a hot channel with probability 1 − 1/2, and an auction has a hot seller with probability 1 − 1/4.
 pub(super) const HOT_CHANNEL_RATIO: u64 = 2;
 pub(super) const HOT_SELLER_RATIO: u64 = 4;
-/// One of so many auctions or persons is the hot one of its time.
+/// Each block of this many auctions or persons has its own hot one.
 pub(super) const HOT_EVERY: u64 = 100;
 pub(super) const AUCTIONS_IN_FLIGHT: u64 = 100;
 pub(super) const PERSONS_ACTIVE: u64 = 1000;
-/// Ids so far ahead of the last one may be referred to.
+/// Events may refer to ids up to this far beyond the last generated one.
 pub(super) const ID_LEAD: u64 = 10;
-/// Average sizes that `extra` fills events up to.
+/// The average event sizes, to which the `extra` field pads events.
 pub(super) const PERSON_BYTES: u64 = 200;
 pub(super) const AUCTION_BYTES: u64 = 500;
 pub(super) const BID_BYTES: u64 = 100;
@@ -34,17 +34,17 @@ const BASE_TIME_MS: u64 = 1_436_918_400_000;
 const PROPORTION_MAX: u64 = 1_000_000;
 const RATE_MAX: u64 = 1_000_000_000_000;
 
-/// What determines the events.
+/// The parameters that determine the generated events.
 #[derive(Clone, Debug)]
 pub(super) struct Config {
     pub(super) seed: u64,
     pub(super) epochs: Epochs,
-    /// Events a second of event time.
+    /// Events per second of event time.
     pub(super) rate: u64,
     pub(super) base_time_ms: i64,
-    /// Events a second of real time over all splits; none: as fast as possible.
+    /// Events per second of wall-clock time across all splits, or `None` for no limit.
     pub(super) emit_rate: Option<u64>,
-    /// Make only what is read.
+    /// Whether to generate only the columns and events that the query reads.
     pub(super) push_down: bool,
 }
 
@@ -86,17 +86,17 @@ impl Config {
         self.base_time_ms.saturating_add(elapsed_ms(event, self.rate))
     }
 
-    /// How many events pass until as many auctions have begun as are in flight.
+    /// Returns the number of events within which `AUCTIONS_IN_FLIGHT` auctions start.
     pub(super) fn auction_horizon(&self) -> u64 {
         AUCTIONS_IN_FLIGHT * self.epochs.total / self.epochs.auctions.max(1)
     }
 
-    /// The last person before or at a bid or auction of this epoch, from 0.
+    /// Returns the zero-based index of the last person generated before the auctions and bids of this epoch.
     pub(super) fn last_person(&self, epoch: u64) -> u64 {
         ((epoch + 1) * self.epochs.persons).saturating_sub(1)
     }
 
-    /// The last auction before a bid of this epoch, from 0.
+    /// Returns the zero-based index of the last auction generated before the bids of this epoch.
     pub(super) fn last_auction(&self, epoch: u64) -> u64 {
         ((epoch + 1) * self.epochs.auctions).saturating_sub(1)
     }

@@ -1,6 +1,6 @@
-//! The columns of persons, auctions and bids, and how one column of a batch is made.
+//! Generates the columns of persons, auctions and bids, one column of a batch at a time.
 //!
-//! Every column has random draws of its own, so that a column can be made without the others. `extra` alone looks at the
+//! Every column has its own random sequence, so it can be generated without the others. Only `extra` depends on the
 //! lengths of the other columns of its event.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::prices::Prices;
 use super::sequence::{Kind, Run, Runs};
 use crate::random::{Draw, Draws};
 
-/// A column within one of the three structs. The numbers pick the random draws: they never change.
+/// A field of a person, auction or bid. The discriminant selects the field's random sequence, so it must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Field {
@@ -86,7 +86,7 @@ impl Field {
         }
     }
 
-    /// Its type.
+    /// Returns the field's Arrow type.
     pub(super) fn data_type(self) -> DataType {
         match self {
             Field::Time | Field::Expires => DataType::Timestamp(TimeUnit::Millisecond, None),
@@ -104,7 +104,8 @@ impl Field {
     }
 }
 
-/// Where an email's two parts, or the filling of `extra`, come from.
+/// The variable-length strings of a person, including both parts of the email address. They determine the length of
+/// `extra`.
 struct PersonTexts<'a> {
     name: &'a [u8],
     user: &'a [u8],
@@ -113,7 +114,7 @@ struct PersonTexts<'a> {
     state: &'a [u8],
 }
 
-/// Makes columns.
+/// Generates the columns of events.
 #[derive(Debug)]
 pub(super) struct Generator {
     pub(super) config: Config,
@@ -125,10 +126,11 @@ pub(super) struct Generator {
 /// Bytes of `0000 0000 0000 0000`.
 const CREDIT_CARD_BYTES: u64 = 19;
 
-/// A bid's `extra` is always shorter; copying a constant length is much faster than copying the exact one.
+/// An upper bound on the length of a bid's `extra`. Copying a constant length and truncating is much faster than
+/// copying the exact length.
 const BID_EXTRA_COPY: usize = 96;
 
-/// `extra`'s length for an event that has `size` bytes without it: fills up to `average`, give or take 20 %.
+/// Returns the length of `extra` that pads an event of `size` bytes to `average`, varied by ±20%.
 fn extra_length(draw: Draw, size: u64, average: u64) -> u64 {
     let wanted = average.saturating_sub(size);
     let delta = (wanted + 2) / 5;
@@ -146,10 +148,10 @@ impl Generator {
         self.draws[field as usize].at(event)
     }
 
-    /// One column over `runs`; `nulls` are the places of other kinds.
+    /// Generates one column for `runs`. `nulls` marks the rows of other event kinds.
     ///
     /// # Errors
-    /// `INTERNAL` if a batch is too large for its offsets.
+    /// `INTERNAL` if the strings of a batch overflow their 32-bit offsets.
     pub(super) fn column(&self, kind: Kind, field: Field, runs: &Runs, nulls: Option<NullBuffer>) -> Result<ArrayRef> {
         Ok(match field {
             Field::Time => self.times(kind, runs, nulls),
@@ -177,7 +179,7 @@ impl Generator {
                 move |event| person(self.draw(Field::Seller, event), HOT_SELLER_RATIO)
             }),
             Field::Bidder => longs(kind, runs, nulls, |run| {
-                // The second of the hundred, so that hot bidders are not the hot sellers.
+                // Use the second person of each block, so that hot bidders differ from hot sellers.
                 let person = self.person_of(run.epoch, 1);
                 move |event| person(self.draw(Field::Bidder, event), HOT_BIDDER_RATIO)
             }),
@@ -250,8 +252,8 @@ impl Generator {
         self.prices.of(self.draw(field, event)) as u64
     }
 
-    /// Picks a person who is known to events of `epoch`: the hot one (`which` of its hundred), or one of the active ones
-    /// and of a few who will come.
+    /// Returns a function that picks a person id for an event of `epoch`. It picks the hot person (at index `which` of
+    /// the current block of `HOT_EVERY`), an active person, or one of the next `ID_LEAD` persons.
     #[inline(always)]
     fn person_of(&self, epoch: u64, which: u64) -> impl Fn(Draw, u64) -> u64 + use<> {
         let last = self.config.last_person(epoch);
@@ -406,7 +408,7 @@ fn texts(
             offsets.resize(offsets.len() + run.count as usize, bytes.len() as i32);
         }
     }
-    // Lengths up to here fit because a batch holds at most as many rows as the runtime allows; checked once, not per row.
+    // The runtime's limit on rows per batch keeps the offsets within `i32`, so check once here instead of for each row.
     if i32::try_from(bytes.len()).is_err() {
         return Err(Error::internal("a batch of generated text is larger than 2 GiB"));
     }

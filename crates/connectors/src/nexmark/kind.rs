@@ -1,4 +1,4 @@
-//! What planning needs to know of `nexmark`, and how its events are dealt out to splits.
+//! Planning support for the `nexmark` connector, and the assignment of its events to splits.
 
 use weir_types::connector::{Connector, ConnectorKind, Descriptor, Generator, OptionKind, OptionSpec, Subset};
 use weir_types::graph::ConnectorSpec;
@@ -12,10 +12,10 @@ use crate::generated::{parse_share, shares, split};
 /// The Nexmark event generator.
 pub const KIND: ConnectorKind = ConnectorKind::new(&Nexmark);
 
-/// Events are dealt out to splits in blocks of this many, round robin.
+/// Events are assigned to splits round-robin, in blocks of this size.
 pub const NEXMARK_BLOCK_EVENTS: u64 = 1000;
 
-/// By `event_type`: the option that says how many events of an epoch have it, and its default.
+/// For each `event_type`, the option that sets the number of such events per epoch, and its default.
 pub const PROPORTIONS: [(&str, u64); 3] = [("person.proportion", 1), ("auction.proportion", 3), ("bid.proportion", 46)];
 
 struct Nexmark;
@@ -96,12 +96,12 @@ impl Generator for Nexmark {
     }
 }
 
-/// One share of the events: split `index` of `count`.
+/// A subset of the event sequence: split `index` of `count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NexmarkSplit {
-    /// Which share, from 0.
+    /// The zero-based index of the split.
     pub index: u64,
-    /// Of how many.
+    /// The total number of splits.
     pub count: u64,
 }
 
@@ -111,17 +111,17 @@ impl NexmarkSplit {
         format!("split-{}-of-{}", self.index, self.count)
     }
 
-    /// The split of this name.
+    /// Parses a split name.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if it is not a name that [`NexmarkSplit::name`] gives.
+    /// `INVALID_ARGUMENT` if the name does not have the form that [`NexmarkSplit::name`] produces.
     pub fn parse(name: &str) -> Result<Self> {
         let (index, count) =
             parse_share(name).ok_or_else(|| Error::invalid(format!("{name:?} is not a nexmark split")))?;
         Ok(Self { index, count })
     }
 
-    /// The number, among all events, of the split's event `position`.
+    /// Converts a position within the split to an event number in the whole sequence.
     pub fn event_number(self, position: u64) -> u64 {
         let block = position / NEXMARK_BLOCK_EVENTS;
         let within = position % NEXMARK_BLOCK_EVENTS;

@@ -1,8 +1,8 @@
 //! The Nexmark generator source.
 //!
-//! Event i is a pure function of (seed, i): any split, any batch cut and any restart position gives the same events. What
-//! a scan does not read is not made: neither columns, nor nested fields, nor events of kinds that a pushed filter leaves
-//! out; positions and event time advance over them all the same.
+//! Event i is a pure function of (seed, i), so the events do not depend on splits, batch boundaries or restarts.
+//! Columns and nested fields that a scan does not read are not generated, nor are events that a pushed-down filter
+//! excludes. Positions and event time still advance past the excluded events.
 
 mod columns;
 mod config;
@@ -45,7 +45,7 @@ pub fn schema() -> SchemaRef {
     ]))
 }
 
-/// The connector.
+/// The runtime of the `nexmark` connector.
 pub(crate) struct Nexmark;
 
 impl Runtime for Nexmark {
@@ -54,11 +54,12 @@ impl Runtime for Nexmark {
     }
 }
 
-/// Makes the events of its splits.
+/// Generates the events of one subtask's splits.
 struct NexmarkSource {
     generator: Generator,
     scan: Scan,
-    /// With `push-down` = `false`: what `scan` is cut out of once everything was made.
+    /// If `push-down` is `false`, a scan of all events and columns, whose output is then filtered and projected to
+    /// match `scan`.
     full: Option<Scan>,
     scan_schema: SchemaRef,
     splits: Splits<NexmarkSplit>,
@@ -92,7 +93,7 @@ impl NexmarkSource {
         })
     }
 
-    /// The next batch of a split, of events before its position `limit`.
+    /// Generates the next batch of a split from the events before position `limit`.
     fn generate(&mut self, index: usize, limit: u64) -> Result<SourceEvent> {
         let Split { share, position, .. } = self.splits.all[index];
         let kinds = if self.full.is_some() { Kinds::ALL } else { self.scan.kinds };

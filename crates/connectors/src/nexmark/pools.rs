@@ -1,5 +1,5 @@
-//! Strings rendered once: names, cities, channels and URLs, and long texts that others are cut from. The pools do not
-//! depend on the seed; which entry an event takes does.
+//! Precomputed strings for the Nexmark generator: names, cities, channels, URLs, and long random strings from which
+//! other values are sliced. The seed determines which entry an event uses, but not the contents of the pools.
 
 use std::sync::LazyLock;
 
@@ -7,13 +7,14 @@ use weir_types::copy::append;
 
 use crate::random::Draws;
 
-/// Cut positions in [`Pools::letters`] and [`Pools::words`].
+/// The number of positions at which a slice of [`Pools::letters`] or [`Pools::words`] can start.
 pub(super) const CUTS: u64 = 1 << 16;
 
-/// A text of [`CUTS`] and this many more bytes can be cut to any length below it at every position.
+/// The maximum length of a slice. The sliced strings are this much longer than [`CUTS`], so every start position is
+/// valid.
 const CUT_LENGTH_MAX: usize = 1024;
 
-/// Channels other than the hot ones.
+/// The number of channels, excluding the hot ones.
 pub(super) const CHANNELS: u64 = 10_000;
 
 const STATES: [&str; 6] = ["AZ", "CA", "ID", "OR", "WA", "WY"];
@@ -24,7 +25,7 @@ const FIRST_NAMES: [&str; 11] =
 const LAST_NAMES: [&str; 9] = ["Shultz", "Abrams", "Spencer", "White", "Bartels", "Walton", "Smith", "Jones", "Noris"];
 const HOT_CHANNELS: [&str; 4] = ["Google", "Facebook", "Baidu", "Apple"];
 
-/// Strings side by side.
+/// A list of strings, stored contiguously.
 #[derive(Debug, Default)]
 pub(super) struct Pool {
     bytes: Vec<u8>,
@@ -45,12 +46,12 @@ impl Pool {
         pool
     }
 
-    /// How many there are.
+    /// Returns the number of strings.
     pub(super) fn len(&self) -> u64 {
         self.ends.len() as u64
     }
 
-    /// One of them.
+    /// Returns the string at `index`.
     #[inline(always)]
     pub(super) fn get(&self, index: u64) -> &[u8] {
         let index = index as usize;
@@ -58,7 +59,7 @@ impl Pool {
         &self.bytes[start..self.ends[index] as usize]
     }
 
-    /// Appends one of them.
+    /// Appends the string at `index` to `out`.
     #[inline(always)]
     pub(super) fn write(&self, index: u64, out: &mut Vec<u8>) {
         let end = self.ends[index as usize] as usize;
@@ -74,23 +75,23 @@ pub(super) struct Pools {
     pub(super) names: Pool,
     pub(super) cities: Pool,
     pub(super) states: Pool,
-    /// What stands before the `@`: 3 to 6 characters.
+    /// The local parts of email addresses: 3 to 6 characters.
     pub(super) users: Pool,
-    /// What follows it: 3 or 4 characters and `.com`.
+    /// The domains of email addresses: 3 or 4 characters followed by `.com`.
     pub(super) hosts: Pool,
     /// The hot channels, then `channel-0` and so on.
     pub(super) channels: Pool,
-    /// One for each channel.
+    /// The URL of each channel.
     pub(super) urls: Pool,
     /// Random letters.
     pub(super) letters: Vec<u8>,
-    /// Random letters with a blank in thirteen.
+    /// Random letters, in which one character in thirteen is a space.
     pub(super) words: Vec<u8>,
 }
 
 static POOLS: LazyLock<Pools> = LazyLock::new(Pools::render);
 
-/// One in thirteen characters is this one, the others are letters, as in the public suite.
+/// Generates random letters, in which one character in thirteen is `special`, as in the public Nexmark suite.
 fn random_text(draws: Draws, counter: &mut u64, length: u64, special: char) -> String {
     let character = |_| {
         *counter += 1;
@@ -123,7 +124,7 @@ impl Pools {
         };
         let mut urls = Pool::of(HOT_CHANNELS.map(|_| base_url()));
         for channel in 0..CHANNELS {
-            // One URL in ten does not tell its channel.
+            // One URL in ten has no `channel_id`.
             match Draws::new(0, 0x75_726c).at(channel).upper(10) {
                 0 => urls.push(&base_url()),
                 _ => urls.push(&format!("{}&channel_id={}", base_url(), reversed_id(channel as u32))),
@@ -146,7 +147,8 @@ impl Pools {
         }
     }
 
-    /// A text of up to `length` characters, cut out at one of [`CUTS`] places; blanks at its ends are cut off.
+    /// Returns `length` characters starting at `cut`, which must be below [`CUTS`], with leading and trailing spaces
+    /// trimmed.
     #[inline(always)]
     pub(super) fn words(&self, cut: u64, length: u64) -> &[u8] {
         self.words[cut as usize..(cut + length) as usize].trim_ascii()

@@ -26,13 +26,13 @@ impl Prices {
         Self { tables: Box::new(tables) }
     }
 
-    /// The price of one draw.
+    /// Maps a random draw to a price.
     #[inline(always)]
     pub(super) fn of(&self, draw: Draw) -> i64 {
         let part = |shift: u32| (draw.0 >> shift & 1023) as usize;
         let [high, middle, low] = &*self.tables;
         let power = high[part(54)] * middle[part(44)] * low[part(34)];
-        // Positive and below 2^53: adding a half and cutting off rounds.
+        // The value is positive and below 2^53, so adding 0.5 and truncating rounds it.
         (power * 100.0 + 0.5) as i64
     }
 }

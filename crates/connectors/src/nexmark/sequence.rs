@@ -1,11 +1,11 @@
-//! The sequence of events: which kind event i is, and the runs of events of wanted kinds in a share of the sequence.
+//! Determines the kind of each Nexmark event, and selects the events of the requested kinds from a split.
 //!
-//! The sequence repeats in epochs of `total` events: first the persons, then the auctions, then the bids. Kinds that are
-//! not wanted are passed over by arithmetic, not by looking at each event.
+//! The sequence repeats in epochs of `total` events: first the persons, then the auctions, then the bids. Events of
+//! other kinds are skipped arithmetically, without visiting each one.
 
 use weir_connector_kinds::nexmark::{NEXMARK_BLOCK_EVENTS, NexmarkSplit};
 
-/// What an event is; its number is the value of `event_type`.
+/// The kind of an event. The discriminant is the value of `event_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Kind {
@@ -23,10 +23,10 @@ impl Kind {
 pub(super) struct Kinds([bool; 3]);
 
 impl Kinds {
-    /// All of them.
+    /// The set of all kinds.
     pub(super) const ALL: Kinds = Kinds([true; 3]);
 
-    /// Those also in `values`.
+    /// Keeps only the kinds whose `event_type` is in `values`.
     pub(super) fn retain(&mut self, values: &[i64]) {
         for kind in Kind::ALL {
             self.0[kind as usize] &= values.contains(&i64::from(kind as u8));
@@ -48,14 +48,14 @@ pub(super) struct Epochs {
     pub(super) total: u64,
 }
 
-/// Neighbouring events of one kind in one epoch.
+/// Consecutive events of one kind within one epoch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     pub(super) kind: Kind,
     pub(super) epoch: u64,
     /// The first event's number.
     pub(super) first: u64,
-    /// How many events.
+    /// The number of events.
     pub(super) count: u64,
 }
 
@@ -65,20 +65,20 @@ impl Run {
     }
 }
 
-/// The runs that make one batch.
+/// The runs that make up one batch.
 #[derive(Debug, Default)]
 pub(super) struct Runs {
     pub(super) runs: Vec<Run>,
-    /// Events in all runs.
+    /// The total number of events in the runs.
     pub(super) rows: usize,
 }
 
-/// Passing over unwanted events pauses after so many, so that progress is reported.
+/// The maximum number of events scanned per batch, so that progress is reported even if all of them are skipped.
 const PASSED_MAX: u64 = 1 << 22;
 
 impl Epochs {
-    /// Fills `runs` with at most `rows_max` events of the `wanted` kinds out of `split`, from its position `start` on and
-    /// before its position `limit`. Returns the position after the last event that was taken or passed over.
+    /// Fills `runs` with up to `rows_max` events of the `wanted` kinds from positions `start..limit` of `split`.
+    /// Returns the position after the last event that was selected or skipped.
     pub(super) fn select(
         &self,
         split: NexmarkSplit,

@@ -1,4 +1,4 @@
-//! Exact properties of the generator; statistics only where a distribution is meant.
+//! Tests of the generator. Assertions are exact, except where they check a distribution.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,15 +1,15 @@
-//! What planning needs to know of `print`.
+//! Planning support for the `print` connector.
 
 use weir_types::changelog::Takes;
 use weir_types::connector::{Connector, ConnectorKind, Descriptor, OptionKind, OptionSpec, Partitions};
 use weir_types::graph::ConnectorSpec;
 
-/// Prints rows.
+/// The `print` connector.
 pub const KIND: ConnectorKind = ConnectorKind::new(&Print);
 
 struct Print;
 
-/// The option with what stands before every row.
+/// The option for a prefix that is printed before every row.
 pub const IDENTIFIER: &str = "print-identifier";
 
 static PRINT: Descriptor = Descriptor {

@@ -1,5 +1,5 @@
-//! The sink that prints rows to the TaskManager's standard output, as Flink's print connector does: `+I[1, abc]`, after
-//! the `print-identifier` and, if there are several, the number of the subtask.
+//! A sink that prints rows to the TaskManager's standard output in the format of Flink's print connector: `+I[1, abc]`.
+//! Each row is prefixed with the `print-identifier` and, if the parallelism is above 1, the subtask number.
 
 use std::fmt::{self, Write as _};
 use std::io::Write as _;
@@ -25,7 +25,7 @@ use crate::format::written;
 use crate::writer::{Blocking, BlockingOutput, Writer};
 use crate::{Runtime, changes};
 
-/// The connector.
+/// The runtime of the `print` connector.
 pub(crate) struct Print;
 
 impl Runtime for Print {
@@ -47,7 +47,7 @@ impl BlockingOutput for StandardOutput {
 
     fn write(&mut self, text: Vec<u8>) -> Result<()> {
         let mut output = std::io::stdout();
-        // What was printed is seen at once, not at the next checkpoint.
+        // Flush so that rows appear immediately rather than at the next checkpoint.
         let written = output.write_all(&text).and_then(|()| output.flush());
         written.map_err(|error| Error::io("cannot write to standard output", &error))
     }
@@ -97,7 +97,7 @@ impl Sink for PrintSink {
     }
 }
 
-/// One line per row.
+/// Formats a batch as one line per row.
 fn render(prefix: &str, batch: &Batch) -> Result<String> {
     for (field, column) in batch.rows.schema_ref().fields().iter().zip(batch.rows.columns()) {
         written::check(field.name(), column.as_ref())?;
@@ -118,7 +118,7 @@ fn render(prefix: &str, batch: &Batch) -> Result<String> {
     Ok(text)
 }
 
-/// How one column's values are written.
+/// The formatter for the values of one column.
 enum Value<'a> {
     /// A nested row, written as Flink writes a `Row`.
     Row {
@@ -134,9 +134,9 @@ enum Value<'a> {
         keys: Box<Value<'a>>,
         values: Box<Value<'a>>,
     },
-    /// Written as numbers with a sign, as Java has them.
+    /// Bytes, printed as signed numbers as in Java.
     Bytes(&'a BinaryArray),
-    /// Numbers as Java writes them.
+    /// Floating-point numbers, already formatted as in Java.
     Texts(StringArray),
     Timestamp {
         array: &'a dyn Array,
@@ -220,7 +220,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Where the elements of a row's list are.
+/// Returns the index range of the elements of a row's list or map.
 fn range(offsets: &[i32], row: usize) -> Range<usize> {
     offsets[row].cast_unsigned() as usize..offsets[row + 1].cast_unsigned() as usize
 }
@@ -243,7 +243,8 @@ fn write_between<T>(
     Ok(())
 }
 
-/// As Java prints a `LocalDateTime`, or for TIMESTAMP_LTZ an `Instant`: `2020-01-01T10:00`, `2020-01-01T10:00:00.123Z`.
+/// Formats a timestamp like Java's `LocalDateTime`, or a TIMESTAMP_LTZ like `Instant`: `2020-01-01T10:00`,
+/// `2020-01-01T10:00:00.123Z`.
 fn write_timestamp(array: &dyn Array, unit: TimeUnit, instant: bool, row: usize, text: &mut String) -> fmt::Result {
     let time = match unit {
         TimeUnit::Second => DateTime::from_timestamp(array.as_primitive::<TimestampSecondType>().value(row), 0),

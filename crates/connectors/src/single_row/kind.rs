@@ -1,4 +1,4 @@
-//! What planning needs to know of the table of a single row.
+//! Planning support for the internal single-row table.
 
 use weir_types::Result;
 use weir_types::connector::{Connector, ConnectorKind, Descriptor, Generator};
@@ -9,7 +9,7 @@ use weir_types::time::Millis;
 
 use crate::generated::split;
 
-/// One row and nothing else: what VALUES and a SELECT without FROM stand on.
+/// A table of exactly one row, which is the input of VALUES and of SELECT without FROM.
 pub const KIND: ConnectorKind = ConnectorKind::new(&SingleRow);
 
 struct SingleRow;

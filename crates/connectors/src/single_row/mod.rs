@@ -1,4 +1,4 @@
-//! One row: what VALUES and a SELECT without FROM compute their results from.
+//! A source of exactly one row, which is the input of VALUES and of SELECT without FROM.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use weir_types::{Error, Result};
 
 use crate::Runtime;
 
-/// The connector.
+/// The runtime of the single-row connector.
 pub(crate) struct SingleRow;
 
 impl Runtime for SingleRow {
@@ -19,10 +19,10 @@ impl Runtime for SingleRow {
     }
 }
 
-/// Reads its splits, each of which is one row. The row's columns are there to be counted only.
+/// Emits one row per split. All columns are NULL, because only the row count matters.
 struct SingleRowSource {
     schema: SchemaRef,
-    /// By split: whether its row was read, and whether its end was told.
+    /// For each split, whether its row was emitted and whether its end was reported.
     splits: Vec<(bool, bool)>,
 }
 

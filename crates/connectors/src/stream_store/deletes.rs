@@ -1,6 +1,7 @@
-//! Empty records in a table of upserts: each deletes the row of its key.
+//! Handles tombstones in upsert tables: a record with an empty value deletes the row of its key.
 //!
-//! To be decoded like all others, it is given a value: an object with the columns of the key, and the mark that it deletes.
+//! Each tombstone is given a JSON value with the key columns and the delete marker, so that it can be decoded like any
+//! other record.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use weir_store_client::Record;
 use weir_types::connector::{DELETED_COLUMN, KEY_FIELDS};
 use weir_types::graph::ConnectorSpec;
 
-/// How keys are read.
+/// Converts the keys of tombstones to JSON rows.
 pub(super) struct Deletes {
     columns: Vec<String>,
-    /// The key is one text, as it is.
+    /// Whether the key is a single STRING column, which is stored without JSON quoting.
     is_text: bool,
 }
 
@@ -27,13 +28,14 @@ impl Deletes {
         Self { columns, is_text }
     }
 
-    /// The values of the records that have none, by their places. One without a readable key stays empty, and is malformed.
+    /// Returns a JSON value for each tombstone, by record index. A tombstone without a valid key gets none, and is
+    /// therefore treated as malformed.
     pub(super) fn rows(&self, records: &[Record<'_>]) -> BTreeMap<usize, Vec<u8>> {
         let empty = records.iter().enumerate().filter(|(_, record)| record.value.is_empty());
         empty.filter_map(|(index, record)| Some((index, self.row(record.key?)?))).collect()
     }
 
-    /// The parts of the key go into the row as they are written: a number keeps all its digits.
+    /// Builds the JSON row for a key. Key fields are copied verbatim, so numbers keep all their digits.
     fn row(&self, key: &[u8]) -> Option<Vec<u8>> {
         let text;
         let values: Vec<&RawValue> = match self.columns.as_slice() {

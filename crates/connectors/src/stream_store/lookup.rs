@@ -1,4 +1,4 @@
-//! A stream that a lookup join asks.
+//! Reads a stream as the table of a lookup join.
 
 use tracing::info;
 use weir_connector_kinds::stream_store::stream;
@@ -11,7 +11,7 @@ use weir_types::{Result, splits};
 
 use crate::lookup::{Reader, Sender, load};
 
-/// Reads a stream up to its end, and then whatever is appended.
+/// Loads a stream up to its current end, and then sends the rows that are appended to it.
 pub(super) async fn follow(context: &LookupContext, sender: &Sender) -> Result<()> {
     let name = stream(&context.spec.table.connector)?;
     let client = StoreClient::of(&context.store_address)?;

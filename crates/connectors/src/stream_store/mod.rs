@@ -24,7 +24,7 @@ use crate::Runtime;
 use crate::format;
 use crate::lookup::Sender;
 
-/// The connector.
+/// The runtime of the `stream-store` connector.
 pub(crate) struct Streams;
 
 #[async_trait(?Send)]
@@ -42,7 +42,7 @@ impl Runtime for Streams {
     }
 }
 
-/// What the store keeps of a table's records.
+/// Returns the format in which the store holds a table's records.
 fn stored(spec: &ConnectorSpec) -> RecordFormat {
     if format::name(spec) == "arrow" { RecordFormat::Arrow } else { RecordFormat::Bytes }
 }
@@ -51,7 +51,7 @@ fn isolation(spec: &ConnectorSpec) -> Result<Isolation> {
     spec.text("scan.isolation").map_or(Ok(Isolation::default()), str::parse)
 }
 
-/// Refuses a stream whose records are of another format than the table says.
+/// Rejects a stream whose record format differs from the table's.
 fn check_format(info: &StreamInfo, format: RecordFormat) -> Result<()> {
     if info.options.format == format {
         return Ok(());
@@ -72,7 +72,7 @@ fn arrow_schema(info: &StreamInfo) -> Result<SchemaRef> {
     }
 }
 
-/// Where each column of `wanted` is in the stream's schema; types must be equal.
+/// Returns the index of each column of `wanted` in the stream's schema. The types must be equal.
 fn places(stream: &StreamName, schema: &Schema, wanted: &Schema) -> Result<Vec<usize>> {
     let place = |field: &arrow_schema::FieldRef| {
         let (index, found) = schema.column_with_name(field.name()).ok_or_else(|| {

@@ -1,11 +1,15 @@
-//! Appends rows to a stream as an idempotent producer, named by job, sink and subtask; its epoch is the attempt that has
-//! started it. Before it takes rows it fences off older attempts, of all subtasks of the sink: one that is still somewhere,
-//! perhaps with more subtasks, appends nothing any more. Where others run on that older attempts have started, it fences off its
-//! own predecessor only.
+//! The stream store sink, which appends rows as an idempotent producer.
 //!
-//! At a barrier everything is flushed: it is durable before the barrier is acknowledged. At least once: readers see rows as
-//! they are appended, and a job that restarts appends again what it had appended after its last checkpoint. Exactly once:
-//! rows are appended in transactions, which are prepared at barriers and committed with the snapshots.
+//! The producer is named after the job, sink and subtask, and its epoch is the attempt that started the subtask. Before
+//! it accepts rows, it fences the older attempts of all subtasks of the sink, so that a zombie attempt cannot append,
+//! even one with a higher parallelism. If subtasks of older attempts are meant to keep running, it fences only its own
+//! predecessor.
+//!
+//! All rows are flushed and durable before a barrier is acknowledged.
+//!
+//! - At least once: readers see rows immediately, and a restarted job appends the rows after its last checkpoint again.
+//! - Exactly once: rows are appended in transactions, which are prepared at barriers and committed when snapshots
+//!   complete.
 
 use std::sync::Arc;
 
@@ -40,23 +44,23 @@ use crate::writer::{Output, Writer};
 pub(super) struct StreamSink {
     table: String,
     written: ChangeEncoding,
-    /// Columns of the record itself.
+    /// The indexes of the columns in the record value.
     values: Vec<usize>,
-    /// Columns that make the key; none: records without keys.
+    /// The indexes of the key columns. Empty if records have no key.
     keys: Vec<usize>,
     /// The metadata column with the record's event time.
     time: Option<usize>,
-    /// For records of bytes.
+    /// The encoder of record values, or `None` for an Arrow stream.
     encoder: Option<Box<dyn Encode>>,
     writer: Writer<Piece>,
 }
 
-/// One batch, encoded as far as the compute thread goes.
+/// One batch, after the encoding that the compute thread performs.
 struct Piece {
     rows: Rows,
     keys: Option<Vec<Option<Vec<u8>>>>,
     times: Option<ArrayRef>,
-    /// Which records are empty, because their rows are gone.
+    /// Marks the rows that are written as tombstones (empty values).
     deletes: Option<BooleanBuffer>,
 }
 
@@ -94,7 +98,7 @@ impl StreamSink {
             (Some(names), None) => {
                 names.split(';').map(|name| key_field(&context.schema, name)).collect::<Result<_>>()?
             }
-            // Changes of one row stay in order.
+            // Key by the primary key, so that the changes of a row stay in order.
             (None, None) if written != ChangeEncoding::Rows => spec.primary_key.clone(),
             (None, column) => column.into_iter().collect(),
         };
@@ -198,7 +202,7 @@ impl Sink for StreamSink {
     }
 }
 
-/// The io runtime's end: makes the stream if need be, and appends.
+/// The part of the sink that runs on the I/O runtime. It creates the stream if necessary, and appends records.
 struct Appender {
     address: StoreAddress,
     stream: StreamName,
@@ -206,20 +210,20 @@ struct Appender {
     schema: SchemaRef,
     partitions: u32,
     producer: ProducerId,
-    /// What the producers of all subtasks are named by, if it replaces all of them.
+    /// The name prefix of all of the sink's producers, if this attempt replaces all of them.
     family: Option<ProducerId>,
     epoch: Epoch,
     exactly_once: bool,
     debloat: DebloatTarget,
     open: Option<Opened>,
-    /// The partition that Arrow rows without keys go to next.
+    /// The round-robin counter that selects the partition for Arrow rows without a key.
     turn: u32,
 }
 
-/// What is there once the store has answered.
+/// The state of an `Appender` whose producer is open.
 struct Opened {
     producer: Producer,
-    /// Exactly once.
+    /// The transaction state, if delivery is exactly-once.
     transactions: Option<Transactions>,
 }
 
@@ -263,7 +267,7 @@ impl Appender {
         }
         info!(stream = %self.stream, partitions = self.partitions, "creating the sink's stream");
         match client.create_stream(&self.stream, &options, true).await {
-            // Another subtask, or somebody else, was faster.
+            // Another subtask or client created the stream first.
             Err(error) if error.code == Code::AlreadyExists => client.describe_stream(&self.stream).await,
             created => created,
         }

@@ -1,7 +1,8 @@
-//! Reads partitions of a stream: a partition is a split, its position is the next offset.
+//! The stream store source. Each partition is a split, whose position is the next offset to read.
 //!
-//! A task on the io runtime keeps reading ahead, bounded by the reader's credit and by [`QUEUED_BYTES_MAX`] here. Partitions
-//! with something to read take turns by batches, so that one that is far behind does not hold up the others.
+//! A task on the I/O runtime reads ahead, limited by the reader's credit and by [`QUEUED_BYTES_MAX`]. Partitions that
+//! have records are read round-robin, one batch at a time, so that a partition with a large backlog does not starve the
+//! others.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,9 +29,9 @@ use super::{arrow_schema, check_format, isolation, places, stored};
 use crate::format::layout::Layout;
 use crate::format::{self, rows};
 
-/// Blocks that wait for the compute thread.
+/// The capacity of the channel to the compute thread, in blocks.
 const BLOCKS_AHEAD: usize = 4;
-/// No more blocks are taken while so many bytes wait to be decoded.
+/// The source stops receiving blocks while this many bytes are waiting to be decoded.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
 /// Reads the partitions of its splits.
@@ -40,7 +41,7 @@ pub(super) struct StreamSource {
     stream: StreamName,
     layout: Layout,
     decoder: Decoder,
-    /// For a table of upserts.
+    /// The tombstone handler of an upsert table.
     deletes: Option<Deletes>,
     batch_size: BatchSize,
     partitions: Vec<Partition>,
@@ -53,7 +54,7 @@ pub(super) struct StreamSource {
 
 enum Decoder {
     Records(Box<rows::Decoder>),
-    /// Once the stream's schema is known: the schema, and where the table's columns are in it.
+    /// The stream's schema and the indexes of the table's columns in it, or `None` until the schema has arrived.
     Arrow(Option<(SchemaRef, Vec<usize>)>),
 }
 
@@ -63,17 +64,20 @@ struct Partition {
     end: Option<u64>,
     finished: bool,
     reported: bool,
-    /// Nothing more will arrive: the queue has all that is left up to the end.
+    /// Whether all remaining records up to the end offset are in the queue.
     complete: bool,
-    /// The store has nothing behind what has arrived; not known before it has answered, nor while it is away.
+    /// Whether the store has no records beyond those received. False until the first response, and while the store is
+    /// unavailable.
     caught_up: bool,
-    /// What was last said of that; as long as nothing was, the partition passes for caught up.
+    /// The last reported value of `caught_up`. Until the first report, the runtime assumes that the partition is caught
+    /// up.
     told_caught_up: bool,
     queue: VecDeque<Queued>,
 }
 
 impl Partition {
-    /// A partition may end in records that were aborted, which nobody is given.
+    /// Finishes a complete partition once its queue is empty, skipping any trailing aborted records, which are never
+    /// delivered.
     fn finish_if_empty(&mut self) {
         if self.complete && self.queue.is_empty() {
             self.position = self.end.map_or(self.position, |end| end.max(self.position));
@@ -82,11 +86,11 @@ impl Partition {
     }
 }
 
-/// A block of which some records may have been taken.
+/// A received block, of which the first `taken` records have been consumed.
 struct Queued {
     block: ReadBlock,
     taken: u32,
-    /// For Arrow rows, once it is decoded.
+    /// The rows of an Arrow block, once it has been decoded.
     rows: Option<RecordBatch>,
 }
 
@@ -104,7 +108,7 @@ impl Queued {
 enum Arrived {
     Schema(SchemaRef),
     Step(Step),
-    /// Every partition has been read up to its end; what no block held was aborted.
+    /// Every partition has been read to its end. Any offsets that were not delivered belong to aborted records.
     End,
 }
 
@@ -145,12 +149,12 @@ impl StreamSource {
         let until = StreamCut(until);
         io.spawn(async move {
             if let Err(error) = read(&store_address, &theirs, (format, isolation), cut, until, &sender).await {
-                // Nobody listens if the subtask was cancelled meanwhile.
+                // The receiver is gone if the subtask has been cancelled.
                 let _ = sender.send(Err(with_hint(error, &theirs))).await;
             }
         });
         Ok(Self {
-            // Changes that are empty say nothing.
+            // In a changelog format, an empty record is not a delete.
             deletes: (spec.connector.is_upsert() && !spec.connector.has_change_format())
                 .then(|| Deletes::new(&spec.connector, &spec.scan_schema)),
             table: spec.table,
@@ -195,7 +199,7 @@ impl StreamSource {
         Ok(())
     }
 
-    /// Whether a partition without records here is caught up, if that is news.
+    /// Returns a backlog event for a partition with an empty queue whose `caught_up` has changed since the last report.
     fn backlog(&mut self) -> Option<SourceEvent> {
         let is_news = |partition: &Partition| {
             partition.queue.is_empty() && !partition.finished && partition.caught_up != partition.told_caught_up
@@ -206,7 +210,7 @@ impl StreamSource {
         Some(SourceEvent::Backlog { split, is_empty: partition.caught_up })
     }
 
-    /// The next partition, in turn, that has records.
+    /// Selects the next partition that has records, in round-robin order.
     fn next_partition(&mut self) -> Option<usize> {
         let count = self.partitions.len();
         let next =
@@ -215,8 +219,8 @@ impl StreamSource {
         Some(next)
     }
 
-    /// A batch of one partition's queued records. Their offsets follow one another: where aborted ones lie between, a
-    /// batch ends.
+    /// Decodes a batch of one partition's queued records. A batch has consecutive offsets, so it ends at a gap left by
+    /// aborted records.
     async fn rows(&mut self, split: usize) -> Result<SourceEvent> {
         let partition = &mut self.partitions[split];
         let first = partition.queue.front().map_or(partition.position, Queued::next);
@@ -270,7 +274,7 @@ impl Source for StreamSource {
 
     async fn next(&mut self) -> Result<SourceEvent> {
         loop {
-            // First, as it may tell that partitions are finished.
+            // Process arrivals first, because they can finish partitions.
             while self.queued_bytes < QUEUED_BYTES_MAX {
                 let Ok(arrived) = self.blocks.try_recv() else { break };
                 self.accept(arrived?)?;
@@ -297,7 +301,7 @@ impl Source for StreamSource {
     }
 }
 
-/// The next records of a partition, at most `max`.
+/// Returns up to `max` queued records with consecutive offsets.
 fn gather(queue: &VecDeque<Queued>, max: usize) -> Result<Vec<Record<'_>>> {
     let mut records = Vec::new();
     let first = queue.front().map_or(0, Queued::next);
@@ -312,7 +316,7 @@ fn gather(queue: &VecDeque<Queued>, max: usize) -> Result<Vec<Record<'_>>> {
     Ok(records)
 }
 
-/// The next Arrow rows of a partition, at most `max`.
+/// Returns up to `max` queued Arrow rows with consecutive offsets.
 fn gather_rows(queue: &mut VecDeque<Queued>, max: usize, schema: &SchemaRef, places: &[usize]) -> Result<RecordBatch> {
     let mut batches = Vec::new();
     let mut count = 0;
@@ -337,7 +341,7 @@ fn gather_rows(queue: &mut VecDeque<Queued>, max: usize, schema: &SchemaRef, pla
     }
 }
 
-/// Removes the first `count` records; returns the bytes of the blocks that are done.
+/// Removes the first `count` records, and returns the size in bytes of the fully consumed blocks.
 fn take(queue: &mut VecDeque<Queued>, mut count: usize) -> usize {
     let mut bytes = 0;
     while let Some(queued) = queue.front_mut() {
@@ -352,7 +356,8 @@ fn take(queue: &mut VecDeque<Queued>, mut count: usize) -> usize {
     bytes
 }
 
-/// A metadata column over rows: one of each record, or of these.
+/// Builds the metadata column `key`. `rows` holds the record index of each row; if it is `None`, there is one row per
+/// record.
 fn metadata(
     key: &str,
     partition: PartitionId,
@@ -389,7 +394,7 @@ fn metadata(
     })
 }
 
-/// Reads until the ends, or until nobody listens any more.
+/// Reads blocks until the end offsets are reached or the receiver is dropped.
 async fn read(
     address: &StoreAddress,
     stream: &StreamName,
@@ -419,7 +424,7 @@ async fn read(
             step = reader.step() => step?,
         };
         let Some(step) = step else {
-            // Nobody listens if the subtask was cancelled meanwhile.
+            // The receiver is gone if the subtask has been cancelled.
             let _ = blocks.send(Ok(Arrived::End)).await;
             return Ok(());
         };

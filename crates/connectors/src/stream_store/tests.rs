@@ -1,4 +1,4 @@
-//! Sources and sinks against a store that runs in the test.
+//! Tests of the source and sink against a stream store that the test starts.
 
 use std::sync::Arc;
 use std::time::Duration;

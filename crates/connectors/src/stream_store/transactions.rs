@@ -1,9 +1,12 @@
-//! The transactions of one subtask of a sink, one after the other: the first row after a barrier begins one, the next
-//! barrier prepares it under its number. The JobManager decides about them when a snapshot is complete, or when the job goes
-//! on from an earlier one.
+//! The transactions of one sink subtask. The first row after a barrier begins a transaction, and the next barrier
+//! prepares it, tagged with the barrier's id. The JobManager commits it when a snapshot completes, or aborts it when
+//! the job resumes from an earlier snapshot.
 //!
-//! Invariants: nothing is sent outside of a transaction; what is prepared under a barrier is all that was written before it
-//! and after the barrier before; a name is used once (job, sink, subtask, attempt, number).
+//! Invariants:
+//!
+//! - No record is sent outside a transaction.
+//! - The transaction prepared at a barrier contains exactly the rows written since the previous barrier.
+//! - A transaction id (job, sink, subtask, attempt, sequence number) is used only once.
 
 use weir_connector_control::Handle;
 use weir_connector_control::stream_store::TransactionHandle;
@@ -13,11 +16,11 @@ use weir_types::ids::{BarrierId, Epoch, ProducerId, TransactionId};
 use weir_types::store::TransactionSpec;
 use weir_types::stream::StreamName;
 
-/// An open transaction that nobody renews for so long is aborted: its TaskManager is gone, and so is the JobManager that
-/// would have ended it. Until then committed readers wait.
+/// The store aborts an open transaction whose lease is not renewed for this long. That happens if both its TaskManager
+/// and the JobManager that would abort it are gone. Until then, the transaction blocks readers of committed records.
 const LEASE_MS: u64 = 60_000;
 
-/// See the module's documentation.
+/// The transaction state of one sink subtask.
 pub(super) struct Transactions {
     client: StoreClient,
     stream: StreamName,
@@ -30,12 +33,12 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
-    /// None is open yet.
+    /// Creates the state of a subtask that has no open transaction.
     pub(super) fn new(client: StoreClient, stream: StreamName, producer: ProducerId, epoch: Epoch) -> Self {
         Self { client, stream, producer, epoch, begun: 0, open: None, stream_created_at_ms: None }
     }
 
-    /// Makes sure that what is sent next belongs to a transaction.
+    /// Begins a transaction unless one is already open.
     pub(super) async fn enter(&mut self, producer: &mut Producer) -> Result<()> {
         if self.open.is_some() {
             return Ok(());

@@ -10,21 +10,22 @@ use weir_types::{Error, Result};
 
 use super::{Contents, Positions, RunningAttempt, SubtaskKey, SubtaskShare};
 
-/// The acknowledgements of one snapshot, as far as they have come.
+/// The acknowledgements received so far for one snapshot.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Acks {
     acks: BTreeMap<SubtaskKey, SubtaskSnapshot>,
-    /// Where splits begin that have come since the barriers were sent, for sources that had passed theirs before they heard of them.
+    /// The start positions of splits added after the barriers were sent. They apply if a source processed its barrier
+    /// before it received the split.
     begun: Positions,
 }
 
 impl Acks {
-    /// Keeps the first acknowledgement of a subtask; a repeated one says the same.
+    /// Records a subtask's acknowledgement. Duplicates are identical, and are ignored.
     pub(super) fn add(&mut self, ack: SubtaskSnapshot) {
         self.acks.entry((ack.subtask.chain, ack.subtask.index)).or_insert(ack);
     }
 
-    /// A split has come since the barriers were sent.
+    /// Records the start position of a split that was added after the barriers were sent.
     pub(super) fn begin(&mut self, source: OperatorUid, position: SplitPosition) {
         self.begun.insert((source, position.split.clone()), position);
     }
@@ -34,20 +35,20 @@ impl Acks {
         self.acks.len() as u32
     }
 
-    /// Whose acknowledgement is missing, in the order of chains.
+    /// Returns the subtasks that have not acknowledged, ordered by chain.
     pub(super) fn missing(&self, attempt: &RunningAttempt) -> Vec<SubtaskKey> {
         let mut missing: Vec<_> = attempt.subtasks.iter().filter(|id| !self.acks.contains_key(id)).copied().collect();
         missing.sort_unstable();
         missing
     }
 
-    /// Whether nobody's acknowledgement is missing.
+    /// Returns whether every subtask has acknowledged.
     pub(super) fn complete(&self, attempt: &RunningAttempt) -> bool {
-        // Counted first: this is asked after each one.
+        // Compare the counts first, because this runs after every acknowledgement.
         self.acks.len() >= attempt.subtasks.len() && self.missing(attempt).is_empty()
     }
 
-    /// All of it together.
+    /// Combines the acknowledgements into the contents of the snapshot.
     pub(super) fn assemble(self, attempt: &RunningAttempt) -> Result<Contents> {
         let mut positions = self.begun;
         let mut operators = Vec::new();

@@ -24,31 +24,32 @@ use super::{
     Action, Config, Contents, Event, Marked, Request, Reservation, RunningAttempt, SubtaskKey, Trigger, snapshot_id,
 };
 
-/// Requests that may wait for their turn.
+/// The maximum number of queued requests.
 const QUEUE_MAX: usize = 64;
 
 /// A stop waits this long for a periodic checkpoint, counted from the checkpoint's start, and then cancels it. Most checkpoints
 /// complete sooner, and cancelling them would only leave failed entries in the job's history.
 const STOP_PATIENCE_MS: u64 = 1000;
 
-/// Decides about the snapshots of one job.
+/// The state machine that coordinates the snapshots of one job.
 #[derive(Debug)]
 pub struct Coordinator {
     job: JobId,
     config: Config,
     next_barrier: BarrierId,
     running: Option<RunningAttempt>,
-    /// An earlier JobManager's attempt may turn out to run.
+    /// Whether an attempt started by a previous JobManager may still be running.
     resuming: bool,
     drained: bool,
-    /// Why the last attempt has ended.
+    /// The error that ended the last attempt.
     ended_by: Option<Error>,
     queue: VecDeque<Waiting>,
     in_flight: Option<InFlight>,
-    /// Snapshots that were given up while the reader groups were asked, and that these have not answered yet.
+    /// Snapshots that were aborted while their request to the reader groups was in flight, and whose response is still
+    /// outstanding.
     asking: BTreeSet<SnapshotId>,
     periodic_at: Option<Millis>,
-    /// The interval while nothing happens to the attempt.
+    /// The checkpoint interval to use while the attempt is idle, or `None` if it is not idle.
     idle_interval_ms: Option<u64>,
     pause_until: Millis,
     /// The sinks have not confirmed the output of an earlier snapshot yet.
@@ -58,7 +59,7 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// A coordinator for a job whose last snapshot, of whatever outcome, had the number `last_barrier`.
+    /// Creates a coordinator. `last_barrier` is the barrier of the job's latest snapshot, whether or not it succeeded.
     pub fn new(job: JobId, config: Config, last_barrier: BarrierId) -> Self {
         Self {
             job,
@@ -80,7 +81,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes an event and says what is to be done, in this order.
+    /// Handles an event and returns the actions to execute, in order.
     pub fn on_event(&mut self, now: Millis, event: Event) -> Vec<Action> {
         let mut out = Vec::new();
         match event {
@@ -156,7 +157,7 @@ impl Coordinator {
         out
     }
 
-    /// When [`Event::Tick`] may next change anything.
+    /// Returns the earliest time at which [`Event::Tick`] can have an effect.
     pub fn next_deadline(&self) -> Option<Millis> {
         let next = match &self.in_flight {
             Some(flight) => flight.next_deadline(),
@@ -167,12 +168,12 @@ impl Coordinator {
         refused_at.chain(overdue_at).chain(next).chain(self.preemption_due()).min()
     }
 
-    /// Whether an attempt runs, as far as is known.
+    /// Returns whether an attempt is known to be running.
     pub fn runs(&self) -> bool {
         self.running.is_some()
     }
 
-    /// Whether periodic checkpoints are taken less often, as nothing happens.
+    /// Returns whether periodic checkpoints are taken less often because the attempt is idle.
     pub(crate) fn is_idle(&self) -> bool {
         self.idle_interval_ms.is_some()
     }
@@ -185,7 +186,7 @@ impl Coordinator {
         self.awaits_commit = awaits_commit;
     }
 
-    /// The number of the next snapshot that begins.
+    /// Returns the barrier id of the next snapshot.
     pub(crate) fn next_barrier(&self) -> BarrierId {
         self.next_barrier
     }
@@ -195,7 +196,7 @@ impl Coordinator {
         self.in_flight.as_ref().map(|flight| (&flight.reservation, flight.acks.len()))
     }
 
-    /// Whether it is worth a line in the log if storage does not answer once more about the snapshot in flight.
+    /// Returns whether the next storage failure for the snapshot in flight should be logged.
     pub(crate) fn is_news(&self) -> bool {
         self.in_flight.as_ref().is_none_or(InFlight::is_news)
     }
@@ -220,7 +221,8 @@ impl Coordinator {
         self.periodic_at = self.config.interval_ms.map(|interval_ms| now.plus(interval_ms));
     }
 
-    /// Sources read more from now on. The snapshot in flight may have passed them already: then it begins these splits where they do.
+    /// Registers new splits. A source may already have processed the barrier in flight, in which case that snapshot
+    /// records the splits at their start positions.
     fn splits_added(&mut self, attempt: Attempt, splits: Vec<SplitAssignment>) {
         let Some(running) = self.running.as_mut().filter(|running| running.attempt == attempt) else { return };
         for SplitAssignment { uid, position, .. } in splits {
@@ -239,7 +241,8 @@ impl Coordinator {
         self.drained = false;
         self.periodic_at = None;
         self.idle_interval_ms = None;
-        // Another attempt may follow, and what a user asked for is taken of that; but the job was stopping already if it ran.
+        // User requests stay queued for the next attempt. A stop request does not if this attempt ran, because the job
+        // was then already stopping.
         let stays = |trigger: Trigger| trigger == Trigger::User || (!ran && trigger.waits_to_run());
         self.refuse(&not_running(&self.job, Some(&error)), out, |waiting| !stays(waiting.request.trigger));
         if ran {
@@ -249,7 +252,8 @@ impl Coordinator {
         self.ended_by = Some(error);
     }
 
-    /// Gives up the snapshot in flight, if it is this one and not all of it is durable already; whether that was so.
+    /// Aborts the snapshot in flight if that is still possible and it matches `only` (when given). Returns whether it
+    /// did.
     fn give_up(&mut self, only: Option<&SnapshotId>, error: Error, out: &mut Vec<Action>) -> bool {
         let Some(flight) = &mut self.in_flight else { return false };
         let possible = only.is_none_or(|only| flight.reservation.snapshot == *only) && flight.can_be_given_up();
@@ -260,19 +264,19 @@ impl Coordinator {
         possible
     }
 
-    /// Whether the snapshot can still be given up.
+    /// Returns whether the snapshot can still be cancelled.
     pub fn can_cancel(&self, snapshot: &SnapshotId) -> bool {
         let flight = self.in_flight.as_ref().filter(|flight| flight.reservation.snapshot == *snapshot);
         flight.is_some_and(InFlight::can_be_given_up)
     }
 
-    /// Whether the snapshot's manifest may be written: not once its time was up.
+    /// Returns whether the snapshot's manifest may be written. This is false once the snapshot has timed out.
     pub fn is_publishing(&self, snapshot: &SnapshotId) -> bool {
         let flight = self.in_flight.as_ref().filter(|flight| flight.reservation.snapshot == *snapshot);
         flight.is_some_and(|flight| matches!(flight.phase, Phase::Publishing(_)))
     }
 
-    /// The requests that wait for the snapshot in flight to end, or for an attempt to run, in their order.
+    /// Returns the queued requests in order. They wait for the snapshot in flight to end, or for an attempt to run.
     pub fn waiting(&self) -> impl Iterator<Item = &Request> {
         self.queue.iter().map(|waiting| &waiting.request)
     }
@@ -320,7 +324,7 @@ impl Coordinator {
         let waits = |flight: &&mut InFlight| matches!(flight.phase, Phase::Reserving | Phase::Queued);
         let Some(flight) = self.in_flight_as(snapshot).filter(waits) else { return };
         match (result, flight.doomed.take()) {
-            // The refusal is in the catalogue already, and nothing was started.
+            // The catalogue has already recorded the rejection, and there is nothing to undo.
             (Err(error), _) => self.end(now, Err(error), out),
             (Ok(()), Some(error)) => flight.abort(error, out),
             (Ok(()), None) if flight.reservation.trigger == Trigger::Import => {
@@ -339,7 +343,7 @@ impl Coordinator {
             return;
         };
         match result {
-            // Whatever was wanted meanwhile: its manifest is there.
+            // The manifest is published, so complete the import even if it was cancelled in the meantime.
             Ok(contents) => {
                 out.push(Action::PersistComplete(snapshot.clone(), contents));
                 flight.phase = Phase::Completing;
@@ -353,7 +357,8 @@ impl Coordinator {
 
     fn groups_started(&mut self, snapshot: &SnapshotId, result: Result<(), Error>, out: &mut Vec<Action>) {
         if self.asking.remove(snapshot) {
-            // It was given up meanwhile, and this may have started after the groups were told.
+            // The snapshot was aborted in the meantime. Release the groups again, because their checkpoints may have
+            // started after the first release.
             return out.push(Action::ReleaseGroups(snapshot.clone()));
         }
         let Some(flight) = self.in_flight_as(snapshot).filter(|flight| matches!(flight.phase, Phase::StartingGroups))
@@ -372,7 +377,7 @@ impl Coordinator {
             triggered_at_ms: flight.reservation.triggered_at_ms,
             stop: flight.reservation.trigger.stop_mode(),
             directory: flight.reservation.directory.clone(),
-            // The shell names it: it knows what is complete, and what of that is damaged.
+            // The caller sets the base, because it knows which snapshots are complete and undamaged.
             base: None,
         }));
         self.publish_if_complete(out);
@@ -398,7 +403,7 @@ impl Coordinator {
         match std::mem::replace(&mut flight.phase, Phase::Completing) {
             Phase::Publishing(contents) => match result {
                 Ok(()) => out.push(Action::PersistComplete(snapshot.clone(), contents)),
-                // Whether the manifest is there is not known: the marker finds out.
+                // The manifest may or may not exist. Writing the abort marker determines which.
                 Err(error) => flight.mark(error, Some(contents), out),
             },
             other => flight.phase = other,
@@ -409,7 +414,8 @@ impl Coordinator {
         let Some(flight) = self.in_flight_as(snapshot) else { return };
         match &mut flight.phase {
             Phase::Publishing(_) => flight.mark(error, None, out),
-            // Its time was up before this was known: whatever becomes of the marker, it can be aborted now.
+            // The snapshot has already timed out. No manifest exists, so it can now be aborted even if writing the
+            // marker fails.
             Phase::Marking { contents, .. } => *contents = None,
             _ => {}
         }
@@ -429,7 +435,8 @@ impl Coordinator {
                 *retry_at = Some(ask_again_at);
                 self.refuse_without_room(&failure, out);
             }
-            // Without an attempt to publish, or where another snapshot's manifest is, there is none of ours.
+            // This snapshot has no manifest: the marker was written, publishing was never attempted, or another
+            // snapshot's manifest is at its path.
             (Ok(_) | Err(_), _) => {
                 let error = error.clone();
                 flight.abort(error, out);
@@ -456,7 +463,8 @@ impl Coordinator {
                 *retry_at = Some(ask_again_at);
                 self.refuse_without_room(&error, out);
             }
-            // Where another snapshot's manifest is, there is none of ours, and none can come.
+            // This snapshot has no manifest and can never get one. That includes the case where another snapshot's
+            // manifest is at its path.
             Ok(None) | Err(_) => {
                 flight.abort(Error::unavailable("the JobManager stopped while the snapshot was in flight"), out);
             }
@@ -487,14 +495,14 @@ impl Coordinator {
         self.end(now, Err(error), out);
     }
 
-    /// The snapshot in flight has ended; what follows from that for the job.
+    /// Finishes the snapshot in flight: responds to its request and applies the consequences for the job.
     fn end(&mut self, now: Millis, result: Result<SnapshotId, Error>, out: &mut Vec<Action>) {
         let Some(flight) = self.in_flight.take() else { return };
         let InFlight { excused, barriers_sent, found, reservation, .. } = flight;
         let Reservation { kind, trigger, request, .. } = reservation;
         let stops = matches!(trigger, Trigger::Stop(_));
-        // Sources that have stopped at the barrier read on when they hear of its end. But behind that of a drained job
-        // windows have fired that were not over: only a new attempt has them as they were.
+        // If a stop fails, sources that paused at its barrier resume when they are notified. A drain, however, has
+        // fired windows prematurely, and only a new attempt restores them.
         let drained = trigger == Trigger::Stop(StopMode::Drain) && (barriers_sent || found);
         self.pause_until = now.plus(self.config.min_pause_ms);
         let answer = |id: RequestId, out: &mut Vec<Action>, result| out.push(Action::Answer(id, result));
@@ -562,7 +570,7 @@ impl Coordinator {
         }
     }
 
-    /// Gives up the snapshot in flight without counting it as a failure of the job.
+    /// Aborts the snapshot in flight without counting it as a failure of the job.
     fn cancel(&mut self, only: Option<&SnapshotId>, error: Error, out: &mut Vec<Action>) {
         if self.give_up(only, error, out)
             && let Some(flight) = &mut self.in_flight
@@ -610,14 +618,15 @@ impl Coordinator {
         self.in_flight = Some(InFlight::new(reservation));
     }
 
-    /// Nobody waits behind a snapshot whose end is not known while storage has no room: theirs would find none either.
+    /// Rejects all queued requests if the storage is full. They would wait for a snapshot whose outcome cannot be
+    /// determined, and then run out of space too.
     fn refuse_without_room(&mut self, error: &Error, out: &mut Vec<Action>) {
         if error.code == Code::ResourceExhausted {
             self.refuse(error, out, |_| true);
         }
     }
 
-    /// Refuses those of the requests that wait.
+    /// Rejects the queued requests that match `which`.
     fn refuse(&mut self, error: &Error, out: &mut Vec<Action>, which: impl Fn(&Waiting) -> bool) {
         for waiting in std::mem::take(&mut self.queue) {
             if !which(&waiting) {

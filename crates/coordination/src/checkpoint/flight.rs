@@ -12,29 +12,29 @@ use weir_types::{Code, Error};
 use super::contents::Acks;
 use super::{Action, Contents, Reservation, SubtaskKey, Trigger};
 
-/// Subtasks that an error names at most.
+/// The maximum number of subtasks listed in an error.
 const NAMED_MAX: usize = 8;
 
-/// How far the snapshot in flight is.
+/// The phase of the snapshot in flight.
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// An earlier JobManager has left it; it is being found out whether it was published.
+    /// A previous JobManager left the snapshot in flight, and the storage is being checked for its manifest.
     Settling { retry_at: Option<Millis> },
     /// The reservation is being committed.
     Reserving,
     /// The reservation waits for its turn.
     Queued,
-    /// Another cluster's savepoint is being copied: it ends when whoever copies it has stopped.
+    /// Another cluster's savepoint is being copied. This phase ends only when the copy task has stopped.
     Copying,
-    /// The reader groups are being asked.
+    /// The checkpoints of the reader groups are being started.
     StartingGroups,
-    /// Barriers are under way.
+    /// The barriers have been sent, and acknowledgements are being collected.
     Aligning,
     /// The manifest is being written.
     Publishing(Box<Contents>),
     /// The completion is being committed.
     Completing,
-    /// The abort marker is being written; after an attempt to publish it may turn out that the manifest is there.
+    /// The abort marker is being written. If publishing was attempted, this may reveal that the manifest exists.
     Marking { error: Error, contents: Option<Box<Contents>>, retry_at: Option<Millis> },
     /// The abort is being committed.
     Aborting(Error),
@@ -45,14 +45,15 @@ pub(super) struct InFlight {
     pub(super) reservation: Reservation,
     pub(super) phase: Phase,
     pub(super) acks: Acks,
-    /// What its storage does not answer is asked again.
+    /// The backoff for retrying failed storage operations.
     backoff: Backoff,
-    /// Why it must be aborted as soon as it is reserved, or nobody copies it any more.
+    /// The error with which to abort the snapshot once its reservation is committed or its copy task has stopped.
     pub(super) doomed: Option<Error>,
     pub(super) barriers_sent: bool,
-    /// An earlier JobManager has left it under way: whether barriers were sent is not known.
+    /// Whether a previous JobManager left the snapshot in flight, in which case barriers may or may not have been sent.
     pub(super) found: bool,
-    /// A user wanted it to end, its JobManager ended, or a connection broke: that is no failure of the job.
+    /// Whether a failure does not count against the job, because the snapshot was cancelled, its JobManager stopped, or
+    /// a connection broke.
     pub(super) excused: bool,
 }
 
@@ -70,25 +71,25 @@ impl InFlight {
         }
     }
 
-    /// One that an earlier JobManager has left, with what it waits for.
+    /// Creates the state of a snapshot that a previous JobManager left unfinished.
     pub(super) fn found(reservation: Reservation, phase: Phase) -> Self {
         let found = matches!(phase, Phase::Settling { .. });
         Self { phase, found, excused: true, ..Self::new(reservation) }
     }
 
-    /// Its storage has not answered: when it is asked again.
+    /// Records a storage failure and returns when to retry.
     pub(super) fn ask_again_at(&mut self, now: Millis) -> Millis {
         now.plus(self.backoff.failed().as_millis() as u64)
     }
 
-    /// Whether it would be worth a line in the log if its storage did not answer once more.
+    /// Returns whether the next storage failure should be logged.
     pub(super) fn is_news(&self) -> bool {
         let mut next = self.backoff;
         next.failed();
         next.is_news()
     }
 
-    /// Whether something may still keep it from becoming durable, and nothing has yet.
+    /// Returns whether the snapshot can still be aborted and is not being aborted already.
     pub(super) fn can_be_given_up(&self) -> bool {
         match self.phase {
             Phase::Reserving | Phase::Copying => self.doomed.is_none(),
@@ -101,7 +102,7 @@ impl InFlight {
         }
     }
 
-    /// Nothing is to come of it; only for those that can be given up.
+    /// Starts aborting the snapshot. Call only if `can_be_given_up` is true.
     pub(super) fn give_up(&mut self, error: Error, out: &mut Vec<Action>) {
         match self.phase {
             Phase::Reserving => self.doomed = Some(error),
@@ -114,12 +115,12 @@ impl InFlight {
         }
     }
 
-    /// The snapshot, if the reader groups are being asked.
+    /// Returns the snapshot's id if its request to the reader groups is in flight.
     pub(super) fn asks_groups(&self) -> Option<SnapshotId> {
         matches!(self.phase, Phase::StartingGroups).then(|| self.reservation.snapshot.clone())
     }
 
-    /// When [`InFlight::expire`] has something to do.
+    /// Returns when [`InFlight::expire`] must next be called.
     pub(super) fn next_deadline(&self) -> Option<Millis> {
         match &self.phase {
             Phase::Reserving | Phase::Copying if self.doomed.is_some() => None,
@@ -134,14 +135,14 @@ impl InFlight {
         }
     }
 
-    /// Its time, or that of its next try, has come. `missing` are the subtasks that have not acknowledged.
+    /// Handles a timeout or a due retry. `missing` lists the subtasks that have not acknowledged.
     pub(super) fn expire(&mut self, now: Millis, missing: &[SubtaskKey], out: &mut Vec<Action>) {
         if let Some(error) = self.import_too_late() {
             return self.give_up(error, out);
         }
         match &mut self.phase {
             Phase::Publishing(contents) => {
-                // Whether the manifest is there is not known: the marker finds out.
+                // The manifest may or may not exist. Writing the abort marker determines which.
                 let contents = std::mem::take(contents);
                 let error = self.too_late(now, "the manifest was being written");
                 self.mark(error, Some(contents), out);
@@ -177,7 +178,7 @@ impl InFlight {
         }
     }
 
-    /// What whoever wants an import is told when its time is up.
+    /// Returns the timeout error of an import, or `None` if the snapshot is not an import.
     fn import_too_late(&self) -> Option<Error> {
         let Reservation { request, trigger: Trigger::Import, .. } = &self.reservation else { return None };
         let directory = request.as_ref()?.directory.as_ref()?;
@@ -193,20 +194,20 @@ impl InFlight {
             .with_hint("`weir snapshots explain` shows what each subtask was doing.")
     }
 
-    /// Makes sure that no manifest can appear, then aborts.
+    /// Writes the abort marker, which prevents the manifest from being published. The abort follows.
     pub(super) fn mark(&mut self, error: Error, contents: Option<Box<Contents>>, out: &mut Vec<Action>) {
         out.push(Action::MarkAborted(self.reservation.snapshot.clone()));
         self.phase = Phase::Marking { error, contents, retry_at: None };
     }
 
-    /// Commits the failure.
+    /// Commits the abort to the replicated log.
     pub(super) fn abort(&mut self, error: Error, out: &mut Vec<Action>) {
         out.push(Action::PersistAbort(self.reservation.snapshot.clone(), error.clone()));
         self.phase = Phase::Aborting(error);
     }
 }
 
-/// Subtasks as `chain/index`, the first few of them.
+/// Formats the first few subtasks as `chain/index`.
 fn named(subtasks: &[SubtaskKey]) -> String {
     let mut names: Vec<_> = subtasks.iter().take(NAMED_MAX).map(|(chain, index)| format!("{chain}/{index}")).collect();
     if subtasks.len() > NAMED_MAX {

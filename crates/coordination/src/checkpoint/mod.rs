@@ -31,13 +31,13 @@ pub type SubtaskKey = (ChainId, SubtaskIndex);
 /// When, how often and where snapshots are taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Time from one periodic checkpoint to the next; none: only on request.
+    /// The interval between periodic checkpoints, or `None` to take checkpoints only on request.
     pub interval_ms: Option<u64>,
     /// A snapshot that takes longer is aborted.
     pub timeout_ms: u64,
-    /// Least time from the end of one snapshot to the next periodic one.
+    /// The minimum pause between the end of a snapshot and the next periodic checkpoint.
     pub min_pause_ms: u64,
-    /// How many checkpoints in a row may fail before the job is restarted; none: any number.
+    /// The number of consecutive checkpoint failures tolerated before the job is restarted, or `None` for no limit.
     pub failures_tolerated: Option<u32>,
     /// Checkpoints go to `<root>/<job>/<snapshot>`.
     pub checkpoint_root: String,
@@ -46,7 +46,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// A job's own options, and the cluster's directories.
+    /// Creates the configuration from a job's options and the cluster's snapshot directories.
     pub fn new(options: &JobOptions, checkpoint_root: String, savepoint_root: String) -> Self {
         Self {
             interval_ms: options.checkpoint_interval_ms,
@@ -70,10 +70,10 @@ impl Config {
     }
 }
 
-/// What the coordinator must know of a running attempt.
+/// The coordinator's view of a running attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunningAttempt {
-    /// Which.
+    /// The attempt number.
     pub attempt: Attempt,
     /// Its subtasks.
     pub subtasks: Vec<SubtaskKey>,
@@ -93,22 +93,22 @@ pub struct SourcePlan {
 /// Why a snapshot is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
-    /// Its time had come.
+    /// The checkpoint interval has elapsed.
     Periodic,
     /// A savepoint that a retention policy schedules.
     Scheduled,
-    /// Somebody asked.
+    /// A user requested the snapshot.
     User,
-    /// The job goes on from it at another parallelism.
+    /// The job will resume from the snapshot with a different parallelism.
     Rescale,
-    /// The job stops with it.
+    /// The job stops after the snapshot.
     Stop(StopMode),
-    /// Another cluster took it, and somebody wants it here.
+    /// The snapshot is imported from another cluster.
     Import,
 }
 
 impl Trigger {
-    /// Whether the job goes on after the snapshot.
+    /// Returns whether and how the job stops after the snapshot.
     pub fn stop_mode(self) -> StopMode {
         match self {
             Trigger::Periodic | Trigger::Scheduled | Trigger::User | Trigger::Rescale | Trigger::Import => {
@@ -118,12 +118,13 @@ impl Trigger {
         }
     }
 
-    /// Whether a user asked for it, who is not told to try again if no attempt runs just then.
+    /// Returns whether the request comes from a user. If no attempt is running, such a request waits for one instead of
+    /// being rejected.
     pub fn waits_to_run(self) -> bool {
         matches!(self, Trigger::User | Trigger::Stop(_))
     }
 
-    /// Whether nobody asked for this very snapshot.
+    /// Returns whether the snapshot is triggered by a schedule rather than by a request.
     pub fn is_automatic(self) -> bool {
         matches!(self, Trigger::Periodic | Trigger::Scheduled)
     }
@@ -144,42 +145,42 @@ impl Trigger {
 /// A request for a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// The client's name for it.
+    /// The request id that the client chose.
     pub id: RequestId,
     /// Checkpoint or savepoint.
     pub kind: SnapshotKind,
-    /// Asked for by a user, or part of a stop.
+    /// The reason for the request.
     pub trigger: Trigger,
-    /// Parent directory of a savepoint; none: the cluster's own. Of an import, where it comes from.
+    /// The parent directory of a savepoint, or `None` for the cluster's default. For an import, the source directory.
     pub directory: Option<String>,
-    /// Instead of the job's timeout.
+    /// Overrides the job's checkpoint timeout.
     pub timeout_ms: Option<u64>,
-    /// Who owns the snapshot; empty: the job's owner.
+    /// The owner of the snapshot. If empty, the job's owner is used.
     pub owner: String,
-    /// What people say about it.
+    /// The user's annotations for the snapshot.
     pub annotations: Annotations,
-    /// Where a limit would refuse it, the oldest savepoints that nobody needs make room.
+    /// Whether to evict the oldest unneeded savepoints if the snapshot would otherwise exceed a limit.
     pub evict: bool,
 }
 
-/// A snapshot as it is reserved.
+/// The parameters with which a snapshot is reserved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reservation {
-    /// Its id.
+    /// The snapshot's id.
     pub snapshot: SnapshotId,
-    /// Its place in the job's order.
+    /// The barrier id, which orders the job's snapshots.
     pub barrier: BarrierId,
     /// Checkpoint or savepoint.
     pub kind: SnapshotKind,
     /// Why it is taken.
     pub trigger: Trigger,
-    /// The attempt it is taken of.
+    /// The attempt whose state the snapshot captures.
     pub attempt: Attempt,
-    /// The request behind it.
+    /// The request that triggered the snapshot, if any.
     pub request: Option<Request>,
-    /// Where its files go.
+    /// The directory for the snapshot's files.
     pub directory: String,
-    /// When it is aborted.
+    /// The time at which the snapshot is aborted if it has not completed.
     pub deadline_ms: u64,
     /// When it was triggered.
     pub triggered_at_ms: u64,
@@ -187,27 +188,27 @@ pub struct Reservation {
     pub subtasks: u32,
 }
 
-/// A subtask's share of a snapshot.
+/// Statistics of one subtask's part of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubtaskShare {
     /// The chain.
     pub chain: ChainId,
-    /// Which subtask of it.
+    /// The index of the subtask within the chain.
     pub index: SubtaskIndex,
-    /// How long it took.
+    /// The subtask's snapshot timings.
     pub timings: SnapshotTimings,
-    /// How much it wrote.
+    /// The number of bytes that the subtask wrote.
     pub bytes: u64,
 }
 
-/// All that a snapshot holds: every subtask has acknowledged, and every split has a position.
+/// The complete contents of a snapshot: every subtask has acknowledged, and every split has a position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// What the operators contributed, one entry per operator and subtask that has anything to say.
+    /// The operator snapshots, one for each operator and subtask that has something to store.
     pub operators: Vec<OperatorSnapshot>,
     /// The positions of all sources.
     pub sources: Vec<SourcePositions>,
-    /// Per subtask, how long it took.
+    /// The timings and bytes written, per subtask.
     pub shares: Vec<SubtaskShare>,
     /// Bytes of all files, each counted once.
     pub bytes: u64,
@@ -219,12 +220,12 @@ pub struct Contents {
     pub has_output: bool,
     /// The transactions that make up this output.
     pub transactions: Vec<SinkTransaction>,
-    /// The files among them that other checkpoints of the job refer to, or may come to.
+    /// The files that other checkpoints of the job refer to, or may refer to later.
     pub shared: Vec<SharedFile>,
 }
 
 impl Contents {
-    /// What these operators' files add up to; a file that several of them name counts once.
+    /// Builds the contents from operator snapshots. A file that several of them refer to is counted once.
     pub fn of(operators: Vec<OperatorSnapshot>) -> Self {
         let mut bytes = 0_u64;
         let mut rows = 0_u64;
@@ -246,12 +247,12 @@ impl Contents {
         self.bytes.saturating_add(self.manifest_bytes)
     }
 
-    /// Bytes that this snapshot has put on storage: all but what earlier checkpoints had brought.
+    /// Returns the bytes that this snapshot wrote, which excludes shared files written by earlier checkpoints.
     pub fn written_bytes(&self, snapshot: &SnapshotId) -> u64 {
         self.without(|file| !file.is_written_by(snapshot))
     }
 
-    /// Bytes of the files that nothing else may refer to.
+    /// Returns the total bytes excluding shared files.
     pub fn own_bytes(&self) -> u64 {
         self.without(|_| true)
     }
@@ -262,69 +263,72 @@ impl Contents {
     }
 }
 
-/// What the abort marker found at the manifest's key.
+/// The outcome of writing the abort marker at the manifest's path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marked {
-    /// No manifest is there, and none can come any more.
+    /// No manifest exists, and none can be published any more.
     Aborted,
-    /// A manifest with the reservation's nonce was there already: the snapshot is to be completed.
+    /// A manifest with the reservation's nonce already exists, so the snapshot must be completed.
     Published,
 }
 
-/// What happens to a job's snapshots.
+/// An input to a job's snapshot coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// An earlier JobManager has left the job running, and it is not known yet whether its attempt goes on: whoever wants a
-    /// snapshot waits for that.
+    /// A previous JobManager left the job running, and it is not yet known whether the attempt has survived. Snapshot
+    /// requests wait until that is known.
     Resuming,
-    /// An earlier JobManager has left this snapshot waiting for its turn.
+    /// A previous JobManager left this snapshot queued.
     FoundQueued(Reservation),
-    /// An earlier JobManager has left this snapshot under way.
+    /// A previous JobManager left this snapshot in flight.
     FoundInFlight(Reservation),
-    /// What was found in the place of the manifest of such a snapshot; where there was nothing, none can appear any more.
+    /// The result of looking for the manifest of a snapshot that was left in flight. `None` means that there is no
+    /// manifest and none can be published any more.
     Settled(SnapshotId, Result<Option<Box<Contents>>, Error>),
     /// A savepoint of another cluster is to be copied; its reservation is being committed.
     Importing(Reservation),
-    /// All subtasks of an attempt run.
+    /// All subtasks of an attempt are running.
     Started(RunningAttempt),
-    /// Splits have come to the attempt's sources, which are told of them before any barrier that follows.
+    /// Splits were added to the attempt's sources, which receive them before any later barrier.
     SplitsAdded(Attempt, Vec<SplitAssignment>),
-    /// The attempt has ended, for whatever reason. Another one may follow: what users have asked for waits for it.
+    /// The attempt has ended for any reason. User requests stay queued, because another attempt may follow.
     Ended(Error),
     /// The job has ended.
     Over,
-    /// All sources of the attempt have read all of their splits: it ends as soon as no snapshot is in flight.
+    /// All sources have read all of their splits. The attempt ends as soon as no snapshot is in flight.
     Drained,
-    /// Nothing happens to the attempt: periodic checkpoints are so many milliseconds apart at least; none: something does again.
+    /// The attempt is idle, so periodic checkpoints are at least this many milliseconds apart. `None` means that it is
+    /// active again.
     Idle(Option<u64>),
-    /// Somebody wants a snapshot.
+    /// A snapshot was requested.
     Requested(Request),
-    /// The reservation waits for its turn; what comes of it is reported as [`Event::Reserved`].
+    /// The reservation is queued. Its outcome is reported as [`Event::Reserved`].
     Queued(SnapshotId),
-    /// The reservation was committed, or refused.
+    /// The reservation was committed or rejected.
     Reserved(SnapshotId, Result<(), Error>),
-    /// A user wants the snapshot to be given up. Once everything is durable, it is too late.
+    /// A user cancelled the snapshot. This has no effect once all of its files are durable.
     Cancelled(SnapshotId),
-    /// The connection to a TaskManager of the attempt broke: of what it was told about the snapshot in flight, or has answered,
-    /// something may be lost, so that the snapshot is given up if barriers are under way.
+    /// The connection to one of the attempt's TaskManagers broke. Messages in either direction may have been lost, so a
+    /// snapshot whose barriers are in flight is aborted.
     Interrupted(Error),
-    /// A limit leaves no room for what the snapshot has to write.
+    /// The snapshot's remaining writes would exceed a limit.
     OutOfRoom(SnapshotId, Error),
-    /// An import is copied, manifest and all, or is not; either way, nobody writes it any more.
+    /// The copy of an import, including its manifest, succeeded or failed. Either way, the copy task has stopped
+    /// writing.
     Copied(SnapshotId, Result<Box<Contents>, Error>),
-    /// The reader groups have started their checkpoints, or refused.
+    /// The reader groups started their checkpoints or rejected the request.
     GroupsStarted(SnapshotId, Result<(), Error>),
-    /// A subtask's share is durable.
+    /// A subtask's part of the snapshot is durable.
     Acked(SubtaskSnapshot),
-    /// A subtask cannot take part.
+    /// A subtask declined the snapshot.
     Declined(SnapshotDeclined),
-    /// The manifest is there, or it is not known whether it is.
+    /// The manifest was published. After an error, it may or may not exist.
     Published(SnapshotId, Result<(), Error>),
-    /// There is no manifest, and none will be written: what goes before it has failed, or there was no room for it.
+    /// No manifest exists and none will be written, because an earlier step failed or there was no space for it.
     Unpublished(SnapshotId, Error),
-    /// The abort marker is there.
+    /// The result of writing the abort marker.
     Marked(SnapshotId, Result<Marked, Error>),
-    /// The completion was committed, or refused.
+    /// The completion was committed or rejected.
     Completed(SnapshotId, Result<(), Error>),
     /// The abort was committed.
     Aborted(SnapshotId),
@@ -332,61 +336,62 @@ pub enum Event {
     Tick,
 }
 
-/// What the shell has to do.
+/// An action that the coordinator's caller must execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Find out whether the manifest of a snapshot that an earlier JobManager has left is there, and if it is not, make sure
-    /// that none can appear. Answered by [`Event::Settled`].
+    /// Check whether a snapshot left by a previous JobManager has a manifest, and if not, prevent one from being
+    /// published. The result is [`Event::Settled`].
     Settle(SnapshotId),
-    /// Step 1: commit a reservation. Answered by [`Event::Reserved`].
+    /// Step 1: commit a reservation. The result is [`Event::Reserved`].
     Reserve(Reservation),
-    /// Copy a savepoint of another cluster. Answered by [`Event::Copied`].
+    /// Copy a savepoint from another cluster. The result is [`Event::Copied`].
     Copy(SnapshotId),
-    /// Let the copying end, for this reason.
+    /// Cancel the copy with this error.
     StopCopying(SnapshotId, Error),
-    /// Step 2: start the reader groups' checkpoints. Answered by [`Event::GroupsStarted`].
+    /// Step 2: start the reader groups' checkpoints. The result is [`Event::GroupsStarted`].
     StartGroups(SnapshotId),
-    /// Step 3: let barriers into the sources.
+    /// Step 3: inject barriers at the sources.
     SendBarriers(Barrier),
-    /// Step 6: create the manifest. Answered by [`Event::Published`].
+    /// Step 6: create the manifest. The result is [`Event::Published`].
     Publish(SnapshotId, Box<Contents>),
-    /// Step 7: commit the snapshot. Answered by [`Event::Completed`].
+    /// Step 7: commit the snapshot. The result is [`Event::Completed`].
     PersistComplete(SnapshotId, Box<Contents>),
-    /// Create the abort marker. Answered by [`Event::Marked`].
+    /// Create the abort marker. The result is [`Event::Marked`].
     MarkAborted(SnapshotId),
-    /// Commit the failure. Answered by [`Event::Aborted`].
+    /// Commit the abort. The result is [`Event::Aborted`].
     PersistAbort(SnapshotId, Error),
-    /// Step 8: tell the subtasks, and let the reader groups keep the positions.
+    /// Step 8: notify the subtasks, and commit the positions to the reader groups.
     NotifyComplete(SnapshotId, BarrierId),
-    /// Tell the subtasks that it failed, even if no barrier was sent: every log of the job names it.
+    /// Notify the subtasks of the failure, even if no barrier was sent, so that it appears in all of the job's logs.
     NotifyAborted(SnapshotId, BarrierId, Error),
     /// Drop the reader groups' checkpoints.
     ReleaseGroups(SnapshotId),
-    /// Remove whatever files it has, when nobody writes them any more, and release what it is charged.
+    /// Delete the snapshot's files once all writers have stopped, and release the bytes charged to it.
     Sweep(SnapshotId),
-    /// Answer the request: the snapshot has ended.
+    /// Respond to a request with its outcome.
     Answer(RequestId, Result<SnapshotId, Error>),
-    /// More checkpoints in a row have failed than the job tolerates, or a stop failed that has drained the job.
+    /// Restart the job, because too many consecutive checkpoints failed, or a stop failed after draining the job.
     RestartJob(Error),
-    /// A stop that may have drained the job was given up, for no fault of the job: it goes on with a new attempt, which is no
-    /// failure of it.
+    /// Start a new attempt without counting a failure. A stop that may have drained the job was aborted through no
+    /// fault of the job.
     ResumeJob(Error),
-    /// A stop has failed or was given up, and no window has fired for it: the job goes on in the same attempt.
+    /// Continue the current attempt, because a stop failed or was cancelled without having fired any window.
     AbandonStop,
 }
 
-/// Splits by source and name: where each stands.
+/// Split positions, by source and split name.
 type Positions = BTreeMap<(OperatorUid, String), SplitPosition>;
 
-/// The id of a job's snapshot: `chk-<job>-<barrier>`, with the first eight digits of the job's id.
+/// Returns the id of a job's snapshot, such as `chk-<job>-<barrier>`, where `<job>` is the first eight digits of the
+/// job id.
 ///
 /// # Errors
-/// None for a job id that is valid; the name's check is passed on.
+/// If the result is not a valid snapshot id, which cannot happen for a valid job id.
 pub fn snapshot_id(job: &JobId, kind: SnapshotKind, barrier: BarrierId) -> weir_types::Result<SnapshotId> {
     SnapshotId::new(format!("{}-{}-{barrier}", kind.prefix(), short(job)))
 }
 
-/// The part of a job's id that its snapshots bear.
+/// Returns the prefix of a job id that is used in snapshot ids.
 pub fn short(job: &JobId) -> &str {
     job.as_str().get(..8).unwrap_or(job.as_str())
 }

@@ -6,17 +6,17 @@ use weir_types::{Code, Error};
 
 use super::Request;
 
-/// How long a user's request waits for an attempt to run, at most: a job that lacks slots, or breaks again and again, does not
-/// keep it longer.
+/// The maximum time that a user's request waits for a running attempt, for example while the job lacks slots or keeps
+/// failing.
 const START_WAIT_MS: u64 = 30_000;
 
-/// A request whose turn has not come.
+/// A queued snapshot request.
 #[derive(Debug)]
 pub(super) struct Waiting {
     pub(super) request: Request,
-    /// When it is refused, if no attempt runs by then.
+    /// The time at which the request is rejected if no attempt is running.
     pub(super) until: Millis,
-    /// When the time is up that its user gives it, whatever it waits for; none: no user does.
+    /// The request's own deadline, which applies regardless of what it waits for. `None` if the request has no timeout.
     pub(super) expires: Option<Millis>,
 }
 
@@ -28,26 +28,27 @@ impl Waiting {
         waiting
     }
 
-    /// From now on it waits for an attempt to run.
+    /// Restarts the timer for the wait for a running attempt.
     pub(super) fn begin(&mut self, now: Millis) {
         let timeout_ms = self.request.timeout_ms.unwrap_or(START_WAIT_MS);
         self.until = now.plus(timeout_ms.min(START_WAIT_MS));
     }
 }
 
-/// Why no snapshot is taken of a job any more that has read everything.
+/// Returns the error for a snapshot request to a job whose sources have all finished.
 pub(super) fn drained(job: &JobId) -> Error {
     Error::new(Code::FailedPrecondition, format!("all sources of job {job} have finished"))
         .with_hint("The job is about to finish, so there is nothing to resume from.")
 }
 
-/// What a user is told whose time was up before the snapshot's turn came.
+/// Returns the error for a request that timed out in the queue.
 pub(super) fn overdue(job: &JobId) -> Error {
     Error::new(Code::Timeout, format!("timed out waiting for other snapshots of job {job}"))
         .with_hint("`weir snapshots list` shows their progress; increase --timeout to wait longer.")
 }
 
-/// Why no snapshot is taken of a job without an attempt, and what ended the last one.
+/// Returns the error for a snapshot request to a job without a running attempt. `cause` is the error that ended the
+/// last attempt.
 pub(super) fn not_running(job: &JobId, cause: Option<&Error>) -> Error {
     let error = Error::new(Code::FailedPrecondition, format!("job {job} is not running"));
     match cause {

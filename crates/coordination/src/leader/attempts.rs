@@ -17,7 +17,7 @@ use crate::restore::Prepared;
 use crate::scheduler::{self, Action};
 
 impl Core {
-    /// Lets the scheduler decide, and does what it says.
+    /// Passes an event to the scheduler and executes the resulting actions.
     pub(super) fn schedule(&mut self, turn: &mut Turn<'_>, event: scheduler::Event) {
         for action in self.scheduler.on_event(turn.now.clock, event) {
             match action {
@@ -78,7 +78,7 @@ impl Core {
         turn.commit(command, Then::Changed(job));
     }
 
-    /// Tells TaskManagers which subtasks of a job run on, in this attempt, and that all others end.
+    /// Tells TaskManagers which subtasks of a job keep running in this attempt. They stop all others.
     fn retain(
         &self,
         turn: &mut Turn<'_>,
@@ -103,7 +103,7 @@ impl Core {
         }
     }
 
-    /// Lets a drained attempt end, unless a snapshot is in flight.
+    /// Finishes a drained attempt, unless a snapshot is in flight.
     pub(super) fn finish_pending(&mut self, turn: &mut Turn<'_>, job: &JobId) {
         let idle = self.jobs.get_mut(job).filter(|live| live.coordinator.in_flight().is_none());
         let Some(attempt) = idle.and_then(|live| live.pending_finish.take()) else { return };
@@ -113,7 +113,7 @@ impl Core {
         }
     }
 
-    /// Whether an attempt is still to run: it may have been cancelled, or broken, meanwhile.
+    /// Returns whether an attempt should still run. It may have been cancelled or have failed in the meantime.
     pub(super) fn is_wanted(&self, job: &JobId, attempt: Attempt) -> bool {
         self.scheduler.attempt(job) == Some(attempt) && !self.scheduler.task_managers_of(job).is_empty()
     }

@@ -9,10 +9,10 @@ use weir_types::ids::{Attempt, JobId, SubtaskId, SubtaskIndex};
 
 use crate::checkpoint::SubtaskKey;
 
-/// Ended jobs whose last counters are kept.
+/// The number of ended jobs whose final counters are kept.
 const ENDED_JOBS: usize = 100;
 
-/// The number of warnings of a subtask beyond which no earlier ones are kept.
+/// A subtask inherits earlier warnings only while it has fewer than this many.
 const WARNINGS_MAX: usize = 32;
 
 /// The newest counters of one job's subtasks.
@@ -22,13 +22,13 @@ pub type JobCounters = BTreeMap<SubtaskKey, SubtaskProgress>;
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     live: BTreeMap<JobId, JobCounters>,
-    /// Of the jobs that ended most recently, oldest first.
+    /// The final counters of the most recently ended jobs, oldest first.
     ended: VecDeque<(JobId, JobCounters)>,
 }
 
 impl Counters {
-    /// Takes what counts: what is said by subtasks of the newest attempt of a job that goes on. The jobs come back, each with
-    /// whether rows or event time have moved in it.
+    /// Records progress reports, ignoring those that are not from the latest attempt of a live job. Returns each job
+    /// that reported, with whether its counters or watermarks changed.
     pub(super) fn take(
         &mut self,
         progress: Vec<SubtaskProgress>,
@@ -49,7 +49,7 @@ impl Counters {
         heard
     }
 
-    /// A job goes on no more.
+    /// Moves a job's counters to the list of ended jobs.
     pub(super) fn end(&mut self, job: &JobId) {
         let Some(last) = self.live.remove(job) else { return };
         if self.ended.len() == ENDED_JOBS {

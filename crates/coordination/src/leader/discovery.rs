@@ -31,7 +31,7 @@ use crate::checkpoint::{self, Trigger};
 use crate::metadata::{Command, JobRecord, Reply, SourceRecord};
 use crate::scheduler::assign_splits;
 
-/// What is looked for of a job that runs.
+/// The split discovery state of a running job.
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
     tables: BTreeMap<OperatorUid, Table>,
@@ -42,39 +42,39 @@ pub(super) struct Discovery {
 #[derive(Debug)]
 struct Table {
     interval_ms: u64,
-    /// When it is looked at next.
+    /// The time of the next check.
     at: Millis,
     backoff: Backoff,
-    /// What it has that is not read, and why, for people.
+    /// A message for users that explains why new splits of the table are not being read.
     unread: Option<String>,
 }
 
-/// How far the newest look is.
+/// The stage of the current discovery round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
-    /// The next one begins when it is due.
+    /// The next round is not yet due.
     #[default]
     Waiting,
-    /// Tables are being looked at.
+    /// The tables are being checked for new splits.
     Looking,
-    /// What is new is being committed.
+    /// The new splits are being committed to the log.
     Committing,
-    /// Event time waits for what is new.
+    /// The new splits are held until a checkpoint ensures that they hold back the watermark in every subtask.
     Joining,
 }
 
 impl Discovery {
-    /// When [`Core::look_for_splits`] has something to do.
+    /// Returns when [`Core::look_for_splits`] must next be called.
     pub(super) fn next_deadline(&self) -> Option<Millis> {
         if self.stage != Stage::Waiting { None } else { self.tables.values().map(|table| table.at).min() }
     }
 
-    /// Whether splits are on their way into the log: whoever prepares an attempt has to know them.
+    /// Returns whether new splits are being committed. Preparing an attempt must wait for them.
     pub(super) fn is_committing(&self) -> bool {
         self.stage == Stage::Committing
     }
 
-    /// The attempt has ended; the next one begins anew.
+    /// Stops discovery when the attempt ends. The next attempt restarts it.
     pub(super) fn end(&mut self) {
         self.tables.clear();
     }
@@ -90,7 +90,7 @@ impl Discovery {
 }
 
 impl Core {
-    /// What is new in the tables of a job and not read, and why, in words.
+    /// Returns a message for each of a job's tables whose new splits are not being read, with the reason.
     pub fn unread(&self, job: &JobId) -> Vec<String> {
         let tables = self.jobs.get(job).into_iter().flat_map(|live| live.discovery.tables.values());
         tables.filter_map(|table| table.unread.clone()).collect()
@@ -107,7 +107,7 @@ impl Core {
         sources.map(|(uid, interval)| (uid, u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1))).collect()
     }
 
-    /// All subtasks of an attempt run: from now on new splits are looked for.
+    /// Starts split discovery, once all subtasks of an attempt are running.
     pub(super) fn begin_discovery(&mut self, turn: &Turn<'_>, job: &JobId) {
         let Some(tables) = turn.job(job).map(|record| self.growing_tables(record)) else { return };
         let now = turn.now.clock;
@@ -120,11 +120,12 @@ impl Core {
         }
     }
 
-    /// Looks at the tables whose time has come.
+    /// Checks the tables that are due for new splits.
     pub(super) fn look_for_splits(&mut self, turn: &mut Turn<'_>, job: &JobId) {
         let Some(live) = self.jobs.get_mut(job) else { return };
         let sources = live.discovery.due(turn.now.clock);
-        // A TaskManager of another release would not understand it: the job looks again when it has left that one.
+        // A TaskManager of another release may not understand `AddSplits`, so discovery pauses while the job runs on
+        // one.
         let takes_splits =
             self.scheduler.state(job) == Some(JobState::Running) && !self.scheduler.is_on_other_release(job);
         if let Some(record) = turn.record(job).filter(|_| takes_splits && !sources.is_empty()) {
@@ -133,7 +134,7 @@ impl Core {
         }
     }
 
-    /// Tables were looked at: what is new there is dealt out and committed.
+    /// Handles the result of a check: assigns the new splits to subtasks and commits them.
     pub(super) fn on_splits_found(
         &mut self,
         turn: &mut Turn<'_>,
@@ -182,7 +183,7 @@ impl Core {
         }
     }
 
-    /// New splits are in the log: their readers are told.
+    /// Sends new splits to their subtasks after they have been committed to the log.
     pub(super) fn on_splits_added(
         &mut self,
         turn: &mut Turn<'_>,
@@ -200,7 +201,7 @@ impl Core {
         }
         turn.reach("splits.committed");
         let are_held = turn.job(job).is_some_and(|record| must_wait(record, &splits));
-        // Whatever becomes of the attempt: subtasks of it may run on in the next one.
+        // Send the splits even if the attempt has ended, because some of its subtasks may keep running in the next one.
         self.tell_splits(turn, job, attempt, &splits, are_held);
         self.coordinate(turn, job, checkpoint::Event::SplitsAdded(attempt, splits.clone()));
         let (true, Ok(id)) = (are_held, RequestId::new(format!("splits-{}", self.names.next()))) else { return };
@@ -211,7 +212,8 @@ impl Core {
         self.request(turn, job, id, SnapshotKind::Checkpoint, Trigger::Periodic);
     }
 
-    /// Event time waits for new splits wherever it can; without that checkpoint they are read all the same.
+    /// Releases held splits for reading after the checkpoint that makes them hold back the watermark. They are released
+    /// even if that checkpoint failed.
     pub(super) fn on_splits_joined(
         &mut self,
         turn: &mut Turn<'_>,
@@ -239,7 +241,8 @@ impl Core {
         }
     }
 
-    /// Tells a TaskManager that has registered what its subtasks read: perhaps it was away, or nobody has lived to say so.
+    /// Resends split assignments to a TaskManager that has just registered. It may have been disconnected, or a
+    /// previous leader may have failed before sending them.
     pub(super) fn repeat_splits(&self, turn: &mut Turn<'_>, task_manager: &TaskManagerId, statuses: &[SubtaskStatus]) {
         let lives = statuses.iter().filter(|status| !status.state.is_terminal());
         let attempts: BTreeSet<_> = lives.map(|status| (&status.subtask.job, status.subtask.attempt)).collect();
@@ -247,7 +250,7 @@ impl Core {
             let Some(record) = turn.job(job).filter(|record| !record.state.is_terminal()) else { continue };
             let tables = self.growing_tables(record);
             let retained = self.scheduler.retained_by(job);
-            // What runs on in the next attempt reads what that one gives it.
+            // A subtask that is retained for the next attempt reads the splits of that attempt.
             let reads = |split: &SplitAssignment| {
                 let source = record.sources.iter().find(|source| source.uid == split.uid);
                 let is_retained = || source.is_some_and(|source| retained.contains(&(source.chain, split.index)));
@@ -263,7 +266,8 @@ impl Core {
     }
 }
 
-/// Who reads those that a source does not know yet: whoever would if the attempt began now. And how many nobody can read.
+/// Assigns the splits that a source does not have yet, as if the attempt were starting now. Also returns how many were
+/// omitted because of `SPLITS_MAX`.
 fn new_splits(source: &SourceRecord, found: Vec<SplitPosition>) -> (Vec<SplitAssignment>, usize) {
     let known: BTreeSet<&str> = source.splits.iter().map(|split| split.split.as_str()).collect();
     let mut new: Vec<SplitPosition> = found.into_iter().filter(|split| !known.contains(split.split.as_str())).collect();
@@ -274,7 +278,7 @@ fn new_splits(source: &SourceRecord, found: Vec<SplitPosition>) -> (Vec<SplitAss
     (assign_splits(&source.uid, source.parallelism, all).split_off(known.len()), left)
 }
 
-/// Whether one of the new splits could bring event time so far that rows of another one would be late.
+/// Returns whether one new split could advance the watermark so far that the rows of another would be late.
 fn must_wait(record: &JobRecord, splits: &[SplitAssignment]) -> bool {
     record.graph.operators.iter().any(|operator| {
         let OperatorSpec::Source(SourceSpec { watermark: Some(_), .. }) = &operator.spec else { return false };

@@ -21,63 +21,63 @@ use crate::scheduler;
 use super::rescales::{Rescale, Rescaling};
 use super::verifications::Verdict;
 
-/// Tells sessions of one TaskManager apart.
+/// Distinguishes the sessions of one TaskManager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionId(pub u64);
 
-/// Tells restores apart that somebody wants.
+/// Identifies a restore request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RestoreId(pub u64);
 
-/// What follows a commit. It comes back with the command's reply, as [`Event::Committed`].
+/// The continuation of a commit. It is passed back with the command's reply in [`Event::Committed`].
 #[derive(Debug)]
 pub enum Then {
-    /// Nothing: the commit was the point.
+    /// No follow-up is needed.
     Nothing,
-    /// The job is in another state.
+    /// The job's state has changed.
     Changed(JobId),
-    /// The attempt is decided: it is deployed.
+    /// The attempt is committed and can be deployed.
     Deploy(JobId, Attempt, Vec<Placement>, Box<Prepared>),
-    /// New splits have their readers, who are told.
+    /// The split assignments are committed and can be sent to their subtasks.
     SplitsAdded(JobId, Attempt, Vec<SplitAssignment>),
-    /// The snapshot is admitted, waits for its turn, or is refused.
+    /// The snapshot was admitted, queued or rejected.
     Reserved(JobId, SnapshotId),
-    /// The snapshot is complete, or cannot be.
+    /// The snapshot's completion was committed or rejected.
     Completed(JobId, SnapshotId),
     /// The snapshot has failed.
     Aborted(JobId, SnapshotId),
-    /// The entry of a snapshot that was removed is gone.
+    /// The catalogue entry of a removed snapshot was deleted.
     Deleted(SnapshotId),
     /// Deleted files of a job are no longer charged.
     Released(JobId),
-    /// A snapshot may write so much in total, or not.
+    /// A grant of this many bytes in total for the snapshot was committed or rejected.
     Granted(SnapshotId, u64, Amount),
-    /// What the manifest takes is charged, or not.
+    /// The grant for the manifest's bytes was committed or rejected.
     ManifestGranted(JobId, SnapshotId),
-    /// A job cannot go on from a snapshot: it goes on from another one.
+    /// A snapshot was marked as unrestorable, so the job can fall back to another one.
     MarkedDamaged(JobId),
-    /// What a verification has found is in the catalogue.
+    /// The result of a verification was recorded in the catalogue.
     Verified(SnapshotId),
-    /// What keeps somebody from restoring a snapshot is in the catalogue.
+    /// The reason why a requested restore is impossible was recorded in the catalogue.
     Unrestorable(RestoreId, SnapshotId, Error),
-    /// The job is to have another parallelism: it is restarted.
+    /// The new parallelism is committed, and the job can be restarted.
     Rescaled(Box<Rescaling>),
-    /// What was decided about a job's output has been carried out.
+    /// The log has recorded that a settlement of the job's output was carried out.
     OutputCommitted(JobId),
     /// The log has recorded that the job may have open transactions. Its first attempt is deployed.
     OutputBegun(JobId, Attempt, Vec<Placement>, Box<Prepared>),
     /// The log has recorded that the job has lost output. Its attempt is cancelled.
     OutputLost(JobId),
-    /// Policies have marked what they delete.
+    /// The retention policies have marked snapshots for deletion.
     Enforced,
 }
 
-/// How much a commit tries to get for a snapshot's writers.
+/// The amount that a grant requests for a snapshot's writers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Amount {
-    /// What is wanted, and some ahead.
+    /// The bytes that the writers would like, plus some headroom.
     Ahead,
-    /// What cannot be done without.
+    /// Only the bytes that the writers need.
     Needed,
 }
 
@@ -86,7 +86,7 @@ pub enum Amount {
 pub enum Unprepared {
     /// The manifest of its snapshot is damaged or missing.
     Damaged(Error),
-    /// A stream no longer holds what its snapshot goes on from.
+    /// A source no longer has the records at the snapshot's positions.
     CutOff(Error),
     /// Anything else.
     Failed(Error),
@@ -98,7 +98,7 @@ impl From<Error> for Unprepared {
     }
 }
 
-/// The manifest of a snapshot whose files are all durable, as far as it has to be charged.
+/// The sizes to charge for a snapshot whose files are durable and whose manifest is ready to publish.
 #[derive(Clone, Copy, Debug)]
 pub struct Draft {
     /// Bytes of all files that the snapshot has written.
@@ -107,352 +107,362 @@ pub struct Draft {
     pub bytes: u64,
 }
 
-/// What happens.
+/// An input to the leader.
 #[derive(Debug)]
 pub enum Event {
-    /// It begins to lead: what an earlier leader has left is finished or aborted, and its jobs go on.
+    /// This JobManager has become the leader. It finishes or aborts the previous leader's operations, and resumes its
+    /// jobs.
     TakeOver,
-    /// It goes on taking over: with these jobs, and then with everything else.
+    /// The takeover continues with these jobs, and then with the remaining work.
     Resume(VecDeque<JobId>),
     /// Time has passed.
     Tick,
-    /// A TaskManager registers, and this is its session from now on.
+    /// A TaskManager has registered with a new session, which replaces any earlier one.
     Registered {
-        /// What it says of itself.
+        /// The TaskManager's description of itself.
         registration: Registration,
-        /// Its session.
+        /// The new session.
         session: SessionId,
     },
-    /// A TaskManager says something.
+    /// A message from a TaskManager has arrived.
     Message {
-        /// Who.
+        /// The sender.
         from: TaskManagerId,
-        /// In which session.
+        /// The session on which the message arrived.
         session: SessionId,
-        /// What.
+        /// The message.
         message: FromTaskManager,
     },
-    /// A session is broken.
+    /// A TaskManager's session has closed.
     SessionClosed {
-        /// Whose.
+        /// The TaskManager.
         task_manager: TaskManagerId,
-        /// Which.
+        /// The closed session.
         session: SessionId,
-        /// How that shows.
+        /// The reason why the session closed.
         reason: String,
     },
-    /// The process is gone of a TaskManager whose session is broken.
+    /// The process of a TaskManager whose session had closed no longer exists.
     Gone {
-        /// Who.
+        /// The TaskManager.
         task_manager: TaskManagerId,
-        /// The session that had broken.
+        /// The closed session.
         session: SessionId,
     },
-    /// A command was applied, or refused.
+    /// A command was applied or rejected.
     Committed(Then, Reply),
-    /// Snapshots have waited, and their turn has come: a command that somebody else has committed brought that.
+    /// Queued snapshots were admitted by a command that was committed outside the core.
     Admitted(Vec<SnapshotId>),
-    /// The log has a new job.
+    /// A new job was committed to the log.
     Submitted(JobId),
-    /// Something is wanted of a job's attempts.
+    /// A request for the scheduler.
     Schedule(scheduler::Event),
-    /// Something is wanted of a job's snapshots, or a step of one is done.
+    /// A request for a job's snapshot coordinator, or the result of a snapshot step.
     Step(JobId, checkpoint::Event),
-    /// Somebody has set a retention policy.
+    /// A retention policy was set.
     PoliciesChanged,
-    /// Somebody wants another parallelism. Answered by [`Effect::Rescaled`].
+    /// A rescale was requested. The response is [`Effect::Rescaled`].
     Rescale(Rescale),
-    /// Somebody wants a snapshot verified. Answered by [`Effect::VerificationEnded`].
+    /// The verification of a snapshot was requested. The response is [`Effect::VerificationEnded`].
     Verify(SnapshotId),
-    /// A snapshot was read, or it is not known how it is.
+    /// The verification of a snapshot has ended.
     Verified {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// How it is.
+        /// The verdict, or the error that prevented one.
         found: Result<Verdict>,
     },
-    /// A restore that somebody wants is not possible. Answered by [`Effect::RestoreRefused`].
+    /// A requested restore is not possible. The response is [`Effect::RestoreRefused`].
     Unrestorable {
-        /// Which restore.
+        /// The restore request.
         restore: RestoreId,
-        /// What was to be restored, if the catalogue knows it.
+        /// The snapshot to restore, if it is in the catalogue.
         snapshot: Option<SnapshotId>,
-        /// What is in the way.
+        /// The reason why it cannot be restored.
         why: Unprepared,
     },
-    /// Somebody has marked a snapshot for deletion.
+    /// A snapshot was marked for deletion.
     Marked(SnapshotId),
-    /// A savepoint of another cluster was looked at, and is to be copied.
+    /// A savepoint of another cluster was inspected and is ready to be imported.
     Import {
-        /// What it is, and what it will be here.
+        /// The savepoint's origin, and its identity in this cluster.
         import: Box<Import>,
-        /// When it is given up, by the leader's clock.
+        /// The deadline of the import, on the leader's clock.
         deadline: Millis,
     },
     /// The manifest of the snapshot that an attempt starts from was read.
     SnapshotRead {
         /// The job.
         job: JobId,
-        /// Which attempt.
+        /// The attempt.
         attempt: Attempt,
-        /// Where it is to run.
+        /// The placements of the attempt's subtasks.
         placements: Vec<Placement>,
-        /// What every subtask had contributed, or why that is not known.
+        /// The operator snapshots of all subtasks, or the reason why they could not be read.
         read: Result<Vec<OperatorSnapshot>, Unprepared>,
     },
-    /// The sources of an attempt are ready to be read as it is laid out.
+    /// The preparation of an attempt's sources has ended.
     Prepared {
         /// The job.
         job: JobId,
-        /// Which attempt.
+        /// The attempt.
         attempt: Attempt,
-        /// Where it is to run.
+        /// The placements of the attempt's subtasks.
         placements: Vec<Placement>,
-        /// What it needs, or why that is not there.
+        /// The attempt's splits and restore plan, or the reason why it cannot start.
         prepared: Result<Box<Prepared>, Unprepared>,
     },
-    /// What older attempts have left is settled, or could not be: a new one may be deployed.
+    /// Committing or aborting the transactions of older attempts has ended. If it succeeded, the new attempt can be
+    /// deployed.
     RolledBack {
         /// The job.
         job: JobId,
         /// The new attempt.
         attempt: Attempt,
-        /// Where it is to run.
+        /// The placements of the new attempt's subtasks.
         placements: Vec<Placement>,
-        /// What it starts with.
+        /// The attempt's splits and restore plan, or the error of the rollback.
         prepared: Result<Box<Prepared>>,
     },
-    /// Tables that a job reads were looked at.
+    /// A job's source tables were checked for new splits.
     SplitsFound {
         /// The job.
         job: JobId,
-        /// The attempt that ran then.
+        /// The attempt that was running when the check started.
         attempt: Attempt,
-        /// The splits that there are, by source, or why that is not known.
+        /// For each source, the splits that were found, or the error.
         found: Vec<(OperatorUid, Result<Vec<SplitPosition>>)>,
     },
-    /// A decision about a job's output was carried out, or could not be.
+    /// A settlement of a job's output was carried out or failed.
     OutputSettled {
         /// The job.
         job: JobId,
-        /// What was decided.
+        /// The settlement.
         settlement: Settlement,
         /// `OUTPUT_LOST` means that it was carried out except for transactions that no longer exist. Any other error is retried.
         settled: Result<()>,
     },
-    /// There is a manifest to be published, or a reason why there is none.
+    /// A snapshot's manifest is ready to publish, or could not be prepared.
     Drafted {
         /// The job.
         job: JobId,
         /// The snapshot.
         snapshot: SnapshotId,
-        /// How much of it there is.
+        /// The sizes to charge, or the error.
         draft: Result<Draft>,
     },
-    /// The reader groups and pins have followed a completed snapshot, as far as they could.
+    /// The reader groups and pins were advanced to a completed snapshot's positions, on a best-effort basis.
     Kept(SnapshotId),
-    /// A snapshot's files and pins are gone, or could not be removed.
+    /// The removal of a snapshot's files and pins has ended.
     Removed {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// Whether they are gone.
+        /// The result of the removal.
         result: Result<()>,
     },
-    /// What a failed snapshot had left is gone, or could not be removed.
+    /// The removal of a failed snapshot's files has ended.
     Swept {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// Whether it is gone.
+        /// The result of the removal.
         result: Result<()>,
     },
-    /// Shared files that nothing refers to are gone, or could not be deleted.
+    /// The deletion of unreferenced shared files has ended.
     SharedDeleted {
         /// The job.
         job: JobId,
-        /// Their names.
+        /// The names of the files.
         names: Vec<String>,
-        /// Whether they are gone.
+        /// The result of the deletion.
         deleted: Result<()>,
     },
-    /// What a TaskManager could not read of a snapshot was read here: the damage that was found, if there is any.
+    /// The leader has checked the snapshot files that a TaskManager could not read.
     Examined {
         /// The job.
         job: JobId,
         /// The snapshot.
         snapshot: SnapshotId,
-        /// The damage.
+        /// The damage that was found, or `None` if the files are intact.
         found: Result<Option<Error>>,
     },
-    /// A stream no longer holds what a completed snapshot goes on from.
+    /// A stream no longer has the records at a completed snapshot's positions.
     CutOff {
         /// The job.
         job: JobId,
         /// The snapshot.
         snapshot: SnapshotId,
-        /// What was lost and how, in words.
+        /// A description of the loss and its cause.
         reason: String,
     },
 }
 
-/// What is to be done. Effects are carried out in their order; those that take time go on beside it.
+/// An operation that the leader's I/O layer must execute. Effects are started in order, and slow ones continue in the
+/// background.
 #[derive(Debug)]
 pub enum Effect {
-    /// Tells the core this before anything that comes from outside; others may have the replicated state in between.
+    /// Delivers this event to the core before any external event. Other tasks may access the replicated state in
+    /// between.
     Next(Event),
-    /// Commits a command, behind all others. Answered by [`Event::Committed`].
+    /// Commits a command after all earlier ones. The result is [`Event::Committed`].
     Commit(Command, Then),
-    /// Says something to a TaskManager, if that is still its session.
+    /// Sends a message to a TaskManager, if this session is still its current one.
     Send(TaskManagerId, SessionId, ToTaskManager),
-    /// A session is over. If the TaskManager is not lost with it, its process is watched: [`Event::Gone`].
+    /// Ends a session. Unless the TaskManager is already considered lost, its process is monitored, and its exit is
+    /// reported as [`Event::Gone`].
     SessionOver {
-        /// Whose.
+        /// The TaskManager.
         task_manager: TaskManagerId,
-        /// Which.
+        /// The session.
         session: SessionId,
-        /// It has been given up.
+        /// Whether the TaskManager is considered lost.
         is_lost: bool,
     },
-    /// A place between two steps where a test may end the process.
+    /// A fail point between two steps, at which a test can kill the process.
     Reach(&'static str),
-    /// A request for a snapshot has come to its end.
+    /// Responds to a snapshot request.
     Answer(RequestId, Result<SnapshotId>),
-    /// A request for another parallelism has come to its end: what the job had, and what it is to have. An answer that is repeated does
-    /// not say that.
+    /// Responds to a rescale request.
     Rescaled {
         /// The request.
         request: RequestId,
         /// The job.
         job: JobId,
-        /// Whether it is done.
+        /// The old and new parallelism, or `None` in the response to a repeated request.
         result: Result<Option<(Parallelism, Parallelism)>>,
     },
-    /// Reads every byte of a snapshot. Answered by [`Event::Verified`].
+    /// Verifies a snapshot by reading all of its bytes. The result is [`Event::Verified`].
     Verify(Box<SnapshotEntry>),
-    /// Whoever waits for the verification of a snapshot is told how it is, as it was found, unless there is a reason not to.
+    /// Responds to the clients that wait for a snapshot's verification, with its verdict or with this error.
     VerificationEnded(SnapshotId, Result<()>),
-    /// Whoever wants this restore is told why it is not possible.
+    /// Responds to a restore request with the reason why it is not possible.
     RestoreRefused(RestoreId, Error),
-    /// Something of a job has changed that somebody may wait for or watch.
+    /// Notifies the clients that watch or wait for a job that it has changed.
     JobChanged(JobId),
-    /// Nothing of a job goes on any more.
+    /// Signals that a job has ended and has no operation in progress.
     JobOver(JobId),
-    /// A snapshot is complete, or has failed.
+    /// Signals that a snapshot has completed or failed.
     SnapshotEnded(SnapshotId),
-    /// The first try to remove a snapshot has come to its end: it is gone, or will be.
+    /// Signals that the first try to remove a snapshot has ended. A failed removal is retried.
     RemovalTried(SnapshotId),
-    /// Reads the manifest of the snapshot that an attempt starts from. Answered by [`Event::SnapshotRead`].
+    /// Reads the manifest of the snapshot that an attempt starts from. The result is [`Event::SnapshotRead`].
     ReadSnapshot {
         /// The job.
         record: Box<JobRecord>,
         /// The attempt.
         attempt: Attempt,
-        /// Where it is to run.
+        /// The placements of the attempt's subtasks.
         placements: Vec<Placement>,
         /// The snapshot.
         point: Box<RecoveryPoint>,
     },
-    /// Looks whether the sources still hold what a snapshot goes on from, and gives them to the readers of an attempt. Answered by
-    /// [`Event::Prepared`].
+    /// Checks that the sources still have the records at the snapshot's positions, and assigns their splits to the
+    /// attempt's readers. The result is [`Event::Prepared`].
     Prepare {
         /// The job, at the parallelism of the attempt.
         record: Box<JobRecord>,
         /// The attempt.
         attempt: Attempt,
-        /// Where it is to run.
+        /// The placements of the attempt's subtasks.
         placements: Vec<Placement>,
-        /// What it starts with.
+        /// The attempt's splits and restore plan.
         prepared: Box<Prepared>,
-        /// Where it starts is to be pinned: no snapshot of the job's own holds that.
+        /// Whether to pin the start positions, because none of the job's own snapshots pins them.
         pins_start: bool,
-        /// Subtasks that it takes over: they read on where they are.
+        /// The subtasks that keep running from the previous attempt. They keep their positions.
         retained: BTreeSet<SubtaskKey>,
     },
-    /// Looks which splits the tables of a running job have now. Answered by [`Event::SplitsFound`].
+    /// Checks the tables of a running job for new splits. The result is [`Event::SplitsFound`].
     LookForSplits {
         /// The job.
         record: Box<JobRecord>,
         /// The sources that read these tables.
         sources: Vec<OperatorUid>,
     },
-    /// Settles the transactions of older attempts, so that a new one may write. Answered by [`Event::RolledBack`].
+    /// Commits or aborts the transactions of older attempts, so that a new attempt can write. The result is
+    /// [`Event::RolledBack`].
     RollBack {
         /// The job.
         record: Box<JobRecord>,
         /// The transactions of another job's snapshot that this job starts from. They are committed first.
         restored: Vec<SinkTransaction>,
-        /// Where the new attempt is to run.
+        /// The placements of the new attempt's subtasks.
         placements: Vec<Placement>,
-        /// What it starts with.
+        /// The new attempt's splits and restore plan.
         prepared: Box<Prepared>,
     },
-    /// Carries out a settlement, including the commit of the job's unconfirmed transactions. Answered by [`Event::OutputSettled`].
+    /// Carries out a settlement, including the commit of the job's unconfirmed transactions. The result is
+    /// [`Event::OutputSettled`].
     SettleOutput(Box<JobRecord>, Settlement),
-    /// The output of an ended job is settled for good: what shows where it was written goes.
+    /// Removes an ended job's markers from its output destinations, after all of its output has been committed or
+    /// aborted.
     ForgetOutput {
         /// The job.
         record: Box<JobRecord>,
-        /// Nobody goes on from it.
+        /// Whether the output is abandoned, meaning that no job will resume from it.
         is_abandoned: bool,
     },
-    /// Deletes what a job that has ended keeps in the store.
+    /// Deletes an ended job's reader groups and start pins from the store.
     DeleteGroups(Box<JobRecord>),
-    /// Finds out whether the manifest of a snapshot that an earlier leader has left is there, and if it is not, makes sure that none
-    /// can appear. Answered by [`checkpoint::Event::Settled`].
+    /// Checks whether a snapshot left by a previous leader has a manifest, and if not, prevents one from being
+    /// published. The result is [`checkpoint::Event::Settled`].
     Settle(Box<SnapshotEntry>),
-    /// Starts the reader groups' checkpoints, and pins what the snapshot may need. Answered by [`checkpoint::Event::GroupsStarted`].
+    /// Starts the reader groups' checkpoints, and pins the records that the snapshot may need. The result is
+    /// [`checkpoint::Event::GroupsStarted`].
     StartGroups {
         /// The job.
         record: Box<JobRecord>,
         /// The snapshot.
         snapshot: SnapshotId,
-        /// Where its files go.
+        /// The directory for the snapshot's files.
         directory: String,
-        /// When it is aborted.
+        /// The snapshot's deadline.
         deadline: Millis,
-        /// Checkpoints whose places it may take.
+        /// The checkpoints that this snapshot may replace in the reader groups.
         superseded: Vec<SnapshotId>,
     },
-    /// Copies a savepoint of another cluster. Answered by [`checkpoint::Event::Copied`].
+    /// Copies a savepoint from another cluster. The result is [`checkpoint::Event::Copied`].
     Copy(Box<SnapshotEntry>),
-    /// Lets the copying end, for this reason; it is answered all the same.
+    /// Cancels a copy with this error. The copy still reports its result.
     StopCopying(SnapshotId, Error),
-    /// Gives the reader groups the snapshot's positions, and makes its manifest ready. Answered by [`Event::Drafted`].
+    /// Sends the snapshot's positions to the reader groups, and prepares its manifest. The result is
+    /// [`Event::Drafted`].
     Draft(Box<JobRecord>, Box<SnapshotEntry>, Box<Contents>),
-    /// Writes the manifest that was made ready. Answered by [`checkpoint::Event::Published`] or [`checkpoint::Event::Unpublished`].
+    /// Writes the prepared manifest. The result is [`checkpoint::Event::Published`] or
+    /// [`checkpoint::Event::Unpublished`].
     Publish {
         /// The job.
         job: JobId,
         /// The snapshot.
         snapshot: SnapshotId,
-        /// Where its files are.
+        /// The directory of the snapshot's files.
         directory: String,
-        /// Who has written them.
+        /// The placements of the subtasks that wrote the files.
         placements: Vec<Placement>,
     },
-    /// The manifest that was made ready is not wanted any more.
+    /// Discards a prepared manifest.
     DropDraft(SnapshotId),
-    /// Creates the abort marker. Answered by [`checkpoint::Event::Marked`].
+    /// Creates the abort marker. The result is [`checkpoint::Event::Marked`].
     MarkAborted(Box<SnapshotEntry>),
     /// Drops the reader groups' checkpoints, and the pins, of a failed snapshot.
     ReleaseGroups(Box<JobRecord>, SnapshotId),
-    /// Lets the store know of a snapshot that was refused before it was asked.
+    /// Reports to the store a snapshot that was rejected before the store was contacted.
     NoteRefusal(Box<JobRecord>, SnapshotId, Error),
-    /// Lets the reader groups and the pins follow a completed snapshot. Answered by [`Event::Kept`].
+    /// Advances the reader groups and pins to a completed snapshot's positions. The result is [`Event::Kept`].
     KeepPositions(Box<JobRecord>, Box<SnapshotEntry>),
-    /// Removes a snapshot: manifest, files, pins. Answered by [`Event::Removed`].
+    /// Removes a snapshot's manifest, files and pins. The result is [`Event::Removed`].
     Remove(Box<SnapshotEntry>, Option<Box<JobRecord>>),
-    /// Removes what a failed snapshot has left. Answered by [`Event::Swept`].
+    /// Removes the files of a failed snapshot. The result is [`Event::Swept`].
     Sweep {
         /// The snapshot.
         entry: Box<SnapshotEntry>,
-        /// TaskManagers that may still write it: they have not said that they have stopped.
+        /// The TaskManagers that have not confirmed that they stopped writing the snapshot.
         unconfirmed: BTreeSet<TaskManagerId>,
     },
-    /// Deletes files that the checkpoints of a job have shared. Answered by [`Event::SharedDeleted`].
+    /// Deletes files that a job's checkpoints shared. The result is [`Event::SharedDeleted`].
     DeleteShared(JobId, Vec<String>),
-    /// Looks for damage in a snapshot's manifest and in the files of one operator. Answered by [`Event::Examined`].
+    /// Checks a snapshot's manifest and the files of one operator for damage. The result is [`Event::Examined`].
     Examine {
-        /// The job that could not go on from it.
+        /// The job that failed to restore the snapshot.
         job: JobId,
         /// The snapshot.
         entry: Box<SnapshotEntry>,

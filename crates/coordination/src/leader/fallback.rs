@@ -18,26 +18,27 @@ use super::turn::Turn;
 use crate::metadata::{Command, PassedOver, Recovery, RecoveryPoint, Reply};
 use crate::scheduler;
 
-/// Attempts in a row that may fail to read state which this process reads without finding damage. After that the job fails:
-/// nothing that it does by itself would change anything.
+/// The number of consecutive attempts that may fail to read state in which this process finds no damage. After that the
+/// job fails, because further restarts would not help.
 const UNCONFIRMED_MAX: u32 = 3;
 
-/// What the newest attempt of a job starts from, and what is thought of it.
+/// The recovery point of a job's latest attempt, and the state of any check for damage to it.
 #[derive(Debug, Default)]
 pub(super) struct Start {
-    /// The snapshot; none: it starts without state, or waits to be prepared.
+    /// The recovery point, or `None` if the attempt starts without state or has not been prepared yet.
     pub(super) point: Option<RecoveryPoint>,
-    /// Which snapshot is being looked at, or is being entered as damaged or cut off. The next attempt waits for that.
+    /// The snapshot that is being checked, or being recorded as unrestorable. The next attempt waits for that to
+    /// finish.
     pub(super) suspected: Option<SnapshotId>,
-    /// Attempts in a row that could not read what is whole as seen from here.
+    /// The number of consecutive attempts that failed to read a snapshot that the leader found intact.
     pub(super) unconfirmed: u32,
 }
 
 impl Start {
-    /// What the next attempt of a job starts from, from now on.
+    /// Selects and records the recovery point of a job's next attempt.
     ///
     /// # Errors
-    /// `UNRESTORABLE` if nothing is left that it could start from.
+    /// `UNRESTORABLE` if no usable snapshot remains.
     pub(super) fn next(&mut self, turn: &Turn<'_>, job: &JobId, attempt: Attempt) -> Result<Option<RecoveryPoint>> {
         let point = match turn.job(job).map(|record| turn.state.recovery(record)) {
             None | Some(Recovery::Nothing) => None,
@@ -50,7 +51,7 @@ impl Start {
     }
 }
 
-/// Says what an attempt starts from, and what it does not start from.
+/// Logs the recovery point of an attempt, and the snapshots that were skipped.
 fn log_start(job: &JobId, attempt: Attempt, point: Option<&RecoveryPoint>) {
     let Some(RecoveryPoint { directory, snapshot, passed_over, .. }) = point else {
         return tracing::info!(%job, %attempt, "attempt starts without state");
@@ -74,7 +75,7 @@ fn log_start(job: &JobId, attempt: Attempt, point: Option<&RecoveryPoint>) {
 }
 
 impl Core {
-    /// An attempt could not be prepared.
+    /// Handles an attempt that could not be prepared.
     pub(super) fn on_unprepared(&mut self, turn: &mut Turn<'_>, job: JobId, attempt: Attempt, unprepared: Unprepared) {
         let (error, is_damage) = match unprepared {
             Unprepared::Failed(error) => {
@@ -86,7 +87,7 @@ impl Core {
         let point = self.jobs.get(&job).and_then(|live| live.start.point.clone());
         let snapshot = point.as_ref().and_then(|point| point.snapshot.clone());
         let Some(snapshot) = snapshot else {
-            // Nobody keeps a record of what it starts from, if that is anything.
+            // There is no recovery point, or it has no catalogue entry to mark.
             let error = point.map(|point| point.lost(&job, error.clone())).unwrap_or(error);
             return self.schedule(turn, scheduler::Event::Broken(job, attempt, error));
         };
@@ -95,8 +96,8 @@ impl Core {
         self.schedule(turn, scheduler::Event::Broken(job, attempt, unreadable(error)));
     }
 
-    /// A subtask has failed. If it could not read its state, the snapshot is looked at, and the next attempt waits for that;
-    /// if there is nothing to look at, the failure is one like any other.
+    /// Checks the snapshot for damage if a subtask failed to read its state. The next attempt waits for the check. If
+    /// there is no snapshot to check, the failure is handled like any other.
     pub(super) fn suspect(&mut self, turn: &mut Turn<'_>, status: &mut SubtaskStatus) {
         let SubtaskState::Failed(error) = &mut status.state else { return };
         let Some(Facts::StateUnreadable { directory, operator }) = error.facts.as_deref() else { return };
@@ -106,7 +107,7 @@ impl Core {
         let Some(live) = self.jobs.get_mut(job).filter(|_| is_newest) else { return };
         let Some(point) = live.start.point.clone().filter(|point| point.directory == *directory) else { return };
         let Some(snapshot) = point.snapshot.clone() else {
-            // Nobody keeps a record of that directory.
+            // The directory has no catalogue entry to mark.
             *error = point.lost(job, error.clone());
             return;
         };
@@ -122,7 +123,7 @@ impl Core {
         turn.act(Effect::Examine { job: job.clone(), entry, operator });
     }
 
-    /// A snapshot that a TaskManager could not read was looked at.
+    /// Handles the result of checking a snapshot that a TaskManager could not read.
     pub(super) fn on_examined(
         &mut self,
         turn: &mut Turn<'_>,
@@ -143,15 +144,15 @@ impl Core {
         self.clear(turn, job);
     }
 
-    /// Somebody has forced a truncation past what a snapshot goes on from.
+    /// Handles a forced truncation of a stream past a snapshot's positions.
     pub(super) fn on_cut_off(&mut self, turn: &mut Turn<'_>, job: &JobId, snapshot: SnapshotId, reason: String) {
-        // It may have been told more than once.
+        // The same loss can be reported more than once.
         if turn.entry(&snapshot).is_some_and(|entry| entry.unrestorable.is_none()) {
             self.mark_damaged(turn, job, Command::CutOff { snapshot, reason });
         }
     }
 
-    /// Enters into the catalogue what keeps a snapshot from being restored.
+    /// Records in the catalogue why a snapshot cannot be restored.
     fn mark_damaged(&mut self, turn: &mut Turn<'_>, job: &JobId, command: Command) {
         let Some(snapshot) = log_damaged(Some(job), &command).cloned() else { return };
         if let Some(live) = self.jobs.get_mut(job) {
@@ -167,7 +168,7 @@ impl Core {
         self.clear(turn, job);
     }
 
-    /// Nothing is suspected any more: the next attempt may begin.
+    /// Clears the suspected snapshot, so that the next attempt can start.
     fn clear(&mut self, turn: &mut Turn<'_>, job: &JobId) {
         if let Some(live) = self.jobs.get_mut(job) {
             live.start.suspected = None;
@@ -177,18 +178,19 @@ impl Core {
     }
 }
 
-/// Whoever wanted to restore a snapshot has found it damaged.
+/// Returns the command that records damage found during a restore.
 pub(super) fn damaged(snapshot: SnapshotId, error: Error) -> Command {
     Command::Verified { snapshot, by: Verifier::Restore, findings: 1, damage: Some(error) }
 }
 
-/// Streams no longer hold what a snapshot goes on from.
+/// Returns the command that records that the sources no longer have the records at a snapshot's positions.
 pub(super) fn cut_off(snapshot: SnapshotId, error: &Error) -> Command {
     let reason = error.detail.as_ref().map_or_else(|| error.message.clone(), Clone::clone);
     Command::CutOff { snapshot, reason }
 }
 
-/// Says which snapshot will not be restored any more, and why, in the name of the job that wanted it if there is one.
+/// Logs why a snapshot can no longer be restored, with the job that needed it if there is one. Returns the snapshot's
+/// id.
 pub(super) fn log_damaged<'a>(job: Option<&JobId>, command: &'a Command) -> Option<&'a SnapshotId> {
     let job = job.map(ToString::to_string);
     let snapshot = match command {
@@ -207,7 +209,7 @@ pub(super) fn log_damaged<'a>(job: Option<&JobId>, command: &'a Command) -> Opti
     Some(snapshot)
 }
 
-/// Another attempt may start from something else.
+/// Tags an error as unreadable state, so that another attempt can start from a different snapshot.
 fn unreadable(error: Error) -> Error {
     error.with_facts(Facts::StateUnreadable { directory: String::new(), operator: None })
 }

@@ -17,24 +17,25 @@ use super::sessions::Sessions;
 use super::turn::Turn;
 use crate::metadata::{Command, Reply, SnapshotEntry, State};
 
-/// The least that is reserved: a manifest, or the marker that keeps one from appearing.
+/// The minimum reservation, which covers a manifest or an abort marker.
 const RESERVATION_BYTES_MIN: u64 = 4 << 10;
-/// What is charged ahead of need when a reservation is used up: a quarter of what is charged already, within these bounds.
+/// The bounds of the headroom that is charged when a reservation is used up. The headroom is a quarter of the current
+/// charge.
 const AHEAD_BYTES_MIN: u64 = 64 << 10;
 const AHEAD_BYTES_MAX: u64 = 64 << 20;
 
-/// The bytes of one snapshot in flight.
+/// The byte accounting of one snapshot in flight.
 #[derive(Debug)]
 struct Account {
     job: JobId,
     nonce: Nonce,
-    /// What the log charges.
+    /// The bytes that the log has charged to the snapshot.
     charged: u64,
-    /// Part of it that the manifest takes, or its marker may.
+    /// The part of `charged` that is set aside for the manifest or the abort marker.
     manifest: u64,
-    /// What each subtask may write in total.
+    /// The total bytes granted to each subtask.
     given: BTreeMap<SubtaskId, u64>,
-    /// What they asked for and have not been given.
+    /// The requests that have not been granted yet.
     asked: BTreeMap<SubtaskId, Ask>,
     /// A grant is being committed.
     committing: bool,
@@ -69,7 +70,7 @@ impl Account {
         self.charged.saturating_sub(self.given())
     }
 
-    /// What has to be charged to give everybody so much.
+    /// Returns the total charge needed to satisfy all pending requests.
     fn total(&self, amount: Amount) -> u64 {
         let ahead = match amount {
             Amount::Ahead => (self.charged / 4).clamp(AHEAD_BYTES_MIN, AHEAD_BYTES_MAX),
@@ -82,7 +83,8 @@ impl Account {
         })
     }
 
-    /// Gives whoever asked what is wanted as far as it goes, but not less than is needed. What was given, to whom.
+    /// Grants each pending request as much of its `wanted` amount as is free. A request whose `needed` amount does not
+    /// fit stays pending. Returns the grants.
     fn give(&mut self) -> Vec<(TaskManagerId, SubtaskId, u64)> {
         let mut given = Vec::new();
         for (subtask, ask) in std::mem::take(&mut self.asked) {
@@ -99,15 +101,15 @@ impl Account {
     }
 }
 
-/// What the snapshots in flight may write.
+/// The byte grants of all snapshots in flight.
 #[derive(Debug)]
 pub(super) struct Grants {
     accounts: BTreeMap<SnapshotId, Account>,
-    /// What an abort marker takes at most.
+    /// The maximum size of an abort marker.
     marker: u64,
 }
 
-/// What to reserve for a snapshot.
+/// Returns the number of bytes to reserve for a snapshot.
 pub(super) fn reservation_bytes(state: &State, job: &JobId, kind: SnapshotKind) -> u64 {
     state.estimate(job, kind).max(RESERVATION_BYTES_MIN)
 }
@@ -117,7 +119,7 @@ impl Grants {
         Self { accounts: BTreeMap::new(), marker }
     }
 
-    /// Barriers are sent: whoever has to write may ask now.
+    /// Opens a snapshot's account when its barriers are sent, so that subtasks can request bytes.
     pub(super) fn open(&mut self, entry: &SnapshotEntry) {
         self.accounts.insert(entry.id.clone(), Account::new(entry, self.marker));
     }
@@ -126,12 +128,12 @@ impl Grants {
         self.accounts.remove(snapshot);
     }
 
-    /// What the snapshot's manifest takes, which was granted before it was written; none, if it was not written here.
+    /// Returns the bytes granted for a snapshot's manifest, or `None` if this leader did not write it.
     pub(super) fn manifest_bytes(&self, snapshot: &SnapshotId) -> Option<u64> {
         self.accounts.get(snapshot).map(|account| account.manifest)
     }
 
-    /// A subtask asks for bytes; false: its snapshot has ended.
+    /// Handles a subtask's request for bytes. Returns false if the snapshot has ended.
     pub(super) fn ask(
         &mut self,
         turn: &mut Turn<'_>,
@@ -149,7 +151,7 @@ impl Grants {
         true
     }
 
-    /// Gives what there is, and has more charged where that does not suffice.
+    /// Grants the free bytes, and commits a higher charge if requests remain.
     fn serve(&mut self, turn: &mut Turn<'_>, sessions: &Sessions, snapshot: &SnapshotId, amount: Amount) {
         let Some(account) = self.accounts.get_mut(snapshot) else { return };
         let given = account.give();
@@ -166,7 +168,8 @@ impl Grants {
         }
     }
 
-    /// What was asked for is charged, or not. The job comes back for whose snapshot a limit leaves no room.
+    /// Handles the result of committing a higher charge. Returns the job and the error if the bytes that the snapshot
+    /// needs exceed a limit.
     pub(super) fn granted(
         &mut self,
         turn: &mut Turn<'_>,
@@ -183,7 +186,7 @@ impl Grants {
                 account.charged = account.charged.max(bytes);
                 self.serve(turn, sessions, snapshot, Amount::Ahead);
             }
-            // What is wanted does not fit: perhaps what is needed does.
+            // The wanted amount does not fit, so retry with only the needed amount.
             Err(_) if amount == Amount::Ahead => self.serve(turn, sessions, snapshot, Amount::Needed),
             Err(error) => {
                 let job = account.job.clone();
@@ -194,8 +197,8 @@ impl Grants {
         None
     }
 
-    /// Everybody has written, `written` bytes together: of what is charged, the manifest takes `manifest`. Says what has to be
-    /// charged first, if that is more.
+    /// Accounts for a manifest of `manifest` bytes, after all subtasks have finished and written `written` bytes in
+    /// total. Returns the new total to commit first, if it exceeds the current charge.
     pub(super) fn charge_manifest(
         &mut self,
         snapshot: &SnapshotId,
@@ -203,11 +206,11 @@ impl Grants {
         manifest: u64,
     ) -> Option<(Nonce, u64)> {
         let account = self.accounts.get_mut(snapshot)?;
-        // What was given and not written is free again.
+        // Reclaim the bytes that were granted but not written.
         account.given.clear();
         account.asked.clear();
         account.manifest = manifest;
-        // Should it not be published after all, its marker is.
+        // If publishing fails, the abort marker is written instead of the manifest.
         let total = written.saturating_add(manifest.max(self.marker));
         (total > account.charged).then(|| (account.nonce.clone(), total))
     }

@@ -16,25 +16,25 @@ use super::Core;
 use super::turn::Turn;
 use crate::checkpoint;
 
-/// When a job counts as idle, and what follows from that.
+/// The settings for idle jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Idleness {
-    /// For how long nothing must have happened to it.
+    /// How long a job must be inactive to count as idle.
     pub after_ms: u64,
-    /// Time from one of its periodic checkpoints to the next, unless its own interval is longer.
+    /// The checkpoint interval of an idle job, unless the job's own interval is longer.
     pub interval_ms: u64,
 }
 
-/// When something last happened to a job, as far as the leader has heard.
+/// The last activity of a job that was reported to the leader.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     heard_at: Millis,
-    /// The first snapshot that is sure to hold it.
+    /// The barrier of the first snapshot that is guaranteed to cover this activity.
     held_from: BarrierId,
 }
 
 impl Core {
-    /// Subtasks of a job have said how far they are: further than before, or not.
+    /// Updates a job's idle state after a progress report. `has_moved` is whether its counters changed.
     pub(super) fn on_progress(&mut self, turn: &mut Turn<'_>, job: &JobId, has_moved: bool) {
         let Idleness { after_ms, interval_ms } = self.config.idleness;
         let (Some(live), Some(record)) = (self.jobs.get_mut(job), turn.job(job)) else { return };

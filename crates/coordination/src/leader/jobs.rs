@@ -27,17 +27,17 @@ pub(super) struct LiveJob {
     pub(super) coordinator: Coordinator,
     /// An attempt that waits for the snapshot in flight to end.
     pub(super) pending_start: Option<(Attempt, Vec<Placement>)>,
-    /// The attempt may end as soon as no snapshot is in flight.
+    /// A drained attempt that finishes as soon as no snapshot is in flight.
     pub(super) pending_finish: Option<Attempt>,
-    /// What the newest attempt starts from.
+    /// The recovery point of the latest attempt.
     pub(super) start: Start,
-    /// New splits of the tables that it reads.
+    /// The split discovery state.
     pub(super) discovery: Discovery,
-    /// When something last happened to it.
+    /// The job's last reported activity.
     pub(super) activity: Activity,
     /// The transactions that finished subtasks have reported.
     pub(super) final_transactions: FinalTransactions,
-    /// It does not run, here or any more: there is only a snapshot of it.
+    /// Whether this entry exists only to track a snapshot, because the job has ended or belongs to another cluster.
     pub(super) is_alone: bool,
 }
 
@@ -55,14 +55,14 @@ impl LiveJob {
         }
     }
 
-    /// When something of it is due.
+    /// Returns the job's next snapshot or discovery deadline.
     pub(super) fn next_deadline(&self) -> Option<Millis> {
         [self.coordinator.next_deadline(), self.discovery.next_deadline()].into_iter().flatten().min()
     }
 }
 
 impl Core {
-    /// Takes a job that the metadata knows into the live state.
+    /// Creates the live state of a job in the metadata, and submits the job to the scheduler.
     pub(super) fn enter_job(&mut self, turn: &mut Turn<'_>, job: &JobId, recovered: Option<Recovered>) {
         let Some(record) = turn.job(job).filter(|_| !self.jobs.contains_key(job)) else { return };
         let config = self.snapshots_config(record);
@@ -78,7 +78,8 @@ impl Core {
         Config::new(&record.graph.options, checkpoints, savepoints)
     }
 
-    /// Takes a snapshot into the live state whose job does not run: an import, or what an earlier JobManager has left under way.
+    /// Creates live state for a snapshot whose job is not running: an import, or a snapshot that a previous JobManager
+    /// left in flight.
     pub(super) fn enter_alone(&mut self, turn: &mut Turn<'_>, job: &JobId, begun: checkpoint::Event) {
         let config = Config {
             interval_ms: None,
@@ -94,11 +95,11 @@ impl Core {
         self.coordinate(turn, job, begun);
     }
 
-    /// Lets go of what an ended job held in the store, and of its live state.
+    /// If the job has ended, releases its resources in the store and its live state.
     pub(super) fn release_if_ended(&mut self, turn: &mut Turn<'_>, job: &JobId) {
         let Some(record) = turn.job(job).filter(|job| job.state.is_terminal()) else { return };
         tracing::info!(%job, state = %record.state, "job ended");
-        // TaskManagers remember how subtasks have ended until they are told that this has been committed.
+        // TaskManagers keep the final states of subtasks until this message confirms that the job's end is committed.
         let cancel = CancelAttempt { term: turn.term, job: record.id.clone(), attempt: record.attempt };
         let placed: BTreeSet<&TaskManagerId> = record.placements.iter().map(|placed| &placed.task_manager).collect();
         for task_manager in placed {
@@ -114,7 +115,7 @@ impl Core {
         self.drop_if_over(turn, job);
     }
 
-    /// Forgets the live state of a job that runs no more, once no snapshot is in flight.
+    /// Drops the live state of a job that is no longer running, once no snapshot is in flight.
     pub(super) fn drop_if_over(&mut self, turn: &mut Turn<'_>, job: &JobId) {
         let has_ended = turn.job(job).is_none_or(|job| job.state.is_terminal());
         let is_over = |live: &LiveJob| (has_ended || live.is_alone) && live.coordinator.in_flight().is_none();
@@ -122,7 +123,7 @@ impl Core {
             return;
         }
         let Some(mut live) = self.jobs.remove(job) else { return };
-        // Whoever still waits for a snapshot is told.
+        // Reject the snapshot requests that are still queued.
         for action in live.coordinator.on_event(turn.now.clock, checkpoint::Event::Over) {
             self.act(turn, job, action);
         }
@@ -130,7 +131,8 @@ impl Core {
         turn.act(Effect::JobOver(job.clone()));
     }
 
-    /// There is room for subtasks that a job lacks: it is restarted with them once there is a checkpoint.
+    /// Requests a checkpoint when slots become available for a job that runs below its target parallelism. The job then
+    /// restarts with more subtasks.
     pub(super) fn grow(&mut self, turn: &mut Turn<'_>, job: &JobId, attempt: Attempt) {
         tracing::info!(%job, %attempt, "slots are available to scale up the job: taking a checkpoint first");
         let Ok(id) = RequestId::new(format!("grow-{}", self.names.next())) else { return };
@@ -138,7 +140,7 @@ impl Core {
         self.request(turn, job, id, SnapshotKind::Checkpoint, Trigger::Rescale);
     }
 
-    /// Asks for a snapshot that no user wants.
+    /// Requests a snapshot on the leader's own behalf.
     pub(super) fn request(
         &mut self,
         turn: &mut Turn<'_>,
@@ -160,7 +162,7 @@ impl Core {
         self.coordinate(turn, job, checkpoint::Event::Requested(request));
     }
 
-    /// A request for a snapshot has come to its end.
+    /// Passes the outcome of a snapshot request to the internal operation or client that waits for it.
     pub(super) fn answer(&mut self, turn: &mut Turn<'_>, request: RequestId, result: Result<SnapshotId, Error>) {
         let (job, attempt) = match self.awaited.remove(&request) {
             Some(Awaited::Grow(job, attempt)) => (job, attempt),

@@ -7,12 +7,12 @@ use weir_types::ids::JobId;
 use super::turn::Turn;
 use crate::checkpoint::{Event, Marked};
 
-/// After a step, before anything follows from it.
+/// Emits the fail point that follows a step, before the step's result is acted on.
 pub(super) fn passed(turn: &mut Turn<'_>, event: &Event) {
     match event {
         Event::Reserved(_, Ok(())) => turn.reach("snapshot.reserved"),
         Event::GroupsStarted(_, Ok(())) => turn.reach("snapshot.groups"),
-        // Barriers are under way, and the first subtask has answered.
+        // The barriers are in flight, and a subtask has acknowledged.
         Event::Acked(_) => turn.reach("snapshot.barriers"),
         Event::Published(_, Ok(())) => turn.reach("snapshot.published"),
         Event::Completed(_, Ok(())) => turn.reach("snapshot.completed"),
@@ -22,7 +22,7 @@ pub(super) fn passed(turn: &mut Turn<'_>, event: &Event) {
     }
 }
 
-/// Says what has happened, before it is decided what follows. What is tried until storage answers is said ever less often.
+/// Logs an event before the coordinator handles it. Repeated storage failures are logged with decreasing frequency.
 pub(super) fn step(job: &JobId, event: &Event, is_news: bool) {
     match event {
         Event::Marked(_, Err(_)) | Event::Settled(_, Err(_)) if !is_news => {}
@@ -60,7 +60,7 @@ pub(super) fn step(job: &JobId, event: &Event, is_news: bool) {
             tracing::warn!(%job, %snapshot, code = %error.code, %error, "completion refused");
         }
         Event::Aborted(snapshot) => tracing::debug!(%job, %snapshot, step = "aborted", "abortion committed"),
-        // Said where it is carried out, or about no snapshot.
+        // Other events are logged where they are handled, or do not concern a snapshot.
         _ => {}
     }
 }

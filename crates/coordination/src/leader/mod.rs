@@ -84,47 +84,47 @@ use turn::Turn;
 pub use verifications::Verdict;
 use verifications::Verifications;
 
-/// How a leader goes about it.
+/// The leader's configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// How often TaskManagers and leader send each other signs of life.
+    /// The interval at which the leader and the TaskManagers exchange heartbeats.
     pub heartbeat_interval_ms: u64,
-    /// After how much silence either side gives up.
+    /// The time without a heartbeat after which either side considers the other lost.
     pub heartbeat_timeout_ms: u64,
-    /// How patient the scheduler is.
+    /// The scheduler's timeouts.
     pub scheduler: scheduler::Config,
-    /// How long those who write a failed snapshot may take to confirm that they have stopped.
+    /// How long to wait for the writers of a failed snapshot to confirm that they have stopped.
     pub writers_timeout_ms: u64,
-    /// How jobs are treated to which nothing happens.
+    /// The settings for idle jobs.
     pub idleness: Idleness,
-    /// Checkpoints go below this directory.
+    /// The root directory of checkpoints.
     pub checkpoint_root: String,
-    /// Savepoints go below this one, unless their users name another.
+    /// The default root directory of savepoints.
     pub savepoint_root: String,
-    /// Where TaskManagers find the stream store.
+    /// The address at which TaskManagers reach the stream store.
     pub store_address: String,
-    /// What the marker takes at most that keeps a manifest from appearing.
+    /// The maximum size of an abort marker, which prevents a manifest from being published.
     pub abort_marker_bytes_max: u64,
-    /// Identifies what runs, as 16 hex digits.
+    /// Returns the hash that identifies a job graph, as 16 hex digits.
     pub graph_hash: fn(&JobGraph) -> String,
-    /// The first moment after another one that a schedule names.
+    /// Returns the first time of a schedule after the given time.
     pub next_scheduled: fn(&Schedule, Millis) -> Result<Millis>,
-    /// How often new splits of a table are looked for while a job reads it; none: never.
+    /// Returns a table's split discovery interval, or `None` if discovery is disabled.
     pub discovery_interval: fn(&ConnectorSpec) -> Option<Duration>,
 }
 
-/// What goes on when a checkpoint is there that the leader itself has asked for, or when there is none.
+/// An operation that continues when a checkpoint that the leader requested completes or fails.
 #[derive(Debug)]
 enum Awaited {
-    /// A job is restarted with more subtasks.
+    /// Restarting a job with more subtasks.
     Grow(JobId, Attempt),
-    /// A job is restarted at another parallelism, as somebody wants.
+    /// Restarting a job with the parallelism that a user requested.
     Rescale(Rescaling),
-    /// New splits are read.
+    /// Releasing new splits for reading.
     Join(JobId, Attempt, Vec<SplitAssignment>),
 }
 
-/// Names that nobody else gives: the leader's first one is drawn at random, by whoever starts it.
+/// Generates unique names by counting from a random value that the leader's creator supplies.
 #[derive(Debug)]
 struct Names(u128);
 
@@ -135,7 +135,7 @@ impl Names {
     }
 }
 
-/// The decisions of one leader; see the module's documentation.
+/// The state machine of one leader, which turns events into effects.
 #[derive(Debug)]
 pub struct Core {
     config: Config,
@@ -146,12 +146,12 @@ pub struct Core {
     sessions: Sessions,
     heartbeat_at: Millis,
     jobs: Watched<LiveJob>,
-    /// When something of a job is due.
+    /// The next deadline of each job.
     deadlines: Deadlines<JobId>,
     counters: Counters,
     grants: Grants,
     sweeps: Sweeps,
-    /// Completed snapshots whose pins are being moved; until that is done they are not removed.
+    /// Completed snapshots whose pins are being advanced. They are not removed until that has finished.
     keeping: BTreeSet<SnapshotId>,
     evictions: Evictions,
     retry_queue: RetryQueue,
@@ -159,12 +159,12 @@ pub struct Core {
     output_errors: BTreeMap<JobId, Error>,
     policies: Policies,
     verifications: Verifications,
-    /// What waits for a checkpoint, by the request for it.
+    /// The operations that wait for a checkpoint, by the checkpoint's request id.
     awaited: BTreeMap<RequestId, Awaited>,
 }
 
 impl Core {
-    /// The leader of a term, who has not begun yet: [`Event::TakeOver`] comes first. `names` is drawn at random.
+    /// Creates the leader of a term. Its first event must be [`Event::TakeOver`]. `names` must be a random number.
     pub fn new(config: Config, cluster: ClusterId, term: Term, names: u128) -> Self {
         Self {
             cluster,
@@ -189,7 +189,7 @@ impl Core {
         }
     }
 
-    /// Takes an event and says what is to be done, in this order.
+    /// Handles an event and returns the effects to execute, in order.
     pub fn on(&mut self, now: Now, state: &State, event: Event) -> Vec<Effect> {
         let mut turn = Turn::new(now, self.term, state);
         self.take(&mut turn, event);
@@ -296,7 +296,7 @@ impl Core {
         }
     }
 
-    /// Whatever is due.
+    /// Runs all timers that are due.
     fn tick(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now.clock;
         if self.heartbeat_at <= now {
@@ -335,7 +335,7 @@ impl Core {
         }
     }
 
-    /// When [`Event::Tick`] may next change anything.
+    /// Returns the earliest time at which [`Event::Tick`] can have an effect.
     pub fn next_deadline(&self) -> Millis {
         let due = [
             self.sessions.next_deadline(),
@@ -346,32 +346,32 @@ impl Core {
         due.into_iter().flatten().fold(self.heartbeat_at, Millis::min)
     }
 
-    /// What is decided about slots and attempts.
+    /// Returns the scheduler, which manages slots and attempts.
     pub fn scheduler(&self) -> &Scheduler {
         &self.scheduler
     }
 
-    /// What is decided about the snapshots of a job; none: nothing of it goes on.
+    /// Returns a job's snapshot coordinator, or `None` if the job has no live state.
     pub fn snapshots_of(&self, job: &JobId) -> Option<&Coordinator> {
         self.jobs.get(job).map(|live| &live.coordinator)
     }
 
-    /// The jobs that go on, or of which a snapshot does.
+    /// Returns the jobs that have not ended or that have a snapshot in flight, with their coordinators.
     pub fn jobs(&self) -> impl Iterator<Item = (&JobId, &Coordinator)> {
         self.jobs.iter().map(|(job, live)| (job, &live.coordinator))
     }
 
-    /// What the subtasks of a job have said last of their progress.
+    /// Returns the latest progress reports of a job's subtasks.
     pub fn counters(&self, job: &JobId) -> Option<&JobCounters> {
         self.counters.of(job)
     }
 
-    /// For how long nothing was heard of a TaskManager.
+    /// Returns the time since a TaskManager's last message.
     pub fn silence_ms(&self, now: Millis, task_manager: &TaskManagerId) -> Option<u64> {
         self.sessions.silence_ms(now, task_manager)
     }
 
-    /// What is left to be removed, committed or tried again, for people.
+    /// Returns human-readable descriptions of the pending removals, commits and retries.
     pub fn unfinished(&self) -> Vec<String> {
         let keeping = self.keeping.iter().map(|snapshot| format!("Keeping({snapshot})"));
         self.retry_queue.names().chain(keeping).collect()

@@ -141,7 +141,8 @@ impl Core {
         }
     }
 
-    /// Settles the transactions of older attempts, and those of a restored snapshot, before a new attempt is deployed.
+    /// Commits or aborts the transactions of older attempts, and commits those of a restored snapshot, before a new
+    /// attempt is deployed.
     pub(super) fn roll_back(
         &self,
         turn: &mut Turn<'_>,
@@ -150,7 +151,7 @@ impl Core {
         placements: Vec<Placement>,
         prepared: Box<Prepared>,
     ) {
-        // If a newer attempt is decided already, that one settles the rest, and this one is not deployed.
+        // If a newer attempt is already in the log, it performs the rollback, and this attempt is not deployed.
         let Some(record) = turn.record(job).filter(|record| record.attempt == attempt) else { return };
         let status = record.restore.as_ref().and_then(|restore| turn.state.restored_commit_status(restore));
         let needs_commit = record.output.is_untouched && status != Some(CommitStatus::Committed);
@@ -167,7 +168,7 @@ impl Core {
         placements: Vec<Placement>,
         prepared: Result<Box<Prepared>>,
     ) {
-        // It may have been cancelled meanwhile.
+        // The job may have been cancelled in the meantime.
         self.forget_output(turn, &job);
         let is_untouched = turn.job(&job).is_some_and(|record| record.output.is_untouched);
         match prepared {

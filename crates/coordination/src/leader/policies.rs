@@ -13,26 +13,26 @@ use super::turn::Turn;
 use crate::checkpoint::Trigger;
 use crate::metadata::{Command, Reply};
 
-/// After which time a scheduled savepoint is asked for again that was not even reserved.
+/// The delay before a scheduled savepoint is requested again if it was never reserved.
 const ASK_AGAIN_MS: u64 = 30_000;
 
-/// What is under way on behalf of policies.
+/// The operations in progress for retention policies.
 #[derive(Debug, Default)]
 pub(super) struct Policies {
-    /// What they delete is being marked.
+    /// Whether the command that marks savepoints for deletion is being committed.
     is_enforcing: bool,
-    /// Jobs whose scheduled savepoint was asked for: which one, by the time since which it is awaited, and when it is asked
-    /// for again if nothing came of it.
+    /// The jobs whose scheduled savepoint has been requested. Each value holds the start of the schedule period, which
+    /// identifies the savepoint, and the time at which to repeat the request.
     asked: BTreeMap<JobId, (Millis, Millis)>,
 }
 
 impl Core {
-    /// Deletes what no policy keeps any more, and takes what is due.
+    /// Deletes the savepoints that policies no longer retain, and requests the scheduled savepoints that are due.
     pub(super) fn keep_policies(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now;
         let state = turn.state;
         if state.clock.is_ahead_of(now.machine) {
-            // What is due is judged when that is in the log.
+            // Evaluate the policies only after the clock correction has been committed.
             return turn.commit(Command::ClocksSetBack, Then::Nothing);
         }
         if !self.policies.is_enforcing && !state.policy_deletions(now.machine).is_empty() {
@@ -50,7 +50,7 @@ impl Core {
             if !is_due || self.policies.asked.get(&job.id).is_some_and(|(asked, _)| *asked == since) {
                 continue;
             }
-            // The same for every try, so that a savepoint that is queued or was taken is not taken twice.
+            // Retries reuse the request id, so a savepoint that is queued or complete is not taken twice.
             let Ok(id) = RequestId::new(format!("scheduled-{}-{}", job.id, since.0)) else { continue };
             self.policies.asked.insert(job.id.clone(), (since, now.clock.plus(ASK_AGAIN_MS)));
             tracing::info!(job = %job.id, "a scheduled savepoint is due");

@@ -17,17 +17,18 @@ use super::turn::Turn;
 use crate::checkpoint;
 use crate::metadata::{Applied, Command, Reply};
 
-/// Savepoints that are admitted, and what has to go before they begin.
+/// Admitted savepoints, each with the evicted snapshots that must be removed before it starts.
 #[derive(Debug, Default)]
 pub(super) struct Evictions(BTreeMap<SnapshotId, (JobId, BTreeSet<SnapshotId>)>);
 
 impl Evictions {
-    /// A savepoint of a job waits until these are gone.
+    /// Makes a job's savepoint wait until the `evicted` snapshots have been removed.
     pub(super) fn wait(&mut self, job: JobId, savepoint: SnapshotId, evicted: &[SnapshotId]) {
         self.0.insert(savepoint, (job, evicted.iter().cloned().collect()));
     }
 
-    /// A snapshot is gone, or will be: those come back that have waited for it, and for nothing else.
+    /// Records that a snapshot is removed or certain to be. Returns the savepoints that now have nothing left to wait
+    /// for.
     fn gone(&mut self, snapshot: &SnapshotId) -> Vec<(JobId, SnapshotId)> {
         let mut ready = Vec::new();
         self.0.retain(|savepoint, (job, evicted)| {
@@ -42,7 +43,7 @@ impl Evictions {
 }
 
 impl Core {
-    /// What follows from whatever was applied.
+    /// Starts the follow-up work of an applied command: removals, output commits, and the cleanup of an ended job.
     pub(super) fn after_change(&mut self, turn: &mut Turn<'_>, applied: Applied) {
         if !applied.retired.is_empty() {
             turn.reach("retire.mark");
@@ -57,7 +58,7 @@ impl Core {
         }
     }
 
-    /// Lets the reader groups and the pins follow a completed snapshot.
+    /// Advances the reader groups and pins to a completed snapshot's positions.
     pub(super) fn keep_positions(&mut self, turn: &mut Turn<'_>, snapshot: &SnapshotId) {
         let Some(entry) = turn.entry(snapshot) else { return };
         let Some(record) = turn.record(&entry.job) else { return };
@@ -72,9 +73,10 @@ impl Core {
         self.remove_snapshot(turn, snapshot);
     }
 
-    /// Removes a snapshot if it is marked.
+    /// Removes a snapshot if it is marked for deletion.
     pub(super) fn remove_snapshot(&mut self, turn: &mut Turn<'_>, snapshot: &SnapshotId) {
-        // Its pin may be made again until it is kept; and what is left of a failed one stays charged until it is swept.
+        // Wait while its pins are being advanced, which could re-create them. Also wait for a sweep, because a failed
+        // snapshot's files must stay charged until then.
         if self.keeping.contains(snapshot) || self.sweeps.contains(snapshot) {
             return;
         }
@@ -101,7 +103,8 @@ impl Core {
                 if self.retry_queue.failed(turn.now.clock, RetryTask::Removal(snapshot.clone())) {
                     tracing::warn!(%snapshot, code = %error.code, %error, "could not remove a snapshot yet");
                 }
-                // It can never be used again, and is tried again until it is gone: that is all that can be said now.
+                // Release the waiters anyway: the snapshot can never be used again, and its removal is retried until it
+                // succeeds.
                 self.removal_tried(turn, &snapshot);
             }
         }
@@ -113,13 +116,13 @@ impl Core {
         self.retry_queue.end(&RetryTask::Removal(snapshot.clone()));
         self.removal_tried(turn, snapshot);
         if let Some(job) = reply.ok().and_then(|applied| applied.job) {
-            // With it goes what was kept for whoever would have gone on from it.
+            // Also clean up the output markers and shared files that were kept for a restore from this snapshot.
             self.forget_output(turn, &job);
             self.release_files(turn, &job);
         }
     }
 
-    /// Lets go on who waited for the room of a snapshot, or for its end.
+    /// Unblocks the savepoints and clients that wait for a snapshot's removal.
     pub(super) fn removal_tried(&mut self, turn: &mut Turn<'_>, snapshot: &SnapshotId) {
         for (job, savepoint) in self.evictions.gone(snapshot) {
             self.coordinate(turn, &job, checkpoint::Event::Reserved(savepoint, Ok(())));
@@ -131,7 +134,7 @@ impl Core {
     pub(super) fn release_files(&mut self, turn: &mut Turn<'_>, job: &JobId) {
         let task = RetryTask::Release(job.clone());
         if self.retry_queue.is_under_way(&task) {
-            // What comes meanwhile is next.
+            // Files that become unreferenced in the meantime are deleted in the next round.
             return;
         }
         let names = turn.state.shared.unreferenced(job);

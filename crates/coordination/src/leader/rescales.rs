@@ -1,7 +1,7 @@
-//! Rescales: a job goes on at another parallelism, because somebody wants that.
+//! Handles user requests to change the parallelism of a running job.
 //!
-//! Invariant: a checkpoint comes first, on the same governed way as any other, so that little is processed again; without it
-//! the job is not touched.
+//! Invariant: a checkpoint is taken first, so that little input is reprocessed. It is subject to the same limits as any
+//! other checkpoint. If it fails, the job is left unchanged.
 
 use weir_types::graph::JobGraph;
 use weir_types::ids::{JobId, Parallelism, RequestId, SnapshotId};
@@ -16,20 +16,20 @@ use crate::checkpoint::Trigger;
 use crate::metadata::{Command, Reply};
 use crate::scheduler;
 
-/// What a user wants of a job's parallelism.
+/// A user's request to rescale a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rescale {
-    /// The client's name for the request.
+    /// The request id that the client chose.
     pub request: RequestId,
     /// The job.
     pub job: JobId,
-    /// Its parallelism.
+    /// The requested parallelism.
     pub to: Parallelism,
-    /// Its checkpoint has failed before, and whoever asks knows that: there is to be another one.
+    /// Whether to take a new checkpoint, because the client knows that this request's earlier one failed.
     pub tries_again: bool,
 }
 
-/// One that waits for its checkpoint.
+/// A rescale that is waiting for its checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rescaling {
     pub(super) request: RequestId,
@@ -38,16 +38,16 @@ pub struct Rescaling {
     to: Parallelism,
 }
 
-/// The request for the checkpoint of a rescale: a retry finds that, too.
+/// Derives the request id of a rescale's checkpoint, so that a retry finds the same checkpoint.
 ///
 /// # Errors
-/// If the name of the rescale's request is too long for that.
+/// If the derived id is too long.
 pub fn checkpoint_of(rescale: &RequestId) -> Result<RequestId> {
     RequestId::new(format!("rescale-{rescale}"))
 }
 
 impl Core {
-    /// A user wants another parallelism.
+    /// Handles a rescale request.
     pub(super) fn rescale(&mut self, turn: &mut Turn<'_>, wanted: Rescale) {
         let Rescale { request, job, to, tries_again } = wanted;
         if let Some(answered) = turn.state.requests.get(&request) {
@@ -61,7 +61,7 @@ impl Core {
         let checked = self.check_rescale(turn, &job, to).and_then(|from| Ok((from, checkpoint_of(&request)?)));
         match checked {
             Err(error) => turn.act(Effect::Rescaled { request, job, result: Err(error) }),
-            // It runs like that already: only what it is to have may be different.
+            // The job already runs with this parallelism, so only its target parallelism may need to change.
             Ok((from, _)) if from == to => commit(turn, Rescaling { request, job, from, to }),
             Ok((from, checkpoint)) => {
                 self.take_first(turn, checkpoint, Rescaling { request, job, from, to }, tries_again);
@@ -69,7 +69,7 @@ impl Core {
         }
     }
 
-    /// Whether a job can be rescaled now; its parallelism.
+    /// Checks that a job can be rescaled now, and returns its current parallelism.
     fn check_rescale(&self, turn: &Turn<'_>, job: &JobId, to: Parallelism) -> Result<Parallelism> {
         let state = self.scheduler.state(job).or_else(|| turn.job(job).map(|record| record.state));
         if state != Some(JobState::Running) {
@@ -94,7 +94,7 @@ impl Core {
                 .with_hint("The minimum is set by the job's option 'parallelism.min'."));
         }
         let slots = self.scheduler.slots_within_reach(job);
-        // With a minimum it takes what is there, if that is more than it has.
+        // A job with a minimum parallelism accepts fewer slots than it needs, if they are more than it has now.
         let gains = least.is_some() && slots > width(graph);
         let needed = width(&graph.clone().at_parallelism(to)?);
         if slots < needed && !gains {
@@ -110,7 +110,7 @@ impl Core {
         Ok(current)
     }
 
-    /// Takes the checkpoint, or finds the one that an earlier try has taken.
+    /// Requests the rescale's checkpoint, or reuses that of an earlier try.
     fn take_first(&mut self, turn: &mut Turn<'_>, id: RequestId, rescaling: Rescaling, tries_again: bool) {
         let job = rescaling.job.clone();
         let known = turn.state.requests.get(&id).filter(|_| !tries_again).map(|answered| answered.reply.clone());
@@ -122,7 +122,7 @@ impl Core {
         let result = match entry.map(|entry| entry.map(|entry| (entry.state, entry))) {
             Err(error) => Err(error),
             Ok(Some((SnapshotState::Completed, entry))) => Ok(entry.id.clone()),
-            // Its end will be heard of.
+            // `snapshot_ended` continues the rescale when the checkpoint ends.
             Ok(Some((SnapshotState::Queued | SnapshotState::InProgress, _))) => return,
             Ok(entry) => Err(entry.and_then(|(_, entry)| entry.failure.clone()).unwrap_or_else(|| {
                 Error::new(
@@ -135,7 +135,7 @@ impl Core {
         self.answer(turn, id, result);
     }
 
-    /// The checkpoint of a rescale is complete, or there is none.
+    /// Continues or rejects a rescale when its checkpoint has completed or failed.
     pub(super) fn on_rescale_snapshot(
         &mut self,
         turn: &mut Turn<'_>,
@@ -165,11 +165,12 @@ impl Core {
             self.schedule(turn, scheduler::Event::Rescale(job.clone(), to));
             turn.touch(&job);
         }
-        // Somebody else may have asked for another one since.
+        // Report this request's values, because another rescale may have been requested since.
         turn.act(Effect::Rescaled { request, job, result: reply.map(|_| Some((from, to))) });
     }
 
-    /// A snapshot is complete, or has failed, that an earlier JobManager may have begun for a rescale which was asked for again.
+    /// Announces that a snapshot has completed or failed. Also continues a retried rescale that waits for it, since a
+    /// previous JobManager may have started the snapshot.
     pub(super) fn snapshot_ended(&mut self, turn: &mut Turn<'_>, snapshot: SnapshotId) {
         let is_of = |id: &&RequestId| {
             let answered = turn.state.requests.get(id).and_then(|answered| answered.reply.as_ref().ok());

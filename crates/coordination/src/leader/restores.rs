@@ -20,8 +20,8 @@ use crate::restore::{Asked, Prepared, Restoring, lay_out};
 use crate::scheduler;
 
 impl Core {
-    /// Starts the attempt that waits, unless a snapshot is in flight, which may become what the attempt starts from, or
-    /// the one that it would start from is being looked at, or new splits are on their way into the log.
+    /// Starts a job's pending attempt. The attempt keeps waiting while a snapshot is in flight (which may become its
+    /// recovery point), its snapshot is being checked for damage, or new splits are being committed.
     pub(super) fn start_pending(&mut self, turn: &mut Turn<'_>, job: &JobId) {
         let Some(live) = self.jobs.get_mut(job) else { return };
         let awaits = live.start.suspected.is_some() || live.discovery.is_committing();
@@ -58,7 +58,8 @@ impl Core {
         }
     }
 
-    /// Lays an attempt out over what its snapshot holds, and has its sources made ready for that.
+    /// Distributes a snapshot's state and splits over an attempt's subtasks, and requests the preparation of its
+    /// sources.
     fn prepare(
         &mut self,
         turn: &mut Turn<'_>,
@@ -72,7 +73,7 @@ impl Core {
             record.set_parallelism(parallelism);
         }
         let point = self.start_of(&job);
-        // A restart before the job's first snapshot begins there again.
+        // A restart before the job's first own snapshot returns to these positions.
         let pins_start = point.is_none_or(|point| !point.own);
         let restore = point.map(|point| Restore { directory: point.directory.clone(), operators });
         match lay_out(&record, restore, point.is_some_and(|point| point.own)) {
@@ -94,7 +95,7 @@ impl Core {
         prepared: Result<Box<Prepared>, Unprepared>,
     ) {
         if let Some(ended) = turn.job(&job).filter(|job| job.state.is_terminal()) {
-            // It has its groups again.
+            // The preparation has re-created the reader groups of a job that has since ended.
             return turn.act(Effect::DeleteGroups(Box::new(ended.clone())));
         }
         if !self.is_wanted(&job, attempt) {
@@ -119,22 +120,22 @@ impl Core {
         }
     }
 
-    /// What the newest attempt of a job starts from.
+    /// Returns the recovery point of a job's latest attempt.
     fn start_of(&self, job: &JobId) -> Option<&RecoveryPoint> {
         self.jobs.get(job)?.start.point.as_ref()
     }
 
-    /// A restore that somebody wants, as far as it is known before the snapshot is read.
+    /// Resolves a restore request as far as possible without reading the snapshot.
     ///
     /// # Errors
-    /// If there is no such snapshot, or if it cannot be restored.
+    /// If the snapshot does not exist or cannot be restored.
     pub fn restore(&self, state: &State, asked: Asked<'_>) -> Result<Restoring> {
         let slots_free = self.sessions.everybody().map(|id| self.scheduler.slots_free(id)).sum();
         Restoring::new(state, asked, slots_free)
     }
 
-    /// A restore that somebody wants, or wants to see the plan of, is not possible. What was found wrong with the snapshot, by this
-    /// process itself, is entered into the catalogue before anybody is told.
+    /// Rejects a request for a restore or a restore plan. Any damage or data loss that this process observed is
+    /// recorded in the catalogue before the client gets a response.
     pub(super) fn on_unrestorable(
         &mut self,
         turn: &mut Turn<'_>,
@@ -154,7 +155,8 @@ impl Core {
         turn.commit(command, Then::Unrestorable(restore, snapshot, error));
     }
 
-    /// What is wrong with a snapshot is entered: whoever restores from it is told the same from now on.
+    /// Rejects a restore after its snapshot has been marked as unrestorable, with the same error that later restores
+    /// will get.
     pub(super) fn on_unrestorable_committed(
         &self,
         turn: &mut Turn<'_>,

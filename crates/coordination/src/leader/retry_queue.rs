@@ -10,7 +10,7 @@ use weir_types::time::Millis;
 
 use crate::deadlines::Deadlines;
 
-/// Something that has to be done, however often it fails.
+/// An operation that is retried until it succeeds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RetryTask {
     /// Committing a job's output.
@@ -19,39 +19,39 @@ pub(super) enum RetryTask {
     Release(JobId),
     /// Removing a snapshot.
     Removal(SnapshotId),
-    /// Removing what a failed snapshot has left.
+    /// Removing the files of a failed snapshot.
     Sweep(SnapshotId),
 }
 
-/// How far a chore is.
+/// The retry state of a task.
 #[derive(Debug, Default)]
 struct Progress {
     is_under_way: bool,
     backoff: Backoff,
 }
 
-/// All chores that are not done.
+/// The tasks that have not succeeded yet.
 #[derive(Debug, Default)]
 pub(super) struct RetryQueue {
     of: BTreeMap<RetryTask, Progress>,
-    /// When each is tried.
+    /// The time of each task's next try.
     tries: Deadlines<RetryTask>,
 }
 
 impl RetryQueue {
-    /// Begins a try, unless one is under way.
+    /// Marks a task as in flight. Returns false if it already was.
     pub(super) fn begin(&mut self, task: RetryTask) -> bool {
         self.tries.set(&task, None);
         !std::mem::replace(&mut self.of.entry(task).or_default().is_under_way, true)
     }
 
-    /// It is tried at that time.
+    /// Schedules the task's next try for `until`.
     pub(super) fn put_off(&mut self, task: RetryTask, until: Millis) {
         self.tries.set(&task, Some(until));
         self.of.entry(task).or_default();
     }
 
-    /// A try has failed: there will be another one. Whether that is to be logged.
+    /// Records a failure and schedules a retry. Returns whether the failure should be logged.
     pub(super) fn failed(&mut self, now: Millis, task: RetryTask) -> bool {
         let progress = self.of.entry(task.clone()).or_default();
         progress.is_under_way = false;
@@ -60,7 +60,7 @@ impl RetryQueue {
         progress.backoff.is_news()
     }
 
-    /// It is done, or there is nothing to do.
+    /// Removes a task that has succeeded or is no longer needed.
     pub(super) fn end(&mut self, task: &RetryTask) {
         self.tries.set(task, None);
         self.of.remove(task);
@@ -74,19 +74,19 @@ impl RetryQueue {
         self.of.get(task).is_some_and(|progress| progress.is_under_way)
     }
 
-    /// Those whose time has come, each once.
+    /// Returns the tasks that are due, and clears their deadlines.
     pub(super) fn due(&mut self, now: Millis) -> Vec<RetryTask> {
         let due: Vec<RetryTask> = self.tries.due(now).into_iter().collect();
         due.iter().for_each(|task| self.tries.set(task, None));
         due
     }
 
-    /// When [`RetryQueue::due`] next has something.
+    /// Returns when [`RetryQueue::due`] will next return a task.
     pub(super) fn next_deadline(&self) -> Option<Millis> {
         self.tries.next()
     }
 
-    /// What they are, for people.
+    /// Returns human-readable names of the tasks.
     pub(super) fn names(&self) -> impl Iterator<Item = String> {
         self.of.keys().map(|task| format!("{task:?}"))
     }

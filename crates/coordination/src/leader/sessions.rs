@@ -22,11 +22,12 @@ use crate::checkpoint;
 use crate::liveness::Liveness;
 use crate::scheduler::{self, SlotsOf};
 
-/// Who is there.
+/// The sessions of the registered TaskManagers.
 #[derive(Debug)]
 pub(super) struct Sessions {
     open: BTreeMap<TaskManagerId, SessionId>,
-    /// Whose session broke, which one and why: they come back, or are lost.
+    /// Disconnected TaskManagers, with their last session and the reason why it closed. Each either registers again or
+    /// is declared lost.
     away: BTreeMap<TaskManagerId, (SessionId, String)>,
     liveness: Liveness,
 }
@@ -52,12 +53,12 @@ impl Sessions {
         self.open.keys()
     }
 
-    /// For how long nothing was heard of a TaskManager.
+    /// Returns the time since a TaskManager's last message.
     pub(super) fn silence_ms(&self, now: Millis, task_manager: &TaskManagerId) -> Option<u64> {
         self.liveness.silence_ms(now, task_manager)
     }
 
-    /// Those that have been silent for too long.
+    /// Returns the TaskManagers whose heartbeat has timed out.
     pub(super) fn expire(&mut self, now: Millis) -> Vec<TaskManagerId> {
         self.liveness.expire(now)
     }
@@ -66,7 +67,7 @@ impl Sessions {
         self.liveness.next_deadline()
     }
 
-    /// Says something to a TaskManager that is there.
+    /// Sends a message to a TaskManager if it is connected.
     pub(super) fn send(&self, turn: &mut Turn<'_>, to: &TaskManagerId, message: ToTaskManager) {
         if let Some(session) = self.open.get(to) {
             turn.send(to, *session, message);
@@ -78,7 +79,7 @@ impl Core {
     pub(super) fn open_session(&mut self, turn: &mut Turn<'_>, registration: Registration, session: SessionId) {
         let Registration { task_manager, data_address, slots, process_id, release, running: mut statuses, .. } =
             registration;
-        // It may have noticed before this JobManager does that the last session is over.
+        // The TaskManager may have noticed the end of its previous session before this JobManager did.
         self.close_session(turn, &task_manager, None, "it is registering again");
         self.sessions.away.remove(&task_manager);
         tracing::info!(%task_manager, slots, process_id, data_address, running = statuses.len(), "task manager registered");
@@ -108,7 +109,7 @@ impl Core {
         self.schedule(turn, scheduler::Event::TaskManagerJoined(slots, statuses));
     }
 
-    /// The connection to a TaskManager is over; with a session, only if that is still the one.
+    /// Closes a TaskManager's session. If `session` is given, does so only if it is still the current one.
     pub(super) fn close_session(
         &mut self,
         turn: &mut Turn<'_>,
@@ -130,14 +131,15 @@ impl Core {
         }
     }
 
-    /// Gives up the snapshot of a job whose barriers a TaskManager may not hear of, or whose answers may be lost.
+    /// Aborts a job's snapshot, because its barriers or acknowledgements may have been lost with a TaskManager's
+    /// connection.
     pub(super) fn interrupt(&mut self, turn: &mut Turn<'_>, job: &JobId, away: &TaskManagerId) {
         let error = Error::unavailable(format!("the connection to TaskManager {away} broke during the snapshot"));
         let error = error.with_hint("The job keeps running; take another snapshot.");
         self.coordinate(turn, job, checkpoint::Event::Interrupted(error));
     }
 
-    /// The process of a TaskManager whose session broke is gone, unless it has registered again.
+    /// Declares a disconnected TaskManager lost because its process has exited, unless it has registered again.
     pub(super) fn on_gone(&mut self, turn: &mut Turn<'_>, id: &TaskManagerId, session: SessionId) {
         if let Some((_, reason)) = self.sessions.away.get(id).filter(|(broken, _)| *broken == session) {
             let reason = format!("{reason}; its process is gone");
@@ -145,7 +147,7 @@ impl Core {
         }
     }
 
-    /// Gives a TaskManager up.
+    /// Declares a TaskManager lost.
     pub(super) fn lose(&mut self, turn: &mut Turn<'_>, id: &TaskManagerId, reason: &str) {
         if let Some(session) = self.sessions.open.remove(id) {
             turn.act(Effect::SessionOver { task_manager: id.clone(), session, is_lost: true });
@@ -173,7 +175,8 @@ impl Core {
                 self.close_session(turn, from, Some(session), "it has registered twice in one session");
             }
             FromTaskManager::Heartbeat(progress) => {
-                // Some subtasks of a job that has failed have yet to end: its counters are what they were then.
+                // Ignore the remaining subtasks of a failed job, so that its counters keep their values from the time
+                // of the failure.
                 let newest = |job: &JobId| self.scheduler.attempt(job).filter(|_| self.jobs.contains_key(job));
                 for (job, has_moved) in self.counters.take(progress, newest) {
                     turn.touch(&job);
@@ -206,7 +209,7 @@ impl Core {
             }
             FromTaskManager::GrantWanted(request) => {
                 if !self.grants.ask(turn, &self.sessions, from, request) {
-                    // It has ended: its writers are told so, perhaps again.
+                    // The snapshot has ended, so notify its writers, possibly for a second time.
                     self.sweeps.remind(turn, &self.sessions, from);
                 }
             }

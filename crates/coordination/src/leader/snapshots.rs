@@ -17,7 +17,7 @@ use crate::metadata::{Applied, Command, Completion, Evict, Reply, Reserve};
 use crate::scheduler;
 
 impl Core {
-    /// Lets a job's coordinator decide, and does what it says.
+    /// Passes an event to a job's coordinator and executes the resulting actions.
     pub(super) fn coordinate(&mut self, turn: &mut Turn<'_>, job: &JobId, event: Step) {
         let is_news = self.jobs.get(job).is_none_or(|live| live.coordinator.is_news());
         log::step(job, &event, is_news);
@@ -129,7 +129,7 @@ impl Core {
         turn.commit(Command::Reserve(Box::new(reserve)), Then::Reserved(job.clone(), snapshot));
     }
 
-    /// A reservation was committed; one that waits for its turn is told when that has come.
+    /// Handles the reply to a reservation. A queued snapshot continues in `on_admitted`.
     pub(super) fn on_reserved(&mut self, turn: &mut Turn<'_>, job: &JobId, snapshot: SnapshotId, reply: Reply) {
         match reply_about(&snapshot, reply) {
             Ok(Applied { queued: true, .. }) => {
@@ -141,7 +141,7 @@ impl Core {
         }
     }
 
-    /// The turn of a snapshot that waited has come.
+    /// Starts or rejects a snapshot that has left the admission queue.
     pub(super) fn on_admitted(&mut self, turn: &mut Turn<'_>, snapshot: SnapshotId) {
         let Some(entry) = turn.entry(&snapshot) else { return };
         match &entry.failure {
@@ -152,7 +152,7 @@ impl Core {
         }
     }
 
-    /// A snapshot is admitted: it begins as soon as what makes room for it is gone.
+    /// Starts an admitted snapshot as soon as the savepoints evicted for it have been removed.
     fn begin(&mut self, turn: &mut Turn<'_>, job: &JobId, snapshot: SnapshotId) {
         let evicted: Vec<SnapshotId> = turn.state.evicted_for(&snapshot).map(|entry| entry.id.clone()).collect();
         if evicted.is_empty() {
@@ -166,7 +166,8 @@ impl Core {
         evicted.iter().for_each(|evicted| self.remove_snapshot(turn, evicted));
     }
 
-    /// No barrier was sent, and none will be; yet everybody who had to do with the snapshot is told why.
+    /// Handles a rejected reservation. No barrier is ever sent, but the TaskManagers, the store and the coordinator are
+    /// still told the reason.
     fn refused(&mut self, turn: &mut Turn<'_>, job: &JobId, snapshot: SnapshotId, error: Error) {
         if let Some(entry) = turn.entry(&snapshot) {
             self.notify(turn, job, snapshot.clone(), entry.barrier, Some(error.clone()));
@@ -182,7 +183,7 @@ impl Core {
         tracing::info!(%job, snapshot = %barrier.snapshot, step = "barriers sent", barrier = %barrier.id, "sending barriers");
         let mut triggered_at_ms = barrier.triggered_at_ms;
         if let Some(entry) = turn.entry(&barrier.snapshot) {
-            // TaskManagers compare it with their machines' clocks.
+            // Use wall-clock time, because TaskManagers compare it with their own clocks.
             triggered_at_ms = entry.triggered_at.0;
             self.grants.open(entry);
         }
@@ -198,7 +199,7 @@ impl Core {
         }
     }
 
-    /// The manifest's bytes are charged before it is written, like any others.
+    /// Charges a manifest's bytes before it is written, as for any other file.
     pub(super) fn on_drafted(&mut self, turn: &mut Turn<'_>, job: &JobId, snapshot: SnapshotId, draft: Result<Draft>) {
         let charge = match draft {
             Ok(_) if !self.is_publishing(job, &snapshot) => Err(too_late()),
@@ -215,7 +216,8 @@ impl Core {
         }
     }
 
-    /// Whether a draft is still wanted. Once its snapshot's time is up, its place is marked and perhaps swept.
+    /// Returns whether a prepared manifest may still be published. After a timeout, the abort marker takes its path,
+    /// and the directory may already have been swept.
     fn is_publishing(&self, job: &JobId, snapshot: &SnapshotId) -> bool {
         self.jobs.get(job).is_some_and(|live| live.coordinator.is_publishing(snapshot))
     }
@@ -239,7 +241,7 @@ impl Core {
 
     fn persist_complete(&mut self, turn: &mut Turn<'_>, job: &JobId, snapshot: SnapshotId, mut contents: Contents) {
         let Some(nonce) = turn.entry(&snapshot).map(|entry| entry.nonce.clone()) else { return };
-        // One that an earlier JobManager has published says itself how long it is.
+        // A manifest that a previous JobManager published has no grant here, so use its own size.
         contents.manifest_bytes = self.grants.manifest_bytes(&snapshot).unwrap_or(contents.manifest_bytes);
         self.grants.close(&snapshot);
         let completion = Completion::new(snapshot.clone(), nonce, contents);
@@ -271,7 +273,7 @@ impl Core {
         self.snapshot_ended(turn, snapshot);
     }
 
-    /// Tells the subtasks of a snapshot's attempt how it has ended.
+    /// Sends a snapshot's outcome to the TaskManagers of its attempt.
     fn notify(
         &self,
         turn: &mut Turn<'_>,
@@ -305,13 +307,13 @@ fn publish(turn: &mut Turn<'_>, job: &JobId, snapshot: &SnapshotId, mut contents
     turn.act(Effect::Draft(record, Box::new(entry.clone()), contents));
 }
 
-/// Why a manifest is not written although everything for it is there.
+/// Returns the error for a snapshot that timed out just before its manifest could be written.
 fn too_late() -> Error {
     Error::new(Code::Timeout, "the snapshot timed out before its manifest could be written")
 }
 
-/// The reply to a command about a snapshot. Where its request id was used for something else, the log has answered with what came
-/// of that, and has done nothing.
+/// Checks that a reply concerns this snapshot. If the request id was already used for another operation, the log has
+/// applied nothing and returned that operation's reply.
 fn reply_about(snapshot: &SnapshotId, reply: Reply) -> Reply {
     let is_meant = |applied: &Applied| applied.snapshot.as_ref() == Some(snapshot);
     if reply.as_ref().is_ok_and(|applied| !is_meant(applied)) {

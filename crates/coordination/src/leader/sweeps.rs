@@ -21,9 +21,9 @@ use crate::metadata::{Command, SnapshotEntry, State};
 #[derive(Debug)]
 struct Sweep {
     entry: SnapshotEntry,
-    /// What its writers are told until they have confirmed it.
+    /// The outcome that is sent to the writers until they confirm that they have stopped.
     outcome: SnapshotOutcome,
-    /// Who has not confirmed yet.
+    /// The TaskManagers that have not confirmed yet.
     writers: BTreeSet<TaskManagerId>,
 }
 
@@ -36,14 +36,14 @@ impl Sweeps {
         self.0.contains_key(snapshot)
     }
 
-    /// Tells a TaskManager of the snapshots which it may still be writing.
+    /// Resends the outcomes of the failed snapshots that a TaskManager may still be writing.
     pub(super) fn remind(&self, turn: &mut Turn<'_>, sessions: &Sessions, task_manager: &TaskManagerId) {
         for sweep in self.0.values().filter(|sweep| sweep.writers.contains(task_manager)) {
             sessions.send(turn, task_manager, ToTaskManager::SnapshotOutcome(sweep.outcome.clone()));
         }
     }
 
-    /// A TaskManager writes a snapshot no more; whether that was awaited.
+    /// Records that a TaskManager has stopped writing a snapshot. Returns whether a sweep was waiting for that.
     pub(super) fn stopped(&mut self, task_manager: &TaskManagerId, stopped: &WritersStopped) -> bool {
         let awaited = self.0.get_mut(&stopped.snapshot).is_some_and(|sweep| sweep.writers.remove(task_manager));
         if awaited {
@@ -52,7 +52,7 @@ impl Sweeps {
         awaited
     }
 
-    /// Whether a snapshot waits to be swept, and for nobody.
+    /// Returns whether a snapshot is waiting to be swept and all of its writers have stopped.
     fn is_free(&self, snapshot: &SnapshotId) -> bool {
         self.0.get(snapshot).is_some_and(|sweep| sweep.writers.is_empty())
     }
@@ -66,7 +66,8 @@ pub(super) fn placed_on(state: &State, job: &JobId, attempt: Attempt) -> BTreeSe
 }
 
 impl Core {
-    /// Sweeps a snapshot that failed and whose writers were told, as soon as nobody writes it any more.
+    /// Schedules the sweep of a failed snapshot whose writers have been notified. It runs when they have all stopped,
+    /// or after a timeout.
     pub(super) fn begin_sweep(&mut self, turn: &mut Turn<'_>, entry: &SnapshotEntry) {
         let snapshot = entry.id.clone();
         if self.sweeps.contains(&snapshot) {
@@ -94,7 +95,7 @@ impl Core {
         }
     }
 
-    /// Sweeps a snapshot, whoever has not confirmed.
+    /// Sweeps a snapshot, even if some writers have not confirmed that they have stopped.
     pub(super) fn sweep(&mut self, turn: &mut Turn<'_>, snapshot: &SnapshotId) {
         let Some(sweep) = self.sweeps.0.get_mut(snapshot) else { return };
         if !self.retry_queue.begin(RetryTask::Sweep(snapshot.clone())) {
@@ -115,7 +116,7 @@ impl Core {
                 self.retry_queue.end(&task);
                 self.sweeps.0.remove(&snapshot);
                 turn.commit(Command::Swept { snapshot: snapshot.clone() }, Then::Nothing);
-                // Somebody may have deleted the entry meanwhile.
+                // The entry may have been marked for deletion in the meantime.
                 self.remove_snapshot(turn, &snapshot);
             }
             Err(error) => {

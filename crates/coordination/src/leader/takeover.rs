@@ -20,7 +20,7 @@ use crate::checkpoint::{self, Reservation, Trigger};
 use crate::metadata::{JobRecord, SnapshotEntry, State};
 use crate::scheduler::{self, Recovered};
 
-/// Jobs that are taken over in one turn: the log waits for each turn, and there may be thousands.
+/// The number of jobs taken over per event. There may be thousands, and the log is blocked while an event is handled.
 const JOBS_AT_ONCE: usize = 64;
 
 impl Core {
@@ -34,7 +34,7 @@ impl Core {
         self.resume_jobs(turn, jobs.into_iter().map(|(_, job)| job.clone()).collect());
     }
 
-    /// Goes on with these jobs, a part of them now, and then with what is left besides.
+    /// Resumes the next batch of jobs. After the last batch, finishes the previous leader's remaining work.
     pub(super) fn resume_jobs(&mut self, turn: &mut Turn<'_>, mut jobs: VecDeque<JobId>) {
         for job in jobs.drain(..jobs.len().min(JOBS_AT_ONCE)) {
             self.resume_job(turn, &job);
@@ -61,9 +61,9 @@ impl Core {
         state.jobs_with_pending_output().for_each(|job| self.commit_output(turn, job));
     }
 
-    /// Goes on with a job that has not ended: with the attempt that runs, if it does, and with its snapshot in flight.
+    /// Takes over a job that has not ended, including any running attempt and snapshot in flight.
     fn resume_job(&mut self, turn: &mut Turn<'_>, job: &JobId) {
-        // One that only waits for its output to be committed has nothing left to run.
+        // A job that only waits for its output to be committed has nothing left to run.
         let goes_on = |job: &&JobRecord| !job.state.is_terminal() && job.output.ending.is_none();
         let Some(record) = turn.job(job).filter(goes_on) else { return };
         let recovered = Recovered {
@@ -74,7 +74,7 @@ impl Core {
             placements: record.placements.clone(),
             stopped: record.stopped_by.is_some(),
             failures: record.failures.total,
-            // A clock may have been ahead.
+            // The previous leader's clock may have been ahead.
             failed_at: record.failures.times().into_iter().map(|at| at.min(turn.now.clock)).collect(),
         };
         let Recovered { state, attempt, stopped, .. } = recovered;
@@ -86,7 +86,7 @@ impl Core {
         let in_flight = turn.state.snapshots_of(job).into_iter().find(|entry| is_under_way(entry));
         let stops = in_flight.is_some_and(|entry| matches!(entry.trigger, Trigger::Stop(_)));
         if state == JobState::Stopping && !stopped && !stops {
-            // The stop was not even reserved, or has failed already: whoever asked for it asks again, or knows.
+            // The stop's savepoint was never reserved or has already failed, so the client will retry or has been told.
             self.schedule(turn, scheduler::Event::StopAbandoned(job.clone()));
         }
         if let Some(entry) = in_flight {
@@ -94,7 +94,8 @@ impl Core {
         }
     }
 
-    /// Tells a TaskManager how the newest snapshots of what it runs have ended: perhaps nobody has lived to say so.
+    /// Resends the latest snapshot outcomes of a TaskManager's attempts, because a previous leader may have failed
+    /// before sending them.
     pub(super) fn repeat_outcomes(
         &self,
         turn: &mut Turn<'_>,
@@ -139,7 +140,7 @@ fn newest_outcomes<'a>(state: &'a State, job: &'a JobId, attempt: Attempt) -> Ve
     completed.into_iter().chain(failed).collect()
 }
 
-/// What a coordinator is told of a snapshot that is under way.
+/// Returns the event that hands an unfinished snapshot over to a coordinator.
 fn found_in(entry: &SnapshotEntry) -> checkpoint::Event {
     let reservation = Reservation {
         snapshot: entry.id.clone(),
@@ -147,7 +148,7 @@ fn found_in(entry: &SnapshotEntry) -> checkpoint::Event {
         kind: entry.kind,
         trigger: entry.trigger,
         attempt: entry.attempt,
-        // Whoever has asked for it asks again, and waits then.
+        // The client repeats its request to the new leader, and then waits for the outcome.
         request: None,
         directory: entry.directory.clone(),
         deadline_ms: entry.deadline.0,

@@ -8,28 +8,29 @@ use weir_types::time::Millis;
 use super::event::{Effect, SessionId, Then};
 use crate::metadata::{Command, JobRecord, SnapshotEntry, State};
 
-/// What time it is.
+/// The current time on both of the leader's clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// By the clock that says how long others are waited for: it runs on evenly, and stands still while this process does.
+    /// The monotonic time, used for timeouts. It does not advance while this process is paused.
     pub clock: Millis,
-    /// By the machine's clock: what is written down bears that.
+    /// The wall-clock time, used for persisted timestamps.
     pub machine: Millis,
 }
 
 impl Now {
-    /// What the machine's clock will show at a time of the other one.
+    /// Converts a monotonic time to wall-clock time.
     pub(super) fn machine_time_of(self, at: Millis) -> Millis {
         self.machine.plus(at.since(self.clock))
     }
 }
 
-/// What handlers of an event know, and where they put what is to be done.
+/// The context of an event handler, which also collects the handler's effects.
 #[derive(Debug)]
 pub(super) struct Turn<'a> {
     pub(super) now: Now,
     pub(super) term: Term,
-    /// The replicated state. It may be ahead of what this leader has been told: what follows from a command goes by its reply.
+    /// The replicated state. It may be ahead of the replies that this leader has received, so derive the consequences
+    /// of a command from its reply.
     pub(super) state: &'a State,
     effects: Vec<Effect>,
 }
@@ -39,7 +40,7 @@ impl<'a> Turn<'a> {
         Self { now, term, state, effects: Vec::new() }
     }
 
-    /// What is to be done, in this order.
+    /// Returns the effects to execute, in order.
     pub(super) fn end(self) -> Vec<Effect> {
         self.effects
     }
@@ -48,7 +49,7 @@ impl<'a> Turn<'a> {
         self.state.jobs.get(job)
     }
 
-    /// A copy of a job's record, for whoever works with it later.
+    /// Returns a copy of a job's record, for use in an effect.
     pub(super) fn record(&self, job: &JobId) -> Option<Box<JobRecord>> {
         self.job(job).cloned().map(Box::new)
     }
@@ -69,12 +70,12 @@ impl<'a> Turn<'a> {
         self.act(Effect::Send(to.clone(), session, message));
     }
 
-    /// A test may end the process here, before anything that follows.
+    /// Emits a fail point at which a test can kill the process before any later effect runs.
     pub(super) fn reach(&mut self, place: &'static str) {
         self.act(Effect::Reach(place));
     }
 
-    /// Tells whoever waits for a change of a job, or watches it.
+    /// Notifies the clients that watch or wait for a job that it has changed.
     pub(super) fn touch(&mut self, job: &JobId) {
         if !matches!(self.effects.last(), Some(Effect::JobChanged(last)) if last == job) {
             self.act(Effect::JobChanged(job.clone()));

@@ -1,7 +1,10 @@
-//! Snapshots that users want verified, and what that finds out about them.
+//! Handles user requests to verify snapshots, and records the results.
 //!
-//! Invariants: one snapshot is read at a time, for everybody who asks meanwhile; what was found is in the catalogue before anybody
-//! hears of it. A client that goes away aborts nothing.
+//! Invariants:
+//!
+//! - One snapshot is verified at a time, and concurrent requests for it share that verification.
+//! - The result is recorded in the catalogue before any client receives it.
+//! - A client that disconnects does not cancel the verification.
 
 use std::collections::VecDeque;
 
@@ -14,24 +17,24 @@ use super::event::{Effect, Then};
 use super::turn::Turn;
 use crate::metadata::{Command, Reply, SnapshotEntry};
 
-/// Snapshots that may wait to be verified, with the one that is read.
+/// The maximum length of the verification queue, including the snapshot that is being read.
 const VERIFYING_MAX: usize = 16;
 
-/// What reading every byte of a snapshot has shown.
+/// The result of reading every byte of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// How much is wrong.
+    /// The number of problems found.
     pub findings: u64,
-    /// The first of it.
+    /// The first problem.
     pub damage: Option<Error>,
 }
 
-/// Those that are to be verified: the first one is being read.
+/// The queue of snapshots to verify. The first one is being read.
 #[derive(Debug, Default)]
 pub(super) struct Verifications(VecDeque<SnapshotId>);
 
 impl Core {
-    /// Somebody wants a snapshot verified.
+    /// Handles a request to verify a snapshot.
     pub(super) fn verify(&mut self, turn: &mut Turn<'_>, snapshot: SnapshotId) {
         let waiting = &mut self.verifications.0;
         if waiting.contains(&snapshot) {
@@ -70,7 +73,7 @@ impl Core {
         }
     }
 
-    /// Every byte was read, or it is not known how it is.
+    /// Commits the verdict of a verification or reports its error, and starts the next one.
     pub(super) fn on_verified(&mut self, turn: &mut Turn<'_>, snapshot: SnapshotId, found: Result<Verdict>) {
         self.verifications.0.retain(|waiting| *waiting != snapshot);
         match found {
@@ -91,7 +94,8 @@ impl Core {
         self.verify_next(turn);
     }
 
-    /// What a verification has found is in the catalogue; or the snapshot was deleted meanwhile: then that says nothing.
+    /// Responds to the clients after a verdict has been committed. If the snapshot was deleted in the meantime, the
+    /// verdict is meaningless and they get an error.
     pub(super) fn on_verdict_committed(&mut self, turn: &mut Turn<'_>, snapshot: SnapshotId, reply: Reply) {
         turn.act(Effect::VerificationEnded(snapshot, reply.map(drop)));
     }

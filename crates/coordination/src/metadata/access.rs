@@ -1,7 +1,7 @@
-//! Tokens, by their hashes, and the audit.
+//! The replicated access tokens, stored by hash, and the audit log.
 //!
-//! Invariant: all of it is bounded, and each part by itself: what is refused never pushes out what was done, and strangers never
-//! push out what is known of users.
+//! Invariant: each collection has its own size limit. Records of rejected calls therefore never evict those of accepted
+//! calls, and unauthenticated callers never evict the records of known users.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,33 +10,33 @@ use weir_types::quota::check_owner;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
-/// Tokens that are kept; those that are good no more make room.
+/// The maximum number of stored tokens. At the limit, expired and revoked tokens are evicted.
 const TOKENS_MAX: usize = 4096;
 
-/// Records that are kept of what was let in, of users that were refused, and of strangers.
+/// The maximum numbers of audit records for accepted calls, rejected calls of known users, and unauthenticated calls.
 const RECORDS_MAX: [usize; 3] = [4096, 1024, 256];
 
-/// Changes who may come in, or tells who did.
+/// A change to the tokens or the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AccessChange {
-    /// A new token. One that is known already stays as it is, so that a retry never brings back one that was revoked.
+    /// Adds a token. An existing token is left unchanged, so that a retry cannot undo a revocation.
     CreateToken(TokenHash, Token),
-    /// A token is refused from now on.
+    /// Revokes a token.
     RevokeToken(TokenHash),
-    /// What the tokens of jobs are made from, unless there is such a key.
+    /// Sets the key from which job tokens are derived, unless one is already set.
     UseJobKey(Secret),
-    /// A record that is new, or one that takes the place of its beginning.
+    /// Adds an audit record, or replaces the `Begun` record of the same call.
     Record(AuditRecord),
 }
 
-/// Who may come in, and who did.
+/// The cluster's tokens and audit log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
-    /// People's tokens.
+    /// The user tokens, by hash.
     pub tokens: BTreeMap<TokenHash, Token>,
-    /// What the tokens of jobs are made from: every leader gives a job the same one.
+    /// The key from which job tokens are derived, so that every leader gives a job the same token.
     pub job_key: Option<Secret>,
-    /// The newest records.
+    /// The most recent audit records.
     pub audit: Audit,
 }
 
@@ -54,10 +54,10 @@ impl Access {
         Ok(())
     }
 
-    /// The token that people call so.
+    /// Returns the token with this user-visible id.
     ///
     /// # Errors
-    /// `NOT_FOUND`.
+    /// `NOT_FOUND` if there is no such token.
     pub fn find_token(&self, id: &str) -> Result<(&TokenHash, &Token)> {
         self.tokens.iter().find(|(hash, _)| hash.id() == id).ok_or_else(|| no_token(id))
     }
@@ -88,17 +88,18 @@ fn no_token(id: &str) -> Error {
     Error::not_found(format!("there is no token {id:?}")).with_hint("`weir token list` shows their ids.")
 }
 
-/// The newest records, in the parts of [`RECORDS_MAX`].
+/// The most recent audit records, in the three categories of [`RECORDS_MAX`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Audit([VecDeque<AuditRecord>; 3]);
 
 impl Audit {
-    /// Records as [`Audit::parts`] has shown them.
+    /// Rebuilds the audit log from the output of [`Audit::parts`].
     pub fn new(parts: [VecDeque<AuditRecord>; 3]) -> Self {
         Self(parts)
     }
 
-    /// What was let in, users that were refused, and strangers; each oldest first.
+    /// Returns the records of accepted calls, rejected calls of known users, and unauthenticated calls, each oldest
+    /// first.
     pub fn parts(&self) -> &[VecDeque<AuditRecord>; 3] {
         &self.0
     }

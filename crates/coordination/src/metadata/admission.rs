@@ -1,8 +1,11 @@
-//! Admission: whether a snapshot may be taken, and how far it may grow. Every refusal is the one typed `QUOTA_EXCEEDED`,
-//! wherever it shows.
+//! Checks quotas to decide whether a snapshot may be taken and how many bytes it may write. Every rejection is the same
+//! structured `QUOTA_EXCEEDED` error, wherever it is reported.
 //!
-//! Invariants: limits of all levels apply together; a snapshot is charged at all of its levels or at none; a limit counts
-//! when something is admitted or granted, and lowering it takes nothing away.
+//! Invariants:
+//!
+//! - The limits of all levels apply together.
+//! - A snapshot is charged at all of its levels or at none.
+//! - Limits are checked only on admission and on grants, so lowering a limit does not affect existing charges.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +19,15 @@ use super::deletion::Care;
 use super::{Applied, JobRecord, Reply, SnapshotEntry, State};
 use crate::checkpoint::Trigger;
 
-/// Savepoints that a hint names.
+/// The maximum number of savepoints listed in a hint.
 const NAMED_MAX: usize = 3;
 
 /// The limits in force.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quotas {
-    /// Where nothing else is set: from the leader's configuration.
+    /// The default limits, from the leader's configuration.
     pub defaults: QuotaDefaults,
-    /// What was set at run time; it goes before the defaults, dimension by dimension.
+    /// The limits set at run time, which override the defaults per dimension.
     pub set: BTreeMap<QuotaLevel, QuotaLimits>,
 }
 
@@ -35,19 +38,19 @@ impl Quotas {
     }
 }
 
-/// Which savepoints a hint names.
+/// Selects the savepoints that a hint suggests deleting.
 #[derive(Clone, Copy)]
 enum Naming {
     /// The oldest first.
     Oldest,
-    /// Those admitted before this, the oldest first.
+    /// Those admitted before this time, oldest first.
     OlderThan(Millis),
     /// The largest first.
     Largest,
 }
 
 impl State {
-    /// Sets the limits of a level, or takes those that were set away.
+    /// Sets or removes the limit overrides of a level.
     pub(super) fn set_quota(&mut self, level: QuotaLevel, limits: Option<QuotaLimits>) -> Reply {
         match limits.filter(|limits| *limits != QuotaLimits::default()) {
             Some(limits) => self.quotas.set.insert(level, limits),
@@ -56,7 +59,7 @@ impl State {
         Ok(Applied::default())
     }
 
-    /// Raises what a snapshot is charged to `bytes` in total.
+    /// Raises a snapshot's total charge to `bytes`.
     pub(super) fn grant(&mut self, snapshot: &SnapshotId, nonce: &Nonce, bytes: u64) -> Reply {
         let entry = self.reservation(snapshot, nonce)?;
         match entry.state {
@@ -81,8 +84,8 @@ impl State {
         Ok(Applied { snapshot: Some(snapshot.clone()), ..Applied::default() })
     }
 
-    /// Whether the limits leave room for a snapshot that is not charged yet, once those that were `evicted` for it are gone;
-    /// waiting would not help where they do not.
+    /// Checks that an uncharged snapshot fits within the limits, assuming that the `evicted` snapshots are deleted.
+    /// Covers only the limits for which queueing would not help.
     pub(super) fn check_limits(&self, now: Millis, entry: &SnapshotEntry, evicted: &[SnapshotId]) -> Result<()> {
         for level in entry.levels() {
             let limits = self.quotas.limits(&level);
@@ -105,8 +108,9 @@ impl State {
         Ok(())
     }
 
-    /// Bytes that savepoints must leave at a level: per running job that takes checkpoints, the unused part of one further
-    /// checkpoint, written whole: the first of the next attempt is.
+    /// Returns the bytes that savepoints must leave free at a level. For each running job that takes checkpoints, this
+    /// is the size of one full checkpoint, minus the bytes granted to its checkpoint in flight. The first checkpoint of
+    /// an attempt is always full.
     pub fn checkpoint_reserve(&self, level: &QuotaLevel) -> u64 {
         let jobs = self.jobs.values().filter(|job| !job.state.is_terminal());
         let jobs = jobs.filter(|job| level.covers(&job.namespace, &job.owner, &job.name));
@@ -120,8 +124,8 @@ impl State {
         })
     }
 
-    /// What a checkpoint that builds on none would write: all that the job's newest snapshot holds, and as much more as it has
-    /// grown by since the one before. Nothing if the job takes no checkpoints.
+    /// Estimates the size of a job's next full checkpoint: the size of its latest snapshot plus the growth since the
+    /// previous one. Returns 0 if the job takes no checkpoints.
     fn next_whole(&self, job: &JobRecord) -> u64 {
         let Some(sums) = self.snapshots.of_job(&job.id) else {
             return self.restored_bytes(&job.id).unwrap_or_default();
@@ -132,9 +136,9 @@ impl State {
         let newest = sums.completed.last().and_then(|(_, id)| self.snapshots.get(id));
         let Some(newest) = newest else { return self.restored_bytes(&job.id).unwrap_or_default() };
         let growth = match newest.written_bytes < newest.bytes {
-            // What it wrote is what had changed; at most that much is new.
+            // An incremental snapshot wrote only the changes, which bound the growth.
             true => newest.written_bytes,
-            // What it was expected to write is what the one before it held, if there was one.
+            // The estimate of a full snapshot is the size of the previous one, or 0 if there was none.
             false if newest.estimate_bytes == 0 => 0,
             false => newest.bytes.saturating_sub(newest.estimate_bytes),
         };
@@ -147,8 +151,8 @@ impl State {
         Some(self.snapshots.get(restore.snapshot.as_ref()?)?.bytes)
     }
 
-    /// What a job's next snapshot will probably write: as much as the last one of its kind. A savepoint holds all of the
-    /// state, whoever wrote it, and so does a checkpoint that has none to build on.
+    /// Estimates the bytes that a job's next snapshot will write. An incremental checkpoint is assumed to write as much
+    /// as the last checkpoint did. A savepoint, or a checkpoint without a base, writes the whole state.
     pub fn estimate(&self, job: &JobId, kind: SnapshotKind) -> u64 {
         let last = |of: &super::catalogue::ByBarrier| of.last().and_then(|(_, id)| self.snapshots.get(id));
         let sums = self.snapshots.of_job(job);
@@ -202,7 +206,8 @@ impl State {
         savepoints.iter().find(|(_, id)| complete(id)).map(|((_, at), _)| *at)
     }
 
-    /// Counts what will be there when all that is under way has completed and retired what it supersedes.
+    /// Checks the limit on retained checkpoints, as if all checkpoints in flight had completed and retired those that
+    /// they supersede.
     fn check_retained(&self, level: &QuotaLevel, limits: &QuotaLimits, job: &JobId) -> Result<()> {
         let Some(limit) = limits.retained_checkpoints else { return Ok(()) };
         let sums = self.snapshots.at_level(level);
@@ -247,7 +252,7 @@ impl State {
         })
     }
 
-    /// Says which savepoints of a level could be deleted to make room.
+    /// Adds a hint that lists savepoints of the level that could be deleted to free quota.
     fn name_deletable(&self, error: Error, level: &QuotaLevel, naming: Naming) -> Error {
         let savepoints = self.snapshots.at_level(level).into_iter().flat_map(|sums| &sums.savepoints);
         let complete = savepoints

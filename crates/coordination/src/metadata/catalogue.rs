@@ -15,102 +15,102 @@ use super::{Moment, SnapshotEntry};
 /// Snapshots in the order of their barriers.
 pub(super) type ByBarrier = BTreeSet<(BarrierId, SnapshotId)>;
 
-/// All entries by id; it reads like the map that it is.
+/// All snapshot entries by id. Dereferences to a read-only map.
 #[derive(Clone, Debug, Default)]
 pub struct Catalogue {
     entries: BTreeMap<SnapshotId, SnapshotEntry>,
     index: Index,
 }
 
-/// What the entries add up to.
+/// The totals and indexes derived from the entries.
 #[derive(Clone, Debug, Default)]
 struct Index {
     jobs: BTreeMap<JobId, JobSums>,
     levels: BTreeMap<QuotaLevel, LevelSums>,
     queued: BTreeSet<SnapshotId>,
-    /// Where those are that are complete: directory and id, as a path.
+    /// The path `<directory>/<id>` of each completed snapshot.
     places: BTreeSet<String>,
 }
 
 /// The snapshots of one job.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct JobSums {
-    /// All of them.
+    /// All snapshots of the job.
     pub(super) all: ByBarrier,
-    /// Those that are complete, of either kind.
+    /// The completed checkpoints and savepoints.
     pub(super) completed: ByBarrier,
-    /// The checkpoints among them.
+    /// The completed checkpoints.
     pub(super) checkpoints: ByBarrier,
-    /// Those under way.
+    /// The snapshots in flight.
     pub(super) in_flight: BTreeSet<SnapshotId>,
 }
 
 /// The snapshots of one quota level.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct LevelSums {
-    /// Savepoints that count, by the time of their admission: those under way, complete, or being deleted for another
-    /// reason than that somebody has their place.
+    /// The savepoints that count against the quota, by admission time: those in flight, completed, or being deleted for
+    /// a reason other than eviction.
     pub(super) savepoints: BTreeSet<(Moment, SnapshotId)>,
-    /// Completed checkpoints.
+    /// The number of completed checkpoints.
     pub(super) checkpoints: u64,
-    /// Those under way.
+    /// The snapshots in flight.
     pub(super) in_flight: BTreeSet<SnapshotId>,
-    /// Those that wait for their turn.
+    /// The number of queued snapshots.
     pub(super) queued: u64,
-    /// Bytes charged to the entries; files that several of them share come on top.
+    /// The bytes charged to the entries, excluding shared files.
     pub(super) bytes: u128,
 }
 
-/// An entry that is being changed; the sums follow when it is let go.
+/// A guard for modifying an entry. It updates the totals when it is dropped.
 pub(super) struct EntryMut<'a> {
     entry: &'a mut SnapshotEntry,
     index: &'a mut Index,
 }
 
 impl Catalogue {
-    /// Enters a snapshot, in place of one with the same id.
+    /// Inserts an entry, replacing any with the same id.
     pub(super) fn insert(&mut self, entry: SnapshotEntry) {
         self.remove(&entry.id.clone());
         self.index.count(&entry, true);
         self.entries.insert(entry.id.clone(), entry);
     }
 
-    /// An entry to change.
+    /// Returns a guard for modifying an entry.
     pub(super) fn get_mut(&mut self, snapshot: &SnapshotId) -> Option<EntryMut<'_>> {
         let entry = self.entries.get_mut(snapshot)?;
         self.index.count(entry, false);
         Some(EntryMut { entry, index: &mut self.index })
     }
 
-    /// Strikes an entry out.
+    /// Removes an entry.
     pub(super) fn remove(&mut self, snapshot: &SnapshotId) -> Option<SnapshotEntry> {
         let entry = self.entries.remove(snapshot)?;
         self.index.count(&entry, false);
         Some(entry)
     }
 
-    /// What a job's entries add up to; none: it has none.
+    /// Returns the totals of a job, or `None` if it has no entries.
     pub(super) fn of_job(&self, job: &JobId) -> Option<&JobSums> {
         self.index.jobs.get(job)
     }
 
-    /// What a level's entries add up to; none: it has none.
+    /// Returns the totals of a quota level, or `None` if no entry counts towards them.
     pub(super) fn at_level(&self, level: &QuotaLevel) -> Option<&LevelSums> {
         self.index.levels.get(level)
     }
 
-    /// Every level that an entry falls under.
+    /// Returns every quota level that has totals.
     pub(super) fn levels(&self) -> impl Iterator<Item = &QuotaLevel> {
         self.index.levels.keys()
     }
 
-    /// Whether a complete snapshot lies in a directory, or below it.
+    /// Returns whether a completed snapshot is stored in or below a directory.
     pub fn has_complete_below(&self, directory: &str) -> bool {
         let below = format!("{}/", directory.trim_end_matches('/'));
         self.index.places.range(below.clone()..).next().is_some_and(|place| place.starts_with(&below))
     }
 
-    /// Those that wait for their turn, in no order that matters.
+    /// Returns the queued snapshots, in no particular order.
     pub(super) fn queued(&self) -> impl Iterator<Item = &SnapshotEntry> {
         self.index.queued.iter().filter_map(|id| self.entries.get(id))
     }
@@ -159,7 +159,7 @@ impl Drop for EntryMut<'_> {
 }
 
 impl Index {
-    /// Adds an entry to all sums, or takes it out again.
+    /// Adds an entry to all totals, or subtracts it if `add` is false.
     fn count(&mut self, entry: &SnapshotEntry, add: bool) {
         let completed = entry.state == SnapshotState::Completed;
         let savepoint = entry.kind == SnapshotKind::Savepoint;
@@ -201,7 +201,7 @@ impl Index {
     }
 }
 
-/// Adds to a set what belongs in it, or takes it out again.
+/// If `belongs` is true, inserts or removes the key, depending on `add`.
 fn put<T: Ord>(set: &mut BTreeSet<T>, belongs: bool, add: bool, key: impl FnOnce() -> T) {
     match (belongs, add) {
         (false, _) => {}

@@ -24,9 +24,9 @@ use super::{Account, JobRecord, RestoreRecord, SnapshotEntry, State};
 pub struct Claim {
     /// The job.
     pub job: JobId,
-    /// Its name: what it claimed is charged under this.
+    /// The job's name, under which the claimed snapshot is charged.
     pub job_name: String,
-    /// When.
+    /// The time of the claim.
     pub at: Millis,
 }
 
@@ -35,22 +35,23 @@ pub struct Claim {
 enum Need {
     /// It is the job's recovery point.
     Restart,
-    /// The job was restored from it, and has nothing else yet.
+    /// The job was restored from the snapshot, and has none of its own yet.
     Restore,
 }
 
 impl SnapshotEntry {
-    /// The name of the job that it is charged to: that of its own, or of the one that has claimed it.
+    /// Returns the job name that the snapshot is charged to: that of the claiming job if there is one, otherwise that
+    /// of its own job.
     pub fn charged_job_name(&self) -> &str {
         self.claim.as_ref().map_or(&self.job_name, |claim| &claim.job_name)
     }
 
-    /// The levels that it is charged to.
+    /// Returns the quota levels that the snapshot is charged to.
     pub fn levels(&self) -> [QuotaLevel; 4] {
         QuotaLevel::of(&self.namespace, &self.owner, self.charged_job_name())
     }
 
-    /// Whom it is charged to, if somebody has claimed it.
+    /// Returns the account that a claimed snapshot is charged to, or `None` if it is not claimed.
     pub(super) fn account(&self) -> Option<Account> {
         let Claim { job_name, .. } = self.claim.as_ref()?;
         let owner = self.owner.clone();
@@ -59,14 +60,14 @@ impl SnapshotEntry {
         Some(Account { owner, namespace, job_name })
     }
 
-    /// Whether it is charged to this level.
+    /// Returns whether the snapshot is charged to this level.
     pub(super) fn falls_under(&self, level: &QuotaLevel) -> bool {
         level.covers(&self.namespace, &self.owner, self.charged_job_name())
     }
 }
 
 impl State {
-    /// Who needs a snapshot, in words; empty: nobody.
+    /// Returns a description of each job that needs a snapshot.
     pub fn holders(&self, snapshot: &SnapshotId) -> Vec<String> {
         let holder = |(job, need): (&JobRecord, Need)| match need {
             Need::Restart => format!("job {} would restart from it", job.id),
@@ -93,14 +94,15 @@ impl State {
         own.map(|job| (job, Need::Restart)).into_iter().chain(restored.map(|job| (job, Need::Restore))).collect()
     }
 
-    /// The job that has claimed a snapshot and has not ended. When a job has failed, what it had claimed is whoever's its
-    /// levels say, as are its checkpoints.
+    /// Returns the job that has claimed a snapshot, unless that job has ended. After a job fails, its claimed snapshot,
+    /// like its checkpoints, remains with the owner and quota levels that it is charged to.
     pub fn claimant(&self, entry: &SnapshotEntry) -> Option<&JobRecord> {
         let job = self.jobs.get(&entry.claim.as_ref()?.job)?;
         (!job.state.is_terminal()).then_some(job)
     }
 
-    /// What a job deletes by itself when it is superseded: its checkpoints, the newest first, and then what it has claimed.
+    /// Returns the snapshots that a job deletes automatically when they are superseded: its checkpoints, newest first,
+    /// followed by its claimed snapshot.
     pub(super) fn retirable<'a>(&'a self, job: &'a JobId) -> impl Iterator<Item = SnapshotId> + 'a {
         let checkpoints = self.snapshots.of_job(job).into_iter().flat_map(|sums| sums.checkpoints.iter().rev());
         let claimed = self.jobs.get(job).and_then(|job| job.restore.as_ref()?.snapshot.as_ref());
@@ -110,7 +112,8 @@ impl State {
         checkpoints.map(|(_, id)| id.clone()).chain(claimed.map(|entry| entry.id.clone()))
     }
 
-    /// Marks what a job owns and what is superseded: all but the newest `retained`, and but what somebody needs.
+    /// Marks a job's superseded snapshots for deletion, keeping the newest `retained` and any that a job still needs.
+    /// Returns the marked snapshots.
     pub(super) fn retire(&mut self, now: Millis, job: &JobId, retained: usize) -> Vec<SnapshotId> {
         let mut superseded = self.superseded(job, retained);
         superseded.retain(|id| self.needs(id).is_empty());
@@ -120,8 +123,8 @@ impl State {
         superseded
     }
 
-    /// A job has a snapshot of its own, or has ended: it holds no longer what it was restored from, and what another job
-    /// owns of that and would have deleted meanwhile goes now.
+    /// Releases the snapshot that a job was restored from, once the job has its own snapshot or has ended. If another
+    /// job owns that snapshot and would have deleted it by now, it is marked for deletion.
     pub(super) fn let_go(&mut self, now: Millis, job: &JobId) -> Vec<SnapshotId> {
         let restored = self.jobs.get(job).and_then(|job| job.restore.as_ref()?.snapshot.as_ref());
         let Some(entry) = restored.and_then(|snapshot| self.snapshots.get(snapshot)) else { return Vec::new() };
@@ -141,10 +144,11 @@ impl State {
         }
     }
 
-    /// Whether a job may be restored from a snapshot in this mode, quotas left aside.
+    /// Checks that a job may be restored from a snapshot in the requested claim mode, ignoring quotas.
     ///
     /// # Errors
-    /// `NOT_FOUND`; `FAILED_PRECONDITION`, naming who holds it.
+    /// `NOT_FOUND` if the snapshot does not exist. `FAILED_PRECONDITION` if it cannot be restored or claimed, naming
+    /// any job that holds it.
     pub fn check_restore(&self, restore: &RestoreRecord) -> Result<()> {
         let refused = |what: String| Error::new(Code::FailedPrecondition, what);
         let Some(id) = &restore.snapshot else {
@@ -187,8 +191,9 @@ impl State {
         Ok(())
     }
 
-    /// What a restore takes from the quotas of the new job's `levels`: at once, if it claims, what these levels are not
-    /// charged yet; later its first checkpoint, of `bytes` bytes. Only limits that there are, and what moves.
+    /// Returns the quota that a restore needs at the new job's `levels`. A claim immediately needs whatever is not yet
+    /// charged to a level, and the first checkpoint later needs `bytes`. A dimension is listed only if it has a limit
+    /// or the claim transfers a charge.
     pub fn restore_needs(
         &self,
         now: Millis,
@@ -205,7 +210,7 @@ impl State {
             let moved = claimed.filter(|entry| !entry.falls_under(level));
             let one_if = |kind| u64::from(moved.is_some_and(|entry| entry.kind == kind));
             let is_savepoint = moved.is_some_and(|entry| entry.kind == SnapshotKind::Savepoint);
-            // Savepoints leave running jobs room for a checkpoint.
+            // A savepoint must leave enough quota for the checkpoints of running jobs.
             let reserve = if is_savepoint { usage.checkpoint_reserve } else { 0 };
             let age = moved.filter(|_| is_savepoint).map_or(0, |entry| self.clock.since(now, entry.admitted_at()));
             let mut need = |dimension, limit: Option<u64>, used, at_once, first_checkpoint| {
@@ -227,10 +232,10 @@ impl State {
         needs
     }
 
-    /// Makes a snapshot a new job's own. Nothing has changed if it is refused.
+    /// Transfers a snapshot to a new job. The caller must have checked that it may be claimed.
     ///
     /// # Errors
-    /// `QUOTA_EXCEEDED` if the job's levels have no room for it. Whether it may be claimed has been checked.
+    /// `QUOTA_EXCEEDED` if the snapshot exceeds a limit at the job's levels. Nothing is changed in that case.
     pub(super) fn claim(
         &mut self,
         now: Millis,

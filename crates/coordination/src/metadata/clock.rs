@@ -10,21 +10,22 @@ use weir_types::time::Millis;
 
 use super::{SnapshotEntry, State};
 
-/// A time in the order of what has happened: how often clocks had been set back by then, and what they showed.
+/// A timestamp that preserves the order of events: the number of times the clock had been set back, and the wall-clock
+/// time.
 pub type Moment = (u32, Millis);
 
-/// What is known of the clocks that times come from.
+/// The log's record of the wall clock that timestamps come from.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock {
-    /// How often they were set back.
+    /// The number of times the clock has been set back.
     pub era: u32,
-    /// What they showed when that was noticed the last time.
+    /// The wall-clock time at which the last backward jump was detected.
     pub set_at: Millis,
-    /// The latest time that they have shown since.
+    /// The latest wall-clock time seen since then.
     pub newest: Millis,
 }
 
-/// When the last command came is no difference: one that changes nothing comes at some time, too.
+/// Ignores `newest`, because even a command that changes nothing advances it.
 impl PartialEq for Clock {
     fn eq(&self, other: &Self) -> bool {
         (self.era, self.set_at) == (other.era, other.set_at)
@@ -34,25 +35,25 @@ impl PartialEq for Clock {
 impl Eq for Clock {}
 
 impl Clock {
-    /// Whether a time lies before one that was shown already.
+    /// Returns whether `now` is earlier than a time that has already been seen.
     pub fn is_ahead_of(&self, now: Millis) -> bool {
         now < self.newest
     }
 
-    /// When something happened that was written down under this time. What lies ahead was written before the clock was set back:
-    /// that moment takes its place.
+    /// Returns the effective time of a stored timestamp. A timestamp in the future was written before the clock was set
+    /// back, so the time of that jump is used instead.
     pub fn time_of(&self, now: Millis, at: Millis) -> Millis {
         if at > now && self.era > 0 { self.set_at.min(now) } else { at }
     }
 
-    /// How many milliseconds have passed since something was written down under this time.
+    /// Returns the milliseconds elapsed since a stored timestamp.
     pub fn since(&self, now: Millis, at: Millis) -> u64 {
         now.since(self.time_of(now, at))
     }
 }
 
 impl State {
-    /// The clocks were set back.
+    /// Starts a new era if the clock has been set back.
     pub(super) fn set_back(&mut self, now: Millis) {
         if self.clock.is_ahead_of(now) {
             self.clock = Clock { era: self.clock.era + 1, set_at: now, newest: now };
@@ -61,22 +62,23 @@ impl State {
 }
 
 impl SnapshotEntry {
-    /// When it was triggered.
+    /// Returns when the snapshot was triggered.
     pub fn triggered(&self) -> Moment {
         (self.era, self.triggered_at)
     }
 
-    /// When it was admitted, or triggered if it was not.
+    /// Returns when the snapshot was admitted, or when it was triggered if it has not been admitted.
     pub(super) fn admitted(&self) -> Moment {
         (self.era, self.admitted_at())
     }
 
-    /// When it completed or failed; what has not ended comes first.
+    /// Returns when the snapshot completed or failed. Within an era, unfinished snapshots sort first.
     pub(super) fn ended(&self) -> (u32, Option<Millis>) {
         (self.era, self.ended_at)
     }
 
-    /// Goes on by the clocks as they are. All times of an entry belong together: what has begun has not begun later than now.
+    /// Moves the entry to the clock's current era. All of its timestamps share one era, so its start times are clamped
+    /// to `now`.
     pub(super) fn follow(&mut self, clock: Clock, now: Millis) {
         if self.era != clock.era {
             self.era = clock.era;

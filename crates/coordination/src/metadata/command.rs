@@ -19,73 +19,74 @@ use crate::checkpoint::{Contents, Trigger};
 /// One change of the replicated state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
-    /// Names the cluster, once, and sets the limits of the leader's configuration.
+    /// Sets the cluster id on first use, and sets the default quotas from the leader's configuration.
     Found {
-        /// The id, if it has none yet.
+        /// The cluster id. Ignored if the cluster already has one.
         cluster: ClusterId,
-        /// The limits from now on, where none are set.
+        /// The limits that apply where none are set explicitly.
         defaults: Box<QuotaDefaults>,
     },
-    /// Snapshots are about to be completed below a directory, which bears the cluster's mark by now.
+    /// Registers a root directory before snapshots are completed under it. The directory already contains the cluster's
+    /// marker.
     UseRoot {
         /// The directory.
         root: String,
     },
-    /// A directory below which snapshots were completed has moved, with all that is in it.
+    /// Records that a snapshot root directory has moved with all of its contents.
     MoveRoot {
-        /// Where it was.
+        /// The old path.
         from: String,
-        /// Where it is.
+        /// The new path.
         to: String,
     },
-    /// From here on is decided as builds do that know these rules, see [`super::RULES`].
+    /// Selects the version of the rules by which later entries are applied; see [`super::RULES`].
     UseRules {
-        /// Their number.
+        /// The version of the rules.
         rules: u32,
     },
-    /// The machines' clocks show less than before: what comes now comes later all the same.
+    /// Records that the wall clock was set back, so that later events still sort after earlier ones.
     ClocksSetBack,
-    /// Somebody asks again for a snapshot that has failed: the request is carried out once more.
+    /// Allows the request of a failed snapshot to be executed again when a client retries it.
     Retry {
-        /// The client's name for the request.
+        /// The request id that the client chose.
         request: RequestId,
     },
     /// Accepts a job.
     CreateJob(Box<NewJob>),
-    /// Decides where an attempt runs, before it is deployed.
+    /// Records the placement of an attempt before it is deployed.
     StartAttempt(StartAttempt),
     /// Changes a job's state.
     ChangeJob {
         /// The job.
         job: JobId,
-        /// What happened to it.
+        /// The state transition.
         change: JobChange,
-        /// Why, if something broke.
+        /// The failure that caused the transition, if any.
         failure: Option<Box<JobFailure>>,
     },
     /// Runs a job at another parallelism from its next attempt on.
     Rescale {
-        /// The client's name for the request.
+        /// The request id that the client chose.
         request: Option<RequestId>,
         /// The job.
         job: JobId,
-        /// Its parallelism, given slots.
+        /// The target parallelism, subject to available slots.
         parallelism: Parallelism,
     },
-    /// Splits have come to the tables that a running attempt reads: from now on they are the job's, and each has its reader.
+    /// Adds newly discovered splits to a running job, and assigns each to a subtask.
     AddSplits {
         /// The job.
         job: JobId,
-        /// Its attempt: no other one learns of them in this way.
+        /// The running attempt. The command applies to no other attempt.
         attempt: Attempt,
-        /// Who reads what, and from where.
+        /// The new splits, with their subtasks and start positions.
         splits: Vec<SplitAssignment>,
     },
-    /// What was decided about a job's output has been carried out.
+    /// Records that a settlement of a job's output has been carried out.
     OutputSettled {
         /// The job.
         job: JobId,
-        /// What was carried out.
+        /// The settlement.
         settlement: Settlement,
     },
     /// The first attempt of a job with exactly-once sinks is about to be deployed. From now on, the job may have open transactions.
@@ -116,167 +117,168 @@ pub enum Command {
     },
     /// Sets the limits of a level.
     SetQuota {
-        /// The client's name for the request.
+        /// The request id that the client chose.
         request: Option<RequestId>,
         /// The level.
         level: QuotaLevel,
-        /// Its limits from now on; a dimension without one has the default. None: those that were set are taken away.
+        /// The new limits, in which unset dimensions use the defaults. `None` removes the level's overrides.
         limits: Option<QuotaLimits>,
     },
-    /// Admits a snapshot, lets it wait, or enters its refusal into the catalogue.
+    /// Admits or queues a snapshot, or records its rejection in the catalogue.
     Reserve(Box<Reserve>),
-    /// Admits a savepoint of another cluster, or lets it wait.
+    /// Admits or queues the import of another cluster's savepoint.
     Import(Box<Import>),
-    /// Lets a snapshot under way write more.
+    /// Allows a snapshot in flight to write more bytes.
     Grant {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// The reservation's.
+        /// The nonce of the reservation.
         nonce: Nonce,
-        /// What it may write in total, from now on.
+        /// The new total number of bytes that the snapshot may write.
         bytes: u64,
     },
     /// The only commit point of a snapshot.
     Complete(Box<Completion>),
-    /// Ends a reservation without a snapshot. What it was charged stays charged until it is swept.
+    /// Aborts a reserved snapshot. Its bytes stay charged until it is swept.
     Abort {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// The reservation's.
+        /// The nonce of the reservation.
         nonce: Nonce,
-        /// Why.
+        /// The reason for the abort.
         failure: Error,
     },
-    /// Whoever wrote files of a failed snapshot has stopped or was given up, and the files are gone.
+    /// Records that the writers of a failed snapshot have stopped or timed out, and that its files are deleted.
     Swept {
         /// The snapshot.
         snapshot: SnapshotId,
     },
-    /// Makes a savepoint unreferencable for ever.
+    /// Marks a snapshot for deletion, after which nothing can ever refer to it.
     MarkDeleted {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// The client's name for the request.
+        /// The request id that the client chose.
         request: Option<RequestId>,
-        /// Even if it is pinned, or the last good one of its job.
+        /// Whether to delete the snapshot even if it is pinned or is the last good one of its job.
         force: bool,
-        /// On whose behalf.
+        /// The initiator of the deletion.
         by: Deleter,
     },
-    /// All of its files are gone, and so is the entry.
+    /// Removes the entry of a snapshot whose files have all been deleted.
     Deleted {
         /// The snapshot.
         snapshot: SnapshotId,
     },
-    /// Shared files that nothing refers to any more are gone.
+    /// Records that unreferenced shared files have been deleted.
     Released {
         /// The job.
         job: JobId,
-        /// Their names.
+        /// The names of the files.
         names: Vec<String>,
     },
-    /// Changes what people say about a snapshot.
+    /// Changes the annotations of a snapshot.
     Annotate {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// The client's name for the request.
+        /// The request id that the client chose.
         request: Option<RequestId>,
-        /// What is different.
+        /// The change to apply.
         change: AnnotationChange,
     },
     /// Sets the retention policy of a level, or removes it.
     SetPolicy {
         /// A job or a namespace.
         level: QuotaLevel,
-        /// The client's name for the request.
+        /// The request id that the client chose.
         request: Option<RequestId>,
-        /// The policy; none: there is none any more.
+        /// The new policy, or `None` to remove it.
         policy: Option<RetentionPolicy>,
-        /// Who sets it; may be empty.
+        /// The user who sets the policy. May be empty.
         by: String,
     },
-    /// Marks for deletion what no policy keeps any more.
+    /// Marks for deletion the savepoints that policies no longer retain.
     EnforcePolicies,
-    /// A completed snapshot was compared with its checksums.
+    /// Records the result of verifying a completed snapshot against its checksums.
     Verified {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// What made somebody look.
+        /// The reason for the verification.
         by: Verifier,
-        /// How much was found wrong.
+        /// The number of problems found.
         findings: u64,
-        /// The first of it.
+        /// The first problem.
         damage: Option<Error>,
     },
-    /// A stream no longer holds what a completed snapshot goes on from.
+    /// Records that a stream no longer has the records at a completed snapshot's positions.
     CutOff {
         /// The snapshot.
         snapshot: SnapshotId,
-        /// What was lost and how, in words.
+        /// A description of the loss and its cause.
         reason: String,
     },
-    /// Changes what is declared for all scripts.
+    /// Changes the declarations that all scripts of a namespace share.
     Declare(Box<Declare>),
-    /// Changes who may come in, or tells who did.
+    /// Changes the access tokens, or adds to the audit log.
     Access(Box<AccessChange>),
 }
 
 /// A planned job.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NewJob {
-    /// The client's name for the request.
+    /// The request id that the client chose.
     pub request: Option<RequestId>,
-    /// Its id.
+    /// The job's id.
     pub id: JobId,
-    /// For people.
+    /// The job's display name.
     pub name: String,
     /// The script.
     pub sql: String,
-    /// Who submits it.
+    /// The user who submits the job.
     pub owner: String,
-    /// Where its quotas apply.
+    /// The namespace whose quotas apply.
     pub namespace: String,
-    /// What it does.
+    /// The job graph.
     pub graph: JobGraph,
     /// The plan as `EXPLAIN` shows it.
     pub plan: String,
     /// Its sources with their splits.
     pub sources: Vec<SourceRecord>,
-    /// The store with its streams, if it has any.
+    /// The store that holds the job's streams, if it uses any.
     pub store: Option<StoreId>,
-    /// Whose state it starts with.
+    /// The snapshot that the job is restored from, if any.
     pub restore: Option<RestoreRecord>,
-    /// It may write again what is committed already: now, and whenever it falls back.
+    /// Whether the job may write committed output again, both at its start and after a fallback.
     pub allow_duplicates: bool,
 }
 
-/// Where an attempt runs.
+/// The placement and recovery point of a new attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartAttempt {
     /// The job.
     pub job: JobId,
-    /// Newer than any before.
+    /// The attempt number, which must exceed all earlier ones.
     pub attempt: Attempt,
-    /// Who runs what.
+    /// The placement of each subtask.
     pub placements: Vec<Placement>,
-    /// Who reads what.
+    /// The assignment of splits to subtasks.
     pub splits: Vec<SplitAssignment>,
     /// Id or directory of the snapshot that it starts from.
     pub from: Option<String>,
     /// Newer snapshots that cannot be restored.
     pub passed_over: Vec<PassedOver>,
-    /// Its parallelism; none: that of the attempt before.
+    /// The attempt's parallelism, or `None` to keep that of the previous attempt.
     pub parallelism: Option<Parallelism>,
-    /// Before it is deployed, a marker file is put into each directory that it writes to. Not so in older builds.
+    /// Whether a marker file is written to each output directory before deployment. False in the entries of older
+    /// releases.
     pub markers: bool,
 }
 
-/// Asks for a snapshot's admission.
+/// A request to admit a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reserve {
-    /// The client's name for the request; none: periodic.
+    /// The request id that the client chose, or `None` for a periodic checkpoint.
     pub request: Option<RequestId>,
-    /// Its id.
+    /// The snapshot's id.
     pub snapshot: SnapshotId,
     /// The job.
     pub job: JobId,
@@ -284,80 +286,79 @@ pub struct Reserve {
     pub kind: SnapshotKind,
     /// Why it is taken.
     pub trigger: Trigger,
-    /// Its place in the job's order.
+    /// The barrier id, which orders the job's snapshots.
     pub barrier: BarrierId,
-    /// The attempt it is taken of.
+    /// The attempt whose state the snapshot captures.
     pub attempt: Attempt,
-    /// Drawn by the leader.
+    /// A unique value, generated by the leader, that identifies this reservation.
     pub nonce: Nonce,
-    /// Where its files go.
+    /// The directory for the snapshot's files.
     pub directory: String,
-    /// When it is aborted.
+    /// The time at which the snapshot is aborted if it has not completed.
     pub deadline: Millis,
-    /// Whose it is; empty: the job's owner's.
+    /// The owner of the snapshot. If empty, the job's owner is used.
     pub owner: String,
-    /// What people say about it.
+    /// The user's annotations for the snapshot.
     pub annotations: Annotations,
     /// Hash of the job graph that runs, as 16 hex digits.
     pub plan_hash: String,
     /// How many subtasks have to acknowledge.
     pub subtasks: u32,
-    /// Whether others make room for it.
+    /// Whether older savepoints may be evicted for this one.
     pub evict: Evict,
-    /// What it will probably write: charged with the admission.
+    /// The estimated bytes to write, which are charged on admission.
     pub estimate_bytes: u64,
 }
 
-/// Whether the oldest savepoints that nobody needs make room for a new one where a limit would refuse it.
+/// Whether and when the oldest unneeded savepoints are evicted if a new one would exceed a limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Evict {
-    /// No: it is refused.
+    /// Evict nothing, and reject the new savepoint.
     #[default]
     Never,
-    /// When it is admitted; until then it may wait for its turn, and be given up.
+    /// Evict on admission, so that a savepoint that is aborted while queued evicts nothing.
     OnAdmission,
-    /// At once, even if it has to wait: so it was in older builds, whose logs are read as they were meant.
+    /// Evict immediately, even if the savepoint is queued. Kept so that the logs of older releases replay unchanged.
     AtOnce,
 }
 
-/// A snapshot whose manifest is there.
+/// The completion of a snapshot whose manifest has been published.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Completion {
     /// The snapshot.
     pub snapshot: SnapshotId,
-    /// The reservation's.
+    /// The nonce of the reservation.
     pub nonce: Nonce,
-    /// What it holds; the operators' files are listed in the manifest only.
+    /// The snapshot's contents. The operators' files are listed only in the manifest.
     pub contents: Contents,
-    /// If the job has failed meanwhile, it keeps as many checkpoints as if it ran. In older builds it kept none, and their logs
-    /// are read as they were meant.
+    /// Whether a job that has failed in the meantime retains as many checkpoints as a running job. False in the entries
+    /// of older releases, which retained none, so that their logs replay unchanged.
     pub spares_failed: bool,
 }
 
 impl Completion {
-    /// Completes a snapshot, by its reservation's nonce.
+    /// Creates the completion of the reservation with this nonce.
     pub fn new(snapshot: SnapshotId, nonce: Nonce, contents: Contents) -> Self {
         Self { snapshot, nonce, contents, spares_failed: true }
     }
 }
 
-/// What an applied command brought.
+/// The result of applying a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
     /// The job that was created or changed.
     pub job: Option<JobId>,
     /// The snapshot that was reserved or marked.
     pub snapshot: Option<SnapshotId>,
-    /// Snapshots that are marked for deletion because of it.
+    /// The snapshots that the command marked for deletion.
     pub retired: Vec<SnapshotId>,
-    /// The snapshot that was to be reserved waits for its turn.
+    /// Whether the snapshot was queued instead of admitted.
     pub queued: bool,
-    /// Snapshots that waited and whose turn has come: they are under way now, or have failed because another limit refused
-    /// them.
+    /// The snapshots that left the queue. Each is now in flight, or has failed because it exceeded another limit.
     pub admitted: Vec<SnapshotId>,
-    /// Shared files of the job that nothing refers to any more: to be deleted, and then released.
+    /// The job's shared files that are no longer referenced. They must be deleted and then released.
     pub unreferenced: Vec<String>,
 }
 
-/// The answer to a command.
+/// The reply to a command.
 pub type Reply = Result<Applied>;

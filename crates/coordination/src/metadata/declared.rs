@@ -1,6 +1,7 @@
-//! What is declared for all scripts of a namespace: databases, functions, tables and views, with who has declared them.
+//! Stores the databases, functions, tables and views that all scripts of a namespace share, with their owners.
 //!
-//! Invariant: what a statement changes is changed whole or not at all; a name that somebody else has taken meanwhile stays theirs.
+//! Invariants: the changes of one statement are applied atomically, and creating an object never overwrites one that
+//! another user has created in the meantime.
 
 use std::collections::BTreeMap;
 
@@ -13,58 +14,59 @@ use weir_types::{Code, Error, Result};
 use super::State;
 use super::command::{Applied, Reply};
 
-/// Most things that a namespace may declare.
+/// The maximum number of declared objects per namespace.
 const DECLARED_MAX: usize = 1000;
-/// Most bytes of all statements of the cluster: every snapshot of the log holds them.
+/// The maximum total size of all declarations in the cluster, because every snapshot of the replicated log contains
+/// them.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Changes what is declared.
+/// A command that changes the declarations of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Declare {
-    /// The client's name for the request.
+    /// The request id that the client chose.
     pub request: Option<RequestId>,
-    /// Where it is seen.
+    /// The namespace in which the declarations are visible.
     pub namespace: String,
-    /// Who declares it.
+    /// The user who makes the changes.
     pub owner: String,
-    /// In this order.
+    /// The changes, which are applied in order.
     pub changes: Vec<DeclarationChange>,
 }
 
-/// Something that is declared.
+/// A declared object and its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeclaredRecord {
-    /// What, and how.
+    /// The object's kind, name and definition.
     pub declaration: Declaration,
-    /// Who has declared it.
+    /// The user who declared the object.
     pub owner: String,
     /// When it was last changed.
     pub at: Millis,
 }
 
-/// All that is declared, by namespace, kind and name.
+/// All declared objects, by namespace, kind and name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Declared(BTreeMap<(String, ObjectKind, String), DeclaredRecord>);
 
 impl Declared {
-    /// What was declared, with its namespaces.
+    /// Builds the collection from (namespace, record) pairs.
     pub fn new(records: impl IntoIterator<Item = (String, DeclaredRecord)>) -> Self {
         let key = |namespace, declared: &Declaration| (namespace, declared.kind, declared.name.clone());
         Self(records.into_iter().map(|(namespace, record)| (key(namespace, &record.declaration), record)).collect())
     }
 
-    /// All of it, with its namespaces.
+    /// Iterates over all (namespace, record) pairs.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &DeclaredRecord)> {
         self.0.iter().map(|((namespace, ..), record)| (namespace.as_str(), record))
     }
 
-    /// What the scripts of a namespace find declared.
+    /// Returns the declarations that are visible to the scripts of a namespace.
     pub fn of(&self, namespace: &str) -> Vec<Declaration> {
         let own = self.iter().filter(|(other, _)| *other == namespace);
         own.map(|(_, record)| record.declaration.clone()).collect()
     }
 
-    /// Who has declared something.
+    /// Returns the user who declared an object.
     pub fn owner(&self, namespace: &str, kind: ObjectKind, name: &str) -> Option<String> {
         self.0.get(&(namespace.to_owned(), kind, name.to_owned())).map(|record| record.owner.clone())
     }
@@ -85,7 +87,7 @@ impl Declared {
                 return Err(Error::new(Code::AlreadyExists, format!("{taken} {name} already exists"))
                     .with_hint("DROP it first, or write IF NOT EXISTS."));
             }
-            // Another kind may have the name by now.
+            // The name may now belong to an object of another kind.
             _ if !is_new && !self.0.contains_key(&at(*kind, name)) => return Err(gone(*kind, name)),
             _ => {}
         }

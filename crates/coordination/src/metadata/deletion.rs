@@ -18,37 +18,37 @@ use weir_types::{Code, Error, Result};
 use super::command::{Applied, Reply};
 use super::{SnapshotEntry, State};
 
-/// Deleted snapshots that are remembered; older ones are forgotten.
+/// The maximum number of records of deleted snapshots. The oldest are dropped first.
 const DELETED_MAX: usize = 1_000;
-/// Of these, as many of one job, so that a busy one does not make all others forgotten.
+/// The maximum number of deletion records per job, so that one busy job cannot displace those of all others.
 const DELETED_PER_JOB_MAX: usize = 100;
 
-/// On whose behalf a snapshot is deleted.
+/// The initiator of a snapshot's deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Deleter {
     /// A user, by the name that they gave; may be empty.
     User(String),
     /// The retention policy of this level.
     Policy(QuotaLevel),
-    /// Room was made for this savepoint.
+    /// The snapshot was evicted for this savepoint.
     Eviction(SnapshotId),
     /// It was superseded, or its job ended.
     System,
 }
 
-/// Why and since when a snapshot is being deleted.
+/// The time and initiator of a snapshot's deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
-    /// When it was marked: nothing could refer to it any more.
+    /// When the snapshot was marked for deletion, after which nothing can refer to it.
     pub at: Millis,
-    /// On whose behalf.
+    /// The initiator of the deletion.
     pub by: Deleter,
 }
 
-/// What is remembered of a snapshot that was deleted: of any savepoint, and of a checkpoint that a user has deleted.
+/// The record of a deleted snapshot. One is kept for every savepoint, and for checkpoints that a user deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedRecord {
-    /// Its id.
+    /// The snapshot's id.
     pub snapshot: SnapshotId,
     /// Checkpoint or savepoint.
     pub kind: SnapshotKind,
@@ -56,13 +56,13 @@ pub struct DeletedRecord {
     pub job: JobId,
     /// The job's name at the time.
     pub job_name: String,
-    /// Whose it was.
+    /// The snapshot's owner.
     pub owner: String,
-    /// Where its quotas applied.
+    /// The namespace whose quotas applied.
     pub namespace: String,
-    /// Its name for people.
+    /// The snapshot's display name.
     pub name: Option<String>,
-    /// Where its files were.
+    /// The directory that held the snapshot's files.
     pub directory: String,
     /// Bytes of all of its files.
     pub bytes: u64,
@@ -70,24 +70,25 @@ pub struct DeletedRecord {
     pub triggered_at: Millis,
     /// Who deleted it, and when.
     pub deletion: Deletion,
-    /// When its last file was gone.
+    /// When the last file was deleted.
     pub removed_at: Millis,
 }
 
-/// How careful a deletion is. Whatever it is, what is needed or under way is not deleted.
+/// The protections that apply to a deletion. A snapshot that is needed or in flight is always protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Care {
-    /// A user named it: neither what is pinned, nor the last good snapshot of a job.
+    /// A user requested the deletion. Pinned snapshots and the last good snapshot of a job are protected.
     Asked,
-    /// A user insists.
+    /// A user forced the deletion.
     Forced,
-    /// A policy or an eviction chose it: as if asked, but jobs of the same name and namespace are one, because what a
-    /// job leaves behind that is resubmitted each day would never go otherwise.
+    /// A policy or an eviction chose the snapshot. Like `Asked`, but jobs with the same name and namespace count as
+    /// one. Otherwise a job that is resubmitted daily would leave an undeletable snapshot each day.
     Automatic,
 }
 
 impl DeletedRecord {
-    /// Whether a user means it: by id, by directory, or by its name in the namespace, if there is one to look in.
+    /// Returns whether `text` is the snapshot's id, directory or name. If `namespace` is given, a name matches only
+    /// within it.
     pub fn is_called(&self, text: &str, namespace: Option<&str>) -> bool {
         let is_named = self.name.as_deref() == Some(text) && namespace.is_none_or(|of| self.namespace == of);
         is_named || self.snapshot.as_str() == text || self.directory == text.trim_end_matches('/')
@@ -95,7 +96,7 @@ impl DeletedRecord {
 }
 
 impl State {
-    /// Makes a snapshot unreferencable for ever, on behalf of a user.
+    /// Marks a snapshot for deletion at a user's request, after which nothing can ever refer to it.
     pub(super) fn mark_deleted(&mut self, now: Millis, snapshot: &SnapshotId, force: bool, by: Deleter) -> Reply {
         let entry = self.snapshots.get(snapshot).ok_or_else(|| no_snapshot(snapshot))?;
         if entry.state != SnapshotState::Deleting {
@@ -105,10 +106,10 @@ impl State {
         Ok(Applied { snapshot: Some(snapshot.clone()), ..Applied::default() })
     }
 
-    /// Whether a snapshot may be deleted with so much care.
+    /// Checks that a snapshot may be deleted under the protections of `care`.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION`, naming who holds it.
+    /// `FAILED_PRECONDITION`, naming the holder or protection that prevents it.
     pub(super) fn check_deletable(&self, entry: &SnapshotEntry, care: Care) -> Result<()> {
         if matches!(entry.state, SnapshotState::Deleting | SnapshotState::Failed) {
             return Ok(());
@@ -123,7 +124,7 @@ impl State {
             return Err(refused(format!("snapshot {id} is pinned"))
                 .with_hint(format!("Unpin it with `weir snapshots unpin {id}`, or use --force to delete it anyway.")));
         }
-        // What a job has claimed goes when that job likes.
+        // A claimed snapshot cannot be the last good one, because its claimant may delete it at any time.
         let claimed = |other: &SnapshotEntry| self.claimant(other).is_some();
         let last = match care {
             Care::Automatic => {
@@ -144,10 +145,10 @@ impl State {
         Ok(())
     }
 
-    /// Refuses what is under way or what somebody needs: no care whatever deletes that.
+    /// Rejects the deletion of a snapshot that is in flight or that a job needs, even if it is forced.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION`, naming who holds it.
+    /// `FAILED_PRECONDITION`, naming any job that holds the snapshot.
     pub(super) fn check_unneeded(&self, entry: &SnapshotEntry) -> Result<()> {
         let refused = |what: String| Error::new(Code::FailedPrecondition, what);
         let id = &entry.id;
@@ -155,7 +156,7 @@ impl State {
             return Err(refused(format!("snapshot {id} is still in progress"))
                 .with_hint(format!("Cancel it with `weir snapshots cancel {id}`.")));
         }
-        // What is of no use to recovery may still be what a checkpoint under way builds on.
+        // An unrestorable checkpoint may still be the base of a checkpoint in flight.
         let in_flight = self.snapshots.of_job(&entry.job).is_some_and(|sums| !sums.in_flight.is_empty());
         if entry.kind == SnapshotKind::Checkpoint
             && (entry.fault().is_none() || in_flight)
@@ -177,7 +178,7 @@ impl State {
         Ok(())
     }
 
-    /// Marks an entry; whoever calls has made sure that nobody needs it.
+    /// Marks an entry for deletion. The caller must have checked that no job needs it.
     pub(super) fn mark(&mut self, now: Millis, snapshot: &SnapshotId, by: Deleter) {
         if let Some(mut entry) = self.snapshots.get_mut(snapshot) {
             entry.state = SnapshotState::Deleting;
@@ -185,8 +186,8 @@ impl State {
         }
     }
 
-    /// The last of its files is gone: strikes out the entry, takes it off the files that it shared, and remembers what was
-    /// deleted.
+    /// Removes the entry of a snapshot whose files have been deleted, drops its references to shared files, and records
+    /// the deletion.
     pub(super) fn deleted(&mut self, now: Millis, snapshot: &SnapshotId) -> Applied {
         let marked = self.snapshots.get(snapshot).is_some_and(|entry| entry.state == SnapshotState::Deleting);
         let Some(entry) = marked.then(|| self.snapshots.remove(snapshot)).flatten() else { return Applied::default() };
@@ -203,7 +204,8 @@ impl State {
 
     fn remember_deleted(&mut self, now: Millis, entry: SnapshotEntry) {
         let job = entry.taken_of().clone();
-        // Checkpoints come and go by themselves; a savepoint that a job had claimed was somebody's.
+        // Routine deletions of checkpoints are not recorded. That of a claimed savepoint is, because it once belonged
+        // to a user.
         let come_and_go = entry.kind == SnapshotKind::Checkpoint;
         let is_told = |deletion: &Deletion| deletion.by != Deleter::System || !come_and_go;
         let Some(deletion) = entry.deletion.filter(is_told) else { return };
@@ -231,20 +233,20 @@ impl State {
 }
 
 impl SnapshotEntry {
-    /// Whether every byte of it was read and found whole.
+    /// Returns whether the snapshot has been fully read and found intact.
     pub fn is_verified(&self) -> bool {
         self.verified.as_ref().is_some_and(|verified| verified.damage.is_none())
     }
 }
 
-/// What a job could surely be restored from: of the snapshots that count, the newest that was verified, or if none was, the
-/// newest complete one; none that is known to be damaged or cut off from its sources.
+/// Returns the safest snapshot to restore among `counts`: the newest verified one, or else the newest completed one.
+/// Snapshots that are known to be damaged or whose source records are gone are excluded.
 pub(super) fn last_good<'a>(counts: impl Iterator<Item = &'a SnapshotEntry>) -> Option<&'a SnapshotEntry> {
     let is_good = |entry: &&SnapshotEntry| entry.fault().is_none();
     counts.filter(is_good).max_by_key(|entry| (entry.is_verified(), entry.ended(), entry.barrier))
 }
 
-/// Drops the oldest records of those that count, until at most `max` of them are left.
+/// Drops the oldest records that match `counts` until at most `max` of them remain.
 fn drop_oldest(records: &mut VecDeque<DeletedRecord>, counts: impl Fn(&DeletedRecord) -> bool, max: usize) {
     let mut surplus = records.iter().filter(|record| counts(record)).count().saturating_sub(max);
     records.retain(|record| {

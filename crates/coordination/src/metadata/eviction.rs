@@ -15,10 +15,10 @@ use super::deletion::{Care, Deleter, Deletion};
 use super::{SnapshotEntry, State};
 
 impl State {
-    /// Marks the oldest savepoints that nobody needs, at whichever level refuses, until the limits leave room for `entry`.
+    /// Marks the oldest unneeded savepoints of each exceeded level for deletion, until `entry` fits within the limits.
     ///
     /// # Errors
-    /// The first refusal that deleting cannot help: then nothing is marked.
+    /// The first quota error that eviction cannot resolve. Nothing is marked in that case.
     pub(super) fn make_room(&mut self, now: Millis, entry: &SnapshotEntry) -> Result<Vec<SnapshotId>> {
         let mut evicted = Vec::new();
         loop {
@@ -32,22 +32,22 @@ impl State {
         }
     }
 
-    /// Whether the limits would leave room for `entry`, which has to wait for its turn, if others made some now.
+    /// Checks, without evicting anything, that eviction could make a queued `entry` fit within the limits.
     ///
     /// # Errors
-    /// As [`State::make_room`]: waiting would not help.
+    /// As [`State::make_room`]. Queueing would not help in that case.
     pub(super) fn check_room(&mut self, now: Millis, entry: &SnapshotEntry) -> Result<()> {
         let evicted = self.make_room(now, entry)?;
         evicted.iter().for_each(|snapshot| self.unmark(snapshot));
         Ok(())
     }
 
-    /// What makes room for a savepoint, and is not gone yet.
+    /// Returns the snapshots that were evicted for a savepoint and have not been removed yet.
     pub fn evicted_for<'a>(&'a self, savepoint: &'a SnapshotId) -> impl Iterator<Item = &'a SnapshotEntry> {
         self.snapshots.values().filter(|entry| entry.deletion.as_ref().is_some_and(|it| it.is_for(savepoint)))
     }
 
-    /// The oldest savepoint of the level that refuses which may go without asking anybody.
+    /// Returns the oldest savepoint of the exceeded level that may be deleted automatically.
     fn oldest_evictable(&self, entry: &SnapshotEntry, refusal: &Error) -> Option<SnapshotId> {
         let Some(Facts::QuotaExceeded(QuotaExceeded { level, dimension, .. })) = refusal.facts.as_deref() else {
             return None;
@@ -73,14 +73,14 @@ impl State {
 }
 
 impl Deletion {
-    /// Whether it makes room for this savepoint.
+    /// Returns whether this deletion is an eviction for `savepoint`.
     pub fn is_for(&self, savepoint: &SnapshotId) -> bool {
         matches!(&self.by, Deleter::Eviction(of) if of == savepoint)
     }
 }
 
 impl SnapshotEntry {
-    /// Whether it has lost its place to another savepoint, and is only waiting for its files to go.
+    /// Returns whether the snapshot was evicted and is waiting for its files to be deleted.
     pub(super) fn is_evicted(&self) -> bool {
         self.deletion.as_ref().is_some_and(|deletion| matches!(deletion.by, Deleter::Eviction(_)))
     }

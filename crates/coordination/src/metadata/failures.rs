@@ -7,17 +7,17 @@ use weir_types::ids::Attempt;
 use weir_types::job::JobFailure;
 use weir_types::time::Millis;
 
-/// Failures that are remembered of each job, as many as Flink shows.
+/// The number of failures kept per job, the same as in Flink.
 const FAILURES_MAX: usize = 16;
-/// What is kept of each text of an error, in bytes.
+/// An error's message, detail and hint are each truncated to this many bytes.
 const TEXT_BYTES_MAX: usize = 4096;
 
-/// What broke a job.
+/// The failure history of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Failures {
-    /// Failures in the job's whole life; that it had to wait for something is none.
+    /// The total number of failures over the job's lifetime. Waits do not count.
     pub total: u32,
-    /// The newest of them, and what it had to wait for, oldest first.
+    /// The most recent failures and waits, oldest first.
     pub newest: VecDeque<JobFailure>,
 }
 
@@ -27,17 +27,17 @@ impl Failures {
         self.newest.back().map(|failure| &failure.error)
     }
 
-    /// The attempt that ended last; zero: none has.
+    /// Returns the attempt of the most recent entry, or 0 if there is none.
     pub fn last_attempt(&self) -> Attempt {
         self.newest.back().map_or(Attempt(0), |failure| failure.attempt)
     }
 
-    /// When the newest failures were, oldest first.
+    /// Returns the times of the most recent failures, oldest first.
     pub fn times(&self) -> Vec<Millis> {
         self.newest.iter().filter(|failure| failure.followed.is_failure()).map(|failure| failure.at).collect()
     }
 
-    /// Remembers a failure, or what the job waits for: one entry, however often it looks for that.
+    /// Records a failure, or the reason why the job is waiting. Consecutive waits are collapsed into one entry.
     pub(super) fn note(&mut self, mut failure: JobFailure) {
         let error = &mut failure.error;
         for text in [Some(&mut error.message), error.detail.as_mut(), error.hint.as_mut()].into_iter().flatten() {

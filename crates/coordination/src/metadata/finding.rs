@@ -17,20 +17,20 @@ use weir_types::{Error, Result, location};
 use super::{DeletedRecord, JobRecord, SnapshotEntry, State, no_job};
 use crate::checkpoint::short;
 
-/// Candidates that an ambiguous name's error lists.
+/// The maximum number of candidates listed in the error for an ambiguous name.
 const CANDIDATES_MAX: usize = 10;
 
 impl State {
-    /// The job that a user means: by id, by the name of the only job that has not ended, or else of the newest that has, or by the
-    /// beginning of an id.
+    /// Resolves a user's reference to a job. Tries, in order: the exact id, the name of a job that has not ended, the
+    /// newest ended job with that name, and an id prefix.
     ///
     /// # Errors
-    /// `NOT_FOUND`, or `INVALID_ARGUMENT` if more than one is meant.
+    /// `NOT_FOUND`, or `INVALID_ARGUMENT` if the reference is ambiguous.
     pub fn find_job(&self, text: &str, namespace: Option<&str>) -> Result<&JobRecord> {
         self.find_job_as(&Rights::ADMIN, text, namespace)
     }
 
-    /// The same for somebody to whom other namespaces than their own do not exist.
+    /// Like [`State::find_job`], but considers only the namespaces that are visible with `rights`.
     ///
     /// # Errors
     /// As [`State::find_job`].
@@ -60,7 +60,8 @@ impl State {
         }
     }
 
-    /// The jobs whose snapshots a user means: all that bear a name, or the one that is meant otherwise.
+    /// Resolves a job reference for selecting snapshots: returns all jobs with that name, or else the one job that it
+    /// identifies.
     ///
     /// # Errors
     /// As [`State::find_job`].
@@ -68,13 +69,13 @@ impl State {
         self.find_runs_as(&Rights::ADMIN, text, namespace)
     }
 
-    /// The same for somebody to whom other namespaces than their own do not exist.
+    /// Like [`State::find_runs`], but considers only the namespaces that are visible with `rights`.
     ///
     /// # Errors
     /// As [`State::find_job`].
     pub fn find_runs_as(&self, rights: &Rights, text: &str, namespace: Option<&str>) -> Result<BTreeSet<&JobId>> {
         let jobs = self.jobs.values().map(|job| (&job.id, &job.name, &job.namespace));
-        // A savepoint of another cluster bears the name of a job that was never here.
+        // An imported savepoint has the name of a job that never ran in this cluster.
         let all = jobs.chain(self.snapshots.values().map(|entry| (&entry.job, &entry.job_name, &entry.namespace)));
         let all = all.filter(|(.., of)| rights.sees(of));
         let named = all.filter(|(_, name, of)| *name == text && namespace.is_none_or(|namespace| *of == namespace));
@@ -85,18 +86,20 @@ impl State {
         Ok(runs)
     }
 
-    /// The snapshot that a user means: by id, by directory (a path or a URL), by name, or by the part of its id that tells the
-    /// job, if that has no other. A name means one of the namespace, if there is one to look in; ids and directories are nobody
-    /// else's anywhere. A failed attempt is meant by its name only if no other snapshot bears that. Nothing outside the catalogue is
-    /// ever meant, whatever the text looks like.
+    /// Resolves a user's reference to a snapshot: an id, a directory (path or URL), a name, or an id without its
+    /// barrier number if only one snapshot matches.
+    ///
+    /// If `namespace` is given, names are looked up only in it; ids and directories are globally unique. A failed
+    /// snapshot matches by name only if no other snapshot has that name. A reference never resolves to anything outside
+    /// the catalogue.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for what can be none of these, or if more than one snapshot is meant; `NOT_FOUND`.
+    /// `INVALID_ARGUMENT` if the reference is malformed or ambiguous, `NOT_FOUND` if nothing matches.
     pub fn find_snapshot(&self, text: &str, namespace: Option<&str>) -> Result<&SnapshotEntry> {
         self.find_snapshot_as(&Rights::ADMIN, text, namespace)
     }
 
-    /// The same for somebody to whom other namespaces than their own do not exist.
+    /// Like [`State::find_snapshot`], but considers only the namespaces that are visible with `rights`.
     ///
     /// # Errors
     /// As [`State::find_snapshot`].
@@ -130,9 +133,9 @@ impl State {
         }
     }
 
-    /// The snapshot in a directory; a failed attempt may have been aimed at the same place before.
+    /// Returns the snapshot in a directory, preferring it to any failed snapshot that used the same directory.
     fn snapshot_in(&self, rights: &Rights, text: &str) -> Result<&SnapshotEntry> {
-        // Older builds have kept URLs as they were given.
+        // Older releases stored URLs without converting them to paths.
         let path = |place| location::path(place).unwrap_or(place);
         let directory = path(text).trim_end_matches('/');
         let found = self
@@ -146,11 +149,11 @@ impl State {
         })
     }
 
-    /// The quota level that a user means. A job's name may have a slash in it: what reads as `job:NAMESPACE/NAME`, but is no job
-    /// that anything is known of, may be the whole name of another one.
+    /// Resolves a user's reference to a quota level. Job names may contain slashes, so if `job:NAMESPACE/NAME` matches
+    /// no known job, `NAMESPACE/NAME` is also tried as a whole job name.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if it is none, or if jobs of more than one namespace are meant.
+    /// `INVALID_ARGUMENT` if the string is not a level, or matches jobs in more than one namespace.
     pub fn find_level(&self, text: &str) -> Result<QuotaLevel> {
         let level: QuotaLevel = text.parse()?;
         let QuotaLevel::Job { namespace, name } = &level else { return Ok(level) };
@@ -175,7 +178,7 @@ impl State {
         }
     }
 
-    /// Whether anything is known of a job of this level.
+    /// Returns whether a job level has any job, snapshot, quota or policy. Other levels are always known.
     fn is_known(&self, level: &QuotaLevel) -> bool {
         let QuotaLevel::Job { namespace, name } = level else { return true };
         self.jobs.values().any(|job| job.namespace == *namespace && job.name == *name)
@@ -184,8 +187,8 @@ impl State {
             || self.retention.policies.contains_key(level)
     }
 
-    /// What is remembered of deleted snapshots: all of it, or of the jobs that a user means, by name or id. These may be forgotten
-    /// themselves.
+    /// Returns the records of deleted snapshots, optionally filtered by job name or id. The jobs themselves need not
+    /// exist any more.
     pub fn deleted_of(&self, job: Option<&str>) -> Vec<&DeletedRecord> {
         let records = &self.retention.deleted;
         let Some(job) = job else { return records.iter().collect() };
@@ -194,13 +197,14 @@ impl State {
     }
 }
 
-/// Whether this is the beginning of a job's id, as much at least as snapshots bear of it: nobody types so much, or calls a job so
-/// by chance.
+/// Returns whether `text` is a prefix of the job id, at least as long as the prefix in snapshot ids. Such a prefix is
+/// unlikely to match by accident.
 fn begins(job: &JobId, text: &str) -> bool {
     text.len() >= short(job).len() && job.as_str().starts_with(text)
 }
 
-/// Whether this is all of a snapshot's id but its number. Less may be the id of another one, which is gone.
+/// Returns whether `text` is the snapshot's id without its barrier number. Arbitrary prefixes are not accepted, because
+/// one could be the full id of a deleted snapshot.
 fn tells_job(snapshot: &SnapshotId, text: &str) -> bool {
     snapshot.as_str().rsplit_once('-').is_some_and(|(job, _)| job == text.strip_suffix('-').unwrap_or(text))
 }

@@ -36,7 +36,7 @@ pub enum CheckpointProblem {
 }
 
 impl State {
-    /// The health of a job at the time `now` of the leader's machine. `None` if the job has ended.
+    /// Returns the health of a job at the leader's wall-clock time `now`, or `None` if the job has ended.
     pub fn checkpoint_health(&self, job: &JobRecord, now: Millis) -> Option<CheckpointHealth> {
         if job.state.is_terminal() {
             return None;
@@ -68,8 +68,8 @@ fn has_failed(entry: &SnapshotEntry) -> bool {
     entry.failure.as_ref().is_some_and(|failure| failure.code != Code::Cancelled)
 }
 
-/// Whether a checkpoint that the running job has waited for `since` then is overdue: after twice its interval, and twice the duration
-/// of the last `completed` one.
+/// Returns whether a checkpoint that a running job has awaited from `since` is overdue. The wait must exceed both twice
+/// the interval and twice the duration of the last `completed` checkpoint.
 fn is_overdue(job: &JobRecord, completed: Option<&SnapshotEntry>, since: Millis, now: Millis) -> bool {
     let options = &job.graph.options;
     let Some(interval_ms) = options.checkpoint_interval_ms else { return false };

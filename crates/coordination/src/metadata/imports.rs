@@ -14,7 +14,7 @@ use super::command::{Applied, Reply};
 use super::{SnapshotEntry, State};
 use crate::checkpoint::{Trigger, short};
 
-/// Imports that have failed and are remembered.
+/// The maximum number of failed imports kept in the catalogue.
 const FAILED_MAX: usize = 20;
 
 /// Where an imported savepoint comes from.
@@ -22,68 +22,68 @@ const FAILED_MAX: usize = 20;
 pub struct Origin {
     /// The cluster that took it.
     pub cluster: ClusterId,
-    /// Its id there.
+    /// The savepoint's id in that cluster.
     pub snapshot: SnapshotId,
-    /// The job that it was taken of, there.
+    /// The savepoint's job in that cluster.
     pub job: JobId,
-    /// When it was complete there.
+    /// When the savepoint completed in that cluster.
     pub taken_at: Millis,
-    /// From where its files were copied.
+    /// The directory from which the files were copied.
     pub directory: String,
 }
 
-/// A savepoint that was found whole and is to be copied.
+/// A request to import a savepoint that has been found intact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Import {
-    /// The client's name for the request.
+    /// The request id that the client chose.
     pub request: Option<RequestId>,
-    /// Its id here.
+    /// The savepoint's id in this cluster.
     pub snapshot: SnapshotId,
-    /// Stands for the job that it was taken of.
+    /// A placeholder id for the original job.
     pub job: JobId,
-    /// That job's name; quotas and policies of jobs apply by it.
+    /// The name of the original job, which selects the job-level quotas and policies.
     pub job_name: String,
-    /// Whose it is; empty: the default owner's.
+    /// The owner of the savepoint. If empty, the default owner is used.
     pub owner: String,
-    /// Where its quotas apply; empty: the default namespace.
+    /// The namespace whose quotas apply. If empty, the default namespace is used.
     pub namespace: String,
-    /// What people say about it.
+    /// The user's annotations for the savepoint.
     pub annotations: Annotations,
-    /// Its place in the order of the job that it was taken of.
+    /// The savepoint's barrier id in the original job.
     pub barrier: BarrierId,
-    /// Its manifest's.
+    /// The nonce in the savepoint's manifest.
     pub nonce: Nonce,
-    /// Where its files go.
+    /// The directory to which the files are copied.
     pub directory: String,
-    /// When it is given up if it has not completed.
+    /// The time at which the import is aborted if it has not completed.
     pub deadline: Millis,
-    /// The parallelism of the job that it was taken of.
+    /// The parallelism of the original job.
     pub parallelism: Parallelism,
     /// Hash of the job graph that ran.
     pub plan_hash: String,
     /// Bytes of all files and of the manifest.
     pub bytes: u64,
-    /// Where it comes from.
+    /// The savepoint's origin.
     pub origin: Origin,
 }
 
 impl SnapshotEntry {
-    /// The job that it was taken of, for people: of an imported savepoint, a job of another cluster.
+    /// Returns the job id to display. For an imported savepoint, this is the job in the original cluster.
     pub fn taken_of(&self) -> &JobId {
         self.origin.as_ref().map_or(&self.job, |origin| &origin.job)
     }
 
-    /// The id that it was taken under, which is in its manifest.
+    /// Returns the snapshot's original id, which is the one in its manifest.
     pub fn taken_as(&self) -> &SnapshotId {
         self.origin.as_ref().map_or(&self.id, |origin| &origin.snapshot)
     }
 }
 
 impl State {
-    /// Whether a savepoint is in the catalogue already, as itself or imported.
+    /// Checks that a savepoint is not already in the catalogue, either as the original or as an import.
     ///
     /// # Errors
-    /// `ALREADY_EXISTS`, naming it.
+    /// `ALREADY_EXISTS`, naming the existing entry.
     pub fn check_import(&self, origin: &Origin, nonce: &Nonce) -> Result<()> {
         let is_there = |entry: &&SnapshotEntry| {
             entry.nonce == *nonce && !matches!(entry.state, SnapshotState::Failed | SnapshotState::Deleting)
@@ -165,7 +165,8 @@ impl State {
         Ok(Applied { snapshot: Some(import.snapshot), queued, ..Applied::default() })
     }
 
-    /// Forgets the oldest imports that have failed: each is of another job, and so no job's number of failures bounds them.
+    /// Drops the entries of the oldest failed imports. Each import has its own job id, so the per-job limit on failed
+    /// snapshots does not bound them.
     pub(super) fn forget_failed_imports(&mut self) {
         let failed = self.snapshots.values().filter(|entry| entry.origin.is_some() && entry.is_over());
         let mut failed: Vec<_> = failed.map(|entry| (entry.triggered(), entry.id.clone())).collect();
@@ -176,7 +177,7 @@ impl State {
         }
     }
 
-    /// Every job that has left a trace.
+    /// Returns the ids of all jobs that have a record or a snapshot entry.
     pub(super) fn known_jobs(&self) -> impl Iterator<Item = &JobId> {
         self.jobs.keys().chain(self.snapshots.values().map(|entry| &entry.job))
     }

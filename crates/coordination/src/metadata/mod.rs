@@ -1,9 +1,13 @@
-//! What the cluster remembers: jobs, the catalogue of snapshots, reservations, answered requests. Replicated through
-//! raft as a deterministic state machine: [`State::apply`] depends on nothing but the state and the command; time enters
-//! through commands.
+//! The cluster's metadata: jobs, the snapshot catalogue, reservations, and replies to recent requests.
 //!
-//! Invariants: a reservation ends once, as complete or as aborted; a completed snapshot is deleted only after an entry
-//! has marked it; what a job would restart from, or a restore still needs, is never marked.
+//! It is a deterministic state machine that is replicated through Raft. [`State::apply`] depends only on the state and
+//! the command, and the time is supplied with each command.
+//!
+//! Invariants:
+//!
+//! - A reservation ends exactly once, as either complete or aborted.
+//! - A completed snapshot is deleted only after a log entry has marked it for deletion.
+//! - A snapshot is never marked if a job would restart from it or a restore still needs it.
 
 mod access;
 mod admission;
@@ -65,53 +69,55 @@ pub use roots::moved;
 pub use shared_files::{Account, SharedFiles, SharedRecord};
 pub use usage::Usage;
 
-/// What is decided otherwise than older builds did, counted up; their logs are read as they were meant.
+/// The current version of the rules by which commands are applied. It increases with each change of behaviour, so that
+/// the logs of older releases replay unchanged.
 ///
-/// - 1: no stop is refused because a savepoint was taken a moment ago.
-/// - 2: the sinks confirm each commit. Until they have, a job keeps its older checkpoints and does not reach a final state.
+/// - 1: the minimum interval between savepoints does not apply to a stop.
+/// - 2: the sinks confirm each commit. Until they have, a job keeps its older checkpoints and does not reach a final
+///   state.
 pub const RULES: u32 = 2;
 
-/// Jobs that have ended and are still listed; older ones without snapshots are forgotten.
+/// The number of ended jobs that are kept. Beyond it, the oldest jobs without snapshots are dropped.
 const ENDED_JOBS_MAX: usize = 256;
-/// The same for queries of the prompt, which nobody asks for later.
+/// The number of ended interactive queries that are kept. It is small because users do not look them up later.
 const ENDED_QUERIES_MAX: usize = 8;
 
 /// The replicated state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct State {
-    /// The cluster; none before its first command.
+    /// The cluster id, or `None` before the first command.
     pub cluster: Option<ClusterId>,
     /// The limits in force.
     pub quotas: Quotas,
-    /// Jobs, the ended ones too.
+    /// All jobs, including those that have ended.
     pub jobs: BTreeMap<JobId, JobRecord>,
-    /// The catalogue: every attempt at a snapshot that is worth remembering.
+    /// The snapshot catalogue, including unfinished and recently failed snapshots.
     pub snapshots: Catalogue,
     /// Files that several checkpoints of a job share.
     pub shared: SharedFiles,
-    /// Requests that were answered.
+    /// The replies to recent requests.
     pub requests: Requests,
-    /// Retention policies, and what was deleted.
+    /// The retention policies, and the records of deleted snapshots.
     pub retention: Retention,
-    /// Directories below which snapshots were completed: they bear the cluster's mark.
+    /// The root directories under which snapshots have been completed. Each contains the cluster's marker.
     pub roots: BTreeSet<String>,
-    /// What is known of the clocks that all times come from.
+    /// The record of the wall clock that all timestamps come from.
     pub clock: Clock,
     /// The rules in force, see [`RULES`].
     pub rules: u32,
-    /// What is declared for all scripts.
+    /// The declarations that the scripts of each namespace share.
     pub declared: Declared,
-    /// Tokens, and the audit.
+    /// The access tokens and the audit log.
     pub access: Access,
 }
 
 impl State {
-    /// Applies a command. A command that does not apply changes nothing and is answered with an error.
+    /// Applies a command. A command that is not valid in the current state changes nothing and returns an error.
     pub fn apply(&mut self, now: Millis, command: Command) -> Reply {
         let reply = self.change(now, command);
         self.clock.newest = self.clock.newest.max(now);
         let mut applied = reply?;
-        // Whatever has changed may have freed a place.
+        // Any change may have freed capacity for a queued snapshot.
         applied.admitted = self.admit_queued(now);
         Ok(applied)
     }
@@ -214,7 +220,7 @@ impl State {
         all.filter_map(|(_, id)| self.snapshots.get(id)).collect()
     }
 
-    /// Runs `act` unless the request was answered before; remembers the answer, unless it may differ the next time.
+    /// Deduplicates a request: returns its stored reply if there is one, and otherwise runs `act` and stores the reply.
     fn once(&mut self, request: Option<RequestId>, act: impl FnOnce(&mut Self) -> Reply) -> Reply {
         let Some(request) = request else { return act(self) };
         if let Some(answered) = self.requests.get(&request) {
@@ -380,7 +386,7 @@ impl State {
         self.end_job(now, job, change, failure)
     }
 
-    /// Changes a job whose output does not stand against that.
+    /// Applies a state transition that does not have to wait for the job's output.
     fn end_job(&mut self, now: Millis, job: &JobId, change: JobChange, failure: Option<Box<JobFailure>>) -> Reply {
         let record = self.jobs.get_mut(job).ok_or_else(|| no_job(job.as_str()))?;
         let state = next_state(record, change)?;
@@ -409,7 +415,8 @@ impl State {
     }
 }
 
-/// The state after a change; one that only waits for its output to be committed ends as it is to.
+/// Returns a job's state after `change`. A job whose end is deferred until its output is settled accepts no further
+/// change.
 fn next_state(job: &JobRecord, change: JobChange) -> Result<JobState> {
     let next = job.state.next(change).filter(|_| job.output.ending.is_none());
     next.ok_or_else(|| cannot(job, change))

@@ -18,13 +18,13 @@ use super::{JobRecord, NewJob, RestoreRecord, SnapshotEntry, State, Taken};
 /// The decisions about one job's output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Output {
-    /// Up to where it is committed, for good.
+    /// The point up to which output is irrevocably committed.
     pub committed: Option<CommitMark>,
-    /// What is to be carried out.
+    /// The settlement that has yet to be carried out.
     pub pending: Option<Settlement>,
-    /// The change with which the job ends as soon as that is done.
+    /// The transition that ends the job once `pending` has been carried out.
     pub ending: Option<JobChange>,
-    /// The first attempt that was started with marker files; all later ones are.
+    /// The first attempt that wrote marker files. All later attempts write them too.
     pub markers_since: Option<Attempt>,
     /// The transactions that `pending` commits. The sinks have to confirm each of them.
     pub unconfirmed: Vec<SinkTransaction>,
@@ -39,30 +39,31 @@ pub struct Output {
 }
 
 impl JobRecord {
-    /// Its sinks whose output is committed with snapshots.
+    /// Returns the job's sinks whose output is committed with snapshots.
     pub fn committed_sinks(&self) -> Vec<CommittedSink> {
         CommittedSink::of(&self.graph)
     }
 
-    /// Whether an attempt has a marker file wherever it writes to a directory.
+    /// Returns whether an attempt has a marker file in each of its output directories.
     pub fn has_marker(&self, attempt: Attempt) -> bool {
         self.output.markers_since.is_some_and(|since| since <= attempt)
     }
 
-    /// Who writes in the newest attempt.
+    /// Returns the writers of the latest attempt.
     pub(super) fn writers(&self) -> Writers {
         Writers::of(self.attempt, &self.placements)
     }
 
-    /// What has to happen before the newest attempt may write: what was decided is committed, and all else is given up that
-    /// was left by those whom the attempt replaces.
+    /// Returns the settlement that must be carried out before the latest attempt may write. It commits the output that
+    /// is already decided, and aborts all other transactions of the subtasks that the attempt replaces.
     pub fn rollback(&self) -> Settlement {
         Settlement { commit: self.output.committed.clone(), below: Some(self.writers()) }
     }
 }
 
 impl State {
-    /// Refuses to complete a snapshot whose output was given up when a newer attempt was decided.
+    /// Rejects the completion of a snapshot whose output was aborted because a newer attempt started or the job is
+    /// ending.
     pub(super) fn check_output(&self, entry: &SnapshotEntry) -> Result<()> {
         let is_aborting =
             |job: &JobRecord| matches!(job.output.ending, Some(JobChange::EndCancelled | JobChange::Fail));
@@ -78,13 +79,13 @@ impl State {
         }
     }
 
-    /// Jobs with something to be carried out.
+    /// Returns the jobs that have a pending settlement.
     pub fn jobs_with_pending_output(&self) -> impl Iterator<Item = &JobId> {
         self.jobs.values().filter(|job| job.output.pending.is_some()).map(|job| &job.id)
     }
 
-    /// Whether nobody goes on where a job's output has ended: neither the job nor another one with the same sinks runs, or has a
-    /// snapshot left.
+    /// Returns whether no job can resume this job's output: neither it nor any job that shares a sink with it is
+    /// running or still has a snapshot.
     pub fn is_output_abandoned(&self, job: &JobRecord) -> bool {
         let sinks = |job: &JobRecord| -> BTreeSet<(OperatorUid, OutputTarget)> {
             job.committed_sinks().into_iter().map(|sink| (sink.uid, sink.place)).collect()
@@ -97,18 +98,18 @@ impl State {
         !self.jobs.values().any(|other| goes_on(other) && !own.is_disjoint(&sinks(other)))
     }
 
-    /// Refuses a job that would write again what is committed in the same places: by the job that the snapshot is of, after
-    /// it, or by another job that has gone on from the snapshot.
+    /// Rejects a restored job that would duplicate committed output in the same targets. That output may come from the
+    /// snapshot's own job after the snapshot, or from another job that was restored from it.
     pub(super) fn check_repeats(&self, new: &NewJob) -> Result<()> {
         let Some(restore) = new.restore.as_ref().filter(|_| !new.allow_duplicates) else { return Ok(()) };
         let places: Vec<OutputTarget> = CommittedSink::of(&new.graph).into_iter().map(|sink| sink.place).collect();
         self.check_repeated(restore, &places)
     }
 
-    /// Refuses a restore whose output to these places would repeat what is committed there.
+    /// Rejects a restore that would duplicate output that is already committed to these targets.
     ///
     /// # Errors
-    /// `DUPLICATE_OUTPUT`, naming the place and who has written it.
+    /// `DUPLICATE_OUTPUT`, naming the target and the job that wrote to it.
     pub fn check_repeated(&self, restore: &RestoreRecord, places: &[OutputTarget]) -> Result<()> {
         let taken = self.taken(restore);
         let is_same = |theirs: &RestoreRecord| {
@@ -121,7 +122,7 @@ impl State {
             let behind = of_it.map_or(BarrierId(0), |taken| taken.barrier);
             (of_it.is_some() || from_it) && job.output.committed.as_ref().is_some_and(|mark| mark.barrier > behind)
         };
-        // Under older rules, a Kafka topic with another list of brokers counted as another place.
+        // Under older rules, the same Kafka topic with a different broker list counted as a different target.
         let is_same_place = |one: &OutputTarget, other: &OutputTarget| {
             if self.confirms_commits() { one.is_same(other) } else { one == other }
         };
@@ -139,7 +140,8 @@ impl State {
         Ok(())
     }
 
-    /// Which snapshot a restore goes on from; a command of an older build says only where that lay.
+    /// Returns the identity of a restore's snapshot. Commands of older releases record only its location, so the
+    /// catalogue is used for those.
     pub(super) fn taken(&self, restore: &RestoreRecord) -> Option<Taken> {
         restore.taken.clone().or_else(|| {
             let SnapshotEntry { job, barrier, nonce, .. } = self.restored(restore)?;
@@ -147,14 +149,14 @@ impl State {
         })
     }
 
-    /// The catalogue's entry of what is restored, by id or place.
+    /// Returns the catalogue entry of a restore's snapshot, found by id or by directory.
     fn restored(&self, restore: &RestoreRecord) -> Option<&SnapshotEntry> {
         let by_directory = || self.snapshots.values().find(|entry| entry.directory == restore.directory);
         restore.snapshot.as_ref().and_then(|id| self.snapshots.get(id)).or_else(by_directory)
     }
 }
 
-/// Refuses to let a job go on from behind what it has committed.
+/// Rejects resuming a job from a point that precedes its committed output, unless it allows duplicates.
 pub(super) fn check_behind(job: &JobRecord, point: Option<(&SnapshotId, BarrierId)>) -> Result<()> {
     let Some(mark) = job.output.committed.as_ref().filter(|_| !job.allow_duplicates) else { return Ok(()) };
     if point.is_some_and(|(_, barrier)| barrier >= mark.barrier) {

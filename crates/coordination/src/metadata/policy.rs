@@ -1,5 +1,5 @@
-//! Retention policies in the replicated state: which savepoints they delete, and since when a scheduled savepoint has
-//! been awaited.
+//! The replicated state of retention policies. Determines which savepoints they delete, and the time from which each
+//! job's next scheduled savepoint is computed.
 //!
 //! Invariant: a policy deletes only completed savepoints, and never one that is pinned, held, or the last good one of
 //! its job.
@@ -17,29 +17,29 @@ use super::command::{Applied, Reply};
 use super::deletion::{DeletedRecord, Deleter, last_good};
 use super::{JobRecord, SnapshotEntry, State};
 
-/// Snapshots that one command marks; the next command goes on.
+/// The maximum number of snapshots that one command marks for deletion. Later commands handle the rest.
 const MARKED_AT_ONCE_MAX: usize = 100;
 
-/// Policies by what they hold for.
+/// Policies, by the level to which they apply.
 type Policies = BTreeMap<QuotaLevel, PolicyRecord>;
 
-/// Policies, what they have done, and what was deleted by anybody.
+/// The retention policies, the state of their schedules, and the deletion history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// By level: a job's (`job:NAMESPACE/NAME`) or a namespace's.
+    /// The policies, by job level (`job:NAMESPACE/NAME`) or namespace level.
     pub policies: Policies,
     /// When a scheduled savepoint was last attempted, for each job that had one.
     pub scheduled: BTreeMap<JobId, Millis>,
-    /// What was deleted by users and policies, oldest first.
+    /// The records of deleted snapshots, oldest first.
     pub deleted: VecDeque<DeletedRecord>,
 }
 
 /// A policy in force.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyRecord {
-    /// What it says.
+    /// The policy's rules.
     pub policy: RetentionPolicy,
-    /// Since when: its schedule counts from then.
+    /// When the policy was set. Its schedule starts at this time.
     pub set_at: Millis,
     /// Who set it; may be empty.
     pub set_by: String,
@@ -69,25 +69,25 @@ impl State {
         Ok(Applied::default())
     }
 
-    /// The policy that holds for a job's savepoints: its own, or that of its namespace.
+    /// Returns the policy for a job's savepoints: the job's own, or else that of its namespace.
     pub fn policy_of(&self, namespace: &str, job_name: &str) -> Option<(&QuotaLevel, &PolicyRecord)> {
         governing(&self.retention.policies, namespace, job_name)
     }
 
-    /// What policies would delete now, as much as one command marks: savepoints that no rule keeps and nobody needs, oldest first.
+    /// Returns the savepoints that no rule retains and no job needs, oldest first and limited to `MARKED_AT_ONCE_MAX`.
     pub fn policy_deletions(&self, now: Millis) -> Vec<(SnapshotId, QuotaLevel)> {
         let due = self.deleted_by(&self.retention.policies, now).take(MARKED_AT_ONCE_MAX);
         due.map(|(entry, level)| (entry.id.clone(), level.clone())).collect()
     }
 
-    /// What a policy would delete if it were set now, oldest first.
+    /// Returns the savepoints that a policy would delete if it were set now, oldest first.
     pub fn would_delete(&self, now: Millis, level: &QuotaLevel, policy: RetentionPolicy) -> Vec<&SnapshotEntry> {
         let mut policies = self.retention.policies.clone();
         policies.insert(level.clone(), PolicyRecord { policy, set_at: now, set_by: String::new() });
         self.deleted_by(&policies, now).filter(|(_, by)| *by == level).map(|(entry, _)| entry).collect()
     }
 
-    /// Whether somebody needs a savepoint is found out only when it is asked for.
+    /// Returns the savepoints that `policies` would delete. The iterator checks lazily whether a job needs each one.
     fn deleted_by<'a, 'p>(
         &'a self,
         policies: &'p Policies,
@@ -111,7 +111,8 @@ impl State {
         due.into_iter().filter(|(entry, _)| self.check_unneeded(entry).is_ok())
     }
 
-    /// Completed snapshots that no job has claimed, by namespace and name of their jobs; none if no policy deletes any.
+    /// Groups the completed, unclaimed snapshots by namespace and job name. Returns an empty map if no policy deletes
+    /// anything.
     fn completed_by_name(&self, policies: &Policies) -> BTreeMap<(&str, &str), Vec<&SnapshotEntry>> {
         let mut by_name: BTreeMap<_, Vec<_>> = BTreeMap::new();
         if policies.values().any(|record| record.policy.deletes()) {
@@ -123,7 +124,7 @@ impl State {
         by_name
     }
 
-    /// Marks what policies delete now.
+    /// Marks for deletion the savepoints that policies no longer retain.
     pub(super) fn enforce_policies(&mut self, now: Millis) -> Reply {
         let mut applied = Applied::default();
         for (snapshot, level) in self.policy_deletions(now) {
@@ -133,8 +134,9 @@ impl State {
         Ok(applied)
     }
 
-    /// From when on the next scheduled savepoint of a job is awaited: the last one, or when its policy was set, or when
-    /// the job started, whichever is latest. None: nothing is scheduled, or it does not run yet.
+    /// Returns a job's policy and the time from which its next scheduled savepoint is computed. That is the latest of
+    /// the last scheduled savepoint, the time the policy was set, and the job's start. Returns `None` if there is no
+    /// schedule or the job has not started.
     pub fn scheduled_since(&self, job: &JobRecord, now: Millis) -> Option<(&PolicyRecord, Millis)> {
         let (_, record) = self.policy_of(&job.namespace, &job.name)?;
         record.policy.schedule.as_ref()?;
@@ -144,7 +146,7 @@ impl State {
     }
 }
 
-/// The one that holds for a job's savepoints: its own, or that of its namespace.
+/// Returns the policy for a job's savepoints: the job's own, or else that of its namespace.
 fn governing<'a>(
     policies: &'a Policies,
     namespace: &str,
@@ -154,12 +156,12 @@ fn governing<'a>(
     policies.get_key_value(&own).or_else(|| policies.get_key_value(&QuotaLevel::Namespace(namespace.to_owned())))
 }
 
-/// The level of a job: a restarted or resubmitted job of the same name stays the same.
+/// Returns a job's level. It is based on the name, so it survives restarts and resubmissions.
 fn job_level(namespace: &str, job_name: &str) -> QuotaLevel {
     QuotaLevel::Job { namespace: namespace.to_owned(), name: job_name.to_owned() }
 }
 
-/// Savepoints belong to jobs: no other level has a policy.
+/// Rejects levels other than jobs and namespaces, which cannot have a policy.
 fn check_level(level: &QuotaLevel) -> Result<()> {
     match level {
         QuotaLevel::Job { .. } | QuotaLevel::Namespace(_) => Ok(()),

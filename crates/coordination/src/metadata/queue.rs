@@ -12,14 +12,13 @@ use weir_types::time::Millis;
 use super::{Moment, SnapshotEntry, State};
 
 impl State {
-    /// The snapshots that wait, in the order in which they will be admitted as far as places allow.
+    /// Returns the queued snapshots, in the order in which they are admitted as capacity allows.
     pub fn queue(&self) -> Vec<&SnapshotEntry> {
         let mut waiting: Vec<&SnapshotEntry> = self.snapshots.queued().collect();
         let own_order =
             |entry: &SnapshotEntry| (entry.kind == SnapshotKind::Savepoint, entry.barrier, entry.id.clone());
         waiting.sort_by_key(|entry| own_order(entry));
-        // The first of each job comes in the first round, the second in the second; within a round, whose job was served
-        // longest ago.
+        // Each job's nth snapshot goes in round n. Within a round, the least recently served job goes first.
         let mut rounds: BTreeMap<&JobId, (usize, Option<Moment>)> = BTreeMap::new();
         let mut order: Vec<_> = waiting
             .into_iter()
@@ -34,18 +33,18 @@ impl State {
         order.into_iter().map(|(_, entry)| entry).collect()
     }
 
-    /// A snapshot's place in the queue, from 1; none: it does not wait.
+    /// Returns a snapshot's one-based position in the queue, or `None` if it is not queued.
     pub fn queue_position(&self, snapshot: &SnapshotId) -> Option<usize> {
         self.queue().iter().position(|entry| entry.id == *snapshot).map(|place| place + 1)
     }
 
-    /// The limit that keeps a snapshot waiting; none: it does not wait.
+    /// Returns the limit that keeps a snapshot queued, or `None` if it is not queued.
     pub fn waits_for(&self, snapshot: &SnapshotId) -> Option<QuotaExceeded> {
         let entry = self.snapshots.get(snapshot).filter(|entry| entry.state == SnapshotState::Queued)?;
         self.full_level(entry)
     }
 
-    /// The first level at which no more snapshots may be under way.
+    /// Returns the first of the snapshot's levels that has reached its limit on snapshots in flight.
     pub(super) fn full_level(&self, entry: &SnapshotEntry) -> Option<QuotaExceeded> {
         entry.levels().into_iter().find_map(|level| {
             let limit = self.quotas.limits(&level).in_flight?;
@@ -55,7 +54,8 @@ impl State {
         })
     }
 
-    /// Admits whoever's turn has come; fails those that another limit refuses by now. Returns both.
+    /// Admits the queued snapshots for which there is capacity, or fails them if they now exceed another limit. Returns
+    /// all that left the queue.
     pub(super) fn admit_queued(&mut self, now: Millis) -> Vec<SnapshotId> {
         let mut moved = Vec::new();
         let waiting: Vec<SnapshotId> = self.queue().into_iter().map(|entry| entry.id.clone()).collect();
@@ -80,7 +80,7 @@ impl State {
         moved
     }
 
-    /// Charges a snapshot that has been found admissible.
+    /// Marks an admitted snapshot as in progress, and charges its estimated bytes.
     pub(super) fn begin(&mut self, now: Millis, snapshot: &SnapshotId) {
         if let Some(mut entry) = self.snapshots.get_mut(snapshot) {
             entry.follow(self.clock, now);
@@ -90,7 +90,7 @@ impl State {
         }
     }
 
-    /// Whether the attempt that a snapshot is taken of still counts.
+    /// Checks that the snapshot's attempt is still the job's current one.
     pub(super) fn check_running(&self, entry: &SnapshotEntry) -> Result<(), Error> {
         if entry.origin.is_some() {
             return Ok(());
@@ -102,7 +102,7 @@ impl State {
         Ok(())
     }
 
-    /// When a snapshot of the job was last admitted; none: never.
+    /// Returns when a snapshot of the job was last admitted, or `None` if none was.
     fn last_served(&self, job: &JobId) -> Option<Moment> {
         let all = &self.snapshots.of_job(job)?.all;
         let admitted =

@@ -18,32 +18,32 @@ use crate::checkpoint::{SubtaskShare, Trigger};
 /// A job.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JobRecord {
-    /// For its whole life.
+    /// The job's id, which never changes.
     pub id: JobId,
-    /// For people.
+    /// The job's display name.
     pub name: String,
-    /// The script, for a later engine version to plan anew.
+    /// The script, kept so that a later release can plan it again.
     pub sql: String,
-    /// Who submitted it.
+    /// The user who submitted the job.
     pub owner: String,
-    /// Where its quotas apply.
+    /// The namespace whose quotas apply.
     pub namespace: String,
-    /// What it does, at the parallelism of the newest attempt; recovery runs this and never plans again.
+    /// The job graph, at the parallelism of the latest attempt. Recovery runs this graph and never plans again.
     pub graph: JobGraph,
-    /// The parallelism that it is to have, given slots.
+    /// The target parallelism, subject to available slots.
     pub parallelism_wanted: Parallelism,
     /// The plan as `EXPLAIN` shows it.
     pub plan: String,
     /// Its sources.
     pub sources: Vec<SourceRecord>,
-    /// The store with the streams that it reads and writes: what another one says of them counts for nothing. None: it has no
-    /// streams, or the store had no id, or a build accepted it that did not ask.
+    /// The store that holds the job's streams. Responses from any other store are not trusted. `None` if the job uses
+    /// no streams, the store had no id, or the release that accepted the job did not record it.
     pub store: Option<StoreId>,
-    /// How it is.
+    /// The job's current state.
     pub state: JobState,
     /// The newest attempt; 0 before the first.
     pub attempt: Attempt,
-    /// How often it was restarted.
+    /// The number of restarts.
     pub restarts: u32,
     /// When it was accepted.
     pub submitted_at: Millis,
@@ -51,30 +51,30 @@ pub struct JobRecord {
     pub started_at: Option<Millis>,
     /// When it ended.
     pub ended_at: Option<Millis>,
-    /// What broke it, also while it restarts.
+    /// The failure history, including the cause of a restart in progress.
     pub failures: Failures,
-    /// Whose state it started with.
+    /// The snapshot that the job was restored from, if any.
     pub restore: Option<RestoreRecord>,
-    /// Where the newest attempt runs.
+    /// The subtask placements of the latest attempt.
     pub placements: Vec<Placement>,
-    /// Who reads what in the newest attempt, and from where.
+    /// The split assignments and start positions of the latest attempt.
     pub splits: Vec<SplitAssignment>,
-    /// Number of its newest snapshot, whatever became of it.
+    /// The barrier id of the latest snapshot, whether or not it succeeded.
     pub last_barrier: BarrierId,
-    /// The completed savepoint of a stop: the job never restarts.
+    /// The completed savepoint of a stop. Once this is set, the job never restarts.
     pub stopped_by: Option<SnapshotId>,
-    /// It has completed a snapshot: from then on it never begins from nothing.
+    /// Whether the job has completed a snapshot. If so, it never restarts with empty state.
     pub took_snapshot: bool,
     /// The last attempt that did not start from the newest snapshot.
     pub fallback: Option<Fallback>,
-    /// What is decided about its output.
+    /// The commit state of the job's output.
     pub output: Output,
-    /// It may write again what is committed already.
+    /// Whether the job may write committed output again.
     pub allow_duplicates: bool,
 }
 
 impl JobRecord {
-    /// The job and its sources as an attempt at this parallelism runs them.
+    /// Sets the parallelism of the job graph, and updates that of its sources.
     pub fn set_parallelism(&mut self, parallelism: Parallelism) {
         self.graph.options.parallelism = parallelism;
         let chains = self.graph.chains();
@@ -84,12 +84,12 @@ impl JobRecord {
         }
     }
 
-    /// Whether it has ended, and its checkpoints are kept: somebody may want to go on from them.
+    /// Returns whether the job has ended and its checkpoints are retained for a later restore.
     pub(super) fn leaves_checkpoints(&self) -> bool {
         self.graph.options.checkpoint_retention.keeps(self.state)
     }
 
-    /// How many checkpoints it keeps; at least one.
+    /// Returns the number of checkpoints that the job retains, which is at least one.
     pub fn checkpoints_retained(&self) -> usize {
         self.graph.options.checkpoints_retained.max(1) as usize
     }
@@ -102,7 +102,7 @@ pub struct SourceRecord {
     pub uid: OperatorUid,
     /// The table's name in the script.
     pub table: String,
-    /// The chain that it heads.
+    /// The chain that starts with this source.
     pub chain: ChainId,
     /// How many subtasks read it.
     pub parallelism: Parallelism,
@@ -131,33 +131,33 @@ pub struct ReaderGroup {
 /// The snapshot that a job was started from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestoreRecord {
-    /// Where its files are.
+    /// The directory of the snapshot's files.
     pub directory: String,
-    /// The catalogue's entry, unless the directory came from elsewhere.
+    /// The id of the catalogue entry, or `None` if the directory is not in the catalogue.
     pub snapshot: Option<SnapshotId>,
-    /// State that maps to nothing is dropped instead of refused.
+    /// Whether state that matches no operator is dropped instead of failing the restore.
     pub allow_non_restored_state: bool,
-    /// Whose the snapshot is from then on.
+    /// Whether the job takes ownership of the snapshot.
     pub claim: ClaimMode,
-    /// Which snapshot it is; none in commands of older builds.
+    /// The snapshot's identity, or `None` in the commands of older releases.
     pub taken: Option<Taken>,
 }
 
-/// Which snapshot something is, wherever its files lie: what its manifest says, in every copy.
+/// The identity of a snapshot, independent of its location. It comes from the manifest, so all copies share it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Taken {
-    /// The job that it was taken of.
+    /// The job that took the snapshot.
     pub job: JobId,
-    /// Its place in that job's order.
+    /// The snapshot's barrier id in that job.
     pub barrier: BarrierId,
-    /// Its reservation's.
+    /// The nonce of the snapshot's reservation.
     pub nonce: Nonce,
 }
 
-/// The catalogue's entry of a snapshot, or of an attempt at one.
+/// The catalogue entry of a snapshot in any state, including queued and failed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapshotEntry {
-    /// Its id.
+    /// The snapshot's id.
     pub id: SnapshotId,
     /// Checkpoint or savepoint.
     pub kind: SnapshotKind,
@@ -165,44 +165,44 @@ pub struct SnapshotEntry {
     pub job: JobId,
     /// The job's name at the time.
     pub job_name: String,
-    /// Whose it is.
+    /// The snapshot's owner.
     pub owner: String,
-    /// Where its quotas apply.
+    /// The namespace whose quotas apply.
     pub namespace: String,
-    /// What people say about it.
+    /// The user's annotations for the snapshot.
     pub annotations: Annotations,
-    /// How far it is.
+    /// The snapshot's lifecycle state.
     pub state: SnapshotState,
     /// Why it was taken.
     pub trigger: Trigger,
-    /// Its place in the job's order.
+    /// The barrier id, which orders the job's snapshots.
     pub barrier: BarrierId,
-    /// The attempt it was taken of.
+    /// The attempt whose state the snapshot captures.
     pub attempt: Attempt,
-    /// Proves that a manifest was written under this very reservation.
+    /// A unique value that ties a manifest to this reservation.
     pub nonce: Nonce,
-    /// Where its files are.
+    /// The directory of the snapshot's files.
     pub directory: String,
-    /// How often clocks had been set back when its times were written down.
+    /// The number of times the clock had been set back when this entry's timestamps were recorded.
     pub era: u32,
     /// When it was triggered.
     pub triggered_at: Millis,
-    /// When it was admitted; none: it was refused, or waits for its turn.
+    /// When the snapshot was admitted, or `None` if it was rejected or is still queued.
     pub started_at: Option<Millis>,
     /// When it is aborted if it has not completed.
     pub deadline: Millis,
     /// When it completed or failed.
     pub ended_at: Option<Millis>,
-    /// Others make room for it when its turn comes.
+    /// Whether older savepoints may be evicted when this snapshot is admitted.
     pub evicts: bool,
-    /// Bytes charged to its quotas: while it is in flight those granted, afterwards those of its own files. What it shares
-    /// with other snapshots is charged with the files.
+    /// The bytes charged to quotas: the granted bytes while in flight, and afterwards the size of the snapshot's own
+    /// files. Shared files are charged separately.
     pub charged_bytes: u64,
-    /// What it was expected to write when it was reserved.
+    /// The bytes that the snapshot was expected to write when it was reserved.
     pub estimate_bytes: u64,
-    /// Bytes of all files, the shared ones too.
+    /// The total size of all files, including shared ones.
     pub bytes: u64,
-    /// What it has put on storage itself: all but the shared files that earlier checkpoints had brought.
+    /// The bytes that this snapshot wrote, which excludes shared files written by earlier checkpoints.
     pub written_bytes: u64,
     /// Rows of all files.
     pub rows: u64,
@@ -212,7 +212,7 @@ pub struct SnapshotEntry {
     pub failure: Option<Error>,
     /// The snapshot or directory that the job itself was restored from.
     pub restored_from: Option<String>,
-    /// Per subtask, how long it took.
+    /// The timings and bytes written, per subtask.
     pub shares: Vec<SubtaskShare>,
     /// The positions of all sources.
     pub sources: Vec<SourcePositions>,
@@ -222,32 +222,34 @@ pub struct SnapshotEntry {
     pub plan_hash: String,
     /// The newest verification.
     pub verified: Option<Verification>,
-    /// Why it can no longer be restored although its files are there: somebody forced a truncation of a stream.
+    /// The reason why the snapshot cannot be restored although its files exist, such as a forced truncation of a
+    /// stream.
     pub unrestorable: Option<String>,
-    /// Since when and on whose behalf it is being deleted.
+    /// The time and initiator of the deletion, if the snapshot is being deleted.
     pub deletion: Option<Deletion>,
-    /// The job that owns it since it was restored from it; it is charged to that job's levels.
+    /// The claim of a job that was restored from the snapshot and now owns it. The snapshot is charged to that job's
+    /// levels.
     pub claim: Option<Claim>,
-    /// Where it comes from, if another cluster took it.
+    /// The origin of an imported savepoint.
     pub origin: Option<Origin>,
-    /// Failed attempts in a row that this entry stands for.
+    /// The number of consecutive failed snapshots that this entry represents.
     pub failures: u32,
-    /// When the first of them was triggered.
+    /// When the first of those failed snapshots was triggered.
     pub first_failed_at: Option<Millis>,
 }
 
 impl SnapshotEntry {
-    /// When it was admitted, or triggered if it was not.
+    /// Returns when the snapshot was admitted, or when it was triggered if it has not been admitted.
     pub fn admitted_at(&self) -> Millis {
         self.started_at.unwrap_or(self.triggered_at)
     }
 
-    /// Whether it has failed, and its files may still be there: also if somebody wants the entry gone.
+    /// Returns whether the snapshot has failed and may still have files, even if it is marked for deletion.
     pub fn is_unswept(&self) -> bool {
         self.failure.is_some() && self.charged_bytes > 0
     }
 
-    /// Whether it holds no files and awaits nothing.
+    /// Returns whether the snapshot has failed and has nothing left to clean up.
     pub(super) fn is_over(&self) -> bool {
         self.state == SnapshotState::Failed && self.charged_bytes == 0
     }

@@ -14,53 +14,55 @@ use super::deletion::no_snapshot;
 use super::output::check_behind;
 use super::{JobRecord, SnapshotEntry, State};
 
-/// A snapshot that is newer than what an attempt starts from, but cannot be restored.
+/// A snapshot that is newer than an attempt's recovery point, but was skipped because it cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PassedOver {
     /// Its id, or the directory of one that the catalogue does not know.
     pub snapshot: String,
-    /// Why.
+    /// The reason why it cannot be restored.
     pub reason: String,
 }
 
 /// An attempt that did not start from the newest snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fallback {
-    /// When it was decided.
+    /// When the fallback was recorded.
     pub at: Millis,
     /// The attempt.
     pub attempt: Attempt,
     /// Id or directory of the snapshot that it started from.
     pub to: String,
-    /// What is newer, newest first.
+    /// The newer snapshots that were skipped, newest first.
     pub passed_over: Vec<PassedOver>,
 }
 
-/// What a job starts from.
+/// The state from which a job's next attempt starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Recovery {
-    /// No state: it was not restored, and has never completed a snapshot.
+    /// Empty state, because the job was not restored and has never completed a snapshot.
     Nothing,
     /// A snapshot.
     From(RecoveryPoint),
-    /// Every snapshot that it could have gone on from is damaged or cut off: `UNRESTORABLE`, naming all of them; or what was
-    /// found wrong with the only one, which its user had named; or the newest that is whole lies behind what the job has
-    /// committed: `DUPLICATE_OUTPUT`.
+    /// The job cannot be recovered. The error is one of:
+    ///
+    /// - `UNRESTORABLE`, listing all candidates, if each is damaged or its source records are gone.
+    /// - The damage itself, if the only candidate is the snapshot that the user specified.
+    /// - `DUPLICATE_OUTPUT`, if the newest intact snapshot precedes the job's committed output.
     Lost(Error),
 }
 
 /// The snapshot that a job starts from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryPoint {
-    /// Where its files are.
+    /// The directory of the snapshot's files.
     pub directory: String,
-    /// The catalogue's entry, unless it came from elsewhere.
+    /// The id of the catalogue entry, or `None` if the snapshot is not in the catalogue.
     pub snapshot: Option<SnapshotId>,
-    /// The id in its manifest, if the catalogue knows it: another one than its own if it was imported.
+    /// The id in the manifest, if the snapshot is in the catalogue. It differs from `snapshot` for an import.
     pub taken_as: Option<SnapshotId>,
     /// Whether the job took it itself.
     pub own: bool,
-    /// What is newer, newest first.
+    /// The newer snapshots that were skipped, newest first.
     pub passed_over: Vec<PassedOver>,
 }
 
@@ -70,7 +72,8 @@ impl RecoveryPoint {
         self.snapshot.as_ref().map_or_else(|| self.directory.clone(), ToString::to_string)
     }
 
-    /// What a job fails with when this one, of which the catalogue keeps no record, cannot be restored either.
+    /// Returns the error that fails the job if this recovery point, which has no catalogue entry, cannot be restored
+    /// either.
     pub fn lost(&self, job: &JobId, error: Error) -> Error {
         if self.passed_over.is_empty() {
             return Error { facts: None, ..error };
@@ -82,14 +85,14 @@ impl RecoveryPoint {
 }
 
 impl State {
-    /// What a job restarts from: its newest completed snapshot of either kind that can be restored.
+    /// Returns a job's newest completed checkpoint or savepoint that can be restored.
     pub fn recovery_point(&self, job: &JobId) -> Option<&SnapshotEntry> {
         let completed = self.snapshots.of_job(job)?.completed.iter().rev();
         completed.filter_map(|(_, id)| self.snapshots.get(id)).find(|entry| entry.fault().is_none())
     }
 
-    /// What the next attempt of a job starts from: its newest whole snapshot; if it has none any more, what it was restored
-    /// from itself.
+    /// Returns the state from which a job's next attempt starts: its newest intact snapshot, or else the snapshot that
+    /// the job was restored from.
     pub fn recovery(&self, job: &JobRecord) -> Recovery {
         let mut passed_over = Vec::new();
         let completed = self.snapshots.of_job(&job.id).into_iter().flat_map(|sums| sums.completed.iter().rev());
@@ -129,7 +132,8 @@ impl State {
         Recovery::Lost(lost(&job.id, &passed_over))
     }
 
-    /// Whether the newest snapshots of a job, as many as it retains checkpoints, are all whole checkpoints from a barrier on.
+    /// Returns whether a job's newest n snapshots are all intact checkpoints at or after barrier `first`, where n is
+    /// the number of checkpoints that it retains.
     pub(crate) fn keeps_only_checkpoints_from(&self, job: &JobRecord, first: BarrierId) -> bool {
         let completed = self.snapshots.of_job(&job.id).into_iter().flat_map(|sums| sums.completed.iter().rev());
         let newest = completed.filter_map(|(_, id)| self.snapshots.get(id)).take(job.checkpoints_retained());
@@ -139,7 +143,7 @@ impl State {
         newest.filter(counts).count() == job.checkpoints_retained()
     }
 
-    /// Enters what a verification has found.
+    /// Records the result of a verification.
     pub(super) fn verified(
         &mut self,
         now: Millis,
@@ -156,7 +160,8 @@ impl State {
         Ok(Applied { snapshot: Some(snapshot.clone()), ..Applied::default() })
     }
 
-    /// Enters that a stream no longer holds what a snapshot goes on from. Nothing brings that back: the first reason stays.
+    /// Records that a stream no longer has the records at a snapshot's positions. This is permanent, so the first
+    /// reason is kept.
     pub(super) fn cut_off(&mut self, snapshot: &SnapshotId, reason: String) -> Reply {
         let mut entry = self.snapshots.get_mut(snapshot).ok_or_else(|| no_snapshot(snapshot))?;
         if entry.state != SnapshotState::Completed {
@@ -166,7 +171,7 @@ impl State {
         Ok(Applied { snapshot: Some(snapshot.clone()), ..Applied::default() })
     }
 
-    /// What a job deletes by itself, without the newest `retained` that can be restored and what lies between them.
+    /// Returns the snapshots that a job deletes automatically: those older than its newest `retained` restorable ones.
     pub(super) fn superseded(&self, job: &JobId, retained: usize) -> Vec<SnapshotId> {
         let mut kept = 0;
         let mut superseded = Vec::new();
@@ -182,17 +187,17 @@ impl State {
 }
 
 impl SnapshotEntry {
-    /// What the newest verification has found wrong.
+    /// Returns the damage that the latest verification found, if any.
     pub fn damage(&self) -> Option<&Error> {
         self.verified.as_ref()?.damage.as_ref()
     }
 
-    /// Whether it is complete, and as far as is known can be restored.
+    /// Returns whether the snapshot is complete and not known to be unrestorable.
     pub fn is_complete_and_whole(&self) -> bool {
         self.state == SnapshotState::Completed && self.unrestorable.is_none() && self.damage().is_none()
     }
 
-    /// Why a completed snapshot cannot be restored, in words; none: as far as is known it can.
+    /// Describes why the snapshot cannot be restored, or returns `None` if no problem is known.
     pub fn fault(&self) -> Option<String> {
         match (self.state, &self.unrestorable, self.damage()) {
             (SnapshotState::Completed, None, None) => None,
@@ -203,7 +208,7 @@ impl SnapshotEntry {
         }
     }
 
-    /// Its state as users see it: one that is complete but cannot be restored is `DAMAGED` or `UNRESTORABLE`.
+    /// Returns the state shown to users. A completed snapshot that cannot be restored is `DAMAGED` or `UNRESTORABLE`.
     pub fn status(&self) -> &'static str {
         match self.state {
             SnapshotState::Completed if self.damage().is_some() => "DAMAGED",
@@ -212,10 +217,11 @@ impl SnapshotEntry {
         }
     }
 
-    /// Refuses a restore of what cannot be restored.
+    /// Checks that the snapshot can be restored.
     ///
     /// # Errors
-    /// `UNRESTORABLE` with the reason if it is damaged or cut off; `FAILED_PRECONDITION` if it is not complete.
+    /// `UNRESTORABLE`, with the reason, if it is damaged or its source records are gone; `FAILED_PRECONDITION` if it is
+    /// not complete.
     pub fn check_restorable(&self) -> Result<()> {
         let Some(reason) = self.fault() else { return Ok(()) };
         let what = format!("snapshot {} is {} and cannot be restored", self.id, self.status());

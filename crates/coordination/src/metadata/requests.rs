@@ -12,63 +12,63 @@ use weir_types::{Code, Error};
 use super::command::{Applied, Reply};
 use super::{SnapshotEntry, State};
 
-/// Answers that are remembered; older ones are forgotten.
+/// The maximum number of stored replies. The oldest are evicted first.
 const REQUESTS_MAX: usize = 4096;
 
-/// The answer to a request.
+/// The stored reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answered {
-    /// Its place in the order of requests.
+    /// The sequence number, which orders the requests.
     pub sequence: u64,
-    /// What was answered.
+    /// The reply.
     pub reply: Reply,
 }
 
-/// The newest requests, with their answers.
+/// The most recent requests and their replies.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Requests {
     answered: BTreeMap<RequestId, Answered>,
-    /// The same ones in the order of their answers: forgetting one must not take a look at all, with every command.
+    /// The request ids by sequence number, so that the oldest can be evicted without a scan.
     order: BTreeMap<u64, RequestId>,
     next: u64,
 }
 
 impl Requests {
-    /// Requests as they were remembered, and the number of the next one.
+    /// Rebuilds the collection from persisted replies and the next sequence number.
     pub fn new(answered: impl IntoIterator<Item = (RequestId, Answered)>, next: u64) -> Self {
         let answered: BTreeMap<RequestId, Answered> = answered.into_iter().collect();
         let order = answered.iter().map(|(id, answered)| (answered.sequence, id.clone())).collect();
         Self { answered, order, next }
     }
 
-    /// The answer to a request; none, if it is not remembered.
+    /// Returns the stored reply to a request, if any.
     pub fn get(&self, request: &RequestId) -> Option<&Answered> {
         self.answered.get(request)
     }
 
-    /// Whether a request was answered, as far as is remembered.
+    /// Returns whether a reply to the request is stored.
     pub fn contains(&self, request: &RequestId) -> bool {
         self.answered.contains_key(request)
     }
 
-    /// All that are remembered.
+    /// Iterates over all stored replies.
     pub fn iter(&self) -> impl Iterator<Item = (&RequestId, &Answered)> {
         self.answered.iter()
     }
 
-    /// Number of the next request.
+    /// Returns the sequence number of the next request.
     pub fn next_sequence(&self) -> u64 {
         self.next
     }
 
-    /// Forgets the answer to a request.
+    /// Removes the stored reply to a request.
     pub(super) fn forget(&mut self, request: &RequestId) {
         if let Some(answered) = self.answered.remove(request) {
             self.order.remove(&answered.sequence);
         }
     }
 
-    /// Remembers an answer, and forgets the oldest one if there are too many.
+    /// Stores a reply, and evicts the oldest one if the limit is exceeded.
     pub(super) fn remember(&mut self, request: RequestId, reply: Reply) {
         let sequence = self.next;
         self.next += 1;
@@ -83,8 +83,8 @@ impl Requests {
 }
 
 impl State {
-    /// Whether a request for a snapshot was answered with none, and may be answered otherwise now: it was refused, or the snapshot
-    /// has failed, or has gone by itself. What a user has cancelled, or deleted, is not taken again.
+    /// Returns whether a snapshot request may be executed again, because it was rejected, or its snapshot failed or was
+    /// deleted automatically. A snapshot that a user cancelled or deleted is not taken again.
     pub fn has_failed(&self, request: &RequestId) -> bool {
         let passes = |error: &Error| error.code != Code::Cancelled;
         match self.requests.get(request).map(|answered| &answered.reply) {

@@ -8,7 +8,7 @@ use weir_types::location;
 use super::State;
 
 impl State {
-    /// Lets everything that lay below a directory lie below another one.
+    /// Rewrites all stored paths under `from` to be under `to`.
     pub(super) fn move_root(&mut self, from: &str, to: &str) {
         let inside: Vec<(SnapshotId, String)> = self
             .snapshots
@@ -31,9 +31,9 @@ impl State {
     }
 }
 
-/// Where a directory is then; none: it is not below the one that has moved.
+/// Returns the path of a directory after `from` has moved to `to`, or `None` if it is not under `from`.
 pub fn moved(directory: &str, from: &str, to: &str) -> Option<String> {
-    // Older builds have kept URLs as they were given.
+    // Older releases stored URLs without converting them to paths.
     let path = location::path(directory).unwrap_or(directory);
     let below = Path::new(path).strip_prefix(from).ok()?;
     Some(Path::new(to).join(below).display().to_string())

@@ -16,18 +16,18 @@ use weir_types::ids::{JobId, SnapshotId};
 use weir_types::snapshot::SharedFile;
 use weir_types::{Code, Error, Result};
 
-/// What is known of a shared file.
+/// The record of a shared file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharedRecord {
     /// Its length in bytes.
     pub bytes: u64,
-    /// The checkpoints that need it; none: it is about to be deleted.
+    /// The checkpoints that refer to the file. If there are none, it is about to be deleted.
     pub referrers: BTreeSet<SnapshotId>,
-    /// Whom its last referrer was charged to, once that has gone; none: its own job.
+    /// The account that stays charged after the last referrer is deleted, or `None` for the file's own job.
     pub owed_by: Option<Account>,
 }
 
-/// Whom a claimed checkpoint is charged to: another job than the one that has taken it.
+/// The quota account of a claimed checkpoint, which is charged to the claiming job instead of the job that took it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
     /// The owner.
@@ -45,9 +45,9 @@ pub struct SharedFiles(BTreeMap<JobId, JobFiles>);
 #[derive(Clone, Debug, Default)]
 struct JobFiles {
     files: BTreeMap<String, SharedRecord>,
-    /// Derived: what the files add up to.
+    /// The total size of the files. Derived from `files`.
     bytes: u128,
-    /// Derived: how many of them somebody else than the job owes.
+    /// The number of files that have `owed_by` set. Derived from `files`.
     owed: usize,
 }
 
@@ -64,7 +64,7 @@ impl JobFiles {
 }
 
 impl SharedFiles {
-    /// Enters a file as it was persisted.
+    /// Inserts a persisted record.
     pub fn insert(&mut self, job: JobId, name: String, record: SharedRecord) {
         let of_job = self.0.entry(job).or_default();
         of_job.count(&record);
@@ -83,21 +83,21 @@ impl SharedFiles {
         self.0.get(job).into_iter().flat_map(|of_job| of_job.files.iter().map(|(name, file)| (name.as_str(), file)))
     }
 
-    /// The files of a job that nothing refers to any more: they are deleted, and then released.
+    /// Returns a job's unreferenced files, which must be deleted and then released.
     pub fn unreferenced(&self, job: &JobId) -> Vec<String> {
         self.of_job(job).filter(|(_, file)| file.referrers.is_empty()).map(|(name, _)| name.to_owned()).collect()
     }
 
-    /// Jobs that have shared files, what these add up to, and whether others owe some of them.
+    /// Returns each job that has shared files, with their total size and whether any has `owed_by` set.
     pub(super) fn jobs(&self) -> impl Iterator<Item = (&JobId, u128, bool)> {
         self.0.iter().map(|(job, of_job)| (job, of_job.bytes, of_job.owed > 0))
     }
 
-    /// Whether a checkpoint may refer to these files.
+    /// Checks that a checkpoint may refer to these files.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if one that an earlier checkpoint brought is gone or about to go, or if the name of a new one
-    /// is taken.
+    /// `FAILED_PRECONDITION` if a file of an earlier checkpoint is deleted or about to be, or if the name of a new file
+    /// is already in use.
     pub(super) fn check(&self, job: &JobId, snapshot: &SnapshotId, files: &[SharedFile]) -> Result<()> {
         let known = self.0.get(job).map(|of_job| &of_job.files);
         for file in files {
@@ -126,8 +126,8 @@ impl SharedFiles {
         }
     }
 
-    /// Takes a deleted checkpoint off its files; those that nothing refers to any more come back. Until they are gone they
-    /// are charged to whom it was charged: its job, or the `account` of who had claimed it.
+    /// Removes a deleted checkpoint's references, and returns the files that become unreferenced. Until they are
+    /// deleted, they stay charged to the checkpoint's job, or to `account` if the checkpoint was claimed.
     pub(super) fn leave(&mut self, job: &JobId, snapshot: &SnapshotId, account: Option<&Account>) -> Vec<String> {
         let mut unreferenced = Vec::new();
         let Some(of_job) = self.0.get_mut(job) else { return unreferenced };
@@ -141,7 +141,7 @@ impl SharedFiles {
         unreferenced
     }
 
-    /// Forgets files that were deleted; those that something refers to stay.
+    /// Removes the records of deleted files. Files that are still referenced are kept.
     pub(super) fn release(&mut self, job: &JobId, names: &[String]) {
         let Some(of_job) = self.0.get_mut(job) else { return };
         for name in names {

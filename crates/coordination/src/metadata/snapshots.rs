@@ -14,8 +14,8 @@ use super::deletion::no_snapshot;
 use super::{CommitStatus, JobRecord, SnapshotEntry, State};
 use crate::checkpoint::Trigger;
 
-/// Failed attempts that are remembered per job, of those that somebody asked for and of the others each; repeated ones
-/// count as one.
+/// The maximum number of failed snapshots kept per job, separately for requested and for automatic ones. Merged
+/// repetitions count as one.
 const FAILED_PER_JOB_MAX: usize = 20;
 
 impl State {
@@ -30,7 +30,7 @@ impl State {
             return Err(Error::fenced(format!("attempt {} of job {} has ended", reserve.attempt, job.id)));
         }
         let evict = reserve.evict;
-        // A checkpoint is the job's, whoever asks for it.
+        // A checkpoint always belongs to the job's owner, regardless of who requests it.
         let asked = Some(reserve.owner).filter(|owner| !owner.is_empty() && reserve.kind == SnapshotKind::Savepoint);
         let owner = asked.unwrap_or_else(|| job.owner.clone());
         check_owner(&owner)?;
@@ -133,7 +133,7 @@ impl State {
             entry.rows = contents.rows;
             entry.shares = contents.shares;
             entry.sources = contents.sources;
-            // Every byte of it was read before it was copied.
+            // An import is fully verified before it is copied.
             entry.verified = entry.origin.is_some().then_some(Verification {
                 at: now,
                 by: Verifier::Request,
@@ -185,7 +185,7 @@ impl State {
         Ok(Applied { snapshot: Some(snapshot.clone()), ..Applied::default() })
     }
 
-    /// Releases what a failed snapshot is charged.
+    /// Releases the bytes charged to a failed snapshot.
     pub(super) fn swept(&mut self, snapshot: &SnapshotId) -> Applied {
         let unswept = self.snapshots.get_mut(snapshot).filter(|entry| entry.state == SnapshotState::Failed);
         let job = unswept.map(|mut entry| {
@@ -200,14 +200,15 @@ impl State {
         Applied { snapshot: Some(snapshot.clone()), ..Applied::default() }
     }
 
-    /// What the completion of one more checkpoint will retire.
+    /// Returns the snapshots that a job's next completed checkpoint will supersede.
     pub fn superseded_by_next(&self, job: &JobId) -> Vec<SnapshotId> {
         let retained = self.jobs.get(job).map_or(1, JobRecord::checkpoints_retained);
         self.superseded(job, retained - 1)
     }
 
-    /// What the next snapshot of a job, in this directory, is compared with. A checkpoint names files of that by their
-    /// place beside its own directory: elsewhere, as after a change of the configuration, it has to write all of them.
+    /// Returns the base checkpoint of a job's next snapshot in `directory`. A checkpoint refers to its base's files by
+    /// relative path, so both must have the same parent directory. Otherwise, for example after a configuration change,
+    /// it has no base and writes all files.
     pub fn base_for(&self, job: &JobId, kind: SnapshotKind, directory: &str) -> Option<SnapshotId> {
         let base = self.base_of_next(job)?;
         let before = &self.snapshots.get(&base)?.directory;
@@ -215,8 +216,8 @@ impl State {
         (is_beside || kind == SnapshotKind::Savepoint).then_some(base)
     }
 
-    /// The checkpoint that the next one of a job may build on: its newest complete one, if that is of the attempt that runs,
-    /// and not known to be damaged. It is there until the next one is complete.
+    /// Returns the base of a job's next incremental checkpoint: its newest completed checkpoint, if that belongs to the
+    /// current attempt and is not known to be damaged. The base is retained until the next checkpoint completes.
     pub(super) fn base_of_next(&self, job: &JobId) -> Option<SnapshotId> {
         let record = self.jobs.get(job).filter(|job| job.graph.options.checkpoints_incremental)?;
         let (_, newest) = self.snapshots.of_job(job)?.checkpoints.last()?;
@@ -225,7 +226,7 @@ impl State {
         (entry.attempt == record.attempt && !damaged).then(|| newest.clone())
     }
 
-    /// The entry of a reservation, by its nonce.
+    /// Returns a snapshot's entry, after checking that it was reserved with this nonce.
     pub(super) fn reservation(&self, snapshot: &SnapshotId, nonce: &Nonce) -> Result<&SnapshotEntry, Error> {
         let entry = self.snapshots.get(snapshot).ok_or_else(|| no_snapshot(snapshot))?;
         if entry.nonce != *nonce {
@@ -234,7 +235,7 @@ impl State {
         Ok(entry)
     }
 
-    /// Ends an entry as failed. What it was charged stays so until it is swept.
+    /// Marks an entry as failed. Its bytes stay charged until it is swept.
     pub(super) fn fail(&mut self, now: Millis, snapshot: &SnapshotId, failure: Error) {
         let Some(mut entry) = self.snapshots.get_mut(snapshot) else { return };
         entry.follow(self.clock, now);
@@ -253,8 +254,9 @@ impl State {
         }
     }
 
-    /// A failure that nobody asked for and that is like the one before it stands for both, and the oldest failures are
-    /// forgotten, but none that was asked for because of others; and no entry goes while its files may still be there.
+    /// Compacts a job's failed entries. Consecutive automatic snapshots that failed with the same code are merged, and
+    /// the oldest entries beyond the limit are dropped. Automatic snapshots never displace requested ones, and no entry
+    /// is dropped while its files may exist.
     fn forget_failed(&mut self, job: &JobId) {
         let entries = self.snapshots_of(job);
         let code = |entry: &SnapshotEntry| entry.failure.as_ref().map(|failure| failure.code);
@@ -288,14 +290,15 @@ impl State {
 }
 
 impl SnapshotEntry {
-    /// What ends its reservation without a snapshot, for instance when its completion was refused; none: it has ended.
+    /// Returns the command that aborts this reservation, for example after its completion was rejected. Returns `None`
+    /// if it has already ended.
     pub fn abort_command(&self, failure: Error) -> Option<Command> {
         let under_way = matches!(self.state, SnapshotState::Queued | SnapshotState::InProgress);
         under_way.then(|| Command::Abort { snapshot: self.id.clone(), nonce: self.nonce.clone(), failure })
     }
 }
 
-/// Answers a repeated proposal as the first one was answered.
+/// Returns the reply to a repeated reservation, consistent with that of the first proposal.
 pub(super) fn reserved_before(entry: &SnapshotEntry, nonce: &Nonce) -> Reply {
     if entry.nonce != *nonce {
         return Err(Error::new(Code::AlreadyExists, format!("snapshot {} already exists", entry.id)));

@@ -1,4 +1,4 @@
-//! What is used at each quota level, and by what.
+//! Computes the usage of each quota level, and finds the snapshots that account for it.
 
 use std::collections::BTreeSet;
 
@@ -8,40 +8,40 @@ use weir_types::time::Millis;
 
 use super::{Account, Clock, JobRecord, SharedRecord, SnapshotEntry, State};
 
-/// What a level uses, beside what it may use.
+/// The usage and limits of a quota level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Usage {
     /// The level.
     pub level: QuotaLevel,
     /// The limits in force.
     pub limits: QuotaLimits,
-    /// Those among them that were set for this very level.
+    /// The limits that were set explicitly for this level.
     pub set: QuotaLimits,
-    /// Savepoints, those under way and those being deleted included.
+    /// The number of savepoints, including those in flight or being deleted.
     pub savepoints: u64,
-    /// Completed checkpoints.
+    /// The number of completed checkpoints.
     pub retained_checkpoints: u64,
-    /// Bytes charged: on storage, or granted to what is under way.
+    /// The bytes charged, either stored or granted to snapshots in flight.
     pub bytes: u64,
-    /// Those among them in files that checkpoints of one job share.
+    /// The part of `bytes` that is in files shared between checkpoints.
     pub shared_bytes: u64,
-    /// Bytes that savepoints have to leave for the checkpoints of running jobs.
+    /// The bytes that savepoints must leave free for the checkpoints of running jobs.
     pub checkpoint_reserve: u64,
-    /// Snapshots under way.
+    /// The number of snapshots in flight.
     pub in_flight: u64,
-    /// Snapshots that wait for their turn.
+    /// The number of queued snapshots.
     pub queued: u64,
     /// When the newest savepoint was admitted.
     pub last_savepoint_at: Option<Millis>,
     /// When the oldest completed savepoint was admitted.
     pub oldest_savepoint_at: Option<Millis>,
-    /// Whose times these are.
+    /// The clock state with which these timestamps are interpreted.
     pub clock: Clock,
 }
 
 impl Usage {
-    /// What is used of one dimension, in its unit; for the two that measure time: since the last savepoint, and the age of
-    /// the oldest. None: there is no savepoint.
+    /// Returns the usage of one dimension, in its unit. The two time dimensions return the time since the newest
+    /// savepoint and the age of the oldest, or `None` if there is no savepoint.
     pub fn used(&self, dimension: QuotaDimension, now: Millis) -> Option<u64> {
         match dimension {
             QuotaDimension::Savepoints => Some(self.savepoints),
@@ -55,7 +55,7 @@ impl Usage {
 }
 
 impl State {
-    /// What a level uses.
+    /// Returns the usage of a level.
     pub fn usage(&self, level: &QuotaLevel) -> Usage {
         let sums = self.snapshots.at_level(level);
         Usage {
@@ -75,7 +75,7 @@ impl State {
         }
     }
 
-    /// Every level that is used, or for which limits are set; the cluster always.
+    /// Returns the cluster level, and every level that is in use or has explicit limits.
     pub fn quota_levels(&self) -> BTreeSet<QuotaLevel> {
         let live = self.jobs.values().filter(|job| !job.state.is_terminal());
         let of_jobs = live.flat_map(|job| QuotaLevel::of(&job.namespace, &job.owner, &job.name));
@@ -83,7 +83,7 @@ impl State {
         used.chain(self.quotas.set.keys().cloned()).chain([QuotaLevel::Cluster]).collect()
     }
 
-    /// What takes most of a level's bytes: at most `max` snapshots, the largest first.
+    /// Returns up to `max` snapshots with the most bytes charged at a level, largest first.
     pub fn consumers(&self, level: &QuotaLevel, max: usize) -> Vec<&SnapshotEntry> {
         let covered = |entry: &&SnapshotEntry| entry.falls_under(level);
         let mut entries: Vec<_> = self.snapshots.values().filter(|e| e.charged_bytes > 0).filter(covered).collect();
@@ -92,7 +92,8 @@ impl State {
         entries
     }
 
-    /// Which limits a level would exceed already if these were set; none: if those that are set were taken away.
+    /// Returns the limits that a level's current usage would exceed if `limits` were set. `None` means that the level's
+    /// overrides are removed.
     pub fn would_exceed(&self, now: Millis, level: &QuotaLevel, limits: Option<QuotaLimits>) -> Vec<QuotaExceeded> {
         let limits = limits.unwrap_or_default().or(self.quotas.defaults.of(level));
         let usage = self.usage(level);
@@ -110,12 +111,12 @@ impl State {
         entry.charged_bytes.saturating_add(self.shared.exclusive_bytes(&entry.job, &entry.id))
     }
 
-    /// Snapshots that have failed and whose files are still charged: nobody has made sure yet that they are gone.
+    /// Returns the failed snapshots that are still charged, because the deletion of their files has not been confirmed.
     pub fn unswept(&self) -> impl Iterator<Item = &SnapshotEntry> {
         self.snapshots.values().filter(|entry| entry.is_unswept())
     }
 
-    /// Bytes charged at a level: by its snapshots, and by what its jobs' checkpoints share.
+    /// Returns the bytes charged at a level for its snapshots and their shared files.
     pub(super) fn bytes_at(&self, level: &QuotaLevel) -> u64 {
         let own = self.snapshots.at_level(level).map_or(0, |sums| sums.bytes);
         saturated(own + self.shared_bytes_at(level))
@@ -124,7 +125,7 @@ impl State {
     fn shared_bytes_at(&self, level: &QuotaLevel) -> u128 {
         let charged = |(job, bytes, owed): (&JobId, u128, bool)| {
             let Some(record) = self.jobs.get(job) else { return 0 };
-            // Checkpoints are claimed only of jobs that have ended.
+            // Only the checkpoints of ended jobs can be claimed.
             let ended = record.state.is_terminal();
             let claimed = ended && self.snapshots_of(job).iter().any(|entry| entry.claim.is_some());
             match owed || claimed {
@@ -139,8 +140,8 @@ impl State {
         self.shared.jobs().map(charged).sum()
     }
 
-    /// Whether a shared file of a job is charged at a level: whether something that refers to it falls under that, or did
-    /// as the last of all.
+    /// Returns whether a shared file is charged at a level: one of its referrers is charged there, or its last referrer
+    /// was.
     fn is_charged_at(&self, level: &QuotaLevel, job: &JobRecord, file: &SharedRecord) -> bool {
         match &file.owed_by {
             Some(Account { owner, namespace, job_name }) => level.covers(namespace, owner, job_name),
@@ -152,7 +153,7 @@ impl State {
         }
     }
 
-    /// What a level would be charged more if it were charged for this snapshot, too.
+    /// Returns the additional bytes that a level would be charged if this snapshot were transferred to it.
     pub(super) fn bytes_moving_to(&self, level: &QuotaLevel, entry: &SnapshotEntry) -> u64 {
         let job = self.jobs.get(&entry.job);
         let files = self.shared.of_job(&entry.job).filter(|(_, file)| {

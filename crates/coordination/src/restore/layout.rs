@@ -15,22 +15,23 @@ use weir_types::{Error, Result};
 use crate::metadata::JobRecord;
 use crate::scheduler::assign_splits;
 
-/// What an attempt starts with.
+/// The splits, state and transactions with which an attempt starts.
 #[derive(Clone, Debug, Default)]
 pub struct Prepared {
-    /// Who reads what, and from where.
+    /// The split assignments and their start positions.
     pub splits: Vec<SplitAssignment>,
-    /// The state that it takes in.
+    /// The state to restore, if any.
     pub restore: Option<Restore>,
     /// The transactions in the snapshot of another job, including those of sinks that this job does not have.
     pub transactions: Vec<SinkTransaction>,
 }
 
-/// Lays an attempt out over all that its snapshot holds, if it has one: splits of the snapshot go on where it left off, new ones
-/// from their beginnings. `is_own` is true if the job itself took the snapshot.
+/// Computes an attempt's split assignments and restored state from its snapshot, if it has one. Splits in the snapshot
+/// resume at their positions, and new splits start from the beginning. `is_own` is true if the job itself took the
+/// snapshot.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the job's own snapshot has a position in a split that the job does not have.
+/// `INVALID_ARGUMENT` if the job's own snapshot has a position for a split that the job does not have.
 pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>, is_own: bool) -> Result<Prepared> {
     let mut left_off: BTreeMap<&OperatorUid, BTreeMap<&str, &SplitPosition>> = BTreeMap::new();
     for part in restore.iter().flat_map(|restore| &restore.operators) {
@@ -58,7 +59,7 @@ pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>, is_own: boo
         if !is_own {
             transactions = SinkTransaction::in_snapshot(&restore.operators);
         }
-        // Whoever restored the job has allowed the rest to be dropped.
+        // Drop state that matches no operator, which the user allowed when restoring the job.
         let uids: BTreeSet<_> = job.graph.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
         restore.operators.retain(|part| uids.contains(&part.uid));
     }

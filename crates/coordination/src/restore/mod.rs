@@ -29,77 +29,77 @@ pub use wanted::{Asked, Into, Restoring};
 /// A snapshot as its manifest and the headers of its files describe it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SnapshotContents {
-    /// The catalogue's entry; none: the catalogue does not know it.
+    /// The id of the catalogue entry, or `None` if the snapshot is not in the catalogue.
     pub entry: Option<SnapshotId>,
-    /// Where its files are.
+    /// The directory of the snapshot's files.
     pub directory: String,
-    /// The id that it was taken under.
+    /// The snapshot's original id.
     pub snapshot: SnapshotId,
     /// Checkpoint or savepoint.
     pub kind: SnapshotKind,
     /// The cluster that took it.
     pub cluster: ClusterId,
-    /// The job that it was taken of.
+    /// The job that took the snapshot.
     pub job: JobId,
-    /// That job's name.
+    /// The name of the original job.
     pub job_name: String,
-    /// When it was complete.
+    /// When the snapshot completed.
     pub taken_at: Millis,
-    /// That job's parallelism.
+    /// The parallelism of the original job.
     pub parallelism: Parallelism,
-    /// What that job was itself restored from.
+    /// The snapshot or directory from which the original job was itself restored.
     pub restored_from: Option<String>,
-    /// What every subtask contributed.
+    /// The operator snapshots of all subtasks.
     pub operators: Vec<OperatorSnapshot>,
     /// The state tables of every operator.
     pub tables: BTreeMap<OperatorUid, Vec<StateTable>>,
-    /// What the operators were called, as far as that is known.
+    /// The names of the original operators, where known.
     pub names: BTreeMap<OperatorUid, String>,
 }
 
-/// The job that is to start from it.
+/// The job into which a snapshot is restored.
 #[derive(Clone, Debug)]
 pub struct Wanted<'a> {
-    /// Planned anew.
+    /// The newly planned job graph.
     pub graph: &'a JobGraph,
     /// The state tables that each of its operators keeps.
     pub tables: BTreeMap<OperatorUid, Vec<StateTable>>,
-    /// Its sources as a job without state would begin them.
+    /// The job's sources, at the positions where they would start without a snapshot.
     pub sources: Vec<SourceRecord>,
-    /// What streams hold, by source and split.
+    /// The available offset ranges, by source and split.
     pub extents: BTreeMap<OperatorUid, BTreeMap<String, Extent>>,
     /// Finds the rules for tables whose set of splits may shrink.
     pub subscription: SubscriptionLookup,
 }
 
-/// What a partition of a stream holds.
+/// The range of offsets that a partition holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
-    /// Its oldest record.
+    /// The offset of the oldest record.
     pub head: u64,
-    /// Behind its newest record.
+    /// The offset after the newest record.
     pub end: u64,
 }
 
-/// Under which terms it is restored.
+/// The options of a restore, and the cluster conditions that affect it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Terms {
-    /// Whose the snapshot is afterwards.
+    /// Whether the new job takes ownership of the snapshot.
     pub claim: ClaimMode,
-    /// State that maps to nothing is dropped instead of refused.
+    /// Whether state that matches no operator is dropped instead of failing the restore.
     pub allow_non_restored_state: bool,
-    /// Why the snapshot cannot be restored, or cannot be claimed, as the catalogue knows it.
+    /// The reasons known to the catalogue why the snapshot cannot be restored or claimed.
     pub refused: Vec<Error>,
-    /// Slots that are free.
+    /// The number of free slots.
     pub slots_free: u32,
-    /// What quotas say.
+    /// The quota that the restore needs.
     pub quota: Vec<QuotaNeed>,
 }
 
-/// A plan, and the sources as it lets them begin.
+/// A restore plan and the resulting source positions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Planned {
-    /// What happens.
+    /// The plan.
     pub plan: RestorePlan,
     /// Where the job's sources begin, if the plan is accepted.
     pub sources: Vec<SourceRecord>,
@@ -165,7 +165,7 @@ fn connector<'a>(graph: &'a JobGraph, source: &OperatorUid) -> Option<&'a Connec
     })
 }
 
-/// What an operator starts with; none for one that has nothing to keep.
+/// Plans the restore of one operator. Returns `None` if the operator has no uid, and therefore no state.
 fn operator_plan(
     held: &SnapshotContents,
     subtasks: u32,
@@ -188,8 +188,8 @@ fn operator_plan(
     Some(OperatorPlan { uid, name: operator.name.clone(), start, subtasks_before, subtasks, tables })
 }
 
-/// State and positions under uids that the job does not have. What a sink prepared is no state: it is committed or aborted
-/// by the job that wrote it.
+/// Returns the state and positions whose uids are not in the job. A sink's prepared transactions do not count as state,
+/// because the job that wrote them commits or aborts them.
 fn dropped(held: &SnapshotContents, graph: &JobGraph) -> Vec<DroppedState> {
     let known = |uid: &OperatorUid| graph.operators.iter().any(|operator| operator.uid.as_ref() == Some(uid));
     let mut dropped: BTreeMap<&OperatorUid, DroppedState> = BTreeMap::new();
@@ -231,7 +231,8 @@ fn not_restored(held: &SnapshotContents, dropped: &[DroppedState], operators: &[
     .with_hint("Use the script that produced the snapshot, or drop that state with --allow-non-restored-state.")
 }
 
-/// A quota that would be exceeded at once. What the first checkpoint needs is asked for when it is taken.
+/// Returns an error if the restore would exceed a quota immediately. The first checkpoint's quota is checked when it is
+/// taken.
 pub(crate) fn over_quota(need: &QuotaNeed) -> Option<Error> {
     let limit = need.limit.filter(|limit| need.at_once > 0 && need.used.saturating_add(need.at_once) > *limit)?;
     let facts = weir_types::quota::QuotaExceeded {

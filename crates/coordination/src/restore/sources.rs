@@ -15,8 +15,8 @@ use weir_types::{Code, Error};
 use super::Extent;
 use crate::metadata::SourceRecord;
 
-/// Lets a source go on where the snapshot left off, as far as the options of its table say now. Splits that the snapshot does not know start at their beginnings;
-/// a source that the snapshot does not have begins as that of a new job.
+/// Applies a snapshot's positions to a source, with the end offsets of the table's current options. Splits that are not
+/// in the snapshot start from the beginning. A source that is not in the snapshot starts as in a new job.
 pub(super) fn take_positions(
     mut source: SourceRecord,
     held: &[OperatorSnapshot],
@@ -30,7 +30,7 @@ pub(super) fn take_positions(
     let mut note = |position: &SplitPosition, fate: SplitFate| {
         splits.push(SplitPlan { split: position.split.clone(), offset: position.offset, fate });
     };
-    // A generator's splits are fixed when its job is created; the snapshot says which.
+    // A generator's splits are fixed when its original job is created, so take them from the snapshot.
     let generator = connector.and_then(|table| Some((table, table.kind.generator()?)));
     if let Some((table, generator)) = generator.filter(|_| !positions.is_empty()) {
         let go_on = |position: SplitPosition| match generator.end(table, &position.split) {
@@ -72,7 +72,7 @@ pub(super) fn take_positions(
                 continue;
             }
             note(&position, if position.finished { SplitFate::Finished } else { SplitFate::Missing });
-            // What was read to its end need not be there any more; its position stays part of every snapshot.
+            // A finished split need not exist any more. Its position is carried over into every later snapshot.
             if position.finished {
                 source.splits.push(position);
             }
@@ -83,7 +83,8 @@ pub(super) fn take_positions(
     (source, plan)
 }
 
-/// Starts a split at its oldest record, whatever 'scan.startup.mode' says: it belongs to a table that the job has begun to read.
+/// Starts a split at its oldest record, regardless of 'scan.startup.mode', because the job has already begun to read
+/// its table.
 fn join_at_head(split: &mut SplitPosition, extents: Option<&BTreeMap<String, Extent>>) {
     if let Some(extent) = extents.and_then(|extents| extents.get(&split.split)) {
         split.offset = extent.head;
@@ -114,7 +115,7 @@ fn fate(position: &SplitPosition, extents: Option<&BTreeMap<String, Extent>>, go
     }
 }
 
-/// Why a source cannot go on.
+/// Returns the reason why a source cannot resume, if there is one.
 pub(super) fn refusal(source: &SourcePlan) -> Option<Error> {
     let table = &source.table;
     let place = source.stream.as_deref().unwrap_or(table);

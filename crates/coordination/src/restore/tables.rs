@@ -6,7 +6,7 @@ use weir_types::{Code, Error};
 
 use super::SnapshotContents;
 
-/// The tables of one operator that the snapshot has rows of, each compared with what the operator keeps.
+/// Compares each of an operator's state tables in the snapshot with the table that the new operator expects.
 pub(super) fn compare(parts: &[&OperatorSnapshot], held: &[StateTable], wanted: &[StateTable]) -> Vec<TablePlan> {
     let find = |tables: &[StateTable], name: &str| tables.iter().find(|table| table.table == name).cloned();
     let mut plans: Vec<TablePlan> = Vec::new();
@@ -18,7 +18,7 @@ pub(super) fn compare(parts: &[&OperatorSnapshot], held: &[StateTable], wanted: 
             }
             None => {
                 let wanted = find(wanted, &file.table).map(|table| table.columns).unwrap_or_default();
-                // A table of nothing but tombstones fits whatever it is.
+                // A table that holds only tombstones is compatible with any schema.
                 let changes = find(held, &file.table).map(|table| changes(&table.columns, &wanted));
                 plans.push(TablePlan {
                     table: file.table.clone(),
@@ -32,12 +32,12 @@ pub(super) fn compare(parts: &[&OperatorSnapshot], held: &[StateTable], wanted: 
     plans
 }
 
-/// Rows of a file; tombstones are none.
+/// Returns the number of rows in a file, not counting tombstones.
 pub(super) fn rows(file: &StateFile) -> u64 {
     if file.deletes { 0 } else { file.rows }
 }
 
-/// How the columns that an operator keeps differ from those that a snapshot has.
+/// Returns the differences between the columns in a snapshot and those that an operator expects.
 fn changes(held: &[StateColumn], wanted: &[StateColumn]) -> Vec<ColumnChange> {
     let mut changes = Vec::new();
     for old in held {
@@ -59,12 +59,12 @@ fn changes(held: &[StateColumn], wanted: &[StateColumn]) -> Vec<ColumnChange> {
     changes
 }
 
-/// What a column of the job is called; `otherwise`, if the query has no name for it.
+/// Returns a column's name, or `otherwise` if the query does not name it.
 fn name(column: &StateColumn, otherwise: &str) -> String {
     if column.name.is_empty() { otherwise.to_owned() } else { column.name.clone() }
 }
 
-/// Why an operator cannot take its state.
+/// Returns the reason why an operator cannot restore its state, if there is one.
 pub(super) fn refusal(held: &SnapshotContents, operator: &OperatorPlan) -> Option<Error> {
     let mut all = Vec::new();
     for table in &operator.tables {

@@ -14,54 +14,54 @@ use weir_types::{Result, location};
 use super::Terms;
 use crate::metadata::{JobRecord, RestoreRecord, State, Taken};
 
-/// What a user names.
+/// The user's arguments for a restore.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
     /// A snapshot of the catalogue, or the absolute path of a directory.
     pub from: &'a str,
-    /// Where the snapshot is looked for; none: everywhere.
+    /// The namespace in which to look up the snapshot, or `None` for all namespaces.
     pub namespace: Option<&'a str>,
-    /// State that maps to nothing is dropped instead of refused.
+    /// Whether state that matches no operator is dropped instead of failing the restore.
     pub allow_non_restored_state: bool,
 }
 
-/// A restore, before the snapshot was read.
+/// A restore whose snapshot has not been read yet.
 #[derive(Clone, Debug)]
 pub struct Restoring {
-    /// What is restored, and how.
+    /// The snapshot to restore, and the restore options.
     pub record: RestoreRecord,
-    /// What the catalogue and the cluster say about it.
+    /// The conditions that the catalogue and the cluster impose.
     pub terms: Terms,
-    /// What the snapshot's own job was restored from.
+    /// The snapshot or directory from which the original job was itself restored.
     pub restored_from: Option<String>,
-    /// What that job's operators were called.
+    /// The names of the original job's operators.
     pub names: BTreeMap<OperatorUid, String>,
-    /// That job, and how far it had read, if the catalogue knows.
+    /// The original job and the snapshot's source positions, if the catalogue has them.
     pub read: Option<(Box<JobRecord>, Vec<SourcePositions>)>,
-    /// The store that it read from, if it knew.
+    /// The store that the original job read from, if it was recorded.
     pub store: Option<StoreId>,
 }
 
-/// The job that is to start, as far as quotas and claims look at it.
+/// The properties of the new job that quota and claim checks need.
 #[derive(Clone, Copy, Debug)]
 pub struct Into<'a> {
-    /// What it does, and what it is called.
+    /// The job graph, which includes the job's name.
     pub graph: &'a JobGraph,
-    /// Who submits it.
+    /// The user who submits the job.
     pub owner: &'a str,
-    /// Where its quotas apply.
+    /// The namespace whose quotas apply.
     pub namespace: &'a str,
-    /// Whose the snapshot is to be.
+    /// Whether the job takes ownership of the snapshot.
     pub claim: ClaimMode,
-    /// Its output may repeat what is committed already.
+    /// Whether the job may write committed output again.
     pub allow_duplicates: bool,
 }
 
 impl Restoring {
-    /// What the catalogue knows of a restore, with so many free slots in the cluster.
+    /// Resolves a restore request against the catalogue. `slots_free` is the number of free slots in the cluster.
     ///
     /// # Errors
-    /// If there is no such snapshot, or if it cannot be restored.
+    /// If the snapshot does not exist or cannot be restored.
     pub fn new(state: &State, asked: Asked<'_>, slots_free: u32) -> Result<Self> {
         let Asked { from, namespace, allow_non_restored_state } = asked;
         let (directory, snapshot) = match state.find_snapshot(from, namespace) {
@@ -86,7 +86,7 @@ impl Restoring {
             names: names.collect(),
             read: entry.zip(job).map(|(entry, job)| (Box::new(job.clone()), entry.sources.clone())),
             store: job.and_then(|job| job.store.clone()),
-            // The script may say whose the snapshot is to be.
+            // The claim mode is set later, because the script may specify it.
             record: RestoreRecord {
                 directory,
                 snapshot,
@@ -97,9 +97,11 @@ impl Restoring {
         })
     }
 
-    /// Notes which snapshot it is, by its manifest. If it was named by a directory that the catalogue does not know, but the catalogue
-    /// has that snapshot, this is its id and directory there: storage alone knows whether that is the same place, as behind a link,
-    /// or whether this is a copy, for which nobody needs to hold the original.
+    /// Records the snapshot's identity from its manifest.
+    ///
+    /// If the user gave a directory that is not in the catalogue, but the catalogue has the same snapshot, returns that
+    /// entry's id and directory. Only the storage can tell whether both paths are the same directory, for example
+    /// through a symlink, or whether this is a copy, in which case the original need not be held.
     pub fn identify(&mut self, state: &State, taken: Taken) -> Option<(SnapshotId, String)> {
         let nonce = &self.record.taken.insert(taken).nonce;
         if self.record.snapshot.is_some() {
@@ -109,7 +111,8 @@ impl Restoring {
         Some((entry.id.clone(), entry.directory.clone()))
     }
 
-    /// With what the catalogue and the quotas have to say to it. The log entry that creates the job is checked alike.
+    /// Adds the results of the catalogue and quota checks. The same checks run again when the log entry that creates
+    /// the job is applied.
     #[must_use]
     pub fn judged(mut self, now: Millis, state: &State, into: Into<'_>) -> Self {
         let Into { graph, owner, namespace, claim, allow_duplicates } = into;

@@ -11,23 +11,23 @@ use super::execution::Execution;
 use super::{Config, Occupied};
 use crate::deadlines::Deadlines;
 
-/// See the module's documentation.
+/// The scheduler's index of slots, deadlines and waiting jobs.
 #[derive(Debug, Default)]
 pub(super) struct Agenda {
     noted: BTreeMap<JobId, Noted>,
     pub(super) occupied: Occupied,
     pub(super) deadlines: Deadlines<JobId>,
-    /// Jobs that may be deployed now, given slots, in their order.
+    /// The jobs that can be deployed as soon as slots are available, in submission order.
     pub(super) ready: BTreeSet<(u64, JobId)>,
     /// Jobs that are to be deployed, now or later.
     pub(super) waiting: BTreeSet<JobId>,
-    /// Jobs that do not have the parallelism which they are to have, in their order.
+    /// The jobs that are not at their target parallelism, in submission order.
     pub(super) lacking: BTreeSet<(u64, JobId)>,
-    /// Slots have come free that nobody was offered yet.
+    /// Whether slots have been freed that have not yet been offered to any job.
     pub(super) has_new_slots: bool,
 }
 
-/// What is counted of a job.
+/// The values last indexed for a job.
 #[derive(Debug)]
 struct Noted {
     order: u64,
@@ -35,7 +35,7 @@ struct Noted {
 }
 
 impl Agenda {
-    /// How a job is from now on; none: it is gone.
+    /// Updates the index for one job, or removes the job if `execution` is `None`.
     pub(super) fn note(&mut self, now: Millis, config: Config, job: &JobId, execution: Option<&Execution>) {
         let before = self.noted.remove(job);
         let slots: BTreeSet<_> = execution.into_iter().flat_map(Execution::slots).collect();

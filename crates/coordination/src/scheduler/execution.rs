@@ -22,7 +22,7 @@ pub(super) use cause::Cause;
 use cause::Suspicion;
 use retaining::key;
 
-/// State of a subtask of the newest attempt; they only advance.
+/// The state of a subtask of the latest attempt. It only moves forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Progress {
     Starting,
@@ -37,34 +37,34 @@ pub(super) struct Execution {
     order: u64,
     state: JobState,
     attempt: Attempt,
-    /// When it may restart, and how often.
+    /// The restart strategy and its state.
     restarts: Restarts,
-    /// With how many subtasks it runs.
+    /// The current and target parallelism.
     scaling: Scaling,
-    /// Since when all subtasks of the attempt run.
+    /// The time since which all subtasks of the attempt have been running.
     running_since: Option<Millis>,
-    /// The end of the restart's delay; zero: not waiting for time.
+    /// The end of the restart delay, or zero if there is none.
     not_before: Millis,
-    /// The attempt is that of an earlier JobManager, and has not been taken over yet.
+    /// Set while the attempt of a previous JobManager has not been adopted yet.
     adoption: Option<Adoption>,
-    /// Where the attempt runs; empty when nothing runs.
+    /// The subtask placements of the attempt. Empty if nothing is running.
     placements: Vec<Placement>,
-    /// The slots among these places: they are asked for whenever one of the subtasks changes.
+    /// The slots of `placements`, cached because they are needed on every subtask status change.
     slots: BTreeSet<(TaskManagerId, u32)>,
-    /// Where its subtasks ran last, also when nothing runs.
+    /// The TaskManagers on which the subtasks last ran. Kept even if nothing is running.
     homes: Homes,
     subtasks: BTreeMap<SubtaskKey, Progress>,
-    /// Subtasks that run on while the others of the attempt restart, and that the next attempt goes on with.
+    /// The subtasks that keep running while the others restart, and that become part of the next attempt.
     retained: BTreeSet<SubtaskKey>,
-    /// Cancelled subtasks, of this attempt or lower ones, that have not ended yet.
+    /// The cancelled subtasks of this or earlier attempts that have not ended yet.
     ending: BTreeMap<SubtaskId, TaskManagerId>,
     given_up_at: Option<Millis>,
-    /// TaskManagers know of the attempt.
+    /// Whether the attempt has been sent to the TaskManagers.
     deployed: bool,
     finish_sent: bool,
     /// A stop's savepoint is complete.
     stopped: bool,
-    /// The attempt has broken, and perhaps not by what was heard of first: what follows is not decided yet.
+    /// Set while the attempt has failed, but its root cause and the restart decision are still pending.
     suspicion: Option<Suspicion>,
 }
 
@@ -126,12 +126,12 @@ impl Execution {
         self.scaling.chains_at(parallelism)
     }
 
-    /// With how many subtasks it is deployed now; none: it waits for slots.
+    /// Returns the parallelism at which the job can be deployed now, or `None` if it must wait for slots.
     pub(super) fn fit(&mut self, now: Millis, config: Config, free: usize) -> Option<Parallelism> {
         self.scaling.fit(now, free, config.resource_wait_ms)
     }
 
-    /// Whether it has the parallelism that it is to have.
+    /// Returns whether the job has its target parallelism.
     pub(super) fn is_as_wanted(&self) -> bool {
         self.scaling.is_as_wanted()
     }
@@ -140,12 +140,12 @@ impl Execution {
         matches!(self.state, JobState::Created | JobState::Restarting)
     }
 
-    /// Whether it waits for slots that a cluster of `total` can have for it.
+    /// Returns whether the job is waiting to be deployed and could fit into a cluster of `total` slots.
     pub(super) fn waits_for_slots(&self, total: usize) -> bool {
         self.waits_to_be_deployed() && self.scaling.slots_least() <= total
     }
 
-    /// Where its subtasks ran last.
+    /// Returns the TaskManagers on which the subtasks last ran.
     pub(super) fn homes(&self) -> &Homes {
         &self.homes
     }
@@ -156,7 +156,7 @@ impl Execution {
         self.keep_places(|_| true);
     }
 
-    /// Gives up all places but these.
+    /// Releases all placements except those that match `is_kept`.
     fn keep_places(&mut self, is_kept: impl Fn(&Placement) -> bool) {
         self.placements.retain(is_kept);
         self.slots = self.placements.iter().map(|placement| (placement.task_manager.clone(), placement.slot)).collect();
@@ -181,17 +181,17 @@ impl Execution {
         })
     }
 
-    /// Slots that it occupies.
+    /// Returns the slots that the job occupies.
     pub(super) fn slots(&self) -> impl Iterator<Item = (TaskManagerId, u32)> + '_ {
         self.slots.iter().cloned()
     }
 
-    /// Whether nothing is left to decide.
+    /// Returns whether the job and all of its subtasks have ended.
     pub(super) fn is_over(&self) -> bool {
         self.state.is_terminal() && self.ending.is_empty()
     }
 
-    /// Whether it may be deployed now, given slots.
+    /// Returns whether the job can be deployed as soon as slots are available.
     pub(super) fn ready(&self, now: Millis) -> bool {
         matches!(self.state, JobState::Created | JobState::Restarting)
             && self.ending.is_empty()
@@ -199,7 +199,7 @@ impl Execution {
             && self.not_before <= now
     }
 
-    /// Whether it has never run, for want of slots.
+    /// Returns whether the job has never run because there are too few free slots.
     pub(super) fn never_had_slots(&self, free: usize) -> bool {
         self.attempt == Attempt(0) && self.waits_to_be_deployed() && self.scaling.slots_wanted() > free
     }
@@ -238,7 +238,7 @@ impl Execution {
     pub(super) fn next_deadline(&self, config: Config) -> Option<Millis> {
         let waits = self.waits_to_be_deployed() && self.not_before > Millis(0);
         let deploy = if waits { Some(self.not_before) } else { None };
-        // A shortage of slots counts once nothing else is missing.
+        // The deadline for a slot shortage applies only when the job waits for nothing else.
         let scaling = self.scaling.next_deadline(config.resource_stabilization_ms);
         let scaling = scaling.filter(|_| !waits && self.ending.is_empty());
         let decision = self.suspected_until();
@@ -286,7 +286,7 @@ impl Execution {
             SubtaskState::Drained => Progress::Drained,
             SubtaskState::Finished => Progress::Finished,
             SubtaskState::Failed(error) => {
-                // This one has ended; the others have to.
+                // This subtask has ended, so only the others need to be cancelled.
                 *progress = Progress::Finished;
                 return self.broken(now, config, self.broke(&subtask, error), out);
             }
@@ -294,7 +294,7 @@ impl Execution {
                 *progress = Progress::Finished;
                 let error = match self.adoption {
                     Some(_) => Error::unavailable(format!("subtask {subtask} was cancelled by an earlier JobManager")),
-                    // A TaskManager does that when it is asked to end.
+                    // A TaskManager cancels its subtasks when it shuts down.
                     None => Error::unavailable(format!("subtask {subtask} was cancelled without a command"))
                         .with_detail("its TaskManager is shutting down"),
                 };
@@ -305,7 +305,7 @@ impl Execution {
         self.advanced(now, out);
     }
 
-    /// A subtask of the running attempt has advanced: perhaps the job has, too.
+    /// Advances the job's state, if possible, after a subtask of the running attempt has advanced.
     fn advanced(&mut self, now: Millis, out: &mut Vec<Action>) {
         if self.adoption.is_some() || self.is_retaining() {
             return;
@@ -323,7 +323,7 @@ impl Execution {
             self.finish_sent = true;
             out.push(Action::FinishAttempt(self.id(), self.attempt));
         }
-        // While a stop is under way, its savepoint decides how the job has ended.
+        // During a stop, the outcome of the savepoint determines the job's final state.
         if least == Progress::Finished && (self.state != JobState::Stopping || self.stopped) {
             let change = if self.stopped { JobChange::EndStopped } else { JobChange::Finish };
             let error = Error::new(weir_types::Code::FailedPrecondition, format!("job {} has ended", self.plan.job));
@@ -333,20 +333,20 @@ impl Execution {
         }
     }
 
-    /// A snapshot of the attempt is complete.
+    /// Records that the attempt has completed a snapshot.
     pub(super) fn progressed(&mut self) {
         self.restarts.progressed();
     }
 
-    /// The attempt is being deployed, and may have to be cancelled from now on.
+    /// Records that the attempt was sent to the TaskManagers, so that ending it now requires a cancellation.
     pub(super) fn deployed(&mut self) {
         self.deployed = true;
     }
 
-    /// The attempt cannot go on.
+    /// Handles a failure of the attempt.
     pub(super) fn broken(&mut self, now: Millis, config: Config, cause: Cause, out: &mut Vec<Action>) {
         if self.is_retaining() {
-            // More of the attempt is lost than was thought at first.
+            // Subtasks that were to be retained may have failed too.
             let broken = cause.subtasks(&self.placements).unwrap_or_else(|| self.retained.clone());
             self.retain_without(now, config, broken, out);
             return self.ended(out);
@@ -356,7 +356,7 @@ impl Execution {
         }
         out.push(Action::AttemptEnded(self.id(), self.attempt, cause.error.clone()));
         if self.stopped {
-            // The savepoint is complete, and that was what the job still had to do.
+            // The stop's savepoint is complete, so the job has no work left to restart.
             self.cancel_attempt(now, config, out);
             return self.ended(out);
         }
@@ -364,7 +364,7 @@ impl Execution {
         self.ended(out);
     }
 
-    /// The attempt cannot go on, as somebody wanted: the next one begins at once, and does not count as a restart.
+    /// Ends the attempt on request and starts the next one immediately, without counting against the restart strategy.
     pub(super) fn resume(&mut self, now: Millis, config: Config, error: Error, out: &mut Vec<Action>) {
         let runs = !self.placements.is_empty() && self.ending.is_empty() && !self.is_retaining();
         if !runs || self.state == JobState::Cancelling || self.stopped {
@@ -376,8 +376,8 @@ impl Execution {
         self.ended(out);
     }
 
-    /// The next attempt begins at once with another parallelism, which is no failure. A job that does not run takes it with
-    /// the attempt that comes anyway.
+    /// Restarts the job immediately with a new parallelism, without counting a failure. If the job is not running, the
+    /// parallelism applies to its next attempt.
     pub(super) fn rescale(&mut self, now: Millis, config: Config, to: Option<Parallelism>, out: &mut Vec<Action>) {
         if let Some(to) = to {
             self.scaling.want(to);
@@ -395,7 +395,8 @@ impl Execution {
         self.ended(out);
     }
 
-    /// Asks for more subtasks if there has been room for them among `free` slots; how many of these it is about to use.
+    /// Requests a scale-up if enough `free` slots have been available for long enough. Returns the number of additional
+    /// slots that the job wants.
     pub(super) fn grow(&mut self, now: Millis, config: Config, free: usize, out: &mut Vec<Action>) -> usize {
         let settled = self.state == JobState::Running && self.adoption.is_none();
         if !settled || self.scaling.is_as_wanted() {
@@ -409,7 +410,7 @@ impl Execution {
         self.scaling.slots_wanted().saturating_sub(own)
     }
 
-    /// What the next attempt is to start from is there: it begins, unless the slots are gone again.
+    /// Scales up after the checkpoint for it has completed, unless the slots are no longer available.
     pub(super) fn grow_into(&mut self, now: Millis, config: Config, slots: usize, out: &mut Vec<Action>) {
         if self.scaling.differs_in(slots) {
             self.rescale(now, config, None, out);
@@ -456,12 +457,12 @@ impl Execution {
         self.cancel_all_but(now, config, BTreeSet::new(), out);
     }
 
-    /// A subtask of the newest attempt.
+    /// Returns the id of a placement's subtask in the latest attempt.
     fn subtask_of(&self, placement: &Placement) -> SubtaskId {
         self.subtask_in(placement, self.attempt)
     }
 
-    /// If everything that was cancelled has ended: the slots are free, and a job that was to end has.
+    /// Once all cancelled subtasks have ended, frees their slots and completes a pending cancellation or stop.
     fn ended(&mut self, out: &mut Vec<Action>) {
         if self.ending.is_empty() {
             self.conclude_failure(out);
@@ -513,7 +514,7 @@ impl Execution {
         } else if self.placements.iter().any(|placement| placement.task_manager == *id) {
             let cause = Cause::on(Some(id.clone()), error.clone());
             self.broken(now, config, cause, out);
-            // Nothing runs there any more, so nothing has to end there.
+            // Do not wait for the subtasks on the lost TaskManager to end.
             self.ending.retain(|_, on| on != id);
             self.ended(out);
         }
@@ -530,12 +531,12 @@ impl Execution {
         self.suspicion = None;
         self.retain_nothing(now, config, out);
         self.stopped = true;
-        // The attempt that the savepoint was taken of ends by itself; a later one must not go on.
+        // The attempt that took the savepoint ends by itself, but a later attempt must be cancelled.
         if self.state != JobState::Stopping && !self.placements.is_empty() && self.ending.is_empty() {
             let error = Error::new(weir_types::Code::Cancelled, format!("job {} has been stopped", self.plan.job));
             out.push(Action::AttemptEnded(self.id(), self.attempt, error));
             self.cancel_attempt(now, config, out);
-            // Nothing has to end if it was not deployed yet.
+            // If the attempt was not deployed yet, there are no subtasks to wait for.
             self.ended(out);
         } else if self.placements.is_empty() {
             self.ended(out);

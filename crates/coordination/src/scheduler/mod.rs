@@ -34,37 +34,37 @@ use execution::{Cause, Execution};
 pub use regions::Link;
 pub use slots::{Homes, Occupied, Slots, SlotsOf};
 
-/// How patient the scheduler is.
+/// The scheduler's timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// After which time cancelled subtasks that say nothing are given up.
+    /// How long to wait for cancelled subtasks to report their end before abandoning them.
     pub cancel_timeout_ms: u64,
-    /// How long TaskManagers may take to register with a new JobManager; what they run is lost then.
+    /// How long TaskManagers have to register with a new JobManager before their subtasks are considered lost.
     pub recovery_wait_ms: u64,
-    /// How long a job waits for slots before it begins with fewer subtasks, if it may.
+    /// How long a job waits for slots before it starts with a lower parallelism, if it allows that.
     pub resource_wait_ms: u64,
-    /// How long slots must have been there before a job with too few subtasks is restarted to use them.
+    /// How long free slots must remain available before a job below its target parallelism is restarted to use them.
     pub resource_stabilization_ms: u64,
 }
 
-/// What the scheduler must know of a job.
+/// The scheduler's description of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobPlan {
     /// The job.
     pub job: JobId,
-    /// Its chains, and the most subtasks that each may have; none: as many as the job's parallelism.
+    /// The chains, each with its maximum parallelism. `None` means that the chain uses the job's parallelism.
     pub chains: Vec<(ChainId, Option<Parallelism>)>,
-    /// The parallelism that it is to have.
+    /// The target parallelism.
     pub parallelism: Parallelism,
-    /// With how few subtasks it may run while slots are missing; none: it waits for slots.
+    /// The lowest parallelism that the job accepts while slots are missing, or `None` to wait for all slots.
     pub parallelism_min: Option<Parallelism>,
-    /// Those that are headed by a source.
+    /// The chains that start with a source.
     pub sources: BTreeSet<ChainId>,
-    /// Its exchanges: subtasks that nothing connects with a broken one run on.
+    /// The exchanges between chains, which determine the failover regions.
     pub links: Vec<Link>,
-    /// Whether and when it is restarted.
+    /// The restart strategy.
     pub restart: RestartStrategy,
-    /// Where it stood when an earlier JobManager ended; none: it is new.
+    /// The state that a previous JobManager left, or `None` for a new job.
     pub recovered: Option<Recovered>,
 }
 
@@ -73,24 +73,24 @@ pub struct JobPlan {
 pub struct Recovered {
     /// Its state.
     pub state: JobState,
-    /// Its newest attempt.
+    /// The latest committed attempt.
     pub attempt: Attempt,
-    /// The newest one that is known to have been tried: it is above `attempt` if it could not be prepared.
+    /// The latest attempt that is known to have been tried. It is higher than `attempt` if its preparation failed.
     pub tried: Attempt,
     /// The parallelism of `attempt`.
     pub parallelism: Parallelism,
-    /// Where that runs, or ran.
+    /// The subtask placements of `attempt`.
     pub placements: Vec<Placement>,
     /// Whether a stop's savepoint is complete.
     pub stopped: bool,
-    /// How often it has failed.
+    /// The total number of failures.
     pub failures: u32,
-    /// When it failed, as far as that is remembered; oldest first.
+    /// The times of the recorded failures, oldest first.
     pub failed_at: Vec<Millis>,
 }
 
 impl JobPlan {
-    /// The plan of a job graph, at a parallelism that need not be the one that it has now.
+    /// Creates the plan of a job graph. The target `parallelism` may differ from the graph's current one.
     pub fn new(job: JobId, graph: &JobGraph, parallelism: Parallelism, recovered: Option<Recovered>) -> Self {
         let chains = graph.chains();
         let fed = graph.edges.iter().map(|edge| edge.to).collect::<BTreeSet<_>>();
@@ -111,14 +111,15 @@ impl JobPlan {
     }
 }
 
-/// What happens.
+/// An input to the scheduler.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// A TaskManager is there. It has these subtasks and no others, those that ended while nobody heard of it included.
+    /// A TaskManager has registered with the complete list of its subtasks, including those that ended while it was
+    /// disconnected.
     TaskManagerJoined(SlotsOf, Vec<SubtaskStatus>),
-    /// The connection to a TaskManager broke. What it runs goes on; it registers again, or it is lost.
+    /// The connection to a TaskManager broke. Its subtasks keep running until it registers again or is declared lost.
     TaskManagerAway(TaskManagerId),
-    /// A TaskManager is gone.
+    /// A TaskManager was declared lost.
     TaskManagerLost(TaskManagerId, Error),
     /// A job was accepted, or recovered.
     Submitted(JobPlan),
@@ -126,78 +127,79 @@ pub enum Event {
     Deployed(JobId, Attempt),
     /// A subtask has changed its state.
     Status(SubtaskStatus),
-    /// An attempt cannot go on, for a reason outside of its subtasks.
+    /// An attempt has failed for a reason outside its subtasks.
     Broken(JobId, Attempt, Error),
-    /// An attempt could not be prepared. If that may succeed later, it is no failure of the job: something that its attempts
-    /// begin with does not answer, and it waits for that.
+    /// An attempt could not be prepared. A retryable error does not count as a failure: the job waits for the
+    /// unavailable service.
     Unprepared(JobId, Attempt, Error),
-    /// The attempt has come to an end that somebody wanted, and the job goes on with another one: no failure of it.
+    /// The attempt must be replaced by a new one, which does not count as a failure.
     Resumed(JobId, Attempt, Error),
-    /// The job is to have another parallelism, and has a snapshot from which its next attempt, with that, begins now.
+    /// The job has a new target parallelism and a snapshot to restart from, so its next attempt starts now.
     Rescale(JobId, Parallelism),
-    /// The snapshot that [`Action::Grow`] asks for is there: the next attempt begins now, with as many subtasks as there are
-    /// slots for.
+    /// The checkpoint that [`Action::Grow`] requested is complete. The next attempt starts now, with as many subtasks
+    /// as the slots allow.
     Grow(JobId, Attempt),
-    /// There is no such snapshot: growing is tried again after a while.
+    /// The checkpoint for a scale-up has failed. The scale-up is retried later.
     NotGrown(JobId, Attempt),
-    /// The user wants the job gone.
+    /// A user has cancelled the job.
     Cancel(JobId),
     /// The log has recorded that the job fails. Its attempt is cancelled, and no further change of the job is reported.
     Failed(JobId, Error),
     /// A stop with savepoint begins.
     Stop(JobId),
-    /// The stop was given up; the job runs on.
+    /// The stop was abandoned, and the job keeps running.
     StopAbandoned(JobId),
     /// The stop's savepoint is complete: whatever happens, the job never restarts.
     StopCompleted(JobId),
-    /// A snapshot of the attempt is complete: the next one begins further on.
+    /// The attempt has completed a snapshot, so a restart would begin at a later point.
     Progressed(JobId, Attempt),
     /// Time has passed.
     Tick,
 }
 
-/// What the shell has to do.
+/// An action that the scheduler's caller must execute.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     /// Commit and deploy an attempt; failure to do so is reported as [`Event::Broken`].
     StartAttempt(JobId, Attempt, Vec<Placement>),
     /// Tell TaskManagers to stop an attempt and any lower one.
     CancelAttempt(JobId, Attempt, Vec<TaskManagerId>),
-    /// Tell TaskManagers to stop an attempt, and any lower one, but for these subtasks: nothing connects them with what broke.
+    /// Tell TaskManagers to stop an attempt and any lower one, except for these subtasks, which are outside the failed
+    /// regions.
     RetainSubtasks(JobId, Attempt, BTreeSet<SubtaskKey>, Vec<TaskManagerId>),
     /// Every source subtask is drained: let the attempt end.
     FinishAttempt(JobId, Attempt),
     /// Commit a change of the job's state.
     ChangeJob(JobId, JobChange, Option<Box<JobFailure>>),
-    /// There have been slots for more of the subtasks that the job lacks, or it has more than it should: take a checkpoint, so
-    /// that little is processed again, and answer with [`Event::Grow`] or [`Event::NotGrown`].
+    /// The job is about to be rescaled, because more slots are available or it exceeds its target parallelism. Take a
+    /// checkpoint to limit reprocessing, and respond with [`Event::Grow`] or [`Event::NotGrown`].
     Grow(JobId, Attempt),
-    /// All of an attempt that an earlier JobManager had started has registered: it goes on.
+    /// All subtasks of an attempt started by a previous JobManager have registered, so the attempt continues.
     Adopted(JobId, Attempt),
-    /// All subtasks of the attempt run.
+    /// All subtasks of the attempt are running.
     AttemptRunning(JobId, Attempt),
     /// The attempt is over.
     AttemptEnded(JobId, Attempt, Error),
 }
 
-/// Decides about all jobs and slots.
+/// The state machine that schedules all jobs onto the cluster's slots.
 #[derive(Debug)]
 pub struct Scheduler {
     config: Config,
     slots: Slots,
     jobs: Watched<Execution>,
     agenda: Agenda,
-    /// In which order jobs that wait are served.
+    /// The next submission number. Waiting jobs are served in this order.
     next_order: u64,
 }
 
 impl Scheduler {
-    /// Nobody is there yet.
+    /// Creates a scheduler without jobs or TaskManagers.
     pub fn new(config: Config) -> Self {
         Self { config, slots: Slots::default(), jobs: Watched::default(), agenda: Agenda::default(), next_order: 0 }
     }
 
-    /// Takes an event and says what is to be done, in this order.
+    /// Handles an event and returns the actions to execute, in order.
     pub fn on_event(&mut self, now: Millis, event: Event) -> Vec<Action> {
         let mut out = Vec::new();
         match event {
@@ -282,7 +284,7 @@ impl Scheduler {
         out
     }
 
-    /// Brings the agenda up to date, and lets go of jobs of which nothing is left to decide. Returns those that may have changed.
+    /// Updates the agenda, and drops the jobs that have fully ended. Returns the jobs that may have changed.
     fn note_changes(&mut self, now: Millis) -> BTreeSet<JobId> {
         let changed = self.jobs.take_changed();
         for job in &changed {
@@ -295,7 +297,7 @@ impl Scheduler {
         changed
     }
 
-    /// When [`Event::Tick`] may next change anything.
+    /// Returns the earliest time at which [`Event::Tick`] can have an effect.
     pub fn next_deadline(&self) -> Option<Millis> {
         self.agenda.deadlines.next()
     }
@@ -315,7 +317,7 @@ impl Scheduler {
         self.jobs.get(job).map(Execution::parallelism)
     }
 
-    /// How many slots a job has or could have: its own and the free ones.
+    /// Returns the number of slots available to a job: its own and the free ones.
     pub fn slots_within_reach(&self, job: &JobId) -> usize {
         let own = self.jobs.get(job).into_iter().flat_map(Execution::slots);
         let own: BTreeSet<_> = own.filter(|(on, _)| !self.slots.is_of_other_release(on)).collect();
@@ -327,35 +329,35 @@ impl Scheduler {
         self.jobs.get(job).map(Execution::task_managers).unwrap_or_default()
     }
 
-    /// Whether some of a job's attempt runs on a TaskManager of another release.
+    /// Returns whether any subtask of a job runs on a TaskManager of another release.
     pub fn is_on_other_release(&self, job: &JobId) -> bool {
         self.task_managers_of(job).iter().any(|on| self.slots.is_of_other_release(on))
     }
 
-    /// Subtasks of the attempt before that the newest one goes on with, instead of starting them.
+    /// Returns the subtasks that the latest attempt takes over from the previous one instead of starting them.
     pub fn retained_by(&self, job: &JobId) -> BTreeSet<SubtaskKey> {
         self.jobs.get(job).map(Execution::retained).unwrap_or_default()
     }
 
-    /// The state of one subtask of the newest attempt, in words.
+    /// Returns the name of the state of a subtask of the latest attempt.
     pub fn subtask_state(&self, subtask: &SubtaskId) -> Option<&'static str> {
         self.jobs.get(&subtask.job)?.subtask_state(subtask)
     }
 
-    /// Whether a job has never run, for want of slots.
+    /// Returns whether a job has never run because there are too few free slots.
     pub fn never_had_slots(&self, job: &JobId) -> bool {
         let free = self.slots.count_free(&self.agenda.occupied);
         self.jobs.get(job).is_some_and(|execution| execution.never_had_slots(free))
     }
 
-    /// Why a job does not run, in words; empty if it does.
+    /// Describes everything that a job is waiting for. Empty if it is running.
     pub fn waiting_for(&self, now: Millis, job: &JobId) -> Vec<String> {
         let Some(execution) = self.jobs.get(job) else { return Vec::new() };
         let free = self.slots.count_free(&self.agenda.occupied);
         execution.waiting_for(now, free, &self.slots)
     }
 
-    /// Slots of one TaskManager that run nothing.
+    /// Returns the number of free slots of a TaskManager.
     pub fn slots_free(&self, task_manager: &TaskManagerId) -> u32 {
         self.slots.count_free_on(task_manager, &self.agenda.occupied) as u32
     }
@@ -380,14 +382,15 @@ impl Scheduler {
             let stray = execution.registered(now, self.config, &task_manager, statuses, out);
             out.extend(stray.map(|attempt| stop(job.clone(), attempt)));
         }
-        // Jobs that have ended, and those that nobody knows.
+        // Cancel the subtasks of ended or unknown jobs.
         for (job, statuses) in of_jobs {
             let stray = statuses.iter().map(|status| status.subtask.attempt).max();
             out.extend(stray.map(|attempt| stop(job, attempt)));
         }
     }
 
-    /// Deploys jobs for which there are slots: those that have changed, and all others too if slots have come free.
+    /// Deploys the ready jobs that fit into the free slots. Only the `changed` jobs are considered, unless slots have
+    /// been freed.
     fn deploy(&mut self, now: Millis, changed: &BTreeSet<JobId>, out: &mut Vec<Action>) {
         let place = |job: &JobId| Some((self.jobs.get(job)?.order(), job.clone()));
         let ready: BTreeSet<(u64, JobId)> = match std::mem::take(&mut self.agenda.has_new_slots) {
@@ -397,7 +400,7 @@ impl Scheduler {
         for (_, job) in ready {
             let free = self.slots.count_free(&self.agenda.occupied);
             let Some(execution) = self.jobs.get_mut(&job) else { continue };
-            // Slots whose subtasks run on count as its own.
+            // The slots of retained subtasks are also available to the job.
             let held = execution.slots_held(&self.slots);
             let Some(parallelism) = execution.fit(now, self.config, free + held) else { continue };
             if execution.is_retaining() && (held == 0 || parallelism != execution.parallelism()) {
@@ -413,7 +416,7 @@ impl Scheduler {
         }
     }
 
-    /// Lets jobs that have fewer subtasks than they should use slots that nobody waits for.
+    /// Offers the free slots to jobs below their target parallelism, unless another job is waiting for slots.
     fn grow(&mut self, now: Millis, out: &mut Vec<Action>) {
         if self.agenda.lacking.is_empty() {
             return;
@@ -424,16 +427,17 @@ impl Scheduler {
         let mut free = self.slots.count_free(&self.agenda.occupied);
         for (_, job) in self.agenda.lacking.clone() {
             let Some(execution) = self.jobs.get_mut(&job) else { continue };
-            // One that runs on TaskManagers of another release would lose their slots: it restarts when they are replaced.
+            // A restart would lose the job's slots on TaskManagers of another release, so wait until those are
+            // replaced.
             let stays = execution.slots().any(|(on, _)| self.slots.is_of_other_release(&on));
             let wants = execution.grow(now, self.config, if wanting || stays { 0 } else { free }, out);
-            // What one job grows into is not there for the next one.
+            // Slots that one job wants are not offered to the next.
             free = free.saturating_sub(if stays { 0 } else { wants });
         }
     }
 }
 
-/// Deals the splits of a source out to its subtasks, evenly: split i goes to subtask `i % parallelism`.
+/// Assigns the splits of a source round-robin: split i goes to subtask `i % parallelism`.
 pub fn assign_splits(
     uid: &OperatorUid,
     parallelism: Parallelism,
@@ -444,7 +448,7 @@ pub fn assign_splits(
     splits.into_iter().enumerate().map(assign).collect()
 }
 
-/// Whether the same attempt would fail the same way again, so that a restart only repeats it.
+/// Returns whether an error would recur after a restart.
 fn is_fatal(error: &Error) -> bool {
     matches!(
         error.code,
@@ -460,8 +464,8 @@ fn is_fatal(error: &Error) -> bool {
     )
 }
 
-/// Whether an attempt could not read what it was to start from: the next one may start from something else, and fails if
-/// there is nothing else.
+/// Returns whether an attempt failed to read its snapshot. The next attempt can fall back to another snapshot, and
+/// fails if there is none.
 fn is_unreadable_state(error: &Error) -> bool {
     matches!(error.facts.as_deref(), Some(Facts::StateUnreadable { .. }))
 }

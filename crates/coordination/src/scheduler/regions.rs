@@ -14,9 +14,9 @@ use crate::checkpoint::SubtaskKey;
 /// An exchange between two chains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// Who sends.
+    /// The sending chain.
     pub from: ChainId,
-    /// Who receives.
+    /// The receiving chain.
     pub to: ChainId,
     /// Subtask i sends to subtask i and to no other.
     pub one_to_one: bool,
@@ -35,7 +35,7 @@ pub(super) fn links(graph: &JobGraph) -> Vec<Link> {
         .collect()
 }
 
-/// Those of `all` subtasks that are in one region with some of `these`.
+/// Returns the subtasks of `all` that share a region with any of `these`.
 pub(super) fn connected(
     links: &[Link],
     all: &BTreeSet<SubtaskKey>,

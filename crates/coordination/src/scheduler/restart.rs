@@ -18,29 +18,32 @@ use weir_types::restart::{Backoff, RestartStrategy};
 use weir_types::time::Millis;
 use weir_types::{Code, Error};
 
-/// So many attempts in a row that end with the same internal error, and no snapshot in between: so would the next one.
+/// An internal error is considered permanent after this many consecutive attempts fail with it without completing a
+/// snapshot.
 const HOPELESS_AFTER: u32 = 3;
 
-/// An attempt that broke.
+/// The failure of an attempt.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Broke<'a> {
-    /// When.
+    /// The time of the failure.
     pub(super) at: Millis,
-    /// Which.
+    /// The failed attempt.
     pub(super) attempt: Attempt,
-    /// Since when all of its subtasks ran; none: they never did.
+    /// The time since which all of its subtasks had been running, or `None` if they never all ran.
     pub(super) ran_since: Option<Millis>,
-    /// Why.
+    /// The cause of the failure.
     pub(super) error: &'a Error,
 }
 
 impl Broke<'_> {
-    /// Somebody whom it needs is gone: that says nothing about the next attempt.
+    /// Returns whether the failure was caused by an unavailable peer, which does not predict the outcome of the next
+    /// attempt.
     fn by_peer(&self) -> bool {
         self.error.code.is_retryable()
     }
 
-    /// What is equal for attempts that end in the same way. Which operator is the first to find no room is chance.
+    /// Returns a key that is equal for attempts that fail in the same way. Only internal errors are compared by
+    /// message, because it is arbitrary which operator exhausts a resource first.
     fn way(&self) -> Option<(Code, &str)> {
         let code = self.error.code;
         (!self.by_peer()).then_some((code, if code == Code::Internal { self.error.message.as_str() } else { "" }))
@@ -51,36 +54,37 @@ impl Broke<'_> {
     }
 }
 
-/// What a strategy says.
+/// The decision of a restart strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Restart after this time.
+    /// Restart after a delay.
     After {
-        /// The time.
+        /// The delay in milliseconds.
         delay_ms: u64,
     },
     /// The job fails.
     GiveUp,
 }
 
-/// The restarts of one job.
+/// The restart state of one job.
 #[derive(Debug)]
 pub(super) struct Restarts {
     strategy: RestartStrategy,
     /// Hash of the job's id.
     seed: u64,
-    /// Failures in the job's whole life.
+    /// The total number of failures over the job's lifetime.
     failures: u32,
-    /// With exponential delays: failures since the delay was last the first one.
+    /// For exponential delay: the number of failures since the backoff was last reset.
     in_a_row: u32,
-    /// With a failure rate: times of the newest failures, one more than are allowed.
+    /// For failure rate: the times of the latest failures, up to one more than the allowed number.
     times: VecDeque<Millis>,
-    /// How the newest attempts have ended, and how many of them in a row without any progress.
+    /// The code and message of the latest failure, and the number of consecutive attempts that failed with it without a
+    /// snapshot.
     same: Option<(Code, String, u32)>,
 }
 
 impl Restarts {
-    /// Those of a job that has failed so often, and at these times as far as they are known.
+    /// Creates the restart state of a job from its number of past failures and their known times.
     pub(super) fn new(job: &JobId, strategy: RestartStrategy, failures: u32, times: Vec<Millis>) -> Self {
         let seed = fnv(job.as_str().as_bytes());
         let mut restarts = Self { strategy, seed, failures, in_a_row: 0, times: VecDeque::new(), same: None };
@@ -88,7 +92,7 @@ impl Restarts {
         restarts
     }
 
-    /// An attempt broke.
+    /// Records a failure and returns the strategy's decision.
     pub(super) fn failed(&mut self, broke: &Broke<'_>) -> Verdict {
         self.failures = self.failures.saturating_add(1);
         self.note(broke.at);
@@ -121,7 +125,7 @@ impl Restarts {
         }
     }
 
-    /// How many attempts in a row have ended in the same way, this one included.
+    /// Updates and returns the number of consecutive attempts, including this one, that failed in the same way.
     fn compare(&mut self, broke: &Broke<'_>) -> u32 {
         let before = self.same.take();
         let Some((code, message)) = broke.way() else { return 0 };
@@ -138,7 +142,7 @@ impl Restarts {
         self.same.as_ref().map_or(0, |(_, _, count)| *count)
     }
 
-    /// A snapshot of the job is complete: the next attempt begins further on.
+    /// Resets the count of identical failures, because the job has completed a snapshot.
     pub(super) fn progressed(&mut self) {
         self.same = None;
     }
@@ -161,7 +165,7 @@ fn delay(backoff: &Backoff, failure: u32) -> u64 {
     let mut delay = backoff.initial_ms.min(backoff.max_ms);
     for _ in 1..failure {
         let longer = scaled(delay, backoff.multiplier_permille);
-        // What does not grow any more will not.
+        // Once the delay stops growing, it never grows again.
         if delay >= backoff.max_ms || longer <= delay {
             break;
         }
@@ -170,7 +174,7 @@ fn delay(backoff: &Backoff, failure: u32) -> u64 {
     delay
 }
 
-/// The delay, longer or shorter by up to the jitter's part of it.
+/// Lengthens or shortens a delay by up to the jitter fraction.
 fn jittered(backoff: &Backoff, delay: u64, seed: u64, attempt: Attempt) -> u64 {
     let most = scaled(delay, backoff.jitter_permille);
     let drawn = fnv(&[seed.to_le_bytes(), u64::from(attempt.0).to_le_bytes()].concat());
@@ -183,7 +187,7 @@ fn scaled(value: u64, permille: u32) -> u64 {
     u64::try_from(scaled).unwrap_or(u64::MAX)
 }
 
-/// FNV-1a: spreads names, and needs no more.
+/// The FNV-1a hash, which is good enough for jitter.
 fn fnv(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }

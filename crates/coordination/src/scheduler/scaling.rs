@@ -7,28 +7,28 @@ use weir_types::time::Millis;
 /// Whether a job that is to be deployed lacks slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shortage {
-    /// As far as is known there are enough.
+    /// No shortage is known.
     None,
-    /// Until then it waits for more.
+    /// The job waits for more slots until this time.
     Until(Millis),
-    /// It has waited: whatever is there will do.
+    /// The wait is over, and the job accepts the available slots.
     Over,
 }
 
 /// The parallelism of one job.
 #[derive(Debug)]
 pub(super) struct Scaling {
-    /// Its chains, and the most subtasks that each may have.
+    /// The chains, each with its maximum parallelism.
     chains: Vec<(ChainId, Option<Parallelism>)>,
     wanted: Parallelism,
-    /// With how few it may run; none: only as wanted.
+    /// The minimum parallelism, or `None` if the job runs only at `wanted`.
     least: Option<Parallelism>,
-    /// That of the newest attempt.
+    /// The parallelism of the latest attempt.
     current: Parallelism,
     shortage: Shortage,
-    /// The parallelism that there is room for, and since when.
+    /// A different parallelism that the available slots allow, and the time since which they have allowed it.
     room: Option<(Parallelism, Millis)>,
-    /// It was decided to use the room, and nothing has come of that yet.
+    /// Whether a scale-up has been requested and is still pending.
     growing: bool,
 }
 
@@ -50,18 +50,18 @@ impl Scaling {
         self.current == self.wanted
     }
 
-    /// The chains with their numbers of subtasks.
+    /// Returns the parallelism of each chain at this job parallelism.
     pub(super) fn chains_at(&self, parallelism: Parallelism) -> Vec<(ChainId, Parallelism)> {
         let at = |max: Option<Parallelism>| max.map_or(parallelism, |max| max.min(parallelism));
         self.chains.iter().map(|(chain, max)| (*chain, at(*max))).collect()
     }
 
-    /// How many slots it takes to run as wanted.
+    /// Returns the number of slots needed for the target parallelism.
     pub(super) fn slots_wanted(&self) -> usize {
         self.slots_at(self.wanted)
     }
 
-    /// With how few slots it may begin.
+    /// Returns the minimum number of slots with which the job can start.
     pub(super) fn slots_least(&self) -> usize {
         self.slots_at(self.least.unwrap_or(self.wanted))
     }
@@ -70,17 +70,17 @@ impl Scaling {
         self.chains_at(parallelism).iter().map(|(_, parallelism)| parallelism.get() as usize).max().unwrap_or(0)
     }
 
-    /// The most subtasks, up to as many as are wanted, that so many slots hold.
+    /// Returns the highest parallelism, up to the target, that fits into `slots`.
     fn most_in(&self, slots: usize) -> Option<Parallelism> {
         if self.slots_wanted() <= slots {
             return Some(self.wanted);
         }
-        // The widest chain would have more subtasks than that: it has as many as there are slots.
+        // The widest chain does not fit, so the number of slots limits the parallelism.
         u32::try_from(slots).ok().and_then(|slots| Parallelism::new(slots).ok())
     }
 
-    /// With how many subtasks the next attempt begins in so many free slots; none: it waits, but no longer than `wait_ms` for
-    /// what it can do without.
+    /// Returns the parallelism of the next attempt given `free` slots, or `None` if the job must wait. After `wait_ms`,
+    /// a job with a minimum parallelism accepts any parallelism at or above it.
     pub(super) fn fit(&mut self, now: Millis, free: usize, wait_ms: u64) -> Option<Parallelism> {
         let most = self.most_in(free);
         if most == Some(self.wanted) {
@@ -95,7 +95,7 @@ impl Scaling {
         most.filter(|most| *most >= least)
     }
 
-    /// An attempt was decided.
+    /// Records that an attempt starts with this parallelism.
     pub(super) fn started(&mut self, parallelism: Parallelism) {
         self.current = parallelism;
         self.shortage = Shortage::None;
@@ -103,19 +103,19 @@ impl Scaling {
         self.growing = false;
     }
 
-    /// From now on the job is to have so many subtasks.
+    /// Sets the target parallelism.
     pub(super) fn want(&mut self, parallelism: Parallelism) {
         self.wanted = parallelism;
         self.room = None;
     }
 
-    /// The attempt ends so that the next one has another parallelism: it takes the slots that are there.
+    /// Records a restart for a rescale. The next attempt uses the available slots without waiting for more.
     pub(super) fn restarts(&mut self) {
         self.shortage = Shortage::Over;
     }
 
-    /// Whether the job, which runs, should restart with more subtasks: there has been room for them, `slots` in all, for
-    /// `stable_ms`. Or with fewer, if an earlier JobManager had not come to that.
+    /// Returns whether a running job should restart because `slots` have allowed a different parallelism for
+    /// `stable_ms`. That is usually higher, but is lower if a previous JobManager did not finish a scale-down.
     pub(super) fn grows(&mut self, now: Millis, slots: usize, stable_ms: u64) -> bool {
         let other = self.most_in(slots).filter(|most| *most != self.current && !self.growing);
         self.room = match (other, self.room) {
@@ -131,22 +131,22 @@ impl Scaling {
         false
     }
 
-    /// Whether in so many slots, its own among them, it would not have as many subtasks as it has.
+    /// Returns whether the job would run at a different parallelism with `slots` slots, including its own.
     pub(super) fn differs_in(&self, slots: usize) -> bool {
         self.most_in(slots).is_some_and(|most| most != self.current)
     }
 
-    /// There is no room for more subtasks: others wait for slots, or the job does not run.
+    /// Resets the stabilization timer while the job cannot scale up.
     pub(super) fn has_no_room(&mut self) {
         self.room = None;
     }
 
-    /// Nothing came of the last decision to grow.
+    /// Clears the pending scale-up.
     pub(super) fn did_not_grow(&mut self) {
         self.growing = false;
     }
 
-    /// How long it still waits for slots that it can do without.
+    /// Returns the time left before the job accepts a lower parallelism.
     pub(super) fn waits_ms(&self, now: Millis) -> Option<u64> {
         match self.shortage {
             Shortage::Until(at) if self.least.is_some() => Some(at.since(now)),
@@ -154,7 +154,7 @@ impl Scaling {
         }
     }
 
-    /// When time alone may change what is decided.
+    /// Returns when the wait for slots or the stabilization period ends, whichever is first.
     pub(super) fn next_deadline(&self, stable_ms: u64) -> Option<Millis> {
         let short = match self.shortage {
             Shortage::Until(at) if self.least.is_some() => Some(at),

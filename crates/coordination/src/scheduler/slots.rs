@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_types::deployment::Placement;
 use weir_types::ids::{ChainId, Parallelism, SubtaskIndex, TaskManagerId};
 
-/// Where subtasks ran last, by their numbers: one of every chain shares a slot.
+/// The TaskManager on which each subtask index last ran. The subtasks of all chains with the same index share a slot.
 pub type Homes = BTreeMap<SubtaskIndex, TaskManagerId>;
 
 /// The slots of one TaskManager.
@@ -18,19 +18,19 @@ pub struct SlotsOf {
     pub id: TaskManagerId,
     /// How many slots it has.
     pub slots: u32,
-    /// Where its exchanges listen.
+    /// The address on which the TaskManager accepts exchange connections.
     pub data_address: String,
-    /// Whether it is of another release than the JobManager, and may not understand what that would deploy: it finishes what it runs,
-    /// and nothing more is placed there.
+    /// Whether the TaskManager runs a different release from the JobManager, and so may not understand its deployments.
+    /// It finishes its current subtasks, but gets no new ones.
     pub of_other_release: bool,
 }
 
-/// Slots that run something, and by how many jobs each is held.
+/// The occupied slots, with the number of jobs that hold each.
 #[derive(Clone, Debug, Default)]
 pub struct Occupied(BTreeMap<TaskManagerId, BTreeMap<u32, u32>>);
 
 impl Occupied {
-    /// One more job holds a slot.
+    /// Increments the number of jobs that hold a slot.
     pub(super) fn take(&mut self, on: &TaskManagerId, slot: u32) {
         if !self.0.contains_key(on) {
             self.0.insert(on.clone(), BTreeMap::new());
@@ -40,7 +40,7 @@ impl Occupied {
         }
     }
 
-    /// One job less does.
+    /// Decrements the number of jobs that hold a slot.
     pub(super) fn release(&mut self, on: &TaskManagerId, slot: u32) {
         let Some(slots) = self.0.get_mut(on) else { return };
         if let Some(held) = slots.get_mut(&slot) {
@@ -71,7 +71,7 @@ impl FromIterator<(TaskManagerId, u32)> for Occupied {
 #[derive(Clone, Debug, Default)]
 pub struct Slots {
     of: BTreeMap<TaskManagerId, SlotsOf>,
-    /// TaskManagers to which there is no connection at the moment: nothing more is placed there.
+    /// The disconnected TaskManagers, which get no new subtasks.
     away: BTreeSet<TaskManagerId>,
 }
 
@@ -81,7 +81,7 @@ impl Slots {
         self.of.insert(slots.id.clone(), slots);
     }
 
-    /// Until it registers again, its slots are not to be had.
+    /// Makes a TaskManager's slots unavailable until it registers again.
     pub(super) fn leave_out(&mut self, id: &TaskManagerId) {
         if self.of.contains_key(id) {
             self.away.insert(id.clone());
@@ -93,7 +93,7 @@ impl Slots {
         self.of.remove(id);
     }
 
-    /// Those on which something may be placed.
+    /// Returns the TaskManagers on which subtasks may be placed.
     fn usable(&self) -> impl Iterator<Item = &SlotsOf> {
         self.of.values().filter(|of| !of.of_other_release && !self.away.contains(&of.id))
     }
@@ -106,7 +106,7 @@ impl Slots {
         self.of.get(id).is_some_and(|of| of.of_other_release)
     }
 
-    /// TaskManagers that are there, but get nothing new.
+    /// Returns the registered TaskManagers of another release, which get no new subtasks.
     pub(super) fn of_other_release(&self) -> impl Iterator<Item = &TaskManagerId> {
         self.of.values().filter(|of| of.of_other_release).map(|of| &of.id)
     }
@@ -134,9 +134,11 @@ impl Slots {
         self.usable_on(id).map_or(0, |of| free_slots(of, occupied))
     }
 
-    /// Places every subtask of an attempt but those that are `held` where they are; none if there are not slots enough. Answers
-    /// all of them. Subtasks are spread evenly first; then each goes to the TaskManager where it was `before`, which may have its
-    /// state, if one of the slots is there.
+    /// Returns the placements of all subtasks of an attempt, or `None` if there are too few slots. The `held` subtasks
+    /// keep their placements.
+    ///
+    /// Slots are first chosen evenly across the TaskManagers. Each subtask then prefers a chosen slot on the
+    /// TaskManager where it ran `before`, which may still have its state.
     pub fn place(
         &self,
         occupied: &Occupied,
@@ -154,7 +156,7 @@ impl Slots {
         };
         let missing: Vec<_> =
             (0..width).map(SubtaskIndex).map(missing).filter(|(_, chains)| !chains.is_empty()).collect();
-        // Whoever shared the slot goes back there.
+        // A subtask that shared a slot with a held subtask returns to that slot.
         let neighbour =
             |index: SubtaskIndex| held.iter().find(|at| at.index == index).map(|at| (at.task_manager.clone(), at.slot));
         let mut slots: BTreeMap<_, _> =
@@ -183,7 +185,7 @@ impl Slots {
         Some(placements)
     }
 
-    /// So many free slots, of TaskManagers that have as few others of the job as possible.
+    /// Picks `count` free slots, preferring the TaskManagers on which the job has the fewest slots.
     fn spread(&self, occupied: &Occupied, held: &[Placement], count: usize) -> Option<Vec<(TaskManagerId, u32)>> {
         let mut free = self.free(occupied);
         let mut used: BTreeMap<TaskManagerId, u32> = BTreeMap::new();

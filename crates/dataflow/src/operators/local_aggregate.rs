@@ -23,10 +23,11 @@ use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::window::groups::Groups;
 use crate::operators::window::time::{TIME_MS_MAX, Timeline, event_times};
 
-/// How many times as many rows are passed on after a batch in which keys hardly repeated. In rows, since small batches say little.
+/// After a batch whose keys rarely repeat, this multiple of its row count is forwarded without combining. Counting rows
+/// rather than batches gives less weight to small batches, which are poor samples.
 const PASSED: usize = 31;
 
-/// See the module's documentation.
+/// An operator that pre-aggregates each batch before the exchange.
 #[derive(Debug)]
 pub struct LocalAggregate {
     plan: Plan,
@@ -34,11 +35,11 @@ pub struct LocalAggregate {
     output: SchemaRef,
     groups: Groups,
     scratch: Scratch,
-    /// How many rows more are passed on.
+    /// The number of rows still to forward without combining.
     passing: usize,
 }
 
-/// Event time, where only rows of one slice are combined.
+/// The event-time slices of a window aggregation. Only rows of the same slice are combined.
 #[derive(Debug)]
 struct Slices {
     column: usize,
@@ -47,11 +48,11 @@ struct Slices {
 }
 
 impl LocalAggregate {
-    /// `output` is the planned schema: keys, the time if there are slices, then aggregates.
+    /// Creates the operator. `output` is the planned schema: keys, the time if there are slices, then aggregates.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the schemas do not fit the specification, `UNSUPPORTED` for types that cannot be grouped by or
-    /// aggregated.
+    /// `INVALID_ARGUMENT` if the schemas do not match the specification, `UNSUPPORTED` for types that cannot be grouped
+    /// by or aggregated.
     pub fn new(spec: &LocalAggregateSpec, input: &SchemaRef, output: SchemaRef) -> Result<Self> {
         let slices = spec.slices.map(|slices| {
             let size_ms = slices.size_ms;
@@ -61,7 +62,7 @@ impl LocalAggregate {
             Ok::<_, Error>(Slices { column, name: field(input, column)?.name().clone(), timeline })
         });
         let slices = slices.transpose()?;
-        // The plan knows of keys and aggregates only.
+        // Omit the time column, because `Plan` expects only keys and aggregates.
         let time = slices.as_ref().map(|_| spec.keys.len());
         let planned: Vec<usize> = (0..output.fields().len()).filter(|column| Some(*column) != time).collect();
         let planned = output.project(&planned).map_err(|error| failed(&error))?;
@@ -69,7 +70,7 @@ impl LocalAggregate {
         Ok(Self { plan, slices, output, groups: Groups::default(), scratch: Scratch::default(), passing: 0 })
     }
 
-    /// A row for every key of the batch, and for every slice.
+    /// Combines the batch into one row per key and slice.
     fn combine(&mut self, rows: &RecordBatch) -> Result<RecordBatch> {
         let input = Input::new(&self.plan, rows.columns(), rows.num_rows())?;
         let all = [(0, (0..rows.num_rows() as u32).collect())];
@@ -84,7 +85,7 @@ impl LocalAggregate {
         for (start, rows) in groups {
             let mut table = GroupTable::new(&self.plan, 0)?;
             table.update(&self.plan, &input, rows, &mut self.scratch)?;
-            // The first slice may begin before all time.
+            // The first slice may start before the minimum supported time.
             tables.push(((*start).max(-TIME_MS_MAX), table));
         }
         let of = |(_, table): &(i64, GroupTable)| table.keys.slots();
@@ -102,7 +103,7 @@ impl LocalAggregate {
         self.batch(combined, keys.chain(time).chain(calls))
     }
 
-    /// A row for every row.
+    /// Converts each row to its own partial result, without combining.
     fn pass(&self, rows: &RecordBatch) -> Result<RecordBatch> {
         let keys = self.plan.keys.iter().zip(self.output.fields());
         let keys = keys.map(|(&key, field)| cast(rows.column(key), field.data_type()).map_err(|error| failed(&error)));
@@ -113,7 +114,7 @@ impl LocalAggregate {
         self.batch(rows.num_rows(), keys.chain(time).chain(calls))
     }
 
-    /// Milliseconds as the column behind the keys.
+    /// Builds the time column, which follows the keys, from milliseconds.
     fn time_column(&self, times: arrow::buffer::ScalarBuffer<i64>) -> Result<ArrayRef> {
         match self.output.field(self.plan.keys.len()).data_type() {
             DataType::Timestamp(_, zone) => {
@@ -123,7 +124,7 @@ impl LocalAggregate {
         }
     }
 
-    /// The result of a call over every single row: null if the call leaves the row out.
+    /// Returns the result of a call over each row on its own, or null for a row that the call ignores.
     fn alone(&self, call: &Call, rows: &RecordBatch) -> std::result::Result<ArrayRef, ArrowError> {
         let argument = call.argument.map(|argument| rows.column(self.plan.arguments[argument]));
         let result = match argument {

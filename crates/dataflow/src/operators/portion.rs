@@ -14,25 +14,25 @@ use weir_types::{Error, Result};
 use crate::element::Batch;
 use crate::runtime::exchange::BatchLimits;
 
-/// What becomes of a batch takes no more bytes than about these at once, unless a single row does.
+/// The approximate limit on the bytes computed from a batch at once. A single row may exceed it.
 pub(crate) const WIDE_BYTES: usize = 16 << 20;
 
-/// Bytes of a batch out of state.
+/// The size limit of a batch that is built from state.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// What an operator takes in at once.
+/// The part of a batch that an operator accepts in one call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Portion {
     /// A whole batch.
     All,
-    /// So many rows. It is asked again about the others.
+    /// This many leading rows. The operator is asked again about the rest.
     First(usize),
-    /// The rows of each part, of which there is a number for each row: results of a key are emitted once per part.
+    /// A part number for each row. The parts are processed separately, so a key's results are emitted once per part.
     Parts(Vec<u32>),
 }
 
 impl Portion {
-    /// The portions of a batch, in order; rows of one part keep theirs. None: it is taken whole.
+    /// Splits a batch into its portions, preserving the row order within each. Returns `None` if no split is needed.
     pub(crate) fn cut(self, batch: &Batch) -> Result<Option<Vec<Batch>>> {
         match self {
             Self::First(rows) if rows < batch.len() => {
@@ -63,7 +63,7 @@ fn by_part(batch: &Batch, parts: &[u32]) -> Result<Option<Vec<Batch>>> {
     rows.into_iter().map(part).collect::<Result<_>>().map(Some)
 }
 
-/// What is left of a batch that is being filled.
+/// The remaining capacity of a batch that is being filled.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     rows: usize,
@@ -72,17 +72,17 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// A batch without rows yet, which has no more than these.
+    /// Returns the capacity of an empty batch of at most `rows_max` rows.
     pub(crate) fn new(rows_max: usize) -> Self {
         Self { rows: rows_max.max(1), bytes: BATCH_BYTES, is_empty: true }
     }
 
-    /// The same for what takes more memory than batches: what becomes of several rows at once.
+    /// Returns the larger capacity for results that are computed from several rows at once. It has no row limit.
     pub(crate) fn wide() -> Self {
         Self { rows: usize::MAX, bytes: WIDE_BYTES, is_empty: true }
     }
 
-    /// Takes a row of so many bytes, if there is room; there always is for the first one.
+    /// Reserves capacity for a row of `bytes` bytes and returns whether it fits. The first row always fits.
     pub(crate) fn take(&mut self, bytes: usize) -> bool {
         if self.rows == 0 || (bytes > self.bytes && !self.is_empty) {
             self.rows = 0;
@@ -92,12 +92,12 @@ impl Room {
         true
     }
 
-    /// Takes rows of so many bytes each as long as there is room, and answers how many.
+    /// Reserves capacity for rows of the given sizes until one does not fit, and returns how many did.
     pub(crate) fn take_some(&mut self, rows: impl IntoIterator<Item = usize>) -> usize {
         rows.into_iter().take_while(|bytes| self.take(*bytes)).count()
     }
 
-    /// Whether no row can be taken.
+    /// Returns whether the batch accepts no more rows.
     pub(crate) fn is_full(&self) -> bool {
         self.rows == 0
     }

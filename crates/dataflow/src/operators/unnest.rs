@@ -16,12 +16,12 @@ use crate::operator::{Collector, Frozen, Operator, Progress};
 use crate::operators::calc::Expr;
 use crate::operators::portion::Room;
 
-/// The operator.
+/// The `UNNEST` operator.
 pub(crate) struct Unnest {
     spec: UnnestSpec,
     schema: SchemaRef,
     batch_rows: usize,
-    /// Once the first batch has come.
+    /// The condition on the elements, which is decoded when the first batch arrives.
     condition: Option<Expr>,
     pending: Option<Pending>,
 }
@@ -31,13 +31,13 @@ struct Pending {
     batch: Batch,
     offsets: Vec<i32>,
     elements: Vec<ArrayRef>,
-    /// Bytes that each row repeats beside its elements, and those of each element.
+    /// The size in bytes of each row's repeated columns, and the size of each element.
     bytes: [Vec<u32>; 2],
-    /// The row that is next …
+    /// The next input row to process.
     row: usize,
-    /// … and so many of its elements are emitted.
+    /// The number of elements of `row` that have been processed.
     done: i32,
-    /// Some element of that row has fulfilled the condition.
+    /// Whether any element of `row` has satisfied the condition.
     matched: bool,
 }
 
@@ -45,7 +45,7 @@ fn failed(error: ArrowError) -> Error {
     Error::internal("could not expand elements into rows").with_detail(error.to_string())
 }
 
-/// Which row each element is of, the element's place, and its number within the row.
+/// For each output row, its input row, the index of its element, and the element's ordinal within the input row.
 #[derive(Default)]
 struct Places {
     rows: Vec<u32>,
@@ -60,20 +60,21 @@ impl Places {
         self.ordinals.push(element.map(|(_, ordinal)| ordinal));
     }
 
-    /// The element in a place, and its number within the row.
+    /// Returns the element index and the ordinal of the output row at `place`.
     fn element(&self, place: usize) -> Option<(u32, i32)> {
         self.elements[place].zip(self.ordinals[place])
     }
 }
 
 impl Unnest {
-    /// An operator whose batches have at most so many rows.
+    /// Creates an operator that emits at most `batch_rows` rows per batch.
     pub(crate) fn new(spec: UnnestSpec, schema: SchemaRef, batch_rows: usize) -> Self {
         Self { spec, schema, batch_rows: batch_rows.max(1), condition: None, pending: None }
     }
 
-    /// Leaves the elements that fulfil the condition, and a row by itself where it has none of them; `first` is the first row that was
-    /// not done before, and `pending` tells how far the last one is.
+    /// Retains the elements that satisfy the condition. An outer `UNNEST` adds a null-padded row for each finished
+    /// input row that has none. `first` is the first input row of this step, and `pending` has the progress within the
+    /// last one.
     fn choose(&self, pending: &mut Pending, first: usize, places: Places) -> Result<Places> {
         let Some(condition) = &self.condition else { return Ok(places) };
         let fulfils = match places.rows.is_empty() {
@@ -117,7 +118,7 @@ impl Unnest {
         out.emit(Output::Main, Batch { rows: self.rows(pending, places)?, ops })
     }
 
-    /// The output's columns.
+    /// Builds the output rows for `places`.
     fn rows(&self, Pending { batch, elements, .. }: &Pending, places: &Places) -> Result<RecordBatch> {
         let Places { rows, elements: picked, ordinals } = places;
         let rows = UInt32Array::from(rows.clone());
@@ -137,7 +138,8 @@ impl Unnest {
     }
 }
 
-/// Offsets of the elements of every row, and the columns that an element makes: a ROW its fields, an entry key and value.
+/// Returns each row's element offsets, and the element columns. A ROW element yields its fields, and a map entry yields
+/// its key and value.
 fn elements(column: &ArrayRef) -> Result<(Vec<i32>, Vec<ArrayRef>)> {
     match column.data_type() {
         DataType::List(_) => {
@@ -190,7 +192,7 @@ impl Operator for Unnest {
         let column = ArrayRef::clone(pending.batch.rows.column(self.spec.column));
         let mut room = Room::new(self.batch_rows);
         let first = pending.row;
-        // Where elements are chosen, it is not known yet which rows have none.
+        // With a condition, `choose` adds the null-padded rows, because it is not yet known which rows have no match.
         let keeps_empty = self.spec.outer && self.spec.condition.is_none();
         while pending.row < pending.batch.len() && !room.is_full() {
             let row = pending.row as u32;

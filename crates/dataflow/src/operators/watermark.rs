@@ -17,10 +17,10 @@ use weir_types::{Error, Result};
 use crate::operators::calc::Expr;
 use crate::runtime::late::{Borders, Piece};
 
-/// Reads watermarks off batches.
+/// Derives watermarks from batches.
 #[derive(Debug)]
 pub struct WatermarkGenerator {
-    /// The event times.
+    /// The index of the event-time column.
     column: usize,
     rule: Rule,
     borders: Borders,
@@ -28,23 +28,23 @@ pub struct WatermarkGenerator {
 
 #[derive(Debug)]
 enum Rule {
-    /// The greatest event time less a constant.
+    /// The greatest event time minus a constant.
     Delay(i64),
     /// The greatest value of an expression.
     Expression(Expr),
 }
 
-/// What rows say about event time.
+/// The event-time information derived from a batch.
 #[derive(Debug, Default)]
 pub struct Reading {
-    /// The watermark that they allow, in ms.
+    /// The watermark that the rows allow, in milliseconds.
     pub watermark_ms: Option<i64>,
-    /// How they are divided, as some are late; none: none is.
+    /// The pieces into which the batch is divided because some rows are late. Empty if no row is late.
     pub pieces: Vec<Piece>,
 }
 
 impl WatermarkGenerator {
-    /// A generator over rows of this schema, for a job in which event time makes a difference at these borders.
+    /// Creates a generator for rows of `schema`. `borders` are the times at which event time affects the job's results.
     ///
     /// # Errors
     /// If the watermark expression does not decode.
@@ -55,14 +55,14 @@ impl WatermarkGenerator {
         })
     }
 
-    /// A generator that stays a constant behind the greatest event time.
+    /// Creates a generator whose watermark lags the greatest event time by a constant delay.
     pub fn with_delay(column: usize, delay_ms: i64) -> Self {
         let delay_ms = if delay_ms == 0 { 1 } else { delay_ms };
         Self { column, rule: Rule::Delay(delay_ms), borders: Borders::ALL }
     }
 
-    /// Reads rows of a partition that had come to `since_ms` before them; `event_time_max_ms` is what the connector knows about rows
-    /// left out.
+    /// Derives the watermark from `rows` of a partition whose previous watermark was `since_ms`. `event_time_max_ms` is
+    /// the greatest event time that the connector saw, including in rows that it filtered out.
     ///
     /// # Errors
     /// If the expression cannot be evaluated.
@@ -111,19 +111,19 @@ impl WatermarkGenerator {
     }
 }
 
-/// Whether a calc asks for `CURRENT_WATERMARK`.
+/// Returns whether a calc uses `CURRENT_WATERMARK`.
 pub(crate) fn reads_watermark(spec: &CalcSpec) -> bool {
     let exprs = spec.predicate.iter().chain(&spec.projection);
-    // What does not decode is refused when its operator is built.
+    // Skip expressions that do not decode. They are rejected when their operator is built.
     exprs.filter_map(|expr| decode_logical(expr).ok()).any(|expr| weir_functions::reads_watermark(&expr))
 }
 
-/// Times, and `unknown` in place of nulls.
+/// Returns the times, with nulls replaced by `unknown`.
 fn known(times: &TimestampMillisecondArray, unknown: i64) -> Vec<i64> {
     times.iter().map(|time| time.unwrap_or(unknown)).collect()
 }
 
-/// The timestamps of a column in ms, rounded down.
+/// Converts a timestamp column to milliseconds, rounding down.
 fn in_ms(column: &ArrayRef) -> Result<TimestampMillisecondArray> {
     let DataType::Timestamp(unit, _) = column.data_type() else {
         return Err(Error::internal(format!("a watermark must be a timestamp, not {}", column.data_type())));

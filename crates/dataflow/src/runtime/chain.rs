@@ -33,44 +33,44 @@ use crate::runtime::memory::{MemoryAccount, MemoryBudget, SnapshotAccount};
 use crate::sink::Sink;
 pub use snapshot::FrozenOperator;
 
-/// What a node of the chain does with rows.
+/// The role of a node in the chain.
 pub enum Stage {
-    /// Passes them on: the place of a source at the head.
+    /// Forwards rows unchanged. It represents the source at the head of the chain.
     Head,
-    /// Gives them to an operator.
+    /// Passes rows to an operator.
     Operator(Box<dyn Operator>),
-    /// Gives them to a sink.
+    /// Writes rows to a sink.
     Sink(Box<dyn Sink>),
 }
 
-/// Where an output of a node leads.
+/// The destination of a node's output.
 pub enum Link {
-    /// To the next operator of the chain.
+    /// The next operator of the chain.
     Node(Box<Node>),
-    /// To an edge of [`Outputs`].
+    /// An edge of [`Outputs`].
     Edge(usize),
 }
 
-/// An operator of the chain with everything behind it.
+/// An operator of the chain, with its downstream nodes.
 pub struct Node {
     name: String,
     uid: Option<OperatorUid>,
     stage: Stage,
     links: Vec<(Output, Link)>,
-    /// Whether the operator has more to emit for rows that it has taken …
+    /// Whether the operator has more output for rows that it has already accepted.
     has_more: bool,
-    /// … and what has come since then, by input.
+    /// The batches that are queued in front of the operator.
     waiting: VecDeque<Arrival>,
-    /// What late ones are judged by among the rows that it has taken last.
+    /// The partition watermark of the last accepted batch, which determines lateness.
     passed: Watermark,
     watermark: Watermark,
     account: MemoryAccount,
-    /// Of its snapshots.
+    /// The memory account of the node's snapshots.
     snapshots: Arc<SnapshotAccount>,
 }
 
 impl Node {
-    /// A node named for people; `uid` is given if it has a part in snapshots.
+    /// Creates a node with a display name. It needs a `uid` if it takes part in snapshots.
     pub fn new(name: &str, uid: Option<OperatorUid>, stage: Stage, memory: &Arc<MemoryBudget>) -> Self {
         let account = MemoryAccount::new(Arc::clone(memory), name);
         let snapshots = SnapshotAccount::new(Arc::clone(memory), name);
@@ -88,7 +88,7 @@ impl Node {
         }
     }
 
-    /// Bytes of state that the operator holds.
+    /// Returns the size of the operator's state in bytes.
     pub fn state_bytes(&self) -> u64 {
         match &self.stage {
             Stage::Operator(operator) => operator.state_bytes(),
@@ -96,12 +96,12 @@ impl Node {
         }
     }
 
-    /// Leads an output further.
+    /// Connects an output to a downstream node or edge.
     pub fn link(&mut self, output: Output, link: Link) {
         self.links.push((output, link));
     }
 
-    /// Takes rows, once those before them have led to all that they lead to.
+    /// Processes rows, or queues them if the output of earlier rows is still pending.
     fn process(&mut self, rows: Arrival, flow: &mut Flow<'_>) -> Result<()> {
         if self.lags() {
             self.waiting.push_back(rows);
@@ -110,8 +110,8 @@ impl Node {
         self.give(rows, flow)
     }
 
-    /// Gives the operator rows, as many as it takes at once, unless their state is on the disk, or it has first to forget more than
-    /// it can in one step.
+    /// Delivers as many rows as the operator accepts in one call, and queues the rest. Rows also stay queued while
+    /// their state is read from disk, or while expired state takes further steps to remove.
     fn give(&mut self, mut rows: Arrival, flow: &mut Flow<'_>) -> Result<()> {
         if let Stage::Operator(operator) = &mut self.stage {
             let mut out = Emitter::in_time(&mut self.links, flow);
@@ -147,17 +147,17 @@ impl Node {
         self.perform(Task::Rows(rows), flow)
     }
 
-    /// Whether the operator has not emitted all that the rows lead to that have come to it.
+    /// Returns whether the operator has pending output or queued input.
     fn lags(&self) -> bool {
         self.has_more || !self.waiting.is_empty()
     }
 
-    /// Whether that is true of it or of any behind it.
+    /// Returns whether this node or any downstream node has pending output or queued input.
     fn is_busy(&self) -> bool {
         self.lags() || self.links.iter().any(|(_, link)| matches!(link, Link::Node(node) if node.is_busy()))
     }
 
-    /// One step of an operator that lags: of the last one, so that rows do not pile up before it.
+    /// Runs one step of the busy operator that is furthest downstream, so that rows do not pile up in front of it.
     fn resume(&mut self, flow: &mut Flow<'_>) -> Result<()> {
         for (_, link) in &mut self.links {
             if let Link::Node(node) = link
@@ -173,7 +173,7 @@ impl Node {
         next.map_or(Ok(()), |rows| self.give(rows, flow))
     }
 
-    /// Whether it and all behind it wait for no disk.
+    /// Returns `Ready` when neither this node nor a downstream node waits for disk I/O.
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Stage::Operator(operator) = &mut self.stage {
             ready!(operator.poll_ready(cx));
@@ -207,7 +207,7 @@ impl Node {
         self.account_state()
     }
 
-    /// How far event time stays back behind the node.
+    /// Returns the amount by which this node holds back the downstream watermark.
     fn delay_ms(&self) -> i64 {
         if let Stage::Operator(operator) = &self.stage { operator.delay_ms() } else { 0 }
     }
@@ -251,7 +251,7 @@ impl Node {
         Ok(Progress::Done)
     }
 
-    /// Tells the operators whose timers are due, from the head on.
+    /// Fires the due processing-time timers, upstream operators first.
     fn on_clock(&mut self, now_ms: i64, flow: &mut Flow<'_>) -> Result<Progress> {
         if self.lags() {
             return Ok(Progress::More);
@@ -278,7 +278,7 @@ impl Node {
         Ok(Progress::Done)
     }
 
-    /// When the first of the operators wants to hear of the clock.
+    /// Returns the earliest processing-time timer of this node and its downstream nodes.
     fn timer_ms(&self) -> Option<i64> {
         let own = if let Stage::Operator(operator) = &self.stage { operator.timer_ms() } else { None };
         let below = self.links.iter().filter_map(|(_, link)| match link {
@@ -288,7 +288,7 @@ impl Node {
         own.into_iter().chain(below).min()
     }
 
-    /// Visits the node and everything behind it.
+    /// Visits this node and all downstream nodes.
     fn visit<'a>(&'a mut self, visit: &mut dyn FnMut(Visited<'a>) -> Result<()>) -> Result<()> {
         let Self { name, uid, stage, links, watermark, snapshots, .. } = self;
         let visited = Visited { name, uid: uid.as_ref(), watermark: *watermark, stage, snapshots };
@@ -302,22 +302,22 @@ impl Node {
     }
 }
 
-/// Rows of one of an operator's inputs, and what late ones among them are judged by.
+/// A batch for one of an operator's inputs, with the partition watermark that determines lateness.
 struct Arrival {
     input: usize,
     batch: Batch,
     passed: Watermark,
 }
 
-/// What an operator is to do.
+/// A unit of work for an operator.
 enum Task {
-    /// To process rows.
+    /// Process a batch.
     Rows(Arrival),
-    /// To emit more of what the last rows have led to.
+    /// Emit more output for the last batch.
     More,
 }
 
-/// A node as a visitor sees it.
+/// The view of a node that a visitor receives.
 struct Visited<'a> {
     name: &'a str,
     uid: Option<&'a OperatorUid>,
@@ -326,20 +326,21 @@ struct Visited<'a> {
     snapshots: &'a Arc<SnapshotAccount>,
 }
 
-/// What an operator answers. Libraries panic where lengths overflow: that is an error of the operator, and no end of its thread.
+/// Runs an operator call and converts a panic to an error. Libraries panic when lengths overflow, and that must not
+/// kill the thread.
 fn guarded<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
         Err(Error::internal("processing was aborted").with_detail("The values in one batch may be too large."))
     })
 }
 
-/// The same error, saying which operator it happened in.
+/// Prefixes an error's message with the name of the operator.
 pub(crate) fn named(operator: &str, mut error: Error) -> Error {
     error.message = format!("operator {operator}: {}", error.message);
     error
 }
 
-/// What leaves the chain.
+/// The chain's outputs, its output row count and the current time, for one step.
 struct Flow<'a> {
     outputs: &'a mut Outputs,
     rows_out: u64,
@@ -351,13 +352,13 @@ struct Emitter<'a, 'b> {
     flow: &'a mut Flow<'b>,
     /// See [`Collector::passed`].
     passed: Watermark,
-    /// How far behind the rows that come those may be that are emitted for them.
+    /// The maximum time by which emitted rows can be older than the input rows that caused them.
     delay_ms: i64,
     failed_below: bool,
 }
 
 impl<'a, 'b> Emitter<'a, 'b> {
-    /// For what is emitted since a time has come: it is never late.
+    /// Creates an emitter for results that a watermark or a timer triggers. Such results are never late.
     fn in_time(links: &'a mut [(Output, Link)], flow: &'a mut Flow<'b>) -> Self {
         Self { links, flow, passed: Watermark::MIN, delay_ms: 0, failed_below: false }
     }
@@ -397,18 +398,18 @@ impl Collector for Emitter<'_, '_> {
     }
 }
 
-/// Sums over the operators of a chain.
+/// Metrics summed over the operators of a chain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChainTotals {
     /// Bytes of state.
     pub state_bytes: u64,
-    /// Rows that came behind the watermark.
+    /// The number of late rows.
     pub late_rows: u64,
-    /// State on the disk.
+    /// The metrics of spilled state.
     pub spill: SpillProgress,
 }
 
-/// The operators of one subtask and the exchanges behind them.
+/// The operators of one subtask and their output exchanges.
 pub struct OperatorChain {
     root: Node,
     outputs: Outputs,
@@ -416,33 +417,36 @@ pub struct OperatorChain {
 }
 
 impl OperatorChain {
-    /// A chain from its head and the edges that its links lead to.
+    /// Creates a chain from its head node and its output edges.
     pub fn new(root: Node, outputs: Outputs) -> Self {
         Self { root, outputs, rows_out: 0 }
     }
 
-    /// Processes rows of one of its head's inputs; `passed` is what late ones are judged by, see [`Collector::passed`]. While it answers [`Progress::More`], [`OperatorChain::resume`] has to
-    /// follow, after there is room.
+    /// Processes a batch for one input of the head operator. `passed` determines lateness; see [`Collector::passed`].
+    ///
+    /// While the result is [`Progress::More`], the caller must wait for downstream capacity and call
+    /// [`OperatorChain::resume`].
     ///
     /// # Errors
-    /// Any operator's, with its name.
+    /// An operator's error, prefixed with its name.
     pub fn process(&mut self, input: usize, batch: Batch, passed: Watermark, now: Instant) -> Result<Progress> {
         let rows = Arrival { input, batch, passed };
         self.step(now, |root, flow| root.process(rows, flow).map(|()| Progress::Done))
     }
 
-    /// Emits more of what the last rows have led to.
+    /// Emits more output for the last batch.
     ///
     /// # Errors
-    /// Any operator's, with its name.
+    /// An operator's error, prefixed with its name.
     pub fn resume(&mut self, now: Instant) -> Result<Progress> {
         self.step(now, |root, flow| root.resume(flow).map(|()| Progress::Done))
     }
 
-    /// Advances event time by one step; to be called again, after there is room, while it answers [`Progress::More`].
+    /// Performs one step of advancing event time. While it returns [`Progress::More`], wait for downstream capacity and
+    /// call it again.
     ///
     /// # Errors
-    /// Any operator's, with its name.
+    /// An operator's error, prefixed with its name.
     pub fn advance(&mut self, watermark: Watermark, now: Instant) -> Result<Progress> {
         if self.root.is_busy() {
             return self.resume(now).map(|_| Progress::More);
@@ -450,15 +454,16 @@ impl OperatorChain {
         self.step(now, |root, flow| root.advance(watermark, flow))
     }
 
-    /// When an operator wants to hear of the clock next, in milliseconds since the epoch.
+    /// Returns the time of the next processing-time timer, in milliseconds since the epoch.
     pub fn timer_ms(&self) -> Option<i64> {
         self.root.timer_ms()
     }
 
-    /// The clock has gone on; to be called again, after there is room, while it answers [`Progress::More`].
+    /// Performs one step of firing the due processing-time timers. While it returns [`Progress::More`], wait for
+    /// downstream capacity and call it again.
     ///
     /// # Errors
-    /// Any operator's, with its name.
+    /// An operator's error, prefixed with its name.
     pub fn on_clock(&mut self, now_ms: i64, now: Instant) -> Result<Progress> {
         if self.root.is_busy() {
             return self.resume(now).map(|_| Progress::More);
@@ -466,7 +471,7 @@ impl OperatorChain {
         self.step(now, |root, flow| root.on_clock(now_ms, flow))
     }
 
-    /// One step, after which there is more to do if any operator says so.
+    /// Runs one step. Returns `Progress::More` if any operator has work left.
     fn step(
         &mut self,
         now: Instant,
@@ -479,17 +484,17 @@ impl OperatorChain {
         Ok(if self.root.is_busy() { Progress::More } else { progress })
     }
 
-    /// Waits until all exchanges and sinks have room, and no operator waits for a disk. Cancel safe.
+    /// Waits until all exchanges and sinks have capacity and no operator waits for disk I/O. Cancel safe.
     ///
     /// # Errors
-    /// If a receiver is gone or a sink cannot go on.
+    /// If a receiver is gone or a sink has failed.
     pub async fn room(&mut self) -> Result<()> {
         poll_fn(|cx| self.outputs.poll_room(cx)).await?;
         poll_fn(|cx| self.root.poll_ready(cx)).await;
         self.sinks_ready().await
     }
 
-    /// Waits until a sink cannot go on, though nothing is to be written. Cancel safe.
+    /// Waits until a sink fails in the background, even if no rows are written, and returns its error. Cancel safe.
     pub async fn broken(&mut self) -> Error {
         poll_fn(|cx| {
             for (name, sink) in self.sinks().unwrap_or_default() {
@@ -502,10 +507,10 @@ impl OperatorChain {
         .await
     }
 
-    /// Waits until all sinks have started and have room. Cancel safe.
+    /// Waits until all sinks have started and have capacity. Cancel safe.
     ///
     /// # Errors
-    /// If a sink cannot go on.
+    /// If a sink has failed.
     pub async fn sinks_ready(&mut self) -> Result<()> {
         for (name, sink) in self.sinks()? {
             sink.ready().await.map_err(|error| named(name, error))?;
@@ -513,7 +518,8 @@ impl OperatorChain {
         Ok(())
     }
 
-    /// All input has ended: makes the sinks' output durable, then ends the exchanges. Returns the uncommitted transactions.
+    /// Makes the sinks' output durable and then ends the exchanges. Call this when all input has ended. Returns the
+    /// uncommitted transactions.
     ///
     /// # Errors
     /// If a sink or a receiver fails.
@@ -536,10 +542,11 @@ impl OperatorChain {
         Ok(transactions)
     }
 
-    /// The snapshot of this barrier is complete: what sinks have prepared until then is decided.
+    /// Notifies the sinks that the snapshot of `barrier` is complete, so the output that they prepared up to it is
+    /// certain to be committed.
     ///
     /// # Errors
-    /// None of its own.
+    /// This method does not fail.
     pub fn committed(&mut self, barrier: BarrierId) -> Result<()> {
         self.sinks()?.into_iter().for_each(|(_, sink)| sink.committed(barrier));
         Ok(())
@@ -556,22 +563,22 @@ impl OperatorChain {
         Ok(sinks)
     }
 
-    /// The exchanges.
+    /// Returns the output exchanges.
     pub fn outputs(&mut self) -> &mut Outputs {
         &mut self.outputs
     }
 
-    /// Event time at the head.
+    /// Returns the watermark at the head of the chain.
     pub fn watermark(&self) -> Watermark {
         self.root.watermark
     }
 
-    /// Rows that left through exchanges and sinks.
+    /// Returns the number of rows sent to exchanges and sinks.
     pub fn rows_out(&self) -> u64 {
         self.rows_out
     }
 
-    /// Sums over the operators.
+    /// Returns the metrics summed over all operators.
     pub fn totals(&mut self) -> ChainTotals {
         let mut totals = ChainTotals::default();
         let counted = self.root.visit(&mut |Visited { stage, .. }| {

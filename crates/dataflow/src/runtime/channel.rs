@@ -1,13 +1,17 @@
-//! A bounded channel between two subtasks: one sender, one receiver, elements in order, credits in bytes.
+//! A bounded, ordered channel from one subtask to another, with flow control in bytes.
 //!
-//! Invariants: an element that was pushed is received, once and in order, unless one end breaks; a receiver never takes a
-//! lost sender for a clean end, because only [`Element::EndOfInput`] ends a channel. The sender may push what one step of
-//! its operator chain emits and then waits for room, so a channel holds at most its bound plus one step's output.
-//! Control elements cost no bytes; watermarks that meet in the queue are merged into the later one, and the number of
-//! control elements is bounded too.
+//! Invariants:
 //!
-//! A debloated channel is also bounded in rows, by its receiver's throughput, and it delivers a larger batch in several slices.
-//! Small batches that have queued up are delivered as one, so that a receiver that is behind pays its fixed cost per batch less often.
+//! - Each pushed element is received exactly once and in order, unless one end fails.
+//! - Only [`Element::EndOfInput`] ends a channel, so the receiver never mistakes a lost sender for a clean end.
+//! - The sender may push the output of one step of its chain before it waits for capacity. A channel therefore holds at
+//!   most its bound plus one step's output.
+//! - Control elements cost no bytes, but their number is bounded too. Adjacent watermarks are merged into the later
+//!   one.
+//!
+//! A debloated channel is also bounded in rows, according to its receiver's throughput, and it delivers a larger batch
+//! in several slices. It coalesces small queued batches, so that a lagging receiver pays its fixed cost per batch less
+//! often.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -24,21 +28,22 @@ use crate::batch_size::{BatchSize, BatchSizer};
 use crate::element::{Batch, Element};
 use crate::runtime::memory::MemoryBudget;
 
-/// What a batch costs at least, so that many tiny ones are bounded as well.
+/// The minimum number of bytes charged for a batch, which bounds the number of tiny batches.
 const BATCH_BYTES_MIN: usize = 256;
 
-/// How many control elements may wait.
+/// The maximum number of queued control elements.
 const CONTROLS_MAX: usize = 64;
 
-/// Batches are copied together up to this many rows. The fixed cost of a larger batch does not outweigh the copy.
+/// Batches are coalesced up to this many rows. For larger ones, the saved cost per batch does not outweigh the copy.
 const COALESCED_ROWS_MAX: usize = 2048;
 
-/// Creates a channel that has room as long as it holds less than `bytes_max`.
+/// Creates a channel that has capacity while it holds less than `bytes_max`.
 pub fn channel(bytes_max: usize, memory: Arc<MemoryBudget>) -> (ChannelSender, ChannelReceiver) {
     debloated_channel(bytes_max, DebloatTarget::OFF, memory)
 }
 
-/// Creates a channel that has room as long as it holds less than `bytes_max`, and fewer rows than its receiver takes in a short time.
+/// Creates a channel that has capacity while it holds less than `bytes_max`, and fewer rows than its receiver processes
+/// in a short time.
 pub fn debloated_channel(
     bytes_max: usize,
     target: DebloatTarget,
@@ -85,7 +90,7 @@ struct Queue {
     is_head_sliced: bool,
     controls: usize,
     tail: Tail,
-    /// Why nobody receives any more.
+    /// The reason why the receiver is gone, if it is.
     receiver_gone: Option<Error>,
 }
 
@@ -99,7 +104,8 @@ struct Popped {
 }
 
 impl Popped {
-    /// A slice is compacted, because its string views would keep the bytes of the whole batch alive and send them over the network.
+    /// Builds the element to deliver. A slice is compacted, because its string views would keep the bytes of the whole
+    /// batch alive and send them over the network.
     fn into_element(mut self) -> Result<Element> {
         let Some(batch) = self.element.batch_mut() else { return Ok(self.element) };
         if !self.following.is_empty() {
@@ -113,7 +119,7 @@ impl Popped {
     }
 }
 
-/// What follows the queued elements.
+/// The state of the channel after its queued elements.
 enum Tail {
     Open,
     Ended,
@@ -160,7 +166,7 @@ impl Queue {
             return Some(Popped { element, following: Vec::new(), cost, is_slice: false });
         };
         let whole_rows = batch.len();
-        // An update has two rows.
+        // Allow at least two rows, so that the two rows of an update stay together.
         let mut rows = batch.cut_within(self.sizer.size().rows().max(2));
         let is_slice = std::mem::replace(&mut self.is_head_sliced, rows < whole_rows) || rows < whole_rows;
         let mut following = Vec::new();
@@ -184,7 +190,8 @@ impl Queue {
         Some(Popped { element, following, cost, is_slice })
     }
 
-    /// Removes the next element if it has at most `rows_max` rows, and their lateness is judged like that of the rows in `previous`.
+    /// Removes the next element if it is a batch of at most `rows_max` rows with the same lateness watermark as
+    /// `previous`.
     fn pop_batch_like(&mut self, previous: &Element, rows_max: usize) -> Option<(Batch, usize)> {
         let (next, cost) = self.elements.pop_front_if(|(next, _)| match (previous, &*next) {
             (Element::Batch(_), Element::Batch(batch)) => batch.len() <= rows_max,
@@ -196,7 +203,8 @@ impl Queue {
         Some((next.batch()?.clone(), cost))
     }
 
-    /// Merges event-time signals that would stand side by side; returns what is left to queue.
+    /// Merges a watermark or idle marker with the one at the back of the queue, if possible. Returns the element if it
+    /// still has to be queued.
     fn merge(&mut self, element: Element) -> Option<Element> {
         match (self.elements.back_mut(), &element) {
             (Some((last @ (Element::Watermark(_) | Element::Idle), _)), Element::Watermark(_))
@@ -219,13 +227,13 @@ pub struct ChannelSender {
 }
 
 impl ChannelSender {
-    /// Queues an element without waiting for room.
+    /// Queues an element without waiting for capacity.
     ///
     /// # Errors
     /// `UNAVAILABLE` if the receiver is gone, `INTERNAL` after the end of input.
     pub fn push(&mut self, element: Element) -> Result<()> {
         let cost = cost(&element);
-        // Before anybody can receive it, and give the bytes back: a count below nothing would look like far too much.
+        // Charge the bytes before the receiver can release them, or the counter could wrap around below zero.
         self.shared.memory.add(cost as u64);
         let pushed = self.shared.lock().push(element, cost);
         match pushed {
@@ -240,7 +248,7 @@ impl ChannelSender {
         self.shared.batch_size.rows()
     }
 
-    /// Ready when there is room for another batch.
+    /// Returns `Ready` when the channel has capacity for another batch.
     ///
     /// # Errors
     /// `UNAVAILABLE` if the receiver is gone.
@@ -260,7 +268,7 @@ impl ChannelSender {
         queue.has_room(self.shared.bytes_max).then_some(Ok(()))
     }
 
-    /// Waits for room. Cancel safe.
+    /// Waits for capacity. Cancel safe.
     ///
     /// # Errors
     /// As [`ChannelSender::poll_room`].
@@ -268,7 +276,7 @@ impl ChannelSender {
         poll_fn(|cx| self.poll_room(cx)).await
     }
 
-    /// Waits for room, then queues the element. Cancel safe in that a cancelled call has queued nothing.
+    /// Waits for capacity, then queues the element. Cancel safe: a cancelled call queues nothing.
     ///
     /// # Errors
     /// As [`ChannelSender::push`].
@@ -287,7 +295,7 @@ impl ChannelSender {
         .await;
     }
 
-    /// Breaks the channel for a reason that the receiver will see behind the elements already queued.
+    /// Fails the channel. The receiver gets `reason` after the elements that are already queued.
     pub fn fail(self, reason: Error) {
         let mut queue = self.shared.lock();
         if matches!(queue.tail, Tail::Open) {
@@ -314,15 +322,16 @@ pub struct ChannelReceiver {
 }
 
 impl ChannelReceiver {
-    /// Sets the time for which the receiving subtask has been busy or backpressured since it started. The channel's size follows it.
+    /// Sets the total time for which the receiving subtask has been busy or backpressured. The channel's row limit is
+    /// derived from it.
     pub fn set_total_load(&mut self, total_load: Duration) {
         self.total_load = Some(total_load);
     }
 
-    /// The next element.
+    /// Polls for the next element.
     ///
     /// # Errors
-    /// The sender's reason or `UNAVAILABLE` if the channel broke; `INTERNAL` after the end of input was received.
+    /// The sender's error or `UNAVAILABLE` if the channel failed; `INTERNAL` after the end of input was received.
     pub fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Result<Element>> {
         if let Some(ready) = self.recv_now() {
             return Poll::Ready(ready);
@@ -357,12 +366,12 @@ impl ChannelReceiver {
         poll_fn(|cx| self.poll_recv(cx)).await
     }
 
-    /// Breaks the channel for a reason that the sender will see.
+    /// Fails the channel. The sender gets `reason` as its error.
     pub fn fail(self, reason: Error) {
         self.shared.lock().receiver_gone = Some(reason);
     }
 
-    /// Bytes that wait in the channel.
+    /// Returns the number of bytes queued in the channel.
     pub fn bytes(&self) -> usize {
         self.shared.lock().bytes
     }

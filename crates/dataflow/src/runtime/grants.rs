@@ -23,59 +23,60 @@ use weir_types::ids::{Attempt, BarrierId, JobId, SnapshotId, SubtaskId};
 use weir_types::snapshot::Barrier;
 use weir_types::{Code, Error, Result};
 
-/// The least that is asked for at once; beyond it, as much again as was granted: a snapshot of any size needs few requests.
+/// The minimum increment of a grant request. Above it, each request doubles the grant, so even a large snapshot needs
+/// few requests.
 const CHUNK_BYTES_MIN: u64 = 16 << 10;
-/// The most that is asked for ahead of need.
+/// The maximum number of bytes that are requested in advance.
 const CHUNK_BYTES_MAX: u64 = 16 << 20;
 
-/// The accounts of all snapshots that are written here.
+/// The write grants of all snapshots on this TaskManager.
 #[derive(Debug)]
 pub struct SnapshotGrants {
     limited: bool,
     accounts: Mutex<Accounts>,
-    /// Waited for by writers.
+    /// Wakes the writers that wait for a grant.
     settled: Condvar,
-    /// Something is to be said.
+    /// Signals that there may be messages for the JobManager.
     to_say: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Accounts {
     open: BTreeMap<SnapshotId, Account>,
-    /// The newest snapshot of each job that has ended: an older one cannot begin any more.
+    /// The barrier of each job's newest ended snapshot. Older snapshots can no longer begin.
     ended: BTreeMap<JobId, BarrierId>,
 }
 
-/// One snapshot here.
+/// The grants and writers of one snapshot on this TaskManager.
 #[derive(Debug)]
 struct Account {
     job: JobId,
     attempt: Attempt,
     shares: BTreeMap<SubtaskId, Share>,
-    /// Writers that have not let go, of whatever subtask.
+    /// The number of writers that have not been dropped, across all subtasks.
     writers: usize,
-    /// Why nothing more may be written.
+    /// The failure that ended the snapshot. Once it is set, nothing more may be written.
     ended: Option<Error>,
 }
 
-/// One subtask's part of it; amounts are totals since its beginning.
+/// One subtask's grant for a snapshot. The amounts are cumulative since the snapshot began.
 #[derive(Debug, Default)]
 struct Share {
     granted: u64,
     drawn: u64,
-    /// What the writers who wait want to draw, together.
+    /// The total number of bytes for which writers are waiting.
     waiting: u64,
-    /// What was said to be needed and has not been answered.
+    /// The needed total in the outstanding request, if there is one.
     asked: Option<u64>,
 }
 
 impl SnapshotGrants {
-    /// Nothing may be written that was not granted.
+    /// Creates a tracker that lets writers use only granted bytes.
     pub fn new() -> Arc<Self> {
         Self::with(true)
     }
 
-    /// Anything may be written.
+    /// Creates a tracker that allows all writes without grants.
     pub fn unlimited() -> Arc<Self> {
         Self::with(false)
     }
@@ -84,10 +85,10 @@ impl SnapshotGrants {
         Arc::new(Self { limited, accounts: Mutex::default(), settled: Condvar::new(), to_say: Notify::new() })
     }
 
-    /// A writer of a subtask's part of a snapshot begins; it has ended when what is returned is dropped.
+    /// Registers a writer for a subtask's part of a snapshot. The writer is active until it is dropped.
     ///
     /// # Errors
-    /// If the snapshot has ended already.
+    /// If the snapshot has already ended.
     pub fn begin(self: &Arc<Self>, subtask: &SubtaskId, barrier: &Barrier) -> Result<Arc<Writer>> {
         let mut accounts = self.lock();
         let ended = accounts.ended.get(&subtask.job).is_some_and(|ended| barrier.id <= *ended);
@@ -106,11 +107,11 @@ impl SnapshotGrants {
         Ok(Arc::new(Writer { grants: Arc::clone(self), subtask, snapshot, given_up: AtomicBool::new(false) }))
     }
 
-    /// So much may a subtask write of a snapshot, in total.
+    /// Allows a subtask to write `total` bytes of a snapshot, including earlier grants.
     pub fn grant(&self, subtask: &SubtaskId, snapshot: &SnapshotId, total: u64) {
         let mut accounts = self.lock();
         let account = accounts.open.get_mut(snapshot);
-        // Nobody but a writer asks; the one who asked may have let go meanwhile.
+        // Only writers request grants, but the writer and its account may be gone by now.
         let Some(share) = account.and_then(|account| account.shares.get_mut(subtask)) else { return };
         share.granted = share.granted.max(total);
         share.asked = None;
@@ -121,7 +122,7 @@ impl SnapshotGrants {
         self.settled.notify_all();
     }
 
-    /// A snapshot has ended. One that failed is reported as soon as nobody writes any more.
+    /// Marks a snapshot as ended. A failed snapshot is reported as stopped once it has no active writers.
     pub fn end(
         &self,
         job: &JobId,
@@ -148,7 +149,8 @@ impl SnapshotGrants {
         self.settled.notify_all();
     }
 
-    /// Forgets the jobs that nothing runs of any more, unless something of them is still written.
+    /// Removes the records of jobs that no longer run here, except for snapshots that are still being written or
+    /// stopped.
     pub fn retain_jobs(&self, runs: impl Fn(&JobId) -> bool) {
         let mut accounts = self.lock();
         accounts.open.retain(|_, account| account.writers > 0 || account.ended.is_some() || runs(&account.job));
@@ -156,12 +158,13 @@ impl SnapshotGrants {
         ended.retain(|job, _| runs(job) || open.values().any(|account| account.job == *job));
     }
 
-    /// Returns when there may be something to say. Cancel safe.
+    /// Waits until there may be new messages for the JobManager. Cancel safe.
     pub async fn changed(&self) {
         self.to_say.notified().await;
     }
 
-    /// What has to be said to the JobManager and was not yet; in a new session (`anew`) all that still counts.
+    /// Returns the unsent messages for the JobManager. For a new session (`anew`), also repeats the outstanding
+    /// requests.
     pub fn messages(&self, anew: bool) -> Vec<FromTaskManager> {
         let mut messages = Vec::new();
         let mut accounts = self.lock();
@@ -199,7 +202,8 @@ impl Account {
 }
 
 impl Share {
-    /// What is needed, if somebody waits and that has not been said, and what to ask for: a chunk ahead of it.
+    /// Returns the needed total and the total to request, which includes a chunk in advance. Returns `None` if the
+    /// grant suffices or the need was already reported.
     fn ask(&mut self, anew: bool) -> Option<(u64, u64)> {
         let needed = self.drawn + self.waiting;
         if needed <= self.granted || !(anew || self.asked.is_none_or(|asked| needed > asked)) {
@@ -210,7 +214,7 @@ impl Share {
     }
 }
 
-/// One writer of a snapshot: as long as it is held, files of the snapshot may still be written, or deleted again.
+/// The handle of an active snapshot writer. While it exists, files of the snapshot may still be written or deleted.
 #[derive(Debug)]
 pub struct Writer {
     grants: Arc<SnapshotGrants>,
@@ -220,9 +224,9 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Lets it wait for nothing more.
+    /// Cancels the writer, so that its current and future waits for a grant fail.
     pub fn give_up(&self) {
-        // Under the lock, so that nobody begins to wait between looking at the flag and being woken.
+        // Set the flag under the lock, so that a writer cannot miss the wake-up between checking it and waiting.
         let accounts = self.grants.lock();
         self.given_up.store(true, Ordering::Relaxed);
         drop(accounts);

@@ -1,15 +1,16 @@
-//! The input gate: merges the channels into a subtask, aligns barriers, and keeps event time.
+//! The input gate, which merges a subtask's input channels, aligns barriers and computes the watermark.
 //!
-//! Invariant: no record behind barrier n is processed before n has arrived on every input. A channel that has brought
-//! the barrier is not read until all have; channels that ended count as having brought it. A barrier with a higher id
-//! cancels the alignment of a lower one, whose channels are read again; barriers that come late for a cancelled or
-//! completed alignment are dropped.
+//! Invariant: no record that follows barrier n is processed until n has arrived on every channel. A channel that has
+//! delivered the barrier is blocked until all have. An ended channel counts as aligned. A barrier with a higher id
+//! cancels the alignment of a lower one and unblocks its channels. Barriers that arrive after their alignment was
+//! cancelled or completed are dropped.
 //!
-//! Event time is the minimum over the channels, without those that are idle or have brought the maximum watermark; it
-//! only grows. When the last one turns idle, it comes to the greatest of their watermarks: what waits for it does not
-//! depend on which of them was the last. A channel that ended without the maximum watermark (the job is being
-//! suspended) keeps holding it back.
-//! [`GateState`] decides and never waits; [`InputGate`] reads channels and never decides.
+//! The watermark is the minimum over the channels, excluding those that are idle or at the maximum watermark, and it
+//! never decreases. When the last active channel becomes idle, the watermark advances to the greatest of their
+//! watermarks, so that results do not depend on which channel was last. A channel that ended without the maximum
+//! watermark, because the job is being suspended, continues to hold it back.
+//!
+//! [`GateState`] is the state machine and never waits. [`InputGate`] only reads the channels and drives it.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -24,7 +25,8 @@ use weir_types::snapshot::Barrier;
 use crate::element::{Batch, Element, Watermark};
 use crate::runtime::channel::ChannelReceiver;
 
-/// A barrier that has arrived on every input. Only gates and sources make one; a snapshot begins with it.
+/// A barrier that has arrived on every input, and with which a subtask's snapshot begins. Only input gates and sources
+/// create one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlignedBarrier {
     barrier: Barrier,
@@ -32,23 +34,23 @@ pub struct AlignedBarrier {
 }
 
 impl AlignedBarrier {
-    /// A barrier at a source: there is nothing to align.
+    /// Wraps a barrier at a source, where no alignment is needed.
     pub(crate) fn at_source(barrier: Barrier) -> Self {
         Self { barrier, alignment_us: 0 }
     }
 
-    /// The barrier.
+    /// Returns the barrier.
     pub fn barrier(&self) -> &Barrier {
         &self.barrier
     }
 
-    /// From its first arrival to its last.
+    /// Returns the time from the barrier's arrival on the first channel to its arrival on the last.
     pub fn alignment_us(&self) -> u64 {
         self.alignment_us
     }
 }
 
-/// What comes out of a gate.
+/// An event that an input gate delivers to its subtask.
 #[derive(Clone, Debug)]
 pub enum GateEvent {
     /// Rows of a channel.
@@ -57,16 +59,16 @@ pub enum GateEvent {
         channel: usize,
         /// The rows.
         batch: Batch,
-        /// What late rows among them are judged by, as in [`Element::Late`].
+        /// The partition watermark that determines lateness, as in [`Element::Late`].
         passed: Watermark,
     },
-    /// Event time has advanced, or is the same again after all channels were idle.
+    /// The watermark has advanced, or is repeated because the input is no longer idle.
     Watermark(Watermark),
-    /// No channel brings rows for now.
+    /// All channels are idle.
     Idle,
-    /// A barrier has arrived everywhere.
+    /// A barrier has arrived on all channels.
     Barrier(AlignedBarrier),
-    /// An alignment was given up: the subtask takes no part in this snapshot.
+    /// An alignment was cancelled, so the subtask does not take part in this snapshot.
     Cancelled(Barrier),
     /// Every channel has ended.
     End,
@@ -86,12 +88,12 @@ struct Alignment {
     since_us: u64,
 }
 
-/// The gate's decisions.
+/// The state machine for barrier alignment and watermarks.
 #[derive(Debug)]
 pub struct GateState {
     channels: Vec<Channel>,
     alignment: Option<Alignment>,
-    /// Barriers up to this one are of the past.
+    /// Barriers up to this id are completed or cancelled, and are ignored.
     settled: BarrierId,
     watermark: Watermark,
     idle: bool,
@@ -99,7 +101,7 @@ pub struct GateState {
 }
 
 impl GateState {
-    /// A gate over so many channels.
+    /// Creates the state for a gate with `channels` channels.
     pub fn new(channels: usize) -> Self {
         let channel = || Channel { watermark: Watermark::MIN, idle: false, ended: false, aligned: false };
         Self {
@@ -112,22 +114,22 @@ impl GateState {
         }
     }
 
-    /// Whether the channel may be read now.
+    /// Returns whether a channel may be read: it has neither ended nor been blocked for alignment.
     pub fn is_open(&self, channel: usize) -> bool {
         self.channels.get(channel).is_some_and(|channel| !channel.ended && !channel.aligned)
     }
 
-    /// The watermark that was last let through.
+    /// Returns the last watermark that the gate emitted.
     pub fn watermark(&self) -> Watermark {
         self.watermark
     }
 
-    /// The next decision, if there is one.
+    /// Removes and returns the next pending event, if any.
     pub fn next_event(&mut self) -> Option<GateEvent> {
         self.events.pop_front()
     }
 
-    /// Takes an element of an open channel at a time in microseconds of any clock that only grows.
+    /// Handles an element from an open channel. `now_us` may come from any monotonic clock.
     pub fn on_element(&mut self, channel: usize, element: Element, now_us: u64) {
         let Some(state) = self.channels.get_mut(channel) else { return };
         match element {
@@ -178,7 +180,7 @@ impl GateState {
         self.complete_alignment(now_us);
     }
 
-    /// Gives up the alignment of a snapshot that was aborted, and of any earlier one; its channels are read again.
+    /// Cancels the alignment of an aborted snapshot, or of an earlier one, and unblocks the channels.
     pub fn cancel(&mut self, barrier: BarrierId) {
         if self.alignment.as_ref().is_some_and(|alignment| alignment.barrier.id <= barrier) {
             self.give_up();
@@ -227,7 +229,8 @@ impl GateState {
             }
             return;
         };
-        // Whoever reads this subtask's output hears at once that it is to be waited for again, be there no watermark yet.
+        // After idleness, emit even an unchanged or initial watermark, so that downstream subtasks wait for this one
+        // again immediately.
         let was_idle = std::mem::take(&mut self.idle);
         if minimum > self.watermark || was_idle {
             self.watermark = self.watermark.max(minimum);
@@ -236,11 +239,11 @@ impl GateState {
     }
 }
 
-/// Reads the channels into a subtask fairly: each open channel in turn.
+/// Reads a subtask's open input channels in round-robin order.
 pub struct InputGate {
-    /// Whose gate it is, for the log.
+    /// The subtask that owns the gate, for logging.
     subtask: Option<SubtaskId>,
-    /// By channel: which input of the subtask's head it belongs to.
+    /// For each channel, the input of the head operator to which it belongs.
     inputs: Vec<usize>,
     receivers: Vec<ChannelReceiver>,
     state: GateState,
@@ -250,32 +253,33 @@ pub struct InputGate {
 }
 
 impl InputGate {
-    /// A gate over these channels, all of one input.
+    /// Creates a gate whose channels all belong to input 0.
     pub fn new(receivers: Vec<ChannelReceiver>) -> Self {
         let state = GateState::new(receivers.len());
         let inputs = vec![0; receivers.len()];
         Self { subtask: None, inputs, state, receivers, turn: 0, started: Instant::now(), total_load: Duration::ZERO }
     }
 
-    /// The same gate, whose log says whose it is; `inputs` tells for each channel which input it belongs to.
+    /// Sets the owning subtask, for logging, and the input to which each channel belongs.
     #[must_use]
     pub fn of(self, subtask: SubtaskId, inputs: Vec<usize>) -> Self {
         Self { subtask: Some(subtask), inputs, ..self }
     }
 
-    /// Which input of the subtask's head a channel belongs to.
+    /// Returns the input of the head operator to which a channel belongs.
     pub fn input_of(&self, channel: usize) -> usize {
         self.inputs.get(channel).copied().unwrap_or(0)
     }
 
-    /// The barrier that is being aligned, and on how many of all channels it has arrived or will not any more.
+    /// Returns the barrier that is being aligned, the number of aligned or ended channels, and the total number of
+    /// channels.
     pub fn aligning(&self) -> Option<(&Barrier, usize, usize)> {
         let alignment = self.state.alignment.as_ref()?;
         let arrived = self.state.channels.iter().filter(|channel| channel.aligned || channel.ended).count();
         Some((&alignment.barrier, arrived, self.state.channels.len()))
     }
 
-    /// Adds time in which the subtask was busy or backpressured. The sizes of the channels follow it.
+    /// Adds time in which the subtask was busy or backpressured. The channels' row limits are derived from it.
     pub fn add_load(&mut self, load: Duration) {
         self.total_load += load;
     }
@@ -285,10 +289,10 @@ impl InputGate {
         self.state.cancel(barrier);
     }
 
-    /// The next event; pends for ever after [`GateEvent::End`]. Cancel safe.
+    /// Waits for the next event. Never completes after [`GateEvent::End`]. Cancel safe.
     ///
     /// # Errors
-    /// If a channel broke.
+    /// If a channel has failed.
     pub async fn next(&mut self) -> Result<GateEvent> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
@@ -316,7 +320,7 @@ impl InputGate {
         }
     }
 
-    /// An element of the next open channel that has one.
+    /// Returns an element from the next open channel that has one.
     fn poll_element(&mut self, cx: &mut Context<'_>) -> Result<Option<(usize, Element)>> {
         let count = self.receivers.len();
         for channel in (0..count).map(|step| (self.turn + step) % count) {

@@ -13,31 +13,31 @@ use weir_types::graph::{JobGraph, OperatorSpec, OverMode, WindowSpec};
 
 use crate::operators::watermark::reads_watermark;
 
-/// The instants that make a difference when event time passes them: multiples of a step, shifted.
+/// The boundaries at which the progress of event time affects results: the multiples of a step, plus an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Borders {
     step_ms: i64,
     offset_ms: i64,
 }
 
-/// Rows of a batch from one up to the next piece.
+/// Consecutive rows of a batch that share a lateness watermark. A piece ends where the next one starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Its first row.
+    /// The index of the first row.
     pub start: usize,
-    /// What event time had passed before its rows, as far as it makes a difference to them.
+    /// The partition's watermark before these rows, rounded down to the last boundary that it has passed.
     pub passed_ms: i64,
-    /// Whether any of them is behind that.
+    /// Whether any of the rows arrived after the partition's watermark had reached its time.
     pub is_late: bool,
 }
 
 impl Borders {
-    /// Every instant makes a difference.
+    /// Every instant is a boundary.
     pub const ALL: Self = Self { step_ms: 1, offset_ms: 0 };
-    /// No instant does: nothing goes by event time.
+    /// There are no boundaries, because no operator uses event time.
     pub const NONE: Self = Self { step_ms: 0, offset_ms: 0 };
 
-    /// Those of a job: the ends of its windows, if nothing else in it goes by event time.
+    /// Returns the boundaries of a job. They are its window ends, unless other operators use event time too.
     pub fn of(graph: &JobGraph) -> Self {
         let mut all: Option<Self> = None;
         for operator in &graph.operators {
@@ -63,19 +63,19 @@ impl Borders {
         all.unwrap_or(Self::NONE)
     }
 
-    /// None: windows end anywhere.
+    /// Returns the boundaries of a window type, or `None` if its windows can end at any time.
     fn of_windows(window: &WindowSpec) -> Option<Self> {
         let (step_ms, offset_ms) = window.slices_ms()?;
         (step_ms > 0).then(|| Self { step_ms, offset_ms: offset_ms.rem_euclid(step_ms) })
     }
 
-    /// These and others.
+    /// Returns boundaries that include both `self` and `other`.
     fn or(self, other: Self) -> Self {
         let step_ms = gcd(gcd(self.step_ms, other.step_ms), self.offset_ms.abs_diff(other.offset_ms) as i64).max(1);
         Self { step_ms, offset_ms: self.offset_ms.rem_euclid(step_ms) }
     }
 
-    /// The first watermark that has passed the same ones: the instant before the last of them.
+    /// Returns the lowest watermark that has passed the same boundaries, which is 1 ms before the last of them.
     fn passed(self, watermark_ms: i64) -> i64 {
         if self.step_ms == 1 {
             return watermark_ms;
@@ -86,8 +86,8 @@ impl Borders {
         watermark_ms.saturating_sub(next.rem_euclid(self.step_ms))
     }
 
-    /// Divides rows with these event times, after each of which event time has come to one of `watermarks`, and to `since_ms` before
-    /// the first. No pieces: none of them is late.
+    /// Divides rows with the event times `times` into pieces. `watermarks` returns the watermark that a row generates,
+    /// and `since_ms` is the watermark before the first row. Returns no pieces if no row is late.
     pub fn divide(self, times: &[i64], watermarks: impl Fn(usize) -> i64, since_ms: i64) -> Vec<Piece> {
         if self == Self::NONE {
             return Vec::new();

@@ -29,23 +29,23 @@ const SNAPSHOT_RESERVE: u64 = 64 << 20;
 pub struct MemoryBudget {
     limit: u64,
     used: AtomicU64,
-    /// What of that can be moved to the disk, …
+    /// The part of `used` that can be spilled.
     spillable: AtomicU64,
-    /// … and where.
+    /// The disk space for spilled state.
     spill: Option<Arc<SpillSpace>>,
-    /// What snapshots hold beside that.
+    /// The bytes that snapshots hold in addition to `used`.
     snapshots: AtomicU64,
-    /// Told when not all of it fits.
+    /// Notified when `used` and `snapshots` together exceed the limit.
     crowded: Notify,
 }
 
 impl MemoryBudget {
-    /// A budget of so many bytes, which all state has to fit into.
+    /// Creates a budget of `limit` bytes without spilling, so all state must fit in it.
     pub fn new(limit: u64) -> Arc<Self> {
         Self::with(limit, None)
     }
 
-    /// The same, where state by key goes to a disk.
+    /// Creates a budget of `limit` bytes whose keyed state can be spilled to `spill`.
     pub fn spilling(limit: u64, spill: SpillSpace) -> Arc<Self> {
         Self::with(limit, Some(Arc::new(spill)))
     }
@@ -55,56 +55,58 @@ impl MemoryBudget {
         Arc::new(Self { limit, used, spillable, spill, snapshots, crowded })
     }
 
-    /// Where state goes that there is no room for.
+    /// Returns the disk space for spilled state, if spilling is enabled.
     pub fn spill(&self) -> Option<&Arc<SpillSpace>> {
         self.spill.as_ref()
     }
 
-    /// A budget without a limit, which still counts.
+    /// Creates a budget that has no limit but still tracks usage.
     pub fn unlimited() -> Arc<Self> {
         Self::new(u64::MAX)
     }
 
-    /// The limit in bytes.
+    /// Returns the limit in bytes.
     pub fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// Bytes in use by channels and state.
+    /// Returns the bytes in use by channels and state.
     pub fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Bytes that snapshots hold beside that.
+    /// Returns the bytes that snapshots hold in addition to channels and state.
     pub fn used_by_snapshots(&self) -> u64 {
         self.snapshots.load(Ordering::Relaxed)
     }
 
-    /// Whether snapshots do not fit beside the rest.
+    /// Returns whether channels, state and snapshots together exceed the limit.
     pub(crate) fn is_crowded(&self) -> bool {
         self.used().saturating_add(self.used_by_snapshots()) > self.limit
     }
 
-    /// The most that snapshots may hold together. Only a budget that spills, as that of a TaskManager does, has the reserve.
+    /// Returns the maximum number of bytes that all snapshots may hold. The reserve applies only to a budget with
+    /// spilling, such as a TaskManager's.
     fn snapshot_limit(&self) -> u64 {
         let reserve = if self.spill.is_some() { SNAPSHOT_RESERVE } else { 0 };
         self.limit.saturating_sub(self.used()).max(reserve)
     }
 
-    /// Has snapshots give way if not all fits.
+    /// Wakes the snapshots in progress if the limit is exceeded, so that they can be declined.
     fn make_room(&self) {
         if self.used_by_snapshots() > 0 && self.is_crowded() {
             self.crowded.notify_waiters();
         }
     }
 
-    /// Counts bytes that are bounded elsewhere, as those in channels are.
+    /// Charges bytes without enforcing the limit. This is for memory that is bounded elsewhere, such as that of
+    /// channels.
     pub(crate) fn add(&self, bytes: u64) {
         self.used.fetch_add(bytes, Ordering::Relaxed);
         self.make_room();
     }
 
-    /// Gives back what [`MemoryBudget::add`] counted.
+    /// Releases bytes that [`MemoryBudget::add`] charged.
     pub(crate) fn sub(&self, bytes: u64) {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -120,29 +122,30 @@ pub struct MemoryAccount {
 }
 
 impl MemoryAccount {
-    /// An account that holds nothing yet.
+    /// Creates an empty account.
     pub fn new(budget: Arc<MemoryBudget>, operator: impl Into<String>) -> Self {
         Self { budget, operator: operator.into(), held: 0, spillable: 0 }
     }
 
-    /// Sets what the operator holds.
+    /// Sets the operator's memory usage.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED` if more is held than before and the budget is exceeded by it.
+    /// `RESOURCE_EXHAUSTED` if the usage has grown and the budget is exceeded.
     pub fn set(&mut self, bytes: u64) -> Result<()> {
         self.set_spillable(bytes, Spillable::default())
     }
 
-    /// The same for an operator that can move some of it to the disk.
+    /// Sets the operator's memory usage and the part of it that can be spilled.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED` if more has to stay than before and the budget is exceeded by what has to.
+    /// `RESOURCE_EXHAUSTED` if the unspillable part has grown and the total unspillable memory exceeds the budget.
     pub fn set_spillable(&mut self, bytes: u64, spillable: Spillable) -> Result<()> {
         if (bytes, spillable.bytes) == (self.held, self.spillable) {
             return Ok(());
         }
         let grown = bytes.saturating_sub(spillable.bytes) > self.held.saturating_sub(self.spillable);
-        // In one step each: what is held already is not counted twice meanwhile. Nor does more ever seem to have to stay than does.
+        // Apply only the differences, so that other threads never see bytes counted twice. This order also ensures that
+        // they never overestimate the unspillable memory.
         self.budget.spillable.fetch_add(spillable.bytes.saturating_sub(self.spillable), Ordering::Relaxed);
         if bytes > self.held {
             self.budget.add(bytes - self.held)
@@ -171,7 +174,7 @@ impl MemoryAccount {
     }
 }
 
-/// What the snapshots of one operator hold beside its state.
+/// The memory that one operator's snapshots hold in addition to its state.
 #[derive(Debug)]
 pub struct SnapshotAccount {
     budget: Arc<MemoryBudget>,
@@ -180,16 +183,16 @@ pub struct SnapshotAccount {
 }
 
 impl SnapshotAccount {
-    /// An account that holds nothing yet.
+    /// Creates an empty account.
     pub fn new(budget: Arc<MemoryBudget>, operator: impl Into<String>) -> Arc<Self> {
         Arc::new(Self { budget, operator: operator.into(), held: AtomicU64::new(0) })
     }
 
-    /// Returns when not everything fits into the budget, and this account has a part in it. Cancel safe.
+    /// Waits until snapshots exceed their limit while this account holds memory, and returns the error. Cancel safe.
     pub async fn crowded(&self) -> Error {
         loop {
             let mut told = std::pin::pin!(self.budget.crowded.notified());
-            // From here on nothing that is told is missed.
+            // Register before checking, so that no notification is missed.
             told.as_mut().enable();
             if self.held.load(Ordering::Relaxed) > 0
                 && let Err(error) = self.check()

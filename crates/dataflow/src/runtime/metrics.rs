@@ -13,29 +13,29 @@ use crate::warnings::SourceWarnings;
 /// Counters since the subtask started.
 #[derive(Debug)]
 pub struct SubtaskMetrics {
-    /// Rows that came in: for a source, those it read.
+    /// The number of rows received or, for a source, read.
     pub rows_in: AtomicU64,
-    /// Rows that went out: through exchanges, and to sinks.
+    /// The number of rows sent to exchanges and sinks.
     pub rows_out: AtomicU64,
-    /// Rows that came behind the watermark.
+    /// The number of late rows.
     pub late_rows: AtomicU64,
-    /// Records that a source has left to read for now; [`u64::MAX`]: it cannot tell.
+    /// The number of available records that a source has not read yet, or [`u64::MAX`] if it is unknown.
     pub lag: AtomicU64,
-    /// The splits of a source.
+    /// The per-split metrics of a source.
     pub splits: SplitsMetrics,
     /// The warnings of a source.
     pub warnings: OnceLock<SourceWarnings>,
     /// The warnings about the tables of its lookup joins.
     pub lookup_warnings: SourceWarnings,
-    /// Event time.
+    /// The current watermark.
     pub watermark_ms: AtomicI64,
-    /// State in memory.
+    /// The size of the in-memory state.
     pub state_bytes: AtomicU64,
-    /// State on the disk: see [`SpillProgress`], in the order of its fields.
+    /// The fields of [`SpillProgress`], in declaration order.
     spill: [AtomicU64; 4],
     /// Time spent processing, in microseconds.
     pub busy_us: AtomicU64,
-    /// Time spent waiting for room downstream, in microseconds.
+    /// Time spent waiting for downstream capacity, in microseconds.
     pub backpressured_us: AtomicU64,
 }
 
@@ -64,7 +64,7 @@ impl SubtaskMetrics {
         counters.for_each(|(counter, count)| counter.store(count, Ordering::Relaxed));
     }
 
-    /// What a heartbeat says about the subtask.
+    /// Returns the subtask's progress report for a heartbeat.
     pub fn progress(&self, subtask: SubtaskId) -> SubtaskProgress {
         let [disk_bytes, lookups, misses, read_bytes] =
             self.spill.each_ref().map(|count| count.load(Ordering::Relaxed));

@@ -15,14 +15,14 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
-/// Where the other end of a channel is.
+/// The location of the other end of a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Peer {
     /// In this process.
     Local,
     /// On another TaskManager.
     Remote {
-        /// Which.
+        /// The id of that TaskManager.
         task_manager: TaskManagerId,
         /// Its `host:port` for exchanges.
         data_address: String,
@@ -36,14 +36,14 @@ pub struct Endpoint {
     pub channel: ChannelId,
     /// The subtask at the other end.
     pub subtask: SubtaskId,
-    /// Where that is.
+    /// The location of that subtask.
     pub peer: Peer,
 }
 
 /// One subtask to run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SubtaskPlan {
-    /// Which.
+    /// The id of the subtask.
     pub id: SubtaskId,
     /// The slot that it shares with one subtask of every other chain.
     pub slot: u32,
@@ -57,24 +57,25 @@ pub struct SubtaskPlan {
     pub splits: Vec<SplitPosition>,
     /// State to start from.
     pub restore: Option<Arc<Restore>>,
-    /// Channels into it.
+    /// The input channels.
     pub inputs: Vec<Endpoint>,
-    /// Channels out of it.
+    /// The output channels.
     pub outputs: Vec<Endpoint>,
-    /// The stream store.
+    /// The address of the stream store.
     pub store_address: StoreAddress,
-    /// Whether the attempt starts all subtasks of the chain: none runs on that an older one has started.
+    /// Whether this attempt starts all subtasks of the chain, so that none from an earlier attempt keeps running.
     pub replaces_all: bool,
-    /// Whether the attempt's marker file lies in the directories that it writes to.
+    /// Whether the attempt has a marker file in the directories that it writes to.
     pub markers: bool,
-    /// What the directories of snapshots are held against.
+    /// The permitted roots against which snapshot directories are checked.
     pub roots: Arc<[String]>,
 }
 
-/// The plans of all subtasks that `this` TaskManager runs.
+/// Returns the plans of all subtasks that `this` TaskManager runs.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the graph is invalid, a subtask is placed nowhere or twice, or a split has no subtask.
+/// `INVALID_ARGUMENT` if the graph is invalid, a subtask does not have exactly one placement, or a split has no
+/// subtask.
 pub fn plan_subtasks(deployment: &Deployment, this: &TaskManagerId) -> Result<Vec<SubtaskPlan>> {
     deployment.graph.validate()?;
     let planner = Planner::new(deployment, this)?;
@@ -163,7 +164,7 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// The channels whose end picked by `near` is this subtask.
+    /// Returns the subtask's input or output channels. `near` selects the end of each edge at which the subtask is.
     fn endpoints(
         &self,
         chain: &Chain,

@@ -1,15 +1,20 @@
-//! The head of a source's operator chain: positions, event time per split, idleness, and batches of a good size.
+//! Reads a source at the head of an operator chain. It tracks each split's position, watermark and idleness, and
+//! coalesces rows into batches.
 //!
-//! Invariants: a split's position lies behind exactly the rows that were handed on or are waiting here, and
-//! [`SourceReader::flush`] hands those on; a watermark follows the rows that it was read off; the subtask's watermark is
-//! the minimum over its splits, without finished and idle ones, and only grows. When the last one turns idle, it
-//! comes to the greatest of theirs, as in the input gate: results do not depend on which subtasks read which splits. A
-//! split with something left to read is never idle, and that time is no silence of it. After a restore the splits'
-//! watermarks come before any row. Late rows bring along the event time that their split had come to before them ([`crate::runtime::late`]),
-//! and find that the subtask has come as far as it can by then.
+//! Invariants:
 //!
-//! Splits may come while it reads ([`SourceReader::add`]). Event time waits for what is in them, and not for those in which nothing is
-//! yet. Where they may come, having read all that there are is idleness, and no end.
+//! - A split's position covers exactly the rows that have been emitted or are buffered here. [`SourceReader::flush`]
+//!   emits the buffered rows.
+//! - A watermark follows the rows from which it was derived. After a restore, the splits' watermarks precede all rows.
+//! - The subtask's watermark is the minimum over the splits that are neither finished nor idle, and it never decreases.
+//!   When the last split becomes idle, it advances to the greatest split watermark, as in the input gate. Results
+//!   therefore do not depend on how splits are assigned to subtasks.
+//! - A split with a backlog is never idle, and time with a backlog does not count toward its idle timeout.
+//! - Late rows carry the watermark that their split had reached before them ([`crate::runtime::late`]). The subtask's
+//!   watermark is advanced as far as possible before they are emitted.
+//!
+//! Splits can be added at run time ([`SourceReader::add`]). A new split holds back the watermark unless it is still
+//! empty. While more splits can be added, a reader that has finished all of its splits becomes idle instead of ending.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -31,15 +36,15 @@ use crate::runtime::split_metrics::SplitMetrics;
 use crate::runtime::subtask::Work;
 use crate::source::{Source, SourceEvent};
 
-/// How a source's rows become those of its table.
+/// The settings for turning a source's rows into the rows of its table.
 pub struct ReaderRules {
     /// Computed columns and projection.
     pub calc: Option<Calc>,
-    /// Watermarks, over the columns after `calc`.
+    /// The watermark generator, which reads the output columns of `calc`.
     pub watermark: Option<WatermarkGenerator>,
-    /// After how long without rows a split counts as idle, unless its source says that something is left to read.
+    /// The time without rows after which a split becomes idle, unless the source reports a backlog for it.
     pub idle_timeout: Option<Duration>,
-    /// How large batches become.
+    /// The size limits of batches.
     pub limits: BatchLimits,
     /// Adjusts the source's [batch size](crate::source::SourceContext::batch_size) to the subtask's throughput.
     pub sizer: BatchSizer,
@@ -48,7 +53,7 @@ pub struct ReaderRules {
 struct Split {
     position: SplitPosition,
     active_at: Instant,
-    /// Since when something is left to read, or may be.
+    /// The time since which the split has had, or may have had, a backlog.
     backlog_since: Option<Instant>,
     idle: bool,
     metrics: Option<Arc<SplitMetrics>>,
@@ -59,12 +64,13 @@ impl Split {
         Self { position, active_at: now, backlog_since: None, idle: false, metrics: None }
     }
 
-    /// Since when it has had nothing to read; none if it has, or if event time does not wait for it.
+    /// Returns the time since which the split has been silent, or `None` if it has a backlog or does not hold back the
+    /// watermark.
     fn awaited_since(&self) -> Option<Instant> {
         (!self.idle && self.backlog_since.is_none() && !self.position.finished).then_some(self.active_at)
     }
 
-    /// When it turns idle if nothing comes.
+    /// Returns the time at which the split becomes idle if no rows arrive.
     fn idle_at(&self, timeout: Duration) -> Option<Instant> {
         self.awaited_since().map(|since| since + timeout)
     }
@@ -75,18 +81,18 @@ pub struct SourceReader {
     source: Box<dyn Source>,
     rules: ReaderRules,
     splits: Vec<Split>,
-    /// Splits that are not read yet, and that event time waits for.
+    /// Splits that are not read yet but already hold back the watermark.
     held: Vec<SplitPosition>,
-    /// Splits may still come.
+    /// Whether more splits may be added.
     is_open: bool,
-    /// The source has read all that it has.
+    /// Whether the source has finished all of its current splits.
     is_exhausted: bool,
     waiting: Vec<Batch>,
     waiting_rows: usize,
     waiting_bytes: usize,
-    /// What late rows among those that wait are judged by.
+    /// The partition watermark that determines the lateness of the buffered rows.
     passed: Watermark,
-    /// What the source has brought, and is not computed to the end.
+    /// The last batch from the source, while its columns are still being computed.
     read: Option<Read>,
     watermark: Watermark,
     watermark_due: bool,
@@ -96,7 +102,7 @@ pub struct SourceReader {
     total_load: Duration,
 }
 
-/// Rows of a split.
+/// A batch from one split, with the offset that follows it.
 struct Read {
     split: usize,
     rest: Rest,
@@ -104,18 +110,18 @@ struct Read {
     event_time_max_ms: Option<i64>,
 }
 
-/// What [`SourceReader::next`] found.
+/// The result of [`SourceReader::next`].
 pub enum ReaderEvent {
-    /// More is to be computed from the last rows.
+    /// The last batch still has rows to compute.
     Rest,
-    /// The source brought something.
+    /// The source produced an event.
     Event(SourceEvent),
-    /// Rows wait here, and the source has nothing more at the moment.
+    /// Rows are buffered, and the source has nothing more at the moment.
     Pause,
 }
 
 impl SourceReader {
-    /// A reader of these splits.
+    /// Creates a reader for `splits`.
     pub fn new(source: Box<dyn Source>, splits: Vec<SplitPosition>, rules: ReaderRules, now: Instant) -> Self {
         Self {
             is_open: source.awaits_splits(),
@@ -138,28 +144,28 @@ impl SourceReader {
         }
     }
 
-    /// Event time to start with: that of the splits' positions.
+    /// Emits the initial watermark, which is derived from the splits' positions.
     pub fn start(&mut self, work: &mut VecDeque<Work>) {
         self.advance_event_time(work);
         self.end_if_finished(work);
     }
 
-    /// Whether all splits have been read to their ends.
+    /// Returns whether all splits have been read to their ends.
     pub fn is_ended(&self) -> bool {
         self.ended
     }
 
-    /// Adds time in which the subtask was busy or backpressured. The size of the source's batches follows it.
+    /// Adds time in which the subtask was busy or backpressured. The source's batch size is derived from it.
     pub fn add_load(&mut self, load: Duration) {
         self.total_load += load;
     }
 
-    /// Rows read so far.
+    /// Returns the number of rows read so far.
     pub fn rows_read(&self) -> u64 {
         self.rows_read
     }
 
-    /// Says how far behind the splits are, and for which event time waits.
+    /// Publishes the lag of each split, and which splits hold back the watermark, to `metrics`.
     pub fn report(&mut self, metrics: &SubtaskMetrics) {
         let mut total = None;
         for (index, split) in self.splits.iter_mut().enumerate() {
@@ -176,7 +182,7 @@ impl SourceReader {
         }
     }
 
-    /// Returns the position of every split. The reader must not be [between](SourceReader::is_between) rows.
+    /// Returns the position of every split. The reader must not be [partway through a batch](SourceReader::is_between).
     pub fn positions(&self) -> Vec<SplitPosition> {
         let position = |(index, split): (usize, &Split)| match self.source.resume_point(index) {
             Some((offset, context)) => SplitPosition { offset, context, ..split.position.clone() },
@@ -185,8 +191,8 @@ impl SourceReader {
         self.splits.iter().enumerate().map(position).chain(self.held.iter().cloned()).collect()
     }
 
-    /// Takes splits that have come; it may have heard of them before. Those that are held are not read until this is said again without
-    /// that.
+    /// Adds splits, ignoring those that are already being read. With `are_held`, the splits are not read until they are
+    /// added again without it.
     ///
     /// # Errors
     /// If the source cannot read them.
@@ -212,10 +218,10 @@ impl SourceReader {
         Ok(())
     }
 
-    /// Waits for the source; not at all if rows are waiting here. Cancel safe.
+    /// Waits for the next source event. Returns immediately if rows are buffered. Cancel safe.
     ///
     /// # Errors
-    /// The source's.
+    /// The source's error.
     pub async fn next(&mut self) -> Result<ReaderEvent> {
         if self.read.is_some() {
             return Ok(ReaderEvent::Rest);
@@ -229,10 +235,10 @@ impl SourceReader {
         self.source.next().now_or_never().map_or(Ok(ReaderEvent::Pause), |event| event.map(ReaderEvent::Event))
     }
 
-    /// Takes what [`SourceReader::next`] found.
+    /// Handles an event from [`SourceReader::next`].
     ///
     /// # Errors
-    /// If a row cannot be computed, or the source names a split that it was not given.
+    /// If a row cannot be computed, or the source refers to a split that it was not given.
     pub fn on_found(&mut self, found: ReaderEvent, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
         match found {
             ReaderEvent::Pause => self.flush(work),
@@ -252,7 +258,8 @@ impl SourceReader {
                 if !is_empty {
                     split.backlog_since.get_or_insert(now);
                 } else if let Some(since) = split.backlog_since.take() {
-                    // Its silence before that counts: connections may be lost more often than it could turn idle.
+                    // Keep the silent time from before the backlog. Otherwise, frequent reconnects could keep the split
+                    // from ever becoming idle.
                     split.active_at += now - since.max(split.active_at);
                 }
                 self.advance_event_time(work);
@@ -278,7 +285,7 @@ impl SourceReader {
         Ok(())
     }
 
-    /// Whether rows of a split are handed on and others that came with them are not: no position lies between them.
+    /// Returns whether only part of a source batch has been processed. No split position corresponds to that point.
     pub fn is_between(&self) -> bool {
         self.read.is_some()
     }
@@ -331,15 +338,15 @@ impl SourceReader {
         self.raise(split, watermark_ms.unwrap_or(i64::MIN))
     }
 
-    /// A split's event time has come to this.
+    /// Advances a split's watermark to at least `watermark_ms`.
     fn raise(&mut self, split: usize, watermark_ms: i64) -> Result<()> {
         let position = &mut self.split(split)?.position;
         position.watermark_ms = position.watermark_ms.max(watermark_ms);
         Ok(())
     }
 
-    /// Puts rows behind those that wait, if they may be judged alike: rows that are not late were behind nothing that their split had
-    /// passed by `since_ms`.
+    /// Appends rows to the buffer, after flushing it if its lateness watermark does not apply to them. Rows that are
+    /// not late can share any lateness watermark up to `since_ms`, their split's watermark before them.
     fn wait(&mut self, rows: Batch, passed: Watermark, since_ms: i64, work: &mut VecDeque<Work>) {
         let alike = self.passed == passed || (passed == Watermark::MIN && self.passed.0 <= since_ms);
         if !alike {
@@ -358,7 +365,7 @@ impl SourceReader {
         found.ok_or_else(|| Error::internal(format!("a source with {splits} splits produced rows for split {split}")))
     }
 
-    /// Hands on the rows that wait, and the watermark behind them.
+    /// Emits the buffered rows, followed by the pending watermark.
     pub fn flush(&mut self, work: &mut VecDeque<Work>) {
         (self.waiting_rows, self.waiting_bytes) = (0, 0);
         let passed = std::mem::replace(&mut self.passed, Watermark::MIN);
@@ -390,7 +397,7 @@ impl SourceReader {
         let awaited = self.splits.iter().filter(|split| !split.position.finished && !split.idle);
         let held = self.held.iter().map(|_| Watermark::MIN);
         let Some(minimum) = awaited.map(watermark).chain(held).min() else {
-            // Where splits may still come, those that are finished are as idle as the others.
+            // While more splits can be added, finished splits count as idle.
             let counted = self.splits.iter().filter(|split| self.is_open || !split.position.finished);
             let greatest = counted.map(watermark).max().or(self.is_open.then_some(Watermark::MIN));
             if let Some(greatest) = greatest
@@ -403,7 +410,8 @@ impl SourceReader {
             }
             return;
         };
-        // As in the input gate: the watermark says that this subtask is active again, also if there is none yet.
+        // As in the input gate, emit even an unchanged or initial watermark to signal that this subtask is active
+        // again.
         let was_idle = std::mem::take(&mut self.idle);
         if minimum > self.watermark || was_idle {
             self.watermark = self.watermark.max(minimum);
@@ -414,14 +422,14 @@ impl SourceReader {
         }
     }
 
-    /// When the next split would turn idle.
+    /// Returns the earliest time at which a split becomes idle if no rows arrive.
     pub fn deadline(&self) -> Option<Instant> {
         let timeout = self.rules.idle_timeout?;
         self.rules.watermark.as_ref()?;
         self.splits.iter().filter_map(|split| split.idle_at(timeout)).min()
     }
 
-    /// Marks the splits idle that have brought nothing for long enough.
+    /// Marks the splits whose idle timeout has passed as idle.
     pub fn on_timer(&mut self, now: Instant, work: &mut VecDeque<Work>) {
         let Some(timeout) = self.rules.idle_timeout else { return };
         for split in &mut self.splits {
@@ -430,7 +438,7 @@ impl SourceReader {
         self.advance_event_time(work);
     }
 
-    /// The reader was kept from reading for so long: that does not count as idleness.
+    /// Excludes `waited`, the time for which the reader was blocked, from the splits' idle timeouts.
     pub fn resume_after(&mut self, waited: Duration) {
         for split in &mut self.splits {
             split.active_at += waited;

@@ -11,30 +11,31 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_types::control::SplitProgress;
 
-/// A split is silent that has brought nothing for so long.
+/// The time without records after which a split is reported as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(10);
-/// A heartbeat names no more splits of one subtask.
+/// The maximum number of splits that a heartbeat reports per subtask.
 const NAMED_MAX: usize = 64;
-/// Stands for none.
+/// The sentinel for an absent value.
 const NONE: u64 = u64::MAX;
 
-/// The splits of one subtask.
+/// The metrics of all splits of one subtask.
 #[derive(Debug, Default)]
 pub struct SplitsMetrics(Mutex<Vec<Arc<SplitMetrics>>>);
 
-/// One split.
+/// The metrics of one split.
 #[derive(Debug)]
 pub(super) struct SplitMetrics {
     split: String,
     added_at: Instant,
     lag: AtomicU64,
     watermark_ms: AtomicI64,
-    /// Since when event time waits for it to bring something, in ms after `added_at`.
+    /// The time since which the split has held back the watermark without delivering records, in milliseconds after
+    /// `added_at`.
     awaited_since_ms: AtomicU64,
 }
 
 impl SplitsMetrics {
-    /// A split is read from now on.
+    /// Registers a split and returns its metrics.
     pub(super) fn add(&self, split: &str, added_at: Instant) -> Arc<SplitMetrics> {
         let added = Arc::new(SplitMetrics {
             split: split.to_owned(),
@@ -47,7 +48,7 @@ impl SplitsMetrics {
         added
     }
 
-    /// Those that are silent, the earliest watermark first; then those that are behind, the furthest first.
+    /// Returns the silent splits, lowest watermark first, followed by the lagging splits, greatest lag first.
     pub fn noteworthy(&self, now: Instant) -> Vec<SplitProgress> {
         let splits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut found: Vec<SplitProgress> = splits.iter().filter_map(|split| split.if_noteworthy(now)).collect();

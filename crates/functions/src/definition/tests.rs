@@ -1,4 +1,4 @@
-//! Functions that are said never to fail do not, whatever they are given.
+//! Tests that functions marked as infallible do not fail for any input.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

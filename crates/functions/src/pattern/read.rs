@@ -1,19 +1,20 @@
-//! Reading times: a whole text just as the pattern says, or the start of one as leniently as `SimpleDateFormat` does.
+//! Parses times with a pattern, either strictly from a whole string or leniently from a prefix, as `SimpleDateFormat`
+//! does.
 
 use super::{DAYS, MONTHS, Pattern, PatternElement, name};
 use crate::time::{Local, civil_from_days, days_from_civil};
 
 impl Pattern {
-    /// Reads a time, and its offset from UTC if the text has one; parts that the pattern lacks are those of 1970-01-01
-    /// 00:00:00. None if the text does not fit.
+    /// Parses a whole string as a time, with its UTC offset if it has one. Fields that the pattern lacks default to
+    /// those of 1970-01-01 00:00:00. Returns `None` if the string does not match.
     pub fn parse(&self, text: &str) -> Option<(Local, Option<i64>)> {
         let mut fields = Fields::new(false);
         let rest = fields.read_all(&self.parts, text)?;
         if rest.is_empty() { fields.finish() } else { None }
     }
 
-    /// The same of the start of a text, whatever follows. Numbers may have fewer or more digits than the pattern has
-    /// letters, and brackets stand for themselves. Of two digits, a year from 50 on is one of the 20th century.
+    /// Parses a prefix of a string leniently and ignores the rest. Numbers may have fewer or more digits than the
+    /// pattern has letters, and brackets are literals. Two-digit years from 50 on are in the 20th century.
     pub fn parse_start(&self, text: &str) -> Option<(Local, Option<i64>)> {
         let mut fields = Fields::new(true);
         fields.read_all(&self.parts, text)?;
@@ -51,7 +52,7 @@ impl Fields {
         Self { lenient, year: 1970, month: 1, day: 1, ..Self::default() }
     }
 
-    /// Reads one part after the other; gives the rest of the text.
+    /// Parses `parts` in order and returns the rest of the string.
     fn read_all<'t>(&mut self, parts: &[PatternElement], text: &'t str) -> Option<&'t str> {
         let mut rest = text;
         for (index, part) in parts.iter().enumerate() {
@@ -80,7 +81,7 @@ impl Fields {
         Some(rest)
     }
 
-    /// Reads one field; gives the rest of the text.
+    /// Parses one field and returns the rest of the string.
     fn read<'t>(&mut self, letter: char, count: usize, followed: bool, text: &'t str) -> Option<&'t str> {
         match letter {
             'M' | 'L' if count >= 3 => {
@@ -123,7 +124,7 @@ impl Fields {
             'k' => self.hour = if value == 24 { 0 } else { value },
             'K' | 'h' => {
                 let first = u32::from(letter == 'h');
-                // 13 is no hour of half a day; read leniently, hours go on counting.
+                // Strict parsing rejects hours such as 13 on a 12-hour clock. Lenient parsing accepts them.
                 if !self.lenient && !(first..first + 12).contains(&value) {
                     return None;
                 }
@@ -138,7 +139,8 @@ impl Fields {
         Some(rest)
     }
 
-    /// Fewest and most digits of a number. With another one right behind it, it has exactly its letters' width.
+    /// Returns the minimum and maximum number of digits of a field. If another number follows directly, the width is
+    /// exactly the repeat count.
     fn width(&self, letter: char, count: usize, followed: bool) -> (usize, usize) {
         match letter {
             _ if followed => (count, count),
@@ -151,7 +153,7 @@ impl Fields {
         }
     }
 
-    /// Reads one of these names, in any case; gives which it is, and the rest of the text.
+    /// Parses one of `names`, ignoring case. Returns its index and the rest of the string.
     fn read_name<'t>(&self, names: &[&str], count: usize, text: &'t str) -> Option<(u32, &'t str)> {
         let find = |count: usize| {
             (0..).zip(names).find_map(|(index, full)| {
@@ -199,7 +201,7 @@ impl Fields {
     }
 }
 
-/// Takes from the fewest to the most digits off a text.
+/// Splits between `fewest` and `most` leading digits off a string.
 fn digits(text: &str, (fewest, most): (usize, usize)) -> Option<(&str, &str)> {
     let found = text.bytes().take(most).take_while(u8::is_ascii_digit).count();
     (found >= fewest).then(|| text.split_at(found))

@@ -1,4 +1,4 @@
-//! What patterns write and read, as `java.time` and `SimpleDateFormat` do with the locale en_US.
+//! Tests that patterns format and parse as `java.time` and `SimpleDateFormat` do with the locale en_US.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! ARRAY_* and ELEMENT. An array that is NULL gives NULL.
+//! The `ARRAY_*` functions and `ELEMENT`. They return NULL for a NULL array.
 
 use std::cmp::Ordering;
 use std::collections::HashSet;
@@ -21,7 +21,7 @@ const ANY_2: &[Param] = &[Param::Any, Param::Any];
 const ARRAY: Returns = Returns::Computed(same_array);
 const ELEMENT: Returns = Returns::Computed(|types| element_of(types.first()?).cloned());
 
-/// The planner has cast the second argument to the type of the elements.
+/// Defines a function of an array and a second argument, which the planner has cast to match the element type.
 const fn with_element(name: &'static str, returns: Returns, nulls: Nulls, eval: crate::definition::Eval) -> Definition {
     function(name, ANY_2, 2, returns, nulls, eval)
 }
@@ -51,7 +51,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         .never_fails(),
     function("array_distinct", ANY, 1, ARRAY, Nulls::Propagate, array_distinct).never_fails(),
     function("array_reverse", ANY, 1, ARRAY, Nulls::Propagate, array_reverse).never_fails(),
-    // Jobs of earlier releases have this one, to which an end of 0 is before the first place.
+    // Kept for jobs planned by earlier releases. It treats an end of 0 as the position before the first element.
     function("array_slice", &[Param::Any, Param::Int, Param::Int], 2, ARRAY, Nulls::Propagate, |arguments| {
         array_slice(arguments, 0)
     })
@@ -130,7 +130,7 @@ fn array_remove(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// An array for each row, made of elements of argument 0.
+/// Builds one array per row from the elements of argument 0 that `write` picks.
 fn each(
     arguments: &Arguments<'_>,
     lists: &Lists,
@@ -167,8 +167,9 @@ fn array_extend(arguments: &Arguments<'_>, behind: bool) -> Result<ColumnarValue
     arguments.finish(out.finish(&[lists.elements().as_ref(), added.array.as_ref()])?)
 }
 
-/// Distinct elements of the first array, those that `keep` wants by whether they are in the second one too; and those of
-/// the second one behind them, if `both`.
+/// Implements the set operations. Returns the distinct elements of the first array for which `keep` is true; `keep`
+/// receives whether the element is also in the second array. With `both`, appends the remaining distinct elements of
+/// the second array.
 fn set(arguments: &Arguments<'_>, keep: fn(bool) -> bool, both: bool) -> Result<ColumnarValue> {
     let left = Lists::new(arguments, 0)?;
     let right = Lists::new(arguments, 1)?;
@@ -215,7 +216,8 @@ fn array_reverse(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     each(arguments, &lists, |_, places, out| places.rev().for_each(|index| out.pick(0, index)))
 }
 
-/// From one place to another, both included and counted from 1, or back from the end if negative; `zero` is what 0 stands for.
+/// Returns the elements from a start to an end position, inclusive. Positions start at 1, and negative ones count from
+/// the end. A position of 0 is treated as `zero`.
 fn array_slice(arguments: &Arguments<'_>, zero: i64) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let starts = arguments.numbers::<Int32Type>(1)?;
@@ -236,7 +238,7 @@ fn array_slice(arguments: &Arguments<'_>, zero: i64) -> Result<ColumnarValue> {
             place => i64::from(place),
         };
         let end = match from_start(end) {
-            // Counted back to the place before the first one, too.
+            // This also covers a negative end that resolves to position 0.
             0 => zero,
             end => end.min(length),
         };
@@ -250,7 +252,8 @@ fn array_slice(arguments: &Arguments<'_>, zero: i64) -> Result<ColumnarValue> {
     arguments.finish(out.finish(&[lists.elements().as_ref()])?)
 }
 
-/// Ascending with nulls first, unless asked otherwise; descending has nulls last.
+/// Sorts each array, in ascending order by default. Nulls default to first in ascending order and to last in descending
+/// order.
 fn array_sort(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let elements = lists.rows(&lists.converter()?)?;
@@ -284,7 +287,7 @@ fn array_sort(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(out.finish(&[lists.elements().as_ref()])?)
 }
 
-/// The greatest or smallest element; nulls do not count.
+/// Returns the greatest or the smallest element, ignoring nulls.
 fn extreme(arguments: &Arguments<'_>, wanted: Ordering) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let elements = lists.rows(&lists.converter()?)?;
@@ -305,7 +308,7 @@ fn of_marks() -> DataType {
     DataType::List(element_field(&DataType::Boolean))
 }
 
-/// An array of as many elements as the argument says, whatever they are.
+/// Returns an array whose length is the argument. Its elements are placeholders.
 fn copies(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let counts = arguments.numbers::<Int64Type>(0)?;
     let count = |row| counts.get(row).and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
@@ -319,7 +322,8 @@ fn copies(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(ListArray::try_new(element_field(&DataType::Boolean), offsets, elements, None)?))
 }
 
-/// The only element; NULL if there is none. `rule` is what several of them break.
+/// Returns the only element of each array, or NULL if it is empty. `rule` starts the error message for an array with
+/// several elements.
 fn only(arguments: &Arguments<'_>, rule: &str) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let mut found = Vec::with_capacity(arguments.rows_to_compute());
@@ -336,7 +340,7 @@ fn only(arguments: &Arguments<'_>, rule: &str) -> Result<ColumnarValue> {
 fn array_join(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let delimiter = arguments.text(1)?;
-    // Nulls are left out, or written as the third argument, which must not be null then.
+    // Null elements are skipped, or replaced by the third argument if there is one. If that is null, so is the result.
     let replaced = arguments.values.len() > 2;
     let instead = if replaced { arguments.text(2)? } else { Text::Constant(None) };
     let elements = lists.elements().as_string::<i32>();

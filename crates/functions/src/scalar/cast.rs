@@ -1,4 +1,5 @@
-//! CAST and TRY_CAST where Flink and Arrow differ, padding and cutting to a length, and the NOT NULL check of sinks.
+//! Implements CAST and TRY_CAST where Flink and Arrow differ, padding and truncation to a length, and the NOT NULL
+//! check of sinks.
 
 mod nested;
 mod text;
@@ -27,7 +28,8 @@ use text::{cut_zeros, written};
 pub use text::to_text;
 pub(crate) use text::write_double;
 
-/// A value, one of the type that is wanted, and the time zone of a text that becomes a TIMESTAMP_LTZ.
+/// The arguments of a cast: the value, a placeholder of the target type, and the time zone for casting a string to
+/// TIMESTAMP_LTZ.
 const CAST: Signature = Signature {
     params: &[Param::Any, Param::Any, Param::Text],
     required: 2,
@@ -42,10 +44,10 @@ const fn casting(name: &'static str, eval: Eval) -> Definition {
 pub(super) const FUNCTIONS: &[Definition] = &[
     casting("$cast", |arguments| convert(arguments, false)),
     casting("$try_cast", |arguments| convert(arguments, true)).never_fails(),
-    // A time, and how many digits of a second it keeps.
+    // Arguments: a time, and the number of fractional digits to keep.
     function("$cut_time", &[Param::Temporal, Param::Int], 2, Returns::Argument(0), Nulls::Propagate, cut_time)
         .never_fails(),
-    // The text of a TIMESTAMP, and how many digits of a second it has at least.
+    // Arguments: a formatted TIMESTAMP, and its minimum number of fractional digits.
     function("$cut_zeros", &[Param::Text, Param::Int], 2, Returns::Argument(0), Nulls::Propagate, cut_zeros)
         .never_fails(),
     Definition {
@@ -62,7 +64,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         fails: Fails::Never,
         eval: fit,
     },
-    // A value with parts, and how long texts and bytes are within it: `,v3,c5`.
+    // Arguments: a nested value, and the lengths of the strings and binary values in it, such as `,v3,c5`.
     function("$fit_parts", &[Param::Any, Param::Text], 2, Returns::Argument(0), Nulls::Propagate, nested::fit)
         .never_fails(),
     Definition {
@@ -95,8 +97,8 @@ fn convert(arguments: &Arguments<'_>, attempt: bool) -> Result<ColumnarValue> {
     arguments.finish(from_text(&value, arguments.result, attempt, zone)?)
 }
 
-/// Casts as Flink does. What does not fit fails, or is null if it is an attempt; a number with more digits than a DECIMAL has is
-/// null always.
+/// Casts a column with Flink's semantics. A value that cannot be cast is an error, or null with `attempt` (TRY_CAST). A
+/// number that overflows a DECIMAL is always null.
 pub(crate) fn cast(value: &ArrayRef, target: &DataType, attempt: bool) -> Result<ArrayRef> {
     let from = value.data_type();
     if from == target {
@@ -127,7 +129,7 @@ pub(crate) fn cast(value: &ArrayRef, target: &DataType, attempt: bool) -> Result
     }
 }
 
-/// Parses each text, or fails with the first that does not parse.
+/// Parses each string. A string that does not parse is an error, or null with `attempt`.
 fn parsed<T: ArrowPrimitiveType>(
     value: &ArrayRef,
     target: &DataType,
@@ -146,7 +148,7 @@ fn parsed<T: ArrowPrimitiveType>(
     Ok(Arc::new(PrimitiveArray::<T>::from_iter(values).with_data_type(target.clone())))
 }
 
-/// Integers as Flink reads them: spaces around, a sign, digits behind a point dropped.
+/// Parses an integer as Flink does: allows surrounding whitespace and a sign, and drops a fractional part.
 fn parse_integer(text: &str) -> Option<i64> {
     let text = text.trim();
     if let Ok(value) = text.parse() {
@@ -164,7 +166,7 @@ fn parse_integer(text: &str) -> Option<i64> {
 
 fn parse_float(text: &str) -> Option<f64> {
     let text = text.trim();
-    // Java's spellings: NaN, Infinity, and a type's letter behind.
+    // Accept Java's spellings: `NaN`, `Infinity`, and a type suffix such as `f` or `d`.
     let text = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
     let digits = text.trim_start_matches(['+', '-']);
     let known = digits == "NaN" || digits == "Infinity" || digits.starts_with(|c: char| c.is_ascii_digit() || c == '.');
@@ -179,7 +181,7 @@ fn parse_boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Reads texts; those of TIMESTAMP_LTZ without an offset say what clocks of the zone show.
+/// Casts strings to `target`. A TIMESTAMP_LTZ without an offset is read as local time in `zone`.
 fn from_text(value: &ArrayRef, target: &DataType, attempt: bool, zone: Tz) -> Result<ArrayRef> {
     let integer = parse_integer;
     match target {
@@ -257,7 +259,7 @@ macro_rules! narrow {
     };
 }
 
-/// Numbers other than decimals. Integers wrap and floats saturate, as in Java.
+/// Casts between non-decimal numeric types. Integers wrap and floats saturate, as in Java.
 fn number(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
     let from = value.data_type();
     if from.is_signed_integer() && (types::is_float(target) || from.primitive_width() < target.primitive_width()) {
@@ -280,7 +282,7 @@ fn number(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
     })
 }
 
-/// Numbers as integers, without what is behind the point; null where the type has no room for one.
+/// Casts numbers to an integer type, dropping the fractional part. Values that are out of range become null.
 fn fitting(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
     let whole: ArrayRef = match value.data_type() {
         DataType::Decimal128(_, scale) => {
@@ -302,7 +304,7 @@ fn fitting(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
 
 fn to_decimal(value: &ArrayRef, precision: u8, scale: i8) -> Result<ArrayRef> {
     let array: PrimitiveArray<Decimal128Type> = match value.data_type() {
-        // Products are often written to a column with a digit less, and fit: then nothing is copied.
+        // Avoid a copy if all values fit. This is common when a product is written to a column with one digit less.
         DataType::Decimal128(_, from) if *from == scale => {
             let digits = value.as_primitive::<Decimal128Type>();
             let end = 10_u128.pow(u32::from(precision));
@@ -319,7 +321,7 @@ fn to_decimal(value: &ArrayRef, precision: u8, scale: i8) -> Result<ArrayRef> {
         }
         from if types::is_float(from) => {
             let values = arrow_cast(value, &DataType::Float64)?;
-            // The shortest decimal text of the number is what Java's BigDecimal takes it for.
+            // Convert through the shortest decimal string of the number, as Java's BigDecimal does.
             let fitting = |number: f64| {
                 parse_decimal(&format!("{number:e}"), scale).filter(|digits| decimal::fits(*digits, precision))
             };
@@ -349,7 +351,7 @@ fn from_decimal(value: &ArrayRef, scale: i8, target: &DataType) -> Result<ArrayR
     })
 }
 
-/// Dates and times without a zone; finer digits are dropped.
+/// Casts between date and time types without a time zone conversion. Excess fractional digits are truncated.
 fn temporal(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
     let from = value.data_type();
     let storage = arrow_storage(value)?;
@@ -379,7 +381,7 @@ fn temporal(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
             let of_day = move |count: i64| count.rem_euclid(from * time::DAY);
             regroup(&|count| if to >= from { of_day(count) * (to / from) } else { of_day(count) / (from / to) }, target)
         }
-        // A time of day alone is one of the first day.
+        // A TIME becomes a TIMESTAMP on 1970-01-01.
         (
             DataType::Time32(from) | DataType::Time64(from),
             DataType::Time32(to) | DataType::Time64(to) | DataType::Timestamp(to, None),
@@ -405,7 +407,7 @@ fn from_storage(counts: &ArrayRef, data_type: &DataType) -> Result<ArrayRef> {
     Ok(arrow_cast(&counts, data_type)?)
 }
 
-/// Drops the digits of a second that are not kept.
+/// Truncates the fractional seconds to the given precision.
 fn cut_time(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let value = column(arguments, 0)?;
     let Some(digits) = arguments.numbers::<Int32Type>(1)?.get(0) else { return exec_err!("a precision is missing") };
@@ -424,7 +426,8 @@ fn fit(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(fitted(&arguments.array(0)?, length, padded)))
 }
 
-/// Texts or bytes, cut to a length in characters or bytes, and padded with spaces or zeros if asked to.
+/// Truncates strings to `length` characters, or binary values to `length` bytes. With `padded`, pads them with spaces
+/// or zeros.
 fn fitted(value: &ArrayRef, length: usize, padded: bool) -> ArrayRef {
     if let Some(texts) = value.as_string_opt::<i32>() {
         if !padded && texts.offsets().lengths().all(|bytes| bytes <= length) {

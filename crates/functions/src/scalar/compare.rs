@@ -1,5 +1,5 @@
-//! Comparisons as Java makes them between FLOATs and DOUBLEs: 0.0 equals -0.0, and NaN neither equals anything nor is it more
-//! or less. Also what compares DECIMALs of so many digits that no DECIMAL holds both.
+//! FLOAT and DOUBLE comparisons with Java's semantics: 0.0 equals -0.0, and NaN is not equal to, less than or greater
+//! than any value. Also supports comparing two DECIMALs that have no common DECIMAL type wide enough for both.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         fails: Fails::Never,
         eval: float_in,
     },
-    // A decimal, and the scale at which it is compared.
+    // Arguments: a decimal and the scale at which to compare it.
     function(
         "$sortable",
         &[Param::Number, Param::Int],
@@ -64,7 +64,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     .never_fails(),
 ];
 
-/// The values of null rows mean nothing.
+/// Compares two columns row by row. The result is unspecified for null rows.
 fn compare<T: ArrowPrimitiveType>(
     left: &ArrayRef,
     right: &ArrayRef,
@@ -89,7 +89,7 @@ fn equal(left: &ArrayRef, right: &ArrayRef) -> Result<BooleanBuffer> {
     }
 }
 
-/// IS NOT DISTINCT FROM, or its opposite: two nulls are the same, two NaNs are not.
+/// Evaluates IS NOT DISTINCT FROM, or IS DISTINCT FROM if `wanted` is false. Two nulls match, but two NaNs do not.
 fn same(arguments: &Arguments<'_>, wanted: bool) -> Result<ColumnarValue> {
     let left = column(arguments, 0)?;
     let right = column(arguments, 1)?;
@@ -104,7 +104,7 @@ fn same(arguments: &Arguments<'_>, wanted: bool) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(BooleanArray::new(same, None)))
 }
 
-/// IN: true if one of the values is equal, otherwise null if one of them is.
+/// Evaluates IN. The result is true if any value matches, otherwise null if any operand is null.
 fn float_in(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let subject = column(arguments, 0)?;
     let mut found = BooleanBuffer::new_unset(subject.len());
@@ -128,7 +128,7 @@ fn float_in(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(BooleanArray::new(found, Some(NullBuffer::new(known)))))
 }
 
-/// An exact number as bytes whose order is that of the numbers, whatever their precision.
+/// Encodes exact numbers as bytes that sort in numeric order, regardless of precision.
 fn sortable(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let value = column(arguments, 0)?;
     let Some((_, from)) = types::decimal_of(value.data_type()) else {
@@ -141,10 +141,10 @@ fn sortable(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let digits = value.as_primitive::<Decimal128Type>();
     let mut bytes = BinaryBuilder::with_capacity(digits.len(), digits.len() * 32);
     for digits in digits {
-        // 76 digits at most, which fit.
+        // The product has at most 76 digits, so it fits in an `i256`.
         bytes.append_option(digits.map(|digits| {
             let mut bytes = i256::from_i128(digits).wrapping_mul(factor).to_be_bytes();
-            // Negative numbers come first.
+            // Flip the sign bit so that negative numbers sort first.
             bytes[0] ^= 0x80;
             bytes
         }));

@@ -1,5 +1,5 @@
-//! Decimal arithmetic where Arrow's differs from Flink's: quotients, remainders, and results that must give up digits.
-//! Digits are rounded half up; a result with more digits than its type holds is NULL.
+//! Decimal arithmetic for the cases where Arrow differs from Flink: division, modulo, and results that lose digits.
+//! Results are rounded half up, and a result that overflows its type is NULL.
 
 use std::sync::Arc;
 
@@ -38,19 +38,19 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     decimal_function!("$decimal_modulo", Arithmetic::Modulo),
 ];
 
-/// Whether digits fit a precision.
+/// Returns whether the unscaled value `digits` fits in `precision`.
 pub(crate) fn fits(digits: i128, precision: u8) -> bool {
     digits.unsigned_abs() < 10_u128.pow(u32::from(precision))
 }
 
-/// Digits at another scale, rounded half up; none if they do not fit 128 bits.
+/// Converts an unscaled value to another scale, rounding half up. Returns `None` if it overflows 128 bits.
 pub(crate) fn rescale(digits: i128, from: i8, to: i8) -> Option<i128> {
     let difference = i32::from(to) - i32::from(from);
     let factor = 10_i128.checked_pow(difference.unsigned_abs());
     if difference >= 0 {
         return digits.checked_mul(factor?);
     }
-    // Beyond all digits: rounds to nothing.
+    // All digits are dropped, so the value rounds to zero.
     let Some(factor) = factor else { return Some(0) };
     let quotient = digits / factor;
     let remainder = digits % factor;
@@ -58,12 +58,13 @@ pub(crate) fn rescale(digits: i128, from: i8, to: i8) -> Option<i128> {
     Some(if up { quotient + digits.signum() } else { quotient })
 }
 
-/// The digits of a number's text as a DECIMAL, rounded half up; none if it is no number, or has more digits than fit.
+/// Parses a string into an unscaled DECIMAL value, rounding half up. Returns `None` if it is not a number or exceeds
+/// `precision`.
 pub fn read(text: &str, precision: u8, scale: i8) -> Option<i128> {
     parse_decimal(text, scale).filter(|digits| fits(*digits, precision))
 }
 
-/// The digits of a text such as `-12.345` or `1e3` at a scale, rounded half up.
+/// Parses a string such as `-12.345` or `1e3` into an unscaled value at `scale`, rounding half up.
 pub(crate) fn parse_decimal(text: &str, scale: i8) -> Option<i128> {
     let (mantissa, exponent) = match text.split_once(['e', 'E']) {
         Some((mantissa, exponent)) => (mantissa, exponent.parse::<i32>().ok()?),
@@ -87,7 +88,7 @@ pub(crate) fn parse_decimal(text: &str, scale: i8) -> Option<i128> {
                 digits = more;
                 seen_scale += i32::from(behind);
             }
-            // Digits behind the point that 128 bits do not hold cannot matter.
+            // Ignore fractional digits that do not fit in 128 bits.
             None if behind => break,
             None => return None,
         }
@@ -97,7 +98,7 @@ pub(crate) fn parse_decimal(text: &str, scale: i8) -> Option<i128> {
     Some(if negative { -digits } else { digits })
 }
 
-/// Appends the number in plain digits.
+/// Appends the number in plain notation, without an exponent.
 pub(crate) fn write(digits: i128, scale: i8, out: &mut String) {
     let scale = usize::try_from(scale).unwrap_or(0);
     if digits < 0 {
@@ -115,9 +116,10 @@ pub(crate) fn write(digits: i128, scale: i8, out: &mut String) {
     out.push_str(fraction);
 }
 
-/// The nearest DOUBLE.
+/// Returns the nearest DOUBLE.
 pub(crate) fn to_f64(digits: i128, scale: i8) -> f64 {
-    // Both exact below 2^53 and 10^22: one rounding. Beyond, the text is the way that rounds once.
+    // Up to 2^53 and 10^22 both operands are exact, so the division rounds only once. Other values are converted
+    // through a string to avoid double rounding.
     if digits.unsigned_abs() < 1 << 53 && (0..=22).contains(&scale) {
         return digits as f64 / 10_f64.powi(i32::from(scale));
     }
@@ -130,7 +132,7 @@ fn power(exponent: i32) -> Option<i256> {
     i256::from_i128(10).checked_pow(u32::try_from(exponent).ok()?)
 }
 
-/// Quotient rounded half up.
+/// Returns the quotient, rounded half up.
 fn divide(left: i256, right: i256) -> Option<i256> {
     let quotient = left.checked_div(right)?;
     let remainder = left.checked_rem(right)?;

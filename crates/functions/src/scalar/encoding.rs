@@ -1,4 +1,5 @@
-//! Texts and bytes in other alphabets and character sets: hexadecimal, binary and base64 digits, URLs, ENCODE and DECODE.
+//! Encoding functions for strings and bytes: hexadecimal, binary, base64, URL encoding, and the character set
+//! conversions ENCODE and DECODE.
 
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     })
     .never_fails(),
     function("from_base64", &[Param::Octets], 1, STRING, Nulls::Propagate, from_base64),
-    // Jobs of earlier releases have this one, which marks an empty text, too.
+    // Kept for jobs from earlier releases. This version writes a byte order mark even for an empty string.
     function("encode", &[Param::Text, Param::Text], 2, BYTES, Nulls::Propagate, |arguments| encoded(arguments, true)),
     function("$encode", &[Param::Text, Param::Text], 2, BYTES, Nulls::Propagate, |arguments| encoded(arguments, false)),
     function("decode", &[Param::Bytes, Param::Text], 2, STRING, Nulls::Propagate, decode),
@@ -70,7 +71,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     .never_fails(),
 ];
 
-/// Bytes for each row; null where `write` gives none.
+/// Builds a binary column by calling `write` for each row. A row is null if `write` returns `None`.
 fn bytes(
     arguments: &Arguments<'_>,
     write: impl Fn(usize, &mut Vec<u8>) -> Result<Option<()>>,
@@ -95,7 +96,7 @@ fn bin(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// Of a number without leading zeros, of a text or bytes two digits per byte.
+/// Evaluates HEX. A number has no leading zeros, while strings and bytes get two digits per byte.
 fn hex(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let value = column(arguments, 0)?;
     if value.data_type().is_signed_integer() {
@@ -117,7 +118,7 @@ fn hex(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// Of an odd number of digits the first one is dropped, and a null byte put before the rest, as Flink documents it.
+/// Decodes hexadecimal digits. If their count is odd, the first digit is replaced by a zero byte, as Flink documents.
 fn unhex(text: &str, out: &mut Vec<u8>) -> Option<()> {
     let digits = text.as_bytes();
     if !digits.iter().all(u8::is_ascii_hexdigit) {
@@ -146,7 +147,7 @@ fn from_base64(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
             continue;
         };
         bytes.clear();
-        // As in Java, padding is there whole or not at all.
+        // As in Java, padding must be either complete or absent.
         let is_cut = encoded.ends_with(b"=") && encoded.len() % 4 != 0;
         let decoded = AS_JAVA.decode_vec(encoded, &mut bytes);
         if is_cut || decoded.is_err() {
@@ -157,7 +158,7 @@ fn from_base64(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(writer.finish()?)
 }
 
-/// Takes texts without padding, and bits behind the last byte.
+/// A base64 decoder that accepts missing padding and trailing bits after the last byte.
 const AS_JAVA: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new()
@@ -165,7 +166,7 @@ const AS_JAVA: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// The character sets that every Java has.
+/// The character sets that every Java implementation supports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Charset {
     Ascii,
@@ -192,7 +193,7 @@ fn charset(name: &str) -> Result<Charset> {
     })
 }
 
-/// A character that the set does not have becomes `?`.
+/// Evaluates ENCODE. Characters that the character set cannot represent become `?`.
 fn encoded(arguments: &Arguments<'_>, marks_nothing: bool) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let charset = arguments.text(1)?;
@@ -241,7 +242,7 @@ fn decode(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(writer.finish()?)
 }
 
-/// Bytes that are no character of the set become U+FFFD.
+/// Appends the decoded bytes to `out`. Invalid sequences become U+FFFD.
 fn decode_into(bytes: &[u8], charset: Charset, out: &mut String) {
     match charset {
         Charset::Utf8 => out.push_str(&String::from_utf8_lossy(bytes)),
@@ -269,7 +270,7 @@ fn decode_into(bytes: &[u8], charset: Charset, out: &mut String) {
     }
 }
 
-/// `application/x-www-form-urlencoded`, as Java's URLEncoder writes it.
+/// Encodes a string as `application/x-www-form-urlencoded`, like Java's URLEncoder.
 fn url_encode(text: &str, out: &mut String) {
     for byte in text.bytes() {
         match byte {
@@ -283,7 +284,7 @@ fn url_encode(text: &str, out: &mut String) {
     }
 }
 
-/// None for a `%` without two digits behind it.
+/// Decodes a URL-encoded string. Returns `None` if a `%` is not followed by two hexadecimal digits.
 pub(super) fn url_decode(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

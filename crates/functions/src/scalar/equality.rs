@@ -1,5 +1,7 @@
-//! Comparisons of ROWs, ARRAYs and MAPs: two are equal if their parts are, where a NULL equals a NULL, and a NaN a NaN; the entries
-//! of a MAP have no order. State tells values apart in the same way.
+//! Equality of ROW, ARRAY and MAP values.
+//!
+//! Two values are equal if their components are equal. Within a value, NULL equals NULL and NaN equals NaN, and the
+//! order of MAP entries is ignored. State uses the same definition of equality.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,7 +27,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     comparison("$nested_distinct", Nulls::Never, |arguments| same(arguments, false)),
 ];
 
-/// `=` and `<>`: NULL if either is.
+/// Evaluates `=`, or `<>` if `wanted` is false. The result is NULL if either operand is NULL.
 fn compare(arguments: &Arguments<'_>, wanted: bool) -> Result<ColumnarValue> {
     let left = column(arguments, 0)?;
     let right = column(arguments, 1)?;
@@ -35,7 +37,7 @@ fn compare(arguments: &Arguments<'_>, wanted: bool) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(BooleanArray::new(holds, nulls)))
 }
 
-/// IS NOT DISTINCT FROM, or its opposite.
+/// Evaluates IS NOT DISTINCT FROM, or IS DISTINCT FROM if `wanted` is false.
 fn same(arguments: &Arguments<'_>, wanted: bool) -> Result<ColumnarValue> {
     let left = column(arguments, 0)?;
     let right = column(arguments, 1)?;
@@ -44,7 +46,7 @@ fn same(arguments: &Arguments<'_>, wanted: bool) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(BooleanArray::new(holds, None)))
 }
 
-/// Whether the value in a row of one column equals that in a row of another one, or both are null.
+/// A predicate that takes a row index into each of two columns and tests whether the values are equal or both null.
 type Equal = Box<dyn Fn(usize, usize) -> bool>;
 
 fn equality(left: &ArrayRef, right: &ArrayRef) -> Result<Equal> {

@@ -1,4 +1,4 @@
-//! Hashes of texts and bytes, in hexadecimal digits; and that of Java, which is a number.
+//! Hash functions: hexadecimal digests of strings and bytes, and Java's integer hash code.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     function("sha2", &[Param::Octets, Param::Int], 2, STRING, Nulls::Propagate, sha2_of),
 ];
 
-/// Appends bytes in hexadecimal digits, small or capital.
+/// Appends bytes as lowercase or uppercase hexadecimal digits.
 pub(super) fn write_hex(bytes: &[u8], capital: bool, out: &mut String) {
     let digits: &[u8; 16] = if capital { b"0123456789ABCDEF" } else { b"0123456789abcdef" };
     let digit = |value: u8| char::from(digits[usize::from(value)]);
@@ -59,7 +59,7 @@ fn hash<D: Digest>(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// SHA2(text, bits)
+/// Evaluates `SHA2(string, bits)`.
 fn sha2_of(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let bytes = arguments.octets(0)?;
     let bits = arguments.numbers::<Int32Type>(1)?;
@@ -91,7 +91,7 @@ fn has_code(data_type: &DataType) -> bool {
         || matches!(data_type, DataType::Time32(_) | DataType::Time64(_))
 }
 
-/// The number by which Java tells values apart; of a text never a negative one.
+/// Computes Java's `hashCode` of each value. For a string, the result is the absolute value of that code.
 fn hash_code(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let value = column(arguments, 0)?;
     let of_long = |number: i64| (number ^ (number >> 32)) as i32;
@@ -130,7 +130,7 @@ fn hash_code(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
             let scale = i32::from(*scale);
             digits.iter().map(|digits| digits.map(|digits| of_decimal(digits, scale))).collect()
         }
-        // Of a time, milliseconds and what is finer.
+        // A timestamp's hash combines its milliseconds and the remaining nanoseconds.
         DataType::Timestamp(unit, _) => {
             let per_ms = per_second(*unit) / 1000;
             let nanos = 1_000_000 / per_ms;
@@ -151,7 +151,7 @@ fn hash_code(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(codes))
 }
 
-/// As BigDecimal: the number's digits are taken apart in words of 32 bits.
+/// Hashes a decimal like Java's BigDecimal, by splitting the unscaled value into 32-bit words.
 fn of_decimal(digits: i128, scale: i32) -> i32 {
     let words = (0..4).rev().map(|word| (digits.unsigned_abs() >> (32 * word)) as u32 as i32);
     let code = words.fold(0_i32, |code, word| code.wrapping_mul(31).wrapping_add(word));

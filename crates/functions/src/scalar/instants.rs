@@ -1,5 +1,7 @@
-//! Arithmetic and rounding of TIMESTAMP_LTZ in a time zone: hours and less are counted from instant to instant, whatever
-//! clocks do meanwhile; days and more follow the calendar.
+//! Arithmetic and rounding of TIMESTAMP_LTZ in a time zone.
+//!
+//! Hours and smaller units measure elapsed time, regardless of changes to the zone's offset. Days and larger units
+//! follow the calendar.
 
 use arrow::datatypes::{DataType, Int64Type};
 use chrono_tz::Tz;
@@ -12,7 +14,7 @@ use crate::definition::{Arguments, Definition, Nulls, Param, Returns};
 use crate::time::{self, Local};
 
 pub(super) const FUNCTIONS: &[Definition] = &[
-    // A unit, how many, an instant, and the time zone.
+    // Arguments: unit, count, instant, time zone.
     function(
         "$instant_add",
         &[Param::Text, Param::Long, Param::Timestamp, Param::Text],
@@ -51,7 +53,7 @@ fn step(arguments: &Arguments<'_>) -> Result<Step> {
     }
 }
 
-/// The last argument.
+/// Parses the time zone, which is the last argument.
 fn zone(arguments: &Arguments<'_>) -> Result<Tz> {
     let name = constant_text(arguments, arguments.values.len() - 1)?;
     match time::zone(name) {
@@ -99,13 +101,14 @@ fn add(instant: Local, step: Step, count: i64, zone: Tz) -> Option<Local> {
     time::from_local(step.add(time::to_local(instant, zone)?, count)?, zone)
 }
 
-/// When clocks showed last that one of these begins. An hour that clocks show twice begins twice.
+/// Rounds an instant down to the most recent start of `step` in local time. An hour that repeats when clocks are set
+/// back has two starts.
 fn floor(instant: Local, step: Step, zone: Tz) -> Option<Local> {
     let local = time::to_local(instant, zone)?;
     let floor = step.floor(local);
     if step.is_exact() {
         let same_offset = Local { seconds: instant.seconds - (local.seconds - floor.seconds), nanos: floor.nanos };
-        // Unless clocks were set within the hour.
+        // This holds unless the zone's offset changed within the hour.
         if time::to_local(same_offset, zone)? == floor {
             return Some(same_offset);
         }

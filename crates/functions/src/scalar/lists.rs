@@ -1,6 +1,6 @@
-//! What the functions on arrays and maps share: columns whose lists are compared and put together anew.
+//! Helpers for comparing and rebuilding list columns, shared by the array and map functions.
 //!
-//! Elements are compared by arrow's row encoding, whatever their type: nulls are equal to each other there.
+//! Elements of any type are compared in Arrow's row encoding, in which nulls are equal to each other.
 
 use std::sync::Arc;
 
@@ -29,25 +29,25 @@ impl Argument {
         }
     }
 
-    /// Where the value of a row is.
+    /// Returns the index of the row's value in `array`.
     #[inline]
     pub(super) fn place(&self, row: usize) -> usize {
         if self.constant { 0 } else { row }
     }
 
-    /// Whether the row has a value.
+    /// Returns whether the row's value is not null.
     #[inline]
     pub(super) fn is_valid(&self, row: usize) -> bool {
         self.array.is_valid(self.place(row))
     }
 
-    /// Values that can be compared with each other and with those of the same converter.
+    /// Row-encodes the values, which makes them comparable with any values encoded by the same converter.
     pub(super) fn rows(&self, converter: &RowConverter) -> Result<Rows> {
         Ok(converter.convert_columns(std::slice::from_ref(&self.array))?)
     }
 }
 
-/// Compares elements of this type.
+/// Creates a row converter for comparing elements of this type.
 pub(super) fn converter(element: &DataType) -> Result<RowConverter> {
     Ok(RowConverter::new(vec![SortField::new(element.clone())])?)
 }
@@ -67,12 +67,12 @@ impl Lists {
         }
     }
 
-    /// All elements.
+    /// Returns the elements of all rows.
     pub(super) fn elements(&self) -> &ArrayRef {
         self.list.values()
     }
 
-    /// The places of a row's elements; none for a null.
+    /// Returns the index range of a row's elements, or `None` if the row is null.
     #[inline]
     pub(super) fn get(&self, row: usize) -> Option<std::ops::Range<usize>> {
         let row = self.argument.place(row);
@@ -80,18 +80,18 @@ impl Lists {
         self.list.is_valid(row).then(|| offsets[row] as usize..offsets[row + 1] as usize)
     }
 
-    /// Compares this array's elements.
+    /// Creates a row converter for comparing this array's elements.
     pub(super) fn converter(&self) -> Result<RowConverter> {
         converter(self.elements().data_type())
     }
 
-    /// All elements, to be compared.
+    /// Row-encodes all elements for comparison.
     pub(super) fn rows(&self, converter: &RowConverter) -> Result<Rows> {
         Ok(converter.convert_columns(std::slice::from_ref(self.elements()))?)
     }
 }
 
-/// Puts lists together out of elements of several arrays.
+/// A builder for a list column whose elements are picked from several source arrays.
 #[derive(Default)]
 pub(super) struct ListWriter {
     picks: Vec<(usize, usize)>,
@@ -101,18 +101,18 @@ pub(super) struct ListWriter {
 }
 
 impl ListWriter {
-    /// Appends the element at `index` of the array number `source`.
+    /// Appends element `index` of source array `source` to the current row.
     #[inline]
     pub(super) fn pick(&mut self, source: usize, index: usize) {
         self.picks.push((source, index));
     }
 
-    /// What the row has so far.
+    /// Returns the elements picked so far for the current row.
     pub(super) fn row(&mut self) -> &mut [(usize, usize)] {
         &mut self.picks[self.start..]
     }
 
-    /// Ends a row; one that is null has no elements.
+    /// Ends the current row. If `valid` is false, the row is null and its elements are discarded.
     #[inline]
     pub(super) fn end_row(&mut self, valid: bool) {
         if !valid {
@@ -123,7 +123,7 @@ impl ListWriter {
         self.start = self.picks.len();
     }
 
-    /// Offsets, elements and nulls.
+    /// Returns the offsets, elements and null buffer of the column.
     pub(super) fn parts(self, sources: &[&dyn Array]) -> Result<(OffsetBuffer<i32>, ArrayRef, NullBuffer)> {
         if i32::try_from(self.picks.len()).is_err() {
             return exec_err!("the arrays of one batch have more than 2,147,483,647 elements");
@@ -132,7 +132,7 @@ impl ListWriter {
         Ok((OffsetBuffer::from_lengths(self.lengths), elements, NullBuffer::from(self.valid)))
     }
 
-    /// The column.
+    /// Builds the list column.
     pub(super) fn finish(self, sources: &[&dyn Array]) -> Result<ArrayRef> {
         let (offsets, elements, nulls) = self.parts(sources)?;
         let element = element_field(elements.data_type());
@@ -140,12 +140,12 @@ impl ListWriter {
     }
 }
 
-/// The field of an array's elements.
+/// Returns the Arrow field for array elements of this type.
 pub(super) fn element_field(data_type: &DataType) -> FieldRef {
     Arc::new(Field::new("element", data_type.clone(), true))
 }
 
-/// The element type of an array.
+/// Returns the element type, or `None` if the type is not an array.
 pub(super) fn element_of(data_type: &DataType) -> Option<&DataType> {
     match data_type {
         DataType::List(element) => Some(element.data_type()),
@@ -153,12 +153,12 @@ pub(super) fn element_of(data_type: &DataType) -> Option<&DataType> {
     }
 }
 
-/// An array of the elements of argument 0, which may be null where the argument's may not.
+/// Returns the array type of argument 0, with its elements made nullable.
 pub(super) fn same_array(types: &[DataType]) -> Option<DataType> {
     Some(DataType::List(element_field(element_of(types.first()?)?)))
 }
 
-/// Whether a row occurs among others.
+/// Returns the first index in `among` whose row equals `wanted`.
 pub(super) fn find(rows: &Rows, mut among: std::ops::Range<usize>, wanted: Row<'_>) -> Option<usize> {
     among.find(|index| rows.row(*index) == wanted)
 }

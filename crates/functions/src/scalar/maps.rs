@@ -1,4 +1,4 @@
-//! MAP[…], MAP_* and STR_TO_MAP. Where a key occurs twice, its last value counts.
+//! Map functions: MAP[…], MAP_* and STR_TO_MAP. If a key repeats, its last value wins.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -37,7 +37,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     )
     .never_fails(),
     function("$elements", ANY, 1, Returns::Computed(|types| list_of(types, 0)), Nulls::Propagate, elements),
-    // Jobs of earlier releases have this one; in Flink, the entries of the last map come first.
+    // Kept for jobs from earlier releases. `$map_union` follows Flink, which puts the entries of the last map first.
     any_number("map_union", Returns::Computed(union_type), Nulls::Propagate, |arguments| map_union(arguments, false))
         .never_fails(),
     any_number("$map_union", Returns::Computed(union_type), Nulls::Propagate, |arguments| map_union(arguments, true))
@@ -75,7 +75,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     ),
 ];
 
-/// MAP<key, value>, as CREATE TABLE makes it.
+/// Returns the type `MAP<key, value>` as CREATE TABLE defines it.
 fn map_of(key: &DataType, value: &DataType) -> DataType {
     DataType::Map(entries_field(key, value), false)
 }
@@ -85,7 +85,7 @@ fn entries_field(key: &DataType, value: &DataType) -> FieldRef {
     Arc::new(Field::new("entries", DataType::Struct(fields.into()), false))
 }
 
-/// Key and value of a map's type.
+/// Returns the key and value types of a map type.
 fn key_and_value(data_type: &DataType) -> Option<(&DataType, &DataType)> {
     let DataType::Map(entries, _) = data_type else { return None };
     match entries.data_type() {
@@ -113,7 +113,7 @@ fn entries_type(types: &[DataType]) -> Option<DataType> {
     Some(DataType::List(element_field(&DataType::Struct(entry_fields(key, value)))))
 }
 
-/// An array per map, of something that its entries have.
+/// Converts each map to an array of the values that `part` extracts from its entries.
 fn columns_of(arguments: &Arguments<'_>, part: impl Fn(&StructArray) -> ArrayRef) -> Result<ColumnarValue> {
     let argument = super::temporal::column(arguments, 0)?;
     let Some(map) = argument.as_map_opt() else { return exec_err!("{} is not a map", argument.data_type()) };
@@ -123,26 +123,26 @@ fn columns_of(arguments: &Arguments<'_>, part: impl Fn(&StructArray) -> ArrayRef
     arguments.finish(Arc::new(list))
 }
 
-/// Collects the entries of maps, one row after the other.
+/// A builder that collects map entries row by row.
 struct MapWriter<'a> {
     keys: Vec<&'a Rows>,
     out: ListWriter,
 }
 
 impl<'a> MapWriter<'a> {
-    /// For keys out of these columns.
+    /// Creates a builder from the row-encoded keys of each source column.
     fn new(keys: Vec<&'a Rows>) -> Self {
         Self { keys, out: ListWriter::default() }
     }
 
-    /// Whether the row has an entry of this key.
+    /// Returns whether the current row already contains the key at `index` of column `source`.
     fn has(&mut self, source: usize, index: usize) -> bool {
         let keys = &self.keys;
         let wanted = keys[source].row(index);
         self.out.row().iter().any(|(source, index)| keys[*source].row(*index) == wanted)
     }
 
-    /// An entry: key and value are at `index` of column number `source`.
+    /// Adds the entry at `index` of column `source`, replacing any entry with the same key.
     fn put(&mut self, source: usize, index: usize) {
         let keys = &self.keys;
         let key = |(source, index): (usize, usize)| -> Row<'a> { keys[source].row(index) };
@@ -157,9 +157,9 @@ impl<'a> MapWriter<'a> {
         self.out.end_row(valid);
     }
 
-    /// The column, of these columns of keys and of values.
+    /// Builds the map column from the source columns of keys and values.
     fn finish(self, keys: &[&dyn Array], values: &[&dyn Array]) -> Result<ArrayRef> {
-        // Keys and values lie at the same places.
+        // A key and its value have the same index.
         let pairs: Vec<ArrayRef> =
             keys.iter().zip(values).map(|(key, value)| pair(*key, *value)).collect::<Result<_>>()?;
         let pairs: Vec<&dyn Array> = pairs.iter().map(AsRef::as_ref).collect();
@@ -189,7 +189,7 @@ fn map_array(
     Ok(Arc::new(MapArray::try_new(field, offsets, entries, nulls, false)?))
 }
 
-/// `MAP[key, value, …]`
+/// Evaluates `MAP[key, value, …]`.
 fn map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let columns =
         (0..arguments.values.len()).map(|index| Argument::new(arguments, index)).collect::<Result<Vec<_>>>()?;
@@ -206,7 +206,7 @@ fn map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         keys.iter().map(|key| Ok(converter.convert_columns(&[Arc::clone(key)])?)).collect::<Result<Vec<Rows>>>()?;
     let mut out = MapWriter::new(encoded.iter().collect());
     for row in 0..rows {
-        // A map of Arrow's has no NULL among its keys.
+        // Arrow maps cannot have NULL keys.
         (0..keys.len()).filter(|source| keys[*source].is_valid(row)).for_each(|source| out.put(source, row));
         out.end_row(true);
     }
@@ -215,7 +215,8 @@ fn map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(out.finish(&keys, &values)?)
 }
 
-/// How often an array has each of its elements, in the order in which they come first. NULL has none.
+/// Counts the occurrences of each element of an array, in order of first occurrence. A NULL array gives an empty
+/// multiset.
 fn multiset(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let elements = lists.rows(&lists.converter()?)?;
@@ -243,10 +244,11 @@ fn multiset(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(map_array(OffsetBuffer::from_lengths(lengths), entries.as_struct(), None)?)
 }
 
-/// Most elements that the MULTISETs of one batch may have when they are written out: a count alone takes no memory.
+/// Maximum number of elements that the MULTISETs of one batch may expand to. A large count uses no memory until it is
+/// expanded.
 const ELEMENTS_MAX: usize = 1 << 24;
 
-/// The elements of a MULTISET, each as often as it is in it.
+/// Expands a MULTISET into an array, repeating each element by its count.
 fn elements(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let argument = super::temporal::column(arguments, 0)?;
     let counts = argument.as_map_opt().and_then(|map| Some((map, map.values().as_primitive_opt::<Int32Type>()?)));
@@ -305,7 +307,7 @@ fn map_union(arguments: &Arguments<'_>, last_first: bool) -> Result<ColumnarValu
 fn map_from_arrays(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let keys = Lists::new(arguments, 0)?;
     let values = Lists::new(arguments, 1)?;
-    // Keys and values beside each other, so that one place names both.
+    // Align keys and values so that one index addresses both.
     let mut key_picks = ListWriter::default();
     let mut value_picks = ListWriter::default();
     for row in 0..arguments.rows_to_compute() {
@@ -335,7 +337,8 @@ fn map_from_arrays(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(out.finish(&[keys.as_ref()], &[values.as_ref()])?)
 }
 
-/// Both delimiters are regular expressions. A pair without the second one is a key without a value.
+/// Evaluates STR_TO_MAP. Both delimiters are regular expressions. A pair without the key-value delimiter gets a NULL
+/// value.
 fn str_to_map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let delimiter = |index: usize, default: &'static str| match arguments.values.len() > index {

@@ -104,7 +104,7 @@ fn binary(arguments: &Arguments<'_>, f: fn(f64, f64) -> f64) -> Result<ColumnarV
     arguments.finish(Arc::new(PrimitiveArray::<Float64Type>::from_iter(values.collect::<Vec<_>>())))
 }
 
-/// `LOG(x)` is natural, `LOG(base, x)`.
+/// Evaluates `LOG(base, x)`, or the natural logarithm `LOG(x)`.
 fn log(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     if arguments.values.len() == 1 {
         let value = arguments.array(0)?;
@@ -135,7 +135,7 @@ macro_rules! by_number {
     }};
 }
 
-/// The quotient of integers of one type, which wraps.
+/// Divides two integers of the same type, wrapping on overflow.
 fn divide(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     fn quotients<T: ArrowPrimitiveType>(left: &ArrayRef, right: &ArrayRef) -> Result<ColumnarValue> {
         let quotient = |left: T::Native, right: T::Native| {
@@ -173,7 +173,7 @@ fn sign(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     )
 }
 
-/// CEIL and FLOOR of a DECIMAL(p, s) have no fraction.
+/// Returns the result type of CEIL and FLOOR. For a DECIMAL(p, s), the result has scale 0.
 fn whole_type(types: &[DataType]) -> Option<DataType> {
     Some(match types.first()? {
         DataType::Decimal128(precision, scale) if *scale > 0 => {
@@ -199,8 +199,8 @@ fn round_whole(arguments: &Arguments<'_>, up: bool) -> Result<ColumnarValue> {
     by_number!(&value, |number| number, |number| if up { number.ceil() } else { number.floor() }, |digits| digits)
 }
 
-/// ROUND of a DECIMAL to a number of places keeps its type: the planner says how many digits there are, and the plans of jobs
-/// that run already rely on this one.
+/// Returns the result type of ROUND. A DECIMAL rounded to a given number of places keeps its type here, and the planner
+/// determines the final digits. The plans of running jobs depend on this type.
 fn round_type(given: &[DataType]) -> Option<DataType> {
     if given.len() == 1 { whole_type(given) } else { given.first().cloned() }
 }
@@ -249,17 +249,18 @@ fn rounded<T: ArrowPrimitiveType>(
     ColumnarValue::Array(Arc::new(PrimitiveArray::<T>::from_iter(values)))
 }
 
-/// By the number's shortest decimal text, half away from zero, as Java's BigDecimal does.
+/// Rounds the number's shortest decimal representation half away from zero, like Java's BigDecimal, or truncates it.
 fn round_double(number: f64, places: i32, truncate: bool) -> f64 {
     if !number.is_finite() || (places >= 0 && number.fract() == 0.0) {
-        // There is no negative zero in decimals.
+        // Decimals have no negative zero. Adding 0.0 turns -0.0 into 0.0.
         return number + 0.0;
     }
     if (0..=22).contains(&places) {
         let factor = 10_f64.powi(places);
         let scaled = number * factor;
         let fraction = scaled.abs().fract();
-        // Where the digits behind are this far from deciding otherwise, what the product is off by does not matter.
+        // Fast path: if the fraction is far enough from the rounding boundary, the error in `scaled` cannot affect the
+        // result.
         let clear = if truncate { fraction.min(1.0 - fraction) } else { (fraction - 0.5).abs() };
         if scaled.abs() < EXACT_ENOUGH && clear > 1.0 / 1024.0 {
             let whole = if truncate { scaled.trunc() } else { scaled.round() };
@@ -269,16 +270,16 @@ fn round_double(number: f64, places: i32, truncate: bool) -> f64 {
     round_text(&format!("{number:e}"), places, truncate).unwrap_or(number)
 }
 
-/// Products below it are off by much less than 1/1024.
+/// The magnitude below which the rounding error of a product is much less than 1/1024.
 const EXACT_ENOUGH: f64 = (1_u64 << 40) as f64;
 
-/// A number that is written like `-1.25e-3`, to so many places; none if it has no more than these.
+/// Rounds a number such as `-1.25e-3` to `places` decimal places. Returns `None` if it has fewer places than that.
 fn round_text(text: &str, places: i32, truncate: bool) -> Option<f64> {
     let (mantissa, exponent) = text.split_once('e')?;
     let behind = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len() as i64);
     let digits: i64 = mantissa.replace('.', "").parse().ok()?;
     let cut = u32::try_from(behind - exponent.parse::<i64>().ok()? - i64::from(places)).ok()?;
-    // Beyond all digits: rounds to nothing.
+    // All digits are dropped, so the value rounds to zero.
     let Some(factor) = 10_i64.checked_pow(cut) else { return Some(0.0) };
     let half = if truncate { 0 } else { factor / 2 * digits.signum() };
     format!("{}e{}", (digits + half) / factor, -i64::from(places)).parse().ok()
@@ -327,8 +328,8 @@ fn round_decimal(
     Ok(ColumnarValue::Array(Arc::new(array)))
 }
 
-/// NaN with one pattern of bits, of which Arrow says, as Java's `Double.compareTo`, that it is more than any number. The
-/// processor makes others, which Arrow puts below all numbers.
+/// Replaces every NaN with the canonical NaN, which Arrow orders above all numbers, like Java's `Double.compareTo`. The
+/// CPU can produce other NaN bit patterns, which Arrow orders below all numbers.
 fn with_one_nan(array: ArrayRef) -> ArrayRef {
     match array.data_type() {
         DataType::Float32 => Arc::new(
@@ -345,7 +346,7 @@ fn with_one_nan(array: ArrayRef) -> ArrayRef {
     }
 }
 
-/// NULL if any argument is, unlike DataFusion's functions of the same names.
+/// Evaluates GREATEST or LEAST. Unlike in DataFusion, the result is NULL if any argument is NULL.
 fn extreme(arguments: &Arguments<'_>, greatest: bool) -> Result<ColumnarValue> {
     let mut best = with_one_nan(arguments.array(0)?);
     for index in 1..arguments.values.len() {
@@ -359,7 +360,7 @@ fn extreme(arguments: &Arguments<'_>, greatest: bool) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(best))
 }
 
-/// NULL as false.
+/// Replaces NULL with false.
 fn zeroed(flags: &BooleanArray) -> BooleanArray {
     match flags.nulls() {
         Some(nulls) => BooleanArray::new(flags.values() & nulls.inner(), None),

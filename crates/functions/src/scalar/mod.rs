@@ -1,4 +1,4 @@
-//! The functions themselves, by family.
+//! Implementations of the scalar functions, with one module per family.
 
 mod arrays;
 pub(crate) mod cast;
@@ -36,7 +36,7 @@ use datafusion::logical_expr::ScalarUDF;
 
 use crate::definition::Definition;
 
-/// Every function.
+/// Returns all function definitions.
 pub(crate) fn all() -> impl Iterator<Item = &'static Definition> {
     [
         arrays::FUNCTIONS,
@@ -70,7 +70,8 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Definition> {
     .flatten()
 }
 
-/// Functions whose result depends on a constant argument, so that no signature of types says it.
+/// Returns the functions whose result type depends on the value of a constant argument, which a type signature cannot
+/// express.
 pub(crate) fn special() -> Vec<Arc<ScalarUDF>> {
     vec![Arc::new(ScalarUDF::new_from_impl(nested::Field::new()))]
 }

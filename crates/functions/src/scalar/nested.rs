@@ -1,4 +1,4 @@
-//! ROW, ARRAY and MAP.
+//! Constructors and accessors for ROW, ARRAY and MAP values.
 
 use std::sync::Arc;
 
@@ -110,7 +110,7 @@ fn element_field(data_type: &DataType) -> FieldRef {
 fn row(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let columns = (0..arguments.values.len()).map(|index| arguments.array(index)).collect::<Result<Vec<_>>>()?;
     let types: Vec<DataType> = columns.iter().map(|column| column.data_type().clone()).collect();
-    // The length of ROW() does not follow from any column.
+    // Pass the length explicitly, because an empty ROW() has no column to infer it from.
     let rows = StructArray::try_new_with_length(row_fields(&types), columns, None, arguments.rows)?;
     Ok(ColumnarValue::Array(Arc::new(rows)))
 }
@@ -137,7 +137,7 @@ fn element(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         .map(|row| {
             let position = index.get(row).filter(|position| list.is_valid(row) && *position >= 1)?;
             let length = i64::from(list.value_length(row));
-            // Beyond the end: NULL.
+            // An index past the end gives NULL.
             (position <= length).then(|| list.value_offsets()[row] as u32 + (position - 1) as u32)
         })
         .collect();
@@ -148,7 +148,7 @@ fn map_value(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let map = arguments.array(0)?;
     let Some(map) = map.as_map_opt() else { return exec_err!("cannot look up a key in {}", map.data_type()) };
     let wanted = arguments.array(1)?;
-    // One comparison over all entries, each beside the key that its row wants.
+    // Repeat each row's lookup key once per entry, so that one vectorized comparison covers all entries.
     let rows: UInt32Array =
         (0..map.len()).flat_map(|row| std::iter::repeat_n(row as u32, map.value_length(row) as usize)).collect();
     let first = map.value_offsets().first().map_or(0, |first| *first as usize);
@@ -175,7 +175,7 @@ fn cardinality(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(lengths)))
 }
 
-/// `row.field`: no row is copied, and a field of a null row is null.
+/// The field access function `row.field`. It does not copy rows, and a field of a null row is null.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct Field {
     signature: UdfSignature,
@@ -235,15 +235,15 @@ impl ScalarUDFImpl for Field {
     }
 }
 
-/// The fields of rows; those of a null row are null.
+/// Returns the field columns of `rows`. The fields of a null row are null.
 ///
 /// # Errors
-/// If a field cannot be masked.
+/// Fails if the null mask cannot be applied to a field.
 pub fn fields_of(rows: &StructArray) -> Result<Vec<ArrayRef>> {
     rows.columns().iter().map(|field| masked(field, rows.nulls())).collect()
 }
 
-/// A row's field with the row's own nulls.
+/// Applies the null mask of the parent rows to a field column.
 fn masked(field: &ArrayRef, nulls: Option<&NullBuffer>) -> Result<ArrayRef> {
     let Some(nulls) = nulls.filter(|nulls| nulls.null_count() > 0) else { return Ok(Arc::clone(field)) };
     if field.logical_nulls().is_some_and(|own| own.contains(nulls)) {

@@ -1,5 +1,7 @@
-//! Operators that look at an operand twice, for operands whose value is another one each time, such as RAND(): they are
-//! computed once. All others are written out by the planner or by [`crate::operators`], so that rules can read them.
+//! Single-evaluation versions of operators that use an operand twice, for volatile operands such as RAND().
+//!
+//! For all other operands, the planner or [`crate::operators`] expands these operators so that optimizer rules can
+//! analyze them.
 
 use std::sync::Arc;
 
@@ -17,7 +19,7 @@ use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Sig
 const BOOLEAN: Returns = Returns::Always(DataType::Boolean);
 const ANY_3: &[Param] = &[Param::Any, Param::Any, Param::Any];
 
-/// Arguments have one type.
+/// The function definitions. All arguments of a call must have the same type.
 pub(super) const FUNCTIONS: &[Definition] = &[
     function("$between", ANY_3, 3, BOOLEAN, Nulls::Maybe, |arguments| {
         let [value, low, high] = columns(arguments)?;
@@ -51,7 +53,7 @@ fn within(value: &ArrayRef, low: &ArrayRef, high: &ArrayRef) -> Result<BooleanAr
     Ok(and_kleene(&gt_eq(value, low)?, &lt_eq(value, high)?)?)
 }
 
-/// COALESCE that computes all of its arguments.
+/// Evaluates COALESCE without short-circuiting.
 fn first_present(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let columns = (0..arguments.values.len()).map(|index| column(arguments, index)).collect::<Result<Vec<_>>>()?;
     let mut rest = columns.into_iter().rev();

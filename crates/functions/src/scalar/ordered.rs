@@ -1,4 +1,5 @@
-//! ORDER BY within an aggregate's call: the values that it has gathered, each in a ROW behind what it is ordered by.
+//! Implements ORDER BY within an aggregate call by sorting the collected values. Each value is the last field of a ROW
+//! whose other fields are the sort keys.
 
 use arrow::array::AsArray;
 use arrow::compute::SortOptions;
@@ -11,7 +12,8 @@ use super::lists::{ListWriter, Lists, element_field, element_of};
 use super::temporal::function;
 use crate::definition::{Arguments, Definition, Nulls, Param, Returns};
 
-/// ROWs, and a letter for each of their fields but the last: `a` ascending or `d` descending, in upper case where nulls come first.
+/// `$ordered` takes an array of ROWs and a string with one letter per sort key: `a` for ascending or `d` for
+/// descending, in upper case for NULLS FIRST.
 pub(super) const FUNCTIONS: &[Definition] =
     &[function("$ordered", &[Param::Any, Param::Text], 2, Returns::Computed(result), Nulls::Propagate, ordered)];
 
@@ -20,7 +22,7 @@ fn result(types: &[DataType]) -> Option<DataType> {
     Some(DataType::List(element_field(fields.last()?.data_type())))
 }
 
-/// Values that the order leaves equal are sorted by themselves: so nothing depends on the order in which they have come.
+/// Sorts each array. Ties are broken by the values themselves, so the result does not depend on arrival order.
 fn ordered(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let letters = arguments.text(1)?;

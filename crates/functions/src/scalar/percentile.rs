@@ -1,4 +1,4 @@
-//! PERCENTILE of what an aggregate has gathered: between two values as far as the fraction lies between their places.
+//! Computes PERCENTILE over the values that an aggregate has collected, interpolating linearly between adjacent values.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::lists::{Lists, element_field, element_of};
 use super::temporal::function;
 use crate::definition::{Arguments, Definition, Nulls, Param, Returns};
 
-/// DOUBLEs, or ROWs of one and how often it counts; and a fraction or several.
+/// `$percentile` takes an array of DOUBLEs or of (value, frequency) ROWs, and a fraction or an array of fractions.
 pub(super) const FUNCTIONS: &[Definition] =
     &[function("$percentile", &[Param::Any, Param::Any], 2, Returns::Computed(result), Nulls::Maybe, percentile)];
 
@@ -74,7 +74,8 @@ fn percentile(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(out.finish()))
 }
 
-/// Of values in their order, each with how many there are up to and with it.
+/// Returns the percentile at `fraction`. `sorted` holds the values in ascending order, each with its inclusive
+/// cumulative count.
 fn at(sorted: &[(f64, i64)], fraction: f64) -> Result<f64> {
     if !(0.0..=1.0).contains(&fraction) {
         return exec_err!("PERCENTILE takes a fraction from 0 to 1, not {fraction}");

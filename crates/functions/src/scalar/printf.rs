@@ -1,4 +1,5 @@
-//! PRINTF: texts as Java's `Formatter` writes them. A format that is none, or does not go with its values, gives NULL.
+//! PRINTF, which formats strings like Java's `Formatter`. The result is NULL if the format is invalid or does not match
+//! its arguments.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::kernels::cast::cast;
@@ -26,18 +27,18 @@ pub(super) const FUNCTIONS: &[Definition] = &[Definition {
     eval: printf,
 }];
 
-/// Widest value: more is a slip.
+/// Maximum field width. A larger width is assumed to be a mistake.
 const WIDTH_MAX: usize = 10_000;
 
-/// A value in all the forms that a format may ask for.
+/// An argument column in every representation that a format specifier may need.
 struct Values {
-    /// As `%s` shows it.
+    /// The string representation, for `%s`.
     texts: ArrayRef,
-    /// Integers, with how many bits their type has.
+    /// The integer values, and the bit width of their original type.
     integers: Option<(ArrayRef, u32)>,
     doubles: Option<ArrayRef>,
     flags: Option<ArrayRef>,
-    /// Timestamps are shown as Java does.
+    /// Whether the values are timestamps, which are printed in Java's format.
     is_time: bool,
 }
 
@@ -55,7 +56,7 @@ impl Values {
         let is_broken = matches!(data_type, DataType::Float32 | DataType::Float64 | DataType::Decimal128(..));
         let doubles = is_broken.then(|| as_flink(&value, &DataType::Float64, false)).transpose()?;
         let texts = match data_type {
-            // Flink shows dates and times of day as the numbers that it keeps.
+            // Flink prints dates and times of day as their internal integer values.
             DataType::Date32 | DataType::Time32(TimeUnit::Millisecond) => {
                 cast(&cast(&value, &DataType::Int32)?, &DataType::Utf8)?
             }
@@ -97,7 +98,7 @@ fn write(format: &str, values: &[Values], row: usize, out: &mut String) -> Optio
     Some(())
 }
 
-/// `%[index$][flags][width][.precision]conversion`
+/// A format specifier: `%[index$][flags][width][.precision]conversion`.
 #[derive(Debug)]
 struct Spec<'f> {
     index: Option<usize>,
@@ -203,7 +204,7 @@ impl<'f> Spec<'f> {
         }
     }
 
-    /// A number's digits with its sign, groups and zeros.
+    /// Adds the sign, grouping separators and zero padding to a number's digits.
     fn signed(&self, negative: bool, digits: &str) -> String {
         let (whole, fraction) = digits.split_at(digits.find(['.', 'e']).unwrap_or(digits.len()));
         let whole = if self.has(',') { grouped(whole) } else { whole.to_owned() };
@@ -223,7 +224,8 @@ impl<'f> Spec<'f> {
     }
 }
 
-/// `2024-12-31 00:00:00.000` as `2024-12-31T00:00`: without a fraction of zeros, and without seconds of zero.
+/// Converts a timestamp to Java's format, which omits a zero fraction and zero seconds: `2024-12-31 00:00:00.000`
+/// becomes `2024-12-31T00:00`.
 fn of_java(time: &str) -> String {
     let mut text = time;
     while let Some(shorter) = text.strip_suffix("000").filter(|_| text.contains('.')) {
@@ -234,7 +236,7 @@ fn of_java(time: &str) -> String {
     text.replace(' ', "T")
 }
 
-/// `1,234,567`
+/// Inserts thousands separators, as in `1,234,567`.
 fn grouped(digits: &str) -> String {
     let mut out = String::with_capacity(digits.len() * 4 / 3);
     for (place, digit) in digits.chars().enumerate() {
@@ -246,7 +248,7 @@ fn grouped(digits: &str) -> String {
     out
 }
 
-/// Java rounds the shortest decimal text of a number, half up.
+/// Formats a number with `precision` decimals. Like Java, rounds its shortest decimal representation half up.
 fn rounded(number: f64, precision: usize) -> String {
     let text = number.to_string();
     let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));

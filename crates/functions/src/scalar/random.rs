@@ -1,4 +1,4 @@
-//! Random values, a new one for every row.
+//! Functions that generate a new random value for every row.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ pub(crate) const FUNCTIONS: &[Definition] = &[
     .never_fails(),
 ];
 
-/// From 0 up to, not including, the bound.
+/// Returns a random integer in `0..bound` for each row.
 fn rand_integer(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let bounds = arguments.numbers::<Int32Type>(0)?;
     let mut values = Vec::with_capacity(arguments.rows);

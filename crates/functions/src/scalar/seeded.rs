@@ -1,7 +1,7 @@
-//! `RAND(seed)` and `RAND_INTEGER(seed, bound)`: the numbers of Java's generator.
+//! `RAND(seed)` and `RAND_INTEGER(seed, bound)`, which produce the same numbers as Java's generator.
 //!
-//! As in Flink, a constant seed begins a sequence, one for each subtask and attempt; a seed that a row brings gives the first
-//! number of its own.
+//! As in Flink, a constant seed starts one sequence per subtask and attempt. With a non-constant seed, each row gets
+//! the first number of its own seed's sequence.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     }),
 ];
 
-/// The linear congruential generator that the specification of `java.util.Random` lays down.
+/// The linear congruential generator specified by `java.util.Random`.
 struct Generator(u64);
 
 impl Generator {
@@ -53,7 +53,8 @@ impl Generator {
             return Ok(((bound * self.bits(31)) >> 31) as i32);
         }
         loop {
-            // The last run of numbers is not whole, and would favour the small ones.
+            // Reject values in the last, incomplete block of `bound` numbers, which would bias the result toward small
+            // numbers.
             let drawn = self.bits(31);
             if drawn - drawn % bound + bound <= 1 << 31 {
                 return Ok((drawn % bound) as i32);
@@ -62,7 +63,7 @@ impl Generator {
     }
 }
 
-/// A number for each row: the next one of a sequence, or the first one of the row's seed.
+/// Draws one number per row: the next one from `sequence` if given, otherwise the first one for the row's seed.
 fn draw(arguments: &Arguments<'_>, mut sequence: Option<&mut Generator>) -> Result<ColumnarValue> {
     let seeds = arguments.numbers::<Int32Type>(0)?;
     let own = (0..arguments.rows).map(|row| seeds.get(row).map(Generator::new));
@@ -78,7 +79,8 @@ fn draw(arguments: &Arguments<'_>, mut sequence: Option<&mut Generator>) -> Resu
     Ok(ColumnarValue::Array(Arc::new(numbers.collect::<Result<Int32Array>>()?)))
 }
 
-/// The call with a sequence of its own, if it is one of these functions and its seed is a constant.
+/// Rewrites a seeded call to use its own generator. Returns `None` for other functions or if the seed is not a
+/// constant.
 pub(crate) fn with_sequence(call: &ScalarFunction) -> Option<Expr> {
     let definition = FUNCTIONS.iter().find(|definition| definition.name == call.func.name())?;
     let Expr::Literal(ScalarValue::Int32(Some(seed)), _) = call.args.first()? else { return None };
@@ -86,7 +88,8 @@ pub(crate) fn with_sequence(call: &ScalarFunction) -> Option<Expr> {
     Some(ScalarUDF::new_from_impl(sequence).call(call.args.clone()))
 }
 
-/// A function that goes on with its numbers from batch to batch. One subtask calls it, and it equals no other.
+/// A seeded function that keeps its generator state across batches. Each instance is called by one subtask and is equal
+/// only to itself.
 #[derive(Debug)]
 struct Sequence {
     function: Function,

@@ -1,4 +1,4 @@
-//! `SPLIT_INDEX`: one of the parts that a separator cuts a text into.
+//! `SPLIT_INDEX`, which splits a string at a separator and returns one part.
 
 use std::sync::Arc;
 
@@ -27,7 +27,8 @@ pub(super) fn split_index(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     parts(arguments, |row| part(text.get(row)?, separator.get(row)?, usize::try_from(index.get(row)?).ok()?))
 }
 
-/// The same part of each text, which is looked for in the bytes of the whole column: those of the next rows fill the window.
+/// Extracts part `index` of every string. The scan runs on the column's whole byte buffer, so its window can extend
+/// into the following rows.
 fn split_column(column: &StringArray, separator: u8, index: usize) -> Result<ArrayRef> {
     let bytes = column.value_data();
     let rows = column.len();
@@ -43,14 +44,14 @@ fn split_column(column: &StringArray, separator: u8, index: usize) -> Result<Arr
         if let Some(part) = part {
             append(&mut parts, &text[part.start..], part.len());
         }
-        // Parts are no longer than their texts.
+        // The offset fits, because a part is never longer than its string.
         parts.len() as i32
     }));
     let nulls = NullBuffer::union(column.nulls(), nulls.finish().as_ref());
     Ok(Arc::new(StringArray::try_new(OffsetBuffer::new(offsets.into()), parts.into(), nulls)?))
 }
 
-/// The separator is the character of a code from 1 to 255.
+/// Evaluates SPLIT_INDEX with the separator given as a character code from 1 to 255.
 pub(super) fn split_index_by_code(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let code = arguments.numbers::<Int32Type>(1)?;
@@ -61,19 +62,21 @@ pub(super) fn split_index_by_code(arguments: &Arguments<'_>) -> Result<ColumnarV
     })
 }
 
-/// What stands between two separators, counted from 0. An empty text has no parts; an empty separator stands for any blank.
+/// Returns the part at the zero-based `index`. An empty string has no parts, and an empty separator matches any
+/// whitespace character.
 #[inline]
 fn part<'t>(text: &'t str, separator: &str, index: usize) -> Option<&'t str> {
     match separator.as_bytes() {
         _ if text.is_empty() => None,
         [] => text.split(is_java_whitespace).nth(index),
-        // One byte alone is ASCII, so that a text can be cut beside it.
+        // A one-byte separator is ASCII, so the split is at a character boundary.
         [byte] => text.get(scan::part(text.as_bytes(), text.len(), *byte, index)?),
         _ => text.split(separator).nth(index),
     }
 }
 
-/// Java's `Character.isWhitespace`: without blanks that forbid a line break, but with the separators of ASCII.
+/// Implements Java's `Character.isWhitespace`, which excludes non-breaking spaces and includes the ASCII separator
+/// characters.
 fn is_java_whitespace(character: char) -> bool {
     match character {
         '\u{1c}'..='\u{1f}' => true,

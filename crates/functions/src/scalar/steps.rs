@@ -1,22 +1,22 @@
-//! Units of time by which moments are moved, counted and rounded.
+//! Time units for adding to, subtracting and rounding dates and times.
 
 use crate::time::{self, DAY, Local, days_from_civil, days_in_month};
 
-/// A unit.
+/// A time unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// So many months.
+    /// A number of months.
     Months(i64),
     /// A week, which begins on Sunday.
     Week,
-    /// So many seconds: a day at most.
+    /// A number of seconds, at most one day.
     Seconds(i64),
-    /// A part of a second.
+    /// A fraction of a second, in nanoseconds.
     Nanos(i64),
 }
 
 impl Step {
-    /// The step of a unit that has one.
+    /// Returns the step for a SQL unit name, or `None` if the unit has none.
     pub(super) fn of(unit: &str) -> Option<Self> {
         Some(match unit {
             "MONTH" => Self::Months(1),
@@ -37,7 +37,7 @@ impl Step {
         })
     }
 
-    /// Whether it always takes the same time: a day has 23 hours where clocks are set forward.
+    /// Returns whether the step has a fixed duration. A day does not: it has 23 hours when clocks are set forward.
     pub(super) fn is_exact(self) -> bool {
         match self {
             Self::Months(_) | Self::Week => false,
@@ -46,7 +46,7 @@ impl Step {
         }
     }
 
-    /// The moment so many steps later; none beyond all numbers.
+    /// Adds `count` steps to a time. Returns `None` on overflow.
     pub(super) fn add(self, local: Local, count: i64) -> Option<Local> {
         let seconds = |each: i64| {
             Some(Local { seconds: local.seconds.checked_add(each.checked_mul(count)?)?, nanos: local.nanos })
@@ -64,7 +64,7 @@ impl Step {
         }
     }
 
-    /// How many whole steps lie between two moments.
+    /// Returns the number of whole steps between two times.
     pub(super) fn between(self, from: Local, to: Local) -> Option<i64> {
         let nanos = match self {
             Self::Months(months) => return Some(months_between(from, to) / months),
@@ -77,13 +77,13 @@ impl Step {
         i64::try_from(total / nanos).ok()
     }
 
-    /// The last moment at which one begins.
+    /// Rounds a time down to the start of a step.
     pub(super) fn floor(self, local: Local) -> Local {
         let days = local.days();
         match self {
             Self::Months(months) => {
                 let (year, month, _) = time::civil_from_days(days);
-                // The first century begins with the year 1, but the first decade with 0.
+                // Centuries and millennia are counted from year 1, but decades from year 0.
                 let first = if months > 120 { 12 } else { 0 };
                 let total = (year * 12 + i64::from(month) - 1 - first).div_euclid(months) * months + first;
                 let start = days_from_civil(total.div_euclid(12), total.rem_euclid(12) as u32 + 1, 1);
@@ -95,7 +95,7 @@ impl Step {
         }
     }
 
-    /// The first moment, from this one on, at which one begins.
+    /// Rounds a time up to the start of a step. A time on a boundary is unchanged.
     pub(super) fn ceil(self, local: Local) -> Option<Local> {
         let floor = self.floor(local);
         if floor == local { Some(floor) } else { self.add(floor, 1) }
@@ -112,8 +112,8 @@ fn add_months(local: Local, months: i64) -> Option<Local> {
     Some(Local { seconds, nanos: local.nanos })
 }
 
-/// Whole months from one moment to another: as many as can be added to the earlier one without passing the later one. So it
-/// is a month from 31 January to 28 February.
+/// Returns the number of whole months that can be added to the earlier time without passing the later one. For example,
+/// 31 January to 28 February is one month.
 fn months_between(from: Local, to: Local) -> i64 {
     let order = |local: Local| (local.seconds, local.nanos);
     if order(to) < order(from) {

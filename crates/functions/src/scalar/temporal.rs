@@ -1,4 +1,5 @@
-//! Dates and times: parts, arithmetic, rounding, text in Java's patterns, time zones, windows, the clock.
+//! Date and time functions: field extraction, arithmetic, rounding, time zone conversion, window bounds and the current
+//! time.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -69,7 +70,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     .never_fails(),
     function("$extract_interval", &[Param::Text, Param::Any], 2, BIGINT, Nulls::Propagate, extract_interval)
         .never_fails(),
-    // So many months as an interval.
+    // Converts a number of months to an interval.
     function("$months", &[Param::Int], 1, MONTHS, Nulls::Propagate, |arguments| {
         let months = arguments.numbers::<Int32Type>(0)?;
         let months = (0..arguments.rows_to_compute()).map(|row| months.get(row));
@@ -154,7 +155,7 @@ fn now(_: &Arguments<'_>) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Scalar(ScalarValue::TimestampMillisecond(Some(now_ms()?), Some("UTC".into()))))
 }
 
-/// A column of dates or times as moments, read by row.
+/// A reader that returns the rows of a date, time or timestamp column as `Local` values.
 pub(super) struct Moments {
     counts: ArrayRef,
     unit: Option<TimeUnit>,
@@ -188,7 +189,7 @@ pub(super) fn constant_text<'a>(arguments: &'a Arguments<'_>, index: usize) -> R
     }
 }
 
-/// One of several arguments as a column of the rows to compute.
+/// Returns argument `index` as an array, expanding a constant to the number of rows to compute.
 pub(super) fn column(arguments: &Arguments<'_>, index: usize) -> Result<ArrayRef> {
     match &arguments.values[index] {
         ColumnarValue::Array(array) => Ok(Arc::clone(array)),
@@ -196,7 +197,7 @@ pub(super) fn column(arguments: &Arguments<'_>, index: usize) -> Result<ArrayRef
     }
 }
 
-/// Moments back in the type that they had; what does not fit is an error.
+/// Converts `Local` values to a column of `data_type`. Fails if a value is out of range.
 pub(super) fn moments_as(values: Vec<Option<Local>>, data_type: &DataType) -> Result<ArrayRef> {
     let unit = match data_type {
         DataType::Date32 => None,
@@ -244,7 +245,7 @@ fn part_of(unit: &str) -> Result<fn(Local) -> i64> {
         "HOUR" => |local| i64::from(local.second_of_day() / 3600),
         "MINUTE" => |local| i64::from(local.second_of_day() / 60 % 60),
         "SECOND" => |local| i64::from(local.second_of_day() % 60),
-        // Of the second, as in Flink.
+        // As in Flink, these units return only the fraction of the second.
         "MILLISECOND" => |local| i64::from(local.nanos / 1_000_000),
         "MICROSECOND" => |local| i64::from(local.nanos / 1000),
         "NANOSECOND" => |local| i64::from(local.nanos),
@@ -256,7 +257,7 @@ fn part_of(unit: &str) -> Result<fn(Local) -> i64> {
     })
 }
 
-/// A part of an interval, beside the larger ones: of 100 hours, 4 are HOUR.
+/// Extracts a field from an interval, excluding the larger units. For example, HOUR of 100 hours is 4.
 fn extract_interval(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let unit = constant_text(arguments, 0)?;
     let interval = column(arguments, 1)?;
@@ -289,7 +290,7 @@ fn extract_interval(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(counts.as_primitive::<Int64Type>().unary::<_, Int64Type>(|count| count / size % of_next)))
 }
 
-/// Year and week by ISO 8601.
+/// Returns the ISO 8601 year and week.
 fn iso_week(days: i64) -> (i64, i64) {
     let thursday = days - (days + 3).rem_euclid(7) + 3;
     let year = time::civil_from_days(thursday).0;
@@ -302,7 +303,7 @@ fn timestamp_add(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let counts = arguments.numbers::<Int64Type>(1)?;
     let moments = Moments::new(&column(arguments, 2)?)?;
     let is_time = matches!(arguments.result, DataType::Time32(_) | DataType::Time64(_));
-    // Behind midnight, a time of day begins anew.
+    // A time of day wraps around at midnight.
     let within_day = |local: Local| Local { seconds: local.seconds.rem_euclid(DAY), ..local };
     let moved = (0..arguments.rows_to_compute()).map(|row| {
         let moved = step.add(moments.get(row)?, counts.get(row)?)?;
@@ -319,7 +320,7 @@ fn timestamp_diff(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     counted(arguments, |row| step.between(from.get(row)?, to.get(row)?))
 }
 
-/// What is counted, as an INT: beyond it wraps, as in Flink.
+/// Builds an INT column from the count for each row. As in Flink, the count wraps on overflow.
 pub(super) fn counted(arguments: &Arguments<'_>, count: impl Fn(usize) -> Option<i64>) -> Result<ColumnarValue> {
     let counts = (0..arguments.rows_to_compute()).map(|row| count(row).map(|count| count as i32));
     arguments.finish(Arc::new(PrimitiveArray::<Int32Type>::from_iter(counts.collect::<Vec<_>>())))
@@ -331,7 +332,7 @@ fn round_time(arguments: &Arguments<'_>, up: bool) -> Result<ColumnarValue> {
     let moments = Moments::new(&column(arguments, 1)?)?;
     let round = |local| if up { step.ceil(local) } else { Some(step.floor(local)) };
     let is_time = matches!(arguments.result, DataType::Time32(_) | DataType::Time64(_));
-    // Behind midnight, a time of day begins anew.
+    // A time of day wraps around at midnight.
     let wrapped =
         |local: Local| if is_time { Local { seconds: local.seconds.rem_euclid(DAY), ..local } } else { local };
     let values = (0..arguments.rows_to_compute()).map(|row| round(moments.get(row)?).map(wrapped)).collect();
@@ -343,7 +344,7 @@ fn rezone(arguments: &Arguments<'_>, f: fn(Local, chrono_tz::Tz) -> Option<Local
     let Some(zone) = time::zone(name) else { return exec_err!("{name} is not a valid time zone") };
     let value = column(arguments, 0)?;
     if zone == chrono_tz::Tz::UTC {
-        // The same count of the same unit.
+        // In UTC, only the type changes and the stored value stays the same.
         return arguments.finish(cast(&cast(&value, &DataType::Int64)?, arguments.result)?);
     }
     let moments = Moments::new(&value)?;

@@ -1,4 +1,4 @@
-//! Functions on texts. Positions count characters from 1, as in SQL.
+//! String functions. As in SQL, positions are 1-based and count characters.
 
 use std::sync::Arc;
 
@@ -105,7 +105,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     all_texts("concat_ws", 1, Nulls::Maybe, concat_ws).never_fails(),
 ];
 
-/// Upper or lower case: of ASCII, the whole column's bytes at once.
+/// Converts strings to upper or lower case. An all-ASCII column is converted in one pass over its bytes.
 fn cased(arguments: &Arguments<'_>, upper: bool) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     if let Text::Column(column) = text {
@@ -148,7 +148,7 @@ fn compared(arguments: &Arguments<'_>, f: impl Fn(&[u8], &[u8]) -> bool) -> Resu
     flags(arguments, |row| Some(f(left.get(row)?, right.get(row)?)))
 }
 
-/// The first characters of a text.
+/// Returns the first `characters` characters of a string.
 fn prefix(text: &str, characters: usize) -> &str {
     if text.is_ascii() {
         return &text[..characters.min(text.len())];
@@ -160,7 +160,8 @@ fn length(text: &str) -> usize {
     if text.is_ascii() { text.len() } else { text.chars().count() }
 }
 
-/// The position of a part from a position on; 0 if it does not occur. An empty one is at the start, as in Flink.
+/// Returns the position of `what` at or after position `from`, or 0 if it does not occur. As in Flink, an empty string
+/// is found at position 1.
 fn position(text: &str, what: &str, from: usize) -> i32 {
     if what.is_empty() {
         return 1;
@@ -202,8 +203,8 @@ fn locate(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// `INSTR(text, part [, from [, nth]])`: where the nth occurrence begins, counted from a position on, or back from one
-/// that is negative. Occurrences may overlap.
+/// Evaluates `INSTR(string, substring [, from [, nth]])`, the position of the nth occurrence. The search runs forward
+/// from `from`, or backward if `from` is negative. Occurrences may overlap.
 fn instr(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let what = arguments.text(1)?;
@@ -262,7 +263,7 @@ fn substring(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
             None => i32::MAX,
             Some(count) => count.get(row)?,
         };
-        // A negative length is NULL; a negative start counts from the end.
+        // A negative length gives NULL, and a negative start counts from the end.
         let count = usize::try_from(count).ok()?;
         let start = match from {
             1.. => from as usize - 1,
@@ -277,7 +278,7 @@ fn substring(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// Texts of functions that multiply their input end here.
+/// Maximum result length of REPEAT, LPAD and RPAD.
 const LENGTH_MAX: usize = 64 << 20;
 
 fn repeat(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
@@ -296,7 +297,7 @@ fn repeat(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         if count > 0 {
             out.push_str(text);
         }
-        // What is there is doubled until it is long enough.
+        // Double the output until it is long enough.
         while out.len() < end {
             let more = (out.len() - start).min(end - out.len());
             out.extend_from_within(start..start + more);
@@ -314,7 +315,7 @@ fn replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         let text = text.get(row)?;
         let from = from.get(row)?;
         let to = to.get(row)?;
-        // As in Java, an empty text is found before every character and at the end.
+        // As in Java, an empty string matches before every character and at the end.
         let mut last = 0;
         for (at, found) in text.match_indices(from) {
             out.push_str(&text[last..at]);
@@ -332,7 +333,7 @@ fn pad(arguments: &Arguments<'_>, left: bool) -> Result<ColumnarValue> {
     let with = arguments.text(2)?;
     let mut too_long = false;
     let result = texts(arguments, |row, out| {
-        // Nothing to pad with is NULL, even where nothing has to be padded.
+        // An empty pad string gives NULL, even if no padding is needed.
         let text = text.get(row)?;
         let with = with.get(row).filter(|with| !with.is_empty())?;
         let width = usize::try_from(width.get(row)?).ok()?;
@@ -391,7 +392,7 @@ fn overlay(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
             None => length(with) as i32,
         };
         let total = length(text) as i32;
-        // Outside of the text nothing is replaced.
+        // A position outside the string leaves it unchanged.
         if from <= 0 || from > total {
             out.push_str(text);
             return Some(());
@@ -399,7 +400,7 @@ fn overlay(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         let head = prefix(text, from as usize - 1);
         out.push_str(head);
         out.push_str(with);
-        // As in Flink, a length of nothing or less takes all that follows.
+        // As in Flink, a zero or negative length replaces the rest of the string.
         if count > 0 {
             let kept = (from - 1).saturating_add(count).min(total);
             out.push_str(&text[prefix(text, kept as usize).len()..]);
@@ -412,7 +413,7 @@ fn chr(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let codes = arguments.numbers::<arrow::datatypes::Int64Type>(0)?;
     texts(arguments, |row, out| {
         let code = codes.get(row)?;
-        // Only the lowest byte counts, and negative codes give nothing.
+        // Only the lowest byte is used. A negative code gives an empty string.
         if code >= 0 {
             out.push(char::from((code & 0xff) as u8));
         }
@@ -430,7 +431,7 @@ fn concat(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// NULLs are left out; a NULL separator gives NULL.
+/// Evaluates CONCAT_WS. NULL values are skipped, but a NULL separator gives NULL.
 fn concat_ws(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let parts = (0..arguments.values.len()).map(|index| arguments.text(index)).collect::<Result<Vec<_>>>()?;
     let Some((separator, parts)) = parts.split_first() else { return exec_err!("CONCAT_WS requires a separator") };

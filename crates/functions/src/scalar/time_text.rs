@@ -1,4 +1,4 @@
-//! Dates and times from and to text, in Java's patterns.
+//! Functions that parse and format dates and times with Java's patterns.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ const BIGINT: Returns = Returns::Always(DataType::Int64);
 pub(super) const FUNCTIONS: &[Definition] = &[
     function("date_format", &[Param::Timestamp, Param::Text], 2, STRING, Nulls::Propagate, date_format)
         .fails_unless(has_pattern),
-    // An instant, a pattern, and the time zone whose clocks show it.
+    // Arguments: instant, pattern, and the time zone in which to format it.
     function(
         "$format_instant",
         &[Param::Timestamp, Param::Text, Param::Text],
@@ -49,7 +49,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         .fails_unless(has_pattern),
     function("to_date", &[Param::Text, Param::Text], 1, Returns::Always(DataType::Date32), Nulls::Maybe, to_date)
         .fails_unless(has_pattern),
-    // As `to_date` without a pattern, but a month or a year alone is its first day.
+    // Like `to_date` without a pattern, but also accepts a bare year or year and month, meaning its first day.
     function("$to_date", &[Param::Text], 1, Returns::Always(DataType::Date32), Nulls::Maybe, |arguments| {
         let texts = arguments.text(0)?;
         let day = |text| {
@@ -64,15 +64,15 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     function("convert_tz", &[Param::Text, Param::Text, Param::Text], 3, STRING, Nulls::Maybe, convert_tz).never_fails(),
 ];
 
-/// Whether the precision is one that there is, or none is given.
+/// Returns whether the precision is omitted or is a supported constant (0 or 3).
 fn has_precision(constants: &[Option<&ScalarValue>]) -> bool {
     matches!(constants, [_] | [_, Some(ScalarValue::Int32(Some(0 | 3)))])
 }
 
-/// Whether a function can do with a pattern, for the planner: what is wrong with a constant one is said in time.
+/// Validates a pattern for `function`, so that the planner can report an invalid constant pattern before the job runs.
 ///
 /// # Errors
-/// Says what is wrong.
+/// Fails with the reason if the function cannot use the pattern.
 pub fn check_pattern(function: &str, pattern: &str) -> Result<()> {
     match function {
         "DATE_FORMAT" | "FROM_UNIXTIME" => Pattern::compile(pattern).map(|_| ()),
@@ -81,7 +81,7 @@ pub fn check_pattern(function: &str, pattern: &str) -> Result<()> {
     }
 }
 
-/// The pattern for all rows, if there is one.
+/// Compiles the pattern if it is a non-null constant.
 fn constant_pattern(patterns: Text<'_>, compile: fn(&str) -> Result<Pattern>) -> Result<Option<Pattern>> {
     match patterns {
         Text::Constant(Some(text)) => compile(text).map(Some),
@@ -89,7 +89,7 @@ fn constant_pattern(patterns: Text<'_>, compile: fn(&str) -> Result<Pattern>) ->
     }
 }
 
-/// A TIMESTAMP counts as a time in UTC, as where one is read from a text with an offset.
+/// Evaluates DATE_FORMAT. A TIMESTAMP is treated as UTC, as it is when parsed from a string with an offset.
 fn date_format(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     format(arguments, |local| Some((local, 0)))
 }
@@ -103,7 +103,7 @@ fn format_instant(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// Writes each time as `shown` says: what clocks show, and how far east of UTC they are.
+/// Formats each value. `shown` converts it to a local time and its offset in seconds east of UTC.
 fn format(arguments: &Arguments<'_>, shown: impl Fn(Local) -> Option<(Local, i64)>) -> Result<ColumnarValue> {
     let moments = Moments::new(&column(arguments, 0)?)?;
     let rows = arguments.rows_to_compute();
@@ -120,7 +120,7 @@ fn format(arguments: &Arguments<'_>, shown: impl Fn(Local) -> Option<(Local, i64
         }
         return arguments.finish(writer.finish()?);
     };
-    // Rows that follow one another mostly show the same day or hour: its text is made once.
+    // Consecutive rows often fall in the same day or hour, so reuse the formatted string while it cannot change.
     let steady = pattern.steady_seconds();
     let mut text = String::new();
     let mut written = None;
@@ -140,10 +140,10 @@ fn format(arguments: &Arguments<'_>, shown: impl Fn(Local) -> Option<(Local, i64
     arguments.finish(writer.finish()?)
 }
 
-/// A time, and its offset from UTC if the text had one.
+/// A parsed time, and its UTC offset if the string had one.
 type Parsed = (Local, Option<i64>);
 
-/// Reads texts by the patterns in argument 1, or by `default` if there is none.
+/// Parses strings with the patterns in argument 1, or with `default` if that argument is omitted.
 fn parse_texts(
     arguments: &Arguments<'_>,
     default: fn(&str) -> Option<Parsed>,
@@ -164,7 +164,7 @@ fn parse_texts(
     .collect()
 }
 
-/// A text that does not fit its pattern is read in the default formats, as Flink does for a TIMESTAMP.
+/// Parses a string with the pattern, falling back to the default formats as Flink does for a TIMESTAMP.
 fn by_pattern_or_default(pattern: &Pattern, text: &str) -> Option<Parsed> {
     pattern.parse(text).or_else(|| time::parse_exact(text))
 }
@@ -181,7 +181,7 @@ fn to_date(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(PrimitiveArray::<Date32Type>::from_iter(days.collect::<Vec<_>>())))
 }
 
-/// Seconds (precision 0, the default for one argument is 3: milliseconds) since the epoch.
+/// Converts epoch seconds (precision 0) or epoch milliseconds (precision 3, the default) to TIMESTAMP_LTZ.
 fn to_timestamp_ltz(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let precision = match arguments.values.len() {
         1 => Some(3),
@@ -213,11 +213,11 @@ fn to_timestamp_ltz(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(cast(&millis, arguments.result)?)
 }
 
-/// The years 0 to 9999. Other numbers are no times but mistakes, such as nanoseconds, and NULL as in Flink: one of them
-/// would be the event time that makes all rows behind it late.
+/// The epoch milliseconds of the years 0 to 9999. Values outside this range are mistakes, such as epoch nanoseconds,
+/// and become NULL as in Flink. Used as an event time, one such value would make all following rows late.
 const YEARS_MS: std::ops::RangeInclusive<i64> = -62_167_219_200_000..=253_402_300_799_999;
 
-/// Reads texts as instants, by the clocks of the zone in argument 2.
+/// Parses strings as instants, interpreting local times in the time zone of argument 2.
 fn instants(
     arguments: &Arguments<'_>,
     parse: fn(&Pattern, &str) -> Option<Parsed>,

@@ -1,4 +1,4 @@
-//! PARSE_URL: the parts of a URL as Java's `java.net.URL` takes it apart.
+//! PARSE_URL, which splits a URL into components like Java's `java.net.URL`.
 
 use arrow::datatypes::DataType;
 use datafusion::common::Result;
@@ -33,7 +33,7 @@ fn parse_url(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// A URL's parts as they stand in its text.
+/// The components of a URL, as slices of the original string.
 struct Url<'a> {
     protocol: &'a str,
     authority: &'a str,
@@ -43,7 +43,7 @@ struct Url<'a> {
 }
 
 impl<'a> Url<'a> {
-    /// None for what Java does not take for a URL: without a protocol, or with one that it does not know.
+    /// Parses a URL. Returns `None` if the protocol is missing or unknown to Java.
     fn parse(text: &'a str) -> Option<Self> {
         let (protocol, rest) = text.trim().split_once(':')?;
         if !["http", "https", "ftp", "file", "jar", "mailto"].iter().any(|known| protocol.eq_ignore_ascii_case(known)) {

@@ -1,4 +1,5 @@
-//! `CURRENT_WATERMARK`: how far event time has come where the expression is computed. The operator that computes it says so.
+//! `CURRENT_WATERMARK`, which returns the watermark of the operator that evaluates the expression. The operator
+//! supplies it through a thread-local variable.
 
 use std::cell::Cell;
 
@@ -12,7 +13,7 @@ use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Sig
 
 const NAME: &str = "$current_watermark";
 
-/// The time attribute gives the type, and nothing else.
+/// The function definition. Its time attribute argument determines only the result type.
 pub(super) const FUNCTIONS: &[Definition] = &[Definition {
     name: NAME,
     aliases: &[],
@@ -32,7 +33,8 @@ thread_local! {
     static WATERMARK_MS: Cell<Option<i64>> = const { Cell::new(None) };
 }
 
-/// Computes something on this thread at a watermark; the least one means that there is none yet.
+/// Runs `compute` with this thread's current watermark set to `watermark_ms`. `i64::MIN` means that there is no
+/// watermark yet.
 pub fn at_watermark<T>(watermark_ms: i64, compute: impl FnOnce() -> T) -> T {
     struct Before(Option<i64>);
     impl Drop for Before {
@@ -44,7 +46,8 @@ pub fn at_watermark<T>(watermark_ms: i64, compute: impl FnOnce() -> T) -> T {
     compute()
 }
 
-/// Whether an expression can be computed [`at_watermark`] only. Moved to another operator, it would have another value.
+/// Returns whether the expression must be evaluated within [`at_watermark`]. Moving such an expression to another
+/// operator would change its value.
 pub fn reads_watermark(expr: &Expr) -> bool {
     let is_call = |part: &Expr| Ok(matches!(part, Expr::ScalarFunction(call) if call.func.name() == NAME));
     expr.exists(is_call).unwrap_or(true)

@@ -1,4 +1,5 @@
-//! What a text is made of, and texts made of its parts: IS_ALPHA, IS_DIGIT, IS_DECIMAL, ELT, TRANSLATE, SPLIT, COUNT_CHAR.
+//! Functions that classify, select and split strings: IS_ALPHA, IS_DIGIT, IS_DECIMAL, ELT, TRANSLATE, SPLIT and
+//! COUNT_CHAR.
 
 use std::sync::Arc;
 
@@ -60,7 +61,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         split,
     )
     .never_fails(),
-    // A pattern, and the character that escapes in it.
+    // Arguments: pattern, escape character.
     function("$like_pattern", TEXT_2, 2, STRING, Nulls::Propagate, |arguments| {
         let pattern = arguments.text(0)?;
         let escape = arguments.text(1)?;
@@ -74,7 +75,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         .fails_unless(has_pattern),
 ];
 
-/// Appends a pattern of LIKE as Arrow wants it, whose escape character is always the backslash.
+/// Appends a LIKE pattern in Arrow's syntax, in which the escape character is always the backslash.
 pub fn like_pattern(pattern: &str, escape: Option<char>, out: &mut String) {
     let mut characters = pattern.chars();
     while let Some(character) = characters.next() {
@@ -90,13 +91,13 @@ pub fn like_pattern(pattern: &str, escape: Option<char>, out: &mut String) {
     }
 }
 
-/// NULL is none of these.
+/// Applies a predicate to each string. NULL gives false.
 fn all(arguments: &Arguments<'_>, is: impl Fn(&str) -> bool) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     flags(arguments, |row| Some(text.get(row).is_some_and(&is)))
 }
 
-/// ELT(n, first, second, …): the nth of the texts, or of the bytes.
+/// Evaluates `ELT(n, first, second, …)`, which returns the nth string or binary value.
 fn elt(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let index = arguments.numbers::<Int64Type>(0)?;
     let place = |row| usize::try_from(index.get(row)?).ok()?.checked_sub(1);
@@ -110,7 +111,8 @@ fn elt(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     parts(arguments, |row| choices.get(place(row)?)?.get(row))
 }
 
-/// Every character of `from` becomes the one at its place in `to`, or goes if there is none. NULLs are as empty texts there.
+/// Replaces each character of `from` with the one at the same index in `to`, or deletes it if `to` is too short. A NULL
+/// `from` or `to` is treated as empty.
 fn translate(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let from = arguments.text(1)?;
@@ -141,7 +143,7 @@ fn split(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
             length += 1;
         };
         match (text.get(row), delimiter.get(row)) {
-            // It has no parts, not even an empty one.
+            // An empty string gives an empty array.
             (Some(""), _) => {}
             (Some(text), Some("")) => {
                 let mut character = [0; 4];
@@ -161,7 +163,8 @@ fn split(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(ListArray::try_new(Arc::clone(element), offsets, values.finish()?, Some(nulls))?))
 }
 
-/// How often the first byte of the second text is in the first: the Nexmark suite's own function. No text holds none.
+/// Evaluates the Nexmark suite's COUNT_CHAR, which counts how often the first byte of argument 1 occurs in argument 0.
+/// A NULL string gives 0.
 fn count_char(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let character = arguments.text(1)?;

@@ -1,4 +1,4 @@
-//! Columns of results. The texts of a column are written one behind the other into one buffer: no row has a text of its own.
+//! Builders for result columns. The strings of a column are appended to one buffer, with no allocation per row.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use crate::bound::text_bytes_max;
 use crate::definition::Arguments;
 use crate::nulls::NullsBuilder;
 
-/// Writes a column of texts.
+/// A builder for a string column.
 pub(super) struct TextWriter {
     values: String,
     offsets: Vec<i32>,
     nulls: NullsBuilder,
-    /// Rows that begin behind so many bytes are left out, and the column fails.
+    /// The size limit of the buffer. Rows that would start past it are dropped, and `finish` then fails.
     bytes_max: usize,
     is_full: bool,
 }
 
 impl TextWriter {
-    /// Room for so many rows, of so many bytes together.
+    /// Creates a builder with capacity for `rows` rows and `bytes` bytes in total.
     pub(super) fn with_capacity(rows: usize, bytes: usize) -> Self {
         let mut offsets = Vec::with_capacity(rows + 1);
         offsets.push(0);
@@ -31,7 +31,7 @@ impl TextWriter {
         Self { values, offsets, nulls, bytes_max: text_bytes_max(), is_full: false }
     }
 
-    /// The next row: a text, or null.
+    /// Appends a row, which is null if `text` is `None`.
     #[inline]
     pub(super) fn push(&mut self, text: Option<&str>) {
         if let Some(text) = text.filter(|_| self.has_room()) {
@@ -40,7 +40,7 @@ impl TextWriter {
         self.end_row(text.is_some());
     }
 
-    /// The next row: what `write` appends, or null if it gives none.
+    /// Appends a row with the output of `write`, or a null row if `write` returns `None`.
     #[inline]
     pub(super) fn write(&mut self, write: impl FnOnce(&mut String) -> Option<()>) {
         if !self.has_room() {
@@ -62,15 +62,15 @@ impl TextWriter {
 
     #[inline]
     fn end_row(&mut self, valid: bool) {
-        // Wraps beyond 2 GiB, which `finish` refuses.
+        // The offset wraps above 2 GiB, but `finish` rejects such a column.
         self.offsets.push(self.values.len() as i32);
         self.nulls.push(valid);
     }
 
-    /// The column.
+    /// Builds the column.
     ///
     /// # Errors
-    /// If its texts take more than they may.
+    /// Fails if the strings exceed the size limit.
     pub(super) fn finish(mut self) -> Result<ArrayRef> {
         if self.is_full || i32::try_from(self.values.len()).is_err() {
             return exec_err!("the strings in one batch use too much memory");
@@ -81,7 +81,7 @@ impl TextWriter {
     }
 }
 
-/// A text for each row; null where `write` gives none.
+/// Builds a string column by calling `write` for each row. A row is null if `write` returns `None`.
 pub(super) fn texts(
     arguments: &Arguments<'_>,
     mut write: impl FnMut(usize, &mut String) -> Option<()>,
@@ -94,7 +94,7 @@ pub(super) fn texts(
     arguments.finish(writer.finish()?)
 }
 
-/// A text for each row that is a part of one that there is.
+/// Builds a string column from the slice that `part` returns for each row.
 pub(super) fn parts<'a>(arguments: &Arguments<'_>, part: impl Fn(usize) -> Option<&'a str>) -> Result<ColumnarValue> {
     let rows = arguments.rows_to_compute();
     let mut writer = TextWriter::with_capacity(rows, rows * 16);
@@ -104,13 +104,13 @@ pub(super) fn parts<'a>(arguments: &Arguments<'_>, part: impl Fn(usize) -> Optio
     arguments.finish(writer.finish()?)
 }
 
-/// An INT for each row.
+/// Builds an INT column by calling `f` for each row.
 pub(super) fn numbers(arguments: &Arguments<'_>, f: impl Fn(usize) -> Option<i32>) -> Result<ColumnarValue> {
     let values: Int32Array = (0..arguments.rows_to_compute()).map(f).collect();
     arguments.finish(Arc::new(values))
 }
 
-/// A BOOLEAN for each row.
+/// Builds a BOOLEAN column by calling `f` for each row.
 pub(super) fn flags(arguments: &Arguments<'_>, f: impl Fn(usize) -> Option<bool>) -> Result<ColumnarValue> {
     let values: BooleanArray = (0..arguments.rows_to_compute()).map(f).collect();
     arguments.finish(Arc::new(values))

@@ -1,4 +1,4 @@
-//! Types of decimal results, common types and casts, compared with what Flink documents.
+//! Tests decimal result types, common types and casts against Flink's documentation.
 
 use super::*;
 

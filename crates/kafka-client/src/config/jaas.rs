@@ -1,4 +1,4 @@
-//! Logins as Java writes them: `org.apache.kafka.…Module required username="ann" password="…";`.
+//! Parses JAAS login configurations, such as `org.apache.kafka.…Module required username="ann" password="…";`.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -6,9 +6,9 @@ use std::str::Chars;
 
 use super::Secret;
 
-/// The module of a login and its options.
+/// A JAAS login module and its options.
 pub(super) struct Jaas {
-    /// The last part of its name: who repackages Kafka's classes changes the others.
+    /// The module's class name without the package, which differs when Kafka's classes are shaded.
     pub(super) module: String,
     pub(super) options: BTreeMap<String, Secret>,
 }
@@ -21,11 +21,11 @@ enum Token {
 }
 
 impl Jaas {
-    /// The first module of the text; `None` if it cannot be read.
+    /// Parses the first module. Returns `None` on a syntax error.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut rest = text.chars().peekable();
         let Some(Token::Word(module)) = token(&mut rest)? else { return None };
-        // `required`, as there is only one.
+        // Ignore the control flag, such as `required`, because only one module is used.
         let Some(Token::Word(_)) = token(&mut rest)? else { return None };
         let mut options = BTreeMap::new();
         loop {
@@ -44,7 +44,7 @@ impl Jaas {
     }
 }
 
-/// The next token, or none at the end; nothing at all if a quote is not closed.
+/// Returns the next token, `Some(None)` at the end of the input, or `None` for an unclosed quote.
 fn token(rest: &mut Peekable<Chars<'_>>) -> Option<Option<Token>> {
     skip_blanks(rest);
     let Some(first) = rest.next() else { return Some(None) };

@@ -1,4 +1,4 @@
-//! Settings by the names that Kafka's own clients give them.
+//! Client configuration, using the same property names as Kafka's own clients.
 
 mod jaas;
 mod properties;
@@ -16,17 +16,17 @@ use properties::Properties;
 pub(crate) use sasl::{Login, Scram, TokenEndpoint, TokenSource};
 pub(crate) use security::Security;
 
-/// The settings of a client, its readers and its producers. Showing it for debugging shows no secret.
+/// The configuration of a client and its readers and producers. Its `Debug` output hides secrets.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// `group.id`. For who commits offsets; the client itself does not.
+    /// `group.id`, for callers that commit offsets. The client never commits automatically.
     pub group_id: Option<String>,
-    /// `isolation.level`: whether readers are given only what is committed.
+    /// `isolation.level`: whether readers receive only committed records.
     pub read_committed: bool,
-    /// `transaction.timeout.ms`: the broker aborts transactions that have been open for so long. With two-phase commit it
-    /// waits for ever.
+    /// `transaction.timeout.ms`: the time after which the broker aborts an open transaction. It does not apply with
+    /// two-phase commit.
     pub transaction_timeout: Duration,
-    /// Names of properties that have no effect here, such as those of Java's classes.
+    /// The names of ignored properties, such as those that specify Java classes.
     pub unused: Vec<String>,
     pub(crate) bootstrap: Vec<Address>,
     pub(crate) client_id: String,
@@ -34,76 +34,76 @@ pub struct Config {
     pub(crate) patience: Patience,
     pub(crate) fetch: Fetch,
     pub(crate) produce: Produce,
-    /// `transaction.two.phase.commit.enable`: the broker never aborts a transaction by itself. None: where the broker has it
-    /// and allows it.
+    /// `transaction.two.phase.commit.enable`, which stops the broker from aborting transactions on its own. If `None`,
+    /// it is used when the broker supports and permits it.
     pub(crate) two_phase_commit: Option<bool>,
 }
 
-/// Where a broker listens.
+/// The host and port of a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Address {
     pub(crate) host: String,
     pub(crate) port: u16,
 }
 
-/// How long to wait for what.
+/// Timeouts and retry intervals.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
-    /// For a connection, with its login.
+    /// The timeout for connecting, including authentication.
     pub(crate) connect: Duration,
-    /// For one answer.
+    /// The timeout for one response.
     pub(crate) request: Duration,
-    /// For a call with all its retries.
+    /// The timeout for a call, including all retries.
     pub(crate) call: Duration,
     pub(crate) backoff_min: Duration,
     pub(crate) backoff_max: Duration,
-    /// A connection that was not used for so long is not used again.
+    /// The idle time after which a connection is no longer reused.
     pub(crate) idle: Duration,
-    /// Partitions of a topic are counted again after this time.
+    /// The interval at which a topic's partition count is refreshed.
     pub(crate) metadata: Duration,
 }
 
-/// How readers fetch.
+/// Fetch settings for readers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fetch {
     pub(crate) min_bytes: i32,
-    /// In one answer, and waiting in a reader.
+    /// The size limit for one fetch response, and for the data buffered in a reader.
     pub(crate) max_bytes: i32,
     pub(crate) max_wait: Duration,
     pub(crate) partition_bytes: i32,
     pub(crate) check_crcs: bool,
 }
 
-/// How producers write.
+/// Producer settings.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Produce {
-    /// Wait for all replicas; otherwise for the leader only, and what is written may be there twice.
+    /// Whether to wait for all in-sync replicas. Otherwise only the leader acknowledges, and records may be duplicated.
     pub(crate) acks_all: bool,
     pub(crate) idempotent: bool,
-    /// A batch of so many bytes does not wait for more.
+    /// The size at which a batch is sent without waiting for more records.
     pub(crate) batch_bytes: usize,
     pub(crate) linger: Duration,
     pub(crate) buffer_bytes: usize,
-    /// No batch, and no record, is larger.
+    /// The maximum size of a batch, and therefore of a record.
     pub(crate) batch_bytes_max: usize,
     pub(crate) compression: Compression,
     pub(crate) delivery_timeout: Duration,
     pub(crate) partitioner: Partitioner,
 }
 
-/// How a producer chooses the partition of a record that names none.
+/// The strategy for choosing a partition when a record does not specify one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Partitioner {
-    /// By the hash of the key, and as [`Partitioner::Sticky`] without a key.
+    /// Hashes the key. Records without a key use [`Partitioner::Sticky`].
     KeyHash,
-    /// One partition until it has a batch, then the next.
+    /// Fills a batch for one partition before moving to the next.
     Sticky,
     /// The next partition for each record.
     RoundRobin,
 }
 
 impl Partitioner {
-    /// Other classes cannot be loaded. The planner warns about them.
+    /// Selects a built-in partitioner. Custom classes cannot be loaded, and the planner warns about them.
     fn from_properties(given: &mut Properties<'_>) -> Result<Self> {
         let ignores_keys = given.flag("partitioner.ignore.keys", false)?;
         // Flink's connector jar relocates Kafka's classes, so a name may have a prefix.
@@ -121,13 +121,14 @@ impl Partitioner {
 }
 
 impl Config {
-    /// Reads Kafka's properties. Those that mean nothing here are listed in [`Config::unused`]. Files that are named are read when a
-    /// client connects.
+    /// Parses Kafka client properties. Ignored properties are listed in [`Config::unused`]. Referenced files are not
+    /// read until a client connects.
     ///
-    /// Defaults are those of Kafka 4, but for `batch.size`, which is 128 KiB. `acks=0` waits for the leader, as `acks=1` does.
+    /// The defaults are those of Kafka 4, except that `batch.size` is 128 KiB. `acks=0` behaves like `acks=1` and waits
+    /// for the leader.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`, with the property's name and without its value if that is secret.
+    /// `INVALID_ARGUMENT` for an invalid property. The error names the property but never includes a secret value.
     pub fn from_properties(properties: &BTreeMap<String, String>) -> Result<Self> {
         let mut given = Properties::new(properties);
         let bootstrap = addresses(given.text("bootstrap.servers").unwrap_or_default())?;
@@ -153,7 +154,8 @@ impl Config {
             },
             fetch: Fetch {
                 min_bytes: given.int("fetch.min.bytes", 1)?,
-                // A broker returns one batch however low the limits are, but a reader must have room to ask for it.
+                // A broker returns at least one batch regardless of the limits, but a reader needs nonzero capacity to
+                // send a fetch.
                 max_bytes: given.int("fetch.max.bytes", 52_428_800)?.max(1),
                 max_wait: given.duration("fetch.max.wait.ms", 500)?,
                 partition_bytes: given.int("max.partition.fetch.bytes", 1_048_576)?.max(1),

@@ -1,4 +1,4 @@
-//! Taking properties one by one, so that what is left can be named.
+//! Typed property parsing. Reading a property consumes it, so that the unused ones can be reported.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use weir_types::{Error, Result};
 
-/// Stands for "never". Longer durations are cut to it, so that adding one to an instant cannot overflow.
+/// The duration that represents "never". Longer durations are clamped to it, so that adding one to an instant cannot
+/// overflow.
 const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// The properties that have not been read yet.
@@ -23,27 +24,27 @@ impl<'a> Properties<'a> {
         self.0.remove(name)
     }
 
-    /// A string, where an empty one means the same as none.
+    /// Reads a string, treating an empty value as absent.
     pub(super) fn non_empty(&mut self, name: &str) -> Option<&'a str> {
         self.text(name).filter(|text| !text.is_empty())
     }
 
-    /// A non-negative number that Kafka declares as `int`.
+    /// Reads a non-negative number that Kafka declares as `int`.
     pub(super) fn int(&mut self, name: &str, default: i32) -> Result<i32> {
         self.number(name, 0..=i32::MAX, default)
     }
 
-    /// A size in bytes. Kafka declares some sizes as `int` and some as `long`.
+    /// Reads a size in bytes. Kafka declares some sizes as `int` and others as `long`.
     pub(super) fn size(&mut self, name: &str, default: i64) -> Result<usize> {
         self.number(name, 0..=i64::MAX, default).map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
-    /// A non-negative number of milliseconds.
+    /// Reads a non-negative duration in milliseconds.
     pub(super) fn duration(&mut self, name: &str, default_ms: i64) -> Result<Duration> {
         self.number(name, 0..=i64::MAX, default_ms).map(duration)
     }
 
-    /// A number of milliseconds, where a negative one means "never".
+    /// Reads a duration in milliseconds, where a negative value means "never".
     pub(super) fn duration_or_never(&mut self, name: &str, default_ms: i64) -> Result<Duration> {
         self.number(name, i64::MIN..=i64::MAX, default_ms).map(duration)
     }
@@ -65,12 +66,12 @@ impl<'a> Properties<'a> {
         Ok(self.switch(name)?.unwrap_or(default))
     }
 
-    /// A flag without a default.
+    /// Reads a boolean that has no default.
     pub(super) fn switch(&mut self, name: &str) -> Result<Option<bool>> {
         self.choice(name, &[("true", true), ("false", false)])
     }
 
-    /// One of several words, in capitals or not.
+    /// Reads one of `choices`, ignoring case.
     pub(super) fn choice<T: Copy>(&mut self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>> {
         let Some(text) = self.text(name) else { return Ok(None) };
         match choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(text)) {

@@ -71,7 +71,7 @@ fn key_store(given: &mut Properties<'_>) -> Result<Option<Store>> {
     }
 }
 
-/// Rejects types that are not files in a supported format. Among the others, a file's contents decide.
+/// Rejects unsupported store types. For the supported types, the actual format is detected from the file's contents.
 fn check_store_type(given: &mut Properties<'_>, name: &str) -> Result<()> {
     match given.non_empty(name) {
         Some(kind) if !["JKS", "JCEKS", "PKCS12", "PEM"].iter().any(|known| known.eq_ignore_ascii_case(kind)) => {

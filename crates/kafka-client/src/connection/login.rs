@@ -1,4 +1,4 @@
-//! Logging in on a new connection.
+//! SASL authentication of a new connection.
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ use crate::answers;
 use crate::config::{Login, Scram, Secret, TokenSource};
 use crate::failure::check;
 
-/// The connection's own time is what limits a login.
+/// An effectively unlimited request timeout. The connection timeout already bounds authentication.
 const PATIENCE: Duration = Duration::from_secs(3600);
 
 impl Connection {
-    /// Shows the broker who one is.
+    /// Authenticates with the broker.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if it does not believe it.
+    /// `FAILED_PRECONDITION` if the broker rejects the credentials.
     pub(super) async fn log_in(&mut self, login: &Login) -> Result<()> {
         let mechanism = match login {
             Login::Plain { .. } => "PLAIN",
@@ -47,13 +47,13 @@ impl Connection {
             }
             Login::OAuth { source, extensions } => self.present_token(source, extensions).await?,
         };
-        // A little before the broker insists.
+        // Stop using the connection after 80% of the session lifetime, before the broker requires re-authentication.
         let lifetime = u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0);
         self.login_until = lifetime.map(|ms| Instant::now() + Duration::from_millis(ms / 10 * 8));
         Ok(())
     }
 
-    /// Sends the initial response of RFC 7628, and returns for how many ms the login is valid.
+    /// Sends the initial response of RFC 7628 and returns the session lifetime in milliseconds.
     async fn present_token(&mut self, source: &TokenSource, extensions: &[(String, Secret)]) -> Result<i64> {
         let token = token::get(source).await?;
         let extensions: Vec<String> =
@@ -71,7 +71,7 @@ impl Connection {
         Err(error)
     }
 
-    /// The broker's next challenge, and for how many ms the login is good.
+    /// Sends one SASL message. Returns the broker's next challenge and the session lifetime in milliseconds.
     async fn authenticate(&mut self, message: String) -> Result<(Bytes, i64)> {
         let version = self.version::<SaslAuthenticateRequest>((0, 2))?;
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());

@@ -1,4 +1,4 @@
-//! One connection to one broker: a request, then its answer.
+//! A connection to one broker, with one request in flight at a time.
 
 mod login;
 mod scram;
@@ -23,17 +23,17 @@ use crate::failure::check;
 use crate::wire::{Fields, Read};
 use tls::Encryption;
 
-/// Answers are not larger, whatever their length says, unless `fetch.max.bytes` is.
+/// The maximum accepted response size, unless `fetch.max.bytes` requires more.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
-/// What a program that is no broker often answers with: the wrong listener was called.
+/// The hint for failures that suggest a connection to the wrong listener or to a server that is not a broker.
 const WRONG_LISTENER: &str = "Compare security.protocol with that of the broker's listener.";
 
-/// Either end of a connection, encrypted or not.
+/// A bidirectional stream, with or without TLS.
 trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-/// Makes connections, with what it has learned for the next ones.
+/// A connection factory that caches the TLS configuration.
 pub(crate) struct Connector {
     config: Arc<Config>,
     encryption: Encryption,
@@ -44,10 +44,10 @@ impl Connector {
         Self { config, encryption: Encryption::default() }
     }
 
-    /// Connects and logs in.
+    /// Connects and authenticates.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if nobody answers; others if there is no use in trying again.
+    /// `UNAVAILABLE` if the broker does not respond. Other errors are not retryable.
     pub(crate) async fn connect(&self, address: &Address) -> Result<Connection> {
         let what = || format!("could not connect to Kafka at {address}");
         if let Some(tls) = &self.config.security.tls {
@@ -95,34 +95,35 @@ impl Connector {
     }
 }
 
-/// A connection that is logged in. Whoever gives up waiting for an answer must drop it: the next answer would be the wrong one.
+/// An authenticated connection. A caller that stops waiting for a response must drop the connection, because the next
+/// request would receive that response.
 pub(crate) struct Connection {
     stream: Box<dyn Duplex>,
     correlation: i32,
     client_id: StrBytes,
     answer_bytes_max: usize,
     versions: Versions,
-    /// When the broker wants another login.
+    /// The time after which the SASL session is treated as expired.
     login_until: Option<Instant>,
     used: Instant,
 }
 
 impl Connection {
-    /// Whether the broker may still take requests on it.
+    /// Returns whether the connection can be reused: it has not been idle too long, and its session has not expired.
     pub(crate) fn is_fresh(&self, idle_max: Duration) -> bool {
         let now = Instant::now();
         now.duration_since(self.used) < idle_max && self.login_until.is_none_or(|until| now < until)
     }
 
-    /// Whether epochs of producers grow with each transaction.
+    /// Returns whether the broker bumps the producer epoch after each transaction.
     pub(crate) fn epochs_grow(&self) -> bool {
         self.versions.epochs_grow
     }
 
-    /// The newest version of a request from `oldest` to `newest` that the broker takes.
+    /// Returns the highest version of request `R` in `oldest..=newest` that the broker supports.
     ///
     /// # Errors
-    /// `UNSUPPORTED` if there is none.
+    /// `UNSUPPORTED` if there is no such version.
     pub(crate) fn version<R: Request>(&self, (oldest, newest): (i16, i16)) -> Result<i16> {
         let range = self.versions.ranges.iter().find(|(key, ..)| *key == R::KEY);
         let common = range.map(|(_, min, max)| (oldest.max(*min), newest.min(*max)));
@@ -134,10 +135,11 @@ impl Connection {
         })
     }
 
-    /// Sends a request and reads its answer, within a time.
+    /// Sends a request and decodes its response, waiting at most `patience`.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if the connection is lost, `CORRUPT` if the answer cannot be read.
+    /// `UNAVAILABLE` if the connection is lost or the request times out, or `CORRUPT` if the response cannot be
+    /// decoded.
     pub(crate) async fn call<R: Request, T>(
         &mut self,
         request: &R,
@@ -152,7 +154,7 @@ impl Connection {
         self.call_with::<R, T>(version, patience, body, read).await
     }
 
-    /// As [`Connection::call`], with a body that the request's type cannot write.
+    /// Like [`Connection::call`], but with a custom body that the request type cannot encode.
     pub(crate) async fn call_with<R: Request, T>(
         &mut self,
         version: i16,
@@ -176,7 +178,7 @@ impl Connection {
         })
     }
 
-    /// A request as it travels.
+    /// Encodes a request frame: length, header and body.
     fn frame<R: Request>(
         &self,
         version: i16,
@@ -196,7 +198,7 @@ impl Connection {
         Ok(frame)
     }
 
-    /// The body of the answer.
+    /// Sends a frame and returns the body of the response.
     async fn exchange(&mut self, frame: BytesMut, has_tags: bool) -> Result<Bytes> {
         self.stream.write_all(&frame).await.map_err(lost)?;
         self.stream.flush().await.map_err(lost)?;
@@ -206,7 +208,7 @@ impl Connection {
         if header.i32().ok() != Some(self.correlation) {
             return Err(Error::new(Code::Corrupt, "a broker's response has the wrong correlation id"));
         }
-        // Newer headers end in tagged fields, of which there are none yet.
+        // Newer headers end with tagged fields, although Kafka defines none yet.
         let mut rest = Fields::new(answer.slice(4..), has_tags);
         rest.end().map_err(|_| Error::new(Code::Corrupt, "could not decode a broker's response"))?;
         Ok(rest.into_rest())
@@ -229,14 +231,15 @@ impl Connection {
         Ok(answer.freeze())
     }
 
-    /// Asks what the broker understands: in the newest version that is known here, or in the oldest, which all take.
+    /// Fetches the broker's supported API versions. Tries ApiVersions version 3, then version 0, which every broker
+    /// supports.
     async fn learn_versions(&mut self) -> Result<()> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("weir"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        // The connection's own time is what limits this.
+        // The connection timeout already bounds this request.
         let patience = Duration::from_secs(3600);
-        // A broker that does not know version 3 says so in version 0, of which only the code can be read alike.
+        // A broker without version 3 replies in version 0, and only the error code has the same encoding in both.
         const UNSUPPORTED_VERSION: i16 = 35;
         let answer = self.call(&request, 3, patience, |fields| match fields.clone().i16()? {
             UNSUPPORTED_VERSION => Ok((UNSUPPORTED_VERSION, Versions::default())),
@@ -253,7 +256,7 @@ impl Connection {
     }
 }
 
-/// The error for a connection that has ended, or did not come about.
+/// Converts the I/O error of a connection that was lost or could not be established.
 fn lost(error: io::Error) -> Error {
     if let Some(rejection) = tls::rejected_client(&error) {
         return rejection;

@@ -1,4 +1,4 @@
-//! SCRAM (RFC 5802): shows that one knows a password without telling it, and that the broker knows it too.
+//! SCRAM authentication (RFC 5802), in which client and broker prove knowledge of the password without sending it.
 
 use std::num::NonZeroU32;
 
@@ -10,25 +10,26 @@ use weir_types::{Code, Error, Result};
 
 use crate::config::Scram;
 
-/// Rounds of hashing that a broker may ask for: what it says must not keep this machine busy for long.
+/// The maximum iteration count that a broker may request, which bounds the client's CPU time.
 const ROUNDS_MAX: u32 = 1_000_000;
 
-/// A login that has begun.
+/// A SCRAM exchange in progress.
 pub(super) struct Exchange {
     hash: Scram,
-    /// The first message without its head.
+    /// The client's first message without the GS2 header.
     bare: String,
     nonce: String,
 }
 
-/// What the broker must answer to a proof.
+/// The data needed to verify the broker's final signature.
 pub(super) struct Expected {
     key: hmac::Key,
     message: String,
 }
 
 impl Exchange {
-    /// `extensions` is appended to the first message: a comma before each `name=value`.
+    /// Starts an exchange. `extensions` is appended to the first message and must have a comma before each
+    /// `name=value`.
     pub(super) fn new(hash: Scram, user: &str, extensions: &str) -> Result<Self> {
         let mut random = [0; 24];
         SystemRandom::new().fill(&mut random).map_err(|_| Error::internal("could not generate a random nonce"))?;
@@ -44,7 +45,7 @@ impl Exchange {
         format!("n,,{}", self.bare)
     }
 
-    /// The answer to the broker's challenge.
+    /// Computes the client's response to the broker's challenge, and the data for verifying the broker's reply.
     pub(super) fn prove(&self, password: &str, challenge: &[u8]) -> Result<(String, Expected)> {
         let wrong = || Error::new(Code::Corrupt, "could not parse the broker's SCRAM challenge");
         let challenge = std::str::from_utf8(challenge).map_err(|_| wrong())?;
@@ -76,7 +77,7 @@ impl Exchange {
 }
 
 impl Expected {
-    /// Whether the broker knows the password as well.
+    /// Verifies the broker's signature, which proves that it also knows the password.
     pub(super) fn check(&self, answer: &[u8]) -> Result<()> {
         let signature = answer.strip_prefix(b"v=").and_then(|signature| STANDARD.decode(signature).ok());
         let is_right = |signature: Vec<u8>| hmac::verify(&self.key, self.message.as_bytes(), &signature).is_ok();

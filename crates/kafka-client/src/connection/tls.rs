@@ -1,4 +1,4 @@
-//! TLS handshakes, and the errors that they end in.
+//! TLS handshakes and the translation of their errors.
 
 use std::io;
 use std::sync::Arc;

@@ -23,11 +23,11 @@ use crate::config::{TokenEndpoint, TokenSource};
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// The lifetime of an unsecured token.
 const UNSECURED_SECONDS: u64 = 3600;
-/// A token is not used for longer, whatever its issuer says.
+/// The maximum time for which a token is used, regardless of the lifetime that its issuer reports.
 const LIFETIME_MAX: Duration = Duration::from_secs(24 * 3600);
-/// How long a login waits for a new token while the previous one is still valid …
+/// How long a login waits for a new token while the previous one is still valid.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
-/// … and how long logins then use the previous one before the next attempt.
+/// How long logins keep using the previous token after a failed refresh.
 const REFRESH_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The current token of an endpoint. The lock is held during a request, so concurrent logins wait for its result.
@@ -142,7 +142,8 @@ async fn post(endpoint: &TokenEndpoint) -> Result<Vec<u8>> {
     Ok(response)
 }
 
-/// Extracts the token and its lifetime from an HTTP response. Only rejected credentials and the like are not worth a retry.
+/// Extracts the token and its lifetime from an HTTP response. All failures are retryable except statuses 400, 401 and
+/// 403, such as for rejected credentials.
 fn parse_response(response: &[u8], now_seconds: u64) -> Result<(String, Duration)> {
     let incomplete = || Error::unavailable("the response is incomplete");
     let end = response.windows(4).position(|four| four == b"\r\n\r\n").ok_or_else(incomplete)?;

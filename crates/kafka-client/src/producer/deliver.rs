@@ -1,4 +1,4 @@
-//! One request that writes batches, as a task of its own.
+//! Sends one Produce request. Each request runs as a separate task.
 
 use std::collections::BTreeMap;
 
@@ -18,35 +18,35 @@ use crate::records::Stamp;
 use crate::topic::TopicPartition;
 use crate::transactions::transactional;
 
-/// The newest version of `Produce` that does not take partitions into transactions by itself.
+/// The last version of `Produce` that does not implicitly add partitions to the transaction.
 const OLDER_TRANSACTIONS: i16 = 11;
 
-/// A batch and whose it is.
+/// An in-flight batch, with its lane and partition.
 pub(super) struct Sent {
     pub(super) lane: usize,
     pub(super) partition: TopicPartition,
-    /// Whether the transaction has not written there yet.
+    /// Whether the transaction has not yet written to this partition.
     pub(super) is_new: bool,
-    /// Added to the epoch of the producer.
+    /// The amount added to the producer's epoch for this partition.
     pub(super) epoch_bumps: i16,
     pub(super) parcel: Parcel,
 }
 
-/// What has come of a request.
+/// The outcome of a request for each of its batches.
 pub(super) struct Delivered {
     pub(super) leader: Option<i32>,
     pub(super) parcels: Vec<(Sent, Outcome)>,
 }
 
 pub(super) enum Outcome {
-    /// From this offset on, which a broker does not always know any more.
+    /// The batch was written. Holds its base offset, if the broker still knows it.
     Written(Option<i64>),
-    /// Nothing was sent, but now it is known whom to.
+    /// Nothing was sent, but the partition's leader is now known.
     LeaderFound,
     Refused(Error, Option<ResponseError>),
 }
 
-/// Sends batches to the leader of their partitions, or finds out who that is.
+/// Sends batches to their partitions' leader. If `leader` is `None`, only looks up the leaders.
 pub(super) async fn deliver(client: Client, identity: Identity, leader: Option<i32>, group: Vec<Sent>) -> Delivered {
     let mut parcels = Vec::new();
     let Some(broker) = leader else {
@@ -116,7 +116,7 @@ async fn write(
     client.cluster.give_back(broker, connection);
     let outcome = |(partition, (_, code, offset, message)): (TopicPartition, answers::ProduceOutcome)| {
         let outcome = match ResponseError::try_from_code(code) {
-            // It has been written by an earlier request whose answer was lost.
+            // A duplicate was already written by an earlier request whose response was lost.
             None | Some(ResponseError::DuplicateSequenceNumber) => {
                 Outcome::Written(Some(offset).filter(|offset| *offset >= 0))
             }
@@ -131,7 +131,7 @@ async fn write(
     Ok(each(answer, |(number, ..)| *number).map(outcome).collect())
 }
 
-/// Takes partitions into the transaction before anything is written to them, as brokers before Kafka 4 want it.
+/// Adds partitions to the transaction before the first write to them, as brokers before Kafka 4 require.
 async fn join(client: &Client, identity: &Identity, id: &str, group: &[Sent]) -> Result<()> {
     let new: Vec<&TopicPartition> = group.iter().filter(|sent| sent.is_new).map(|sent| &sent.partition).collect();
     if new.is_empty() {

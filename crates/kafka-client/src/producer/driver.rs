@@ -1,4 +1,4 @@
-//! The task that sends what a producer has queued.
+//! The background task that sends a producer's queued batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use crate::client::Client;
 use crate::config::Patience;
 use crate::records::{Filling, Stamp};
 
-/// A request holds no more, unless a single batch is larger.
+/// The request size after which no further batch is added.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 
 struct Driver {
     client: Client,
     shared: Arc<Shared>,
-    /// Brokers with a request under way; `None` while leaders are asked for.
+    /// The brokers with a request in flight. `None` represents a leader lookup.
     asked: BTreeSet<Option<i32>>,
     requests: JoinSet<Delivered>,
 }
 
-/// Sends batches until it is aborted.
+/// Sends batches until the task is aborted.
 pub(super) async fn run(client: Client, shared: Arc<Shared>) {
     let mut driver = Driver { client, shared, asked: BTreeSet::new(), requests: JoinSet::new() };
     loop {
@@ -56,7 +56,7 @@ pub(super) async fn run(client: Client, shared: Arc<Shared>) {
 }
 
 impl Driver {
-    /// Sends what is due. When something else will be.
+    /// Sends the batches that are due, and returns the time at which the next one is due.
     fn launch(&mut self) -> Option<Instant> {
         let settings = self.client.config().produce;
         let mut guard = self.shared.state.lock();
@@ -117,7 +117,7 @@ impl Driver {
         wake_at
     }
 
-    /// Takes in what has come of a request.
+    /// Applies the outcomes of a request.
     fn accept(&mut self, Delivered { leader, parcels }: Delivered) {
         self.asked.remove(&leader);
         let mut guard = self.shared.state.lock();
@@ -135,7 +135,7 @@ impl Driver {
                     state.buffered_bytes = state.buffered_bytes.saturating_sub(sent.parcel.filled.len());
                     state.debloater.record(sent.parcel.filled.len(), None, Instant::now().into_std());
                     if lane.is_empty() {
-                        // A thousand quiet partitions would keep the room of as many batches.
+                        // Free the buffer, so that idle partitions do not each retain the memory of a batch.
                         lane.filling = Filling::default();
                         state.busy.remove(&sent.lane);
                     }
@@ -218,12 +218,12 @@ fn recovery(error: &Error, kind: Option<ResponseError>, stamp: Stamp, epoch_bump
     }
 }
 
-/// When a lane has something to send; `None` is now.
+/// Returns when the lane's next batch is due, or `None` if it is due immediately.
 fn due(lane: &Lane, is_urgent: bool, linger: std::time::Duration) -> Option<Instant> {
     lane.not_before.or_else(|| (lane.waiting.is_empty() && !is_urgent).then(|| lane.since + linger))
 }
 
-/// The same records in two batches.
+/// Splits a batch in two, preserving the records' sequence numbers.
 fn split(parcel: &Parcel) -> Option<[Parcel; 2]> {
     let [first, second] = parcel.filled.split()?;
     let sequence = following(parcel.sequence, first.count());

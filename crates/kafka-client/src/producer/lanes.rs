@@ -1,4 +1,4 @@
-//! What callers of a producer and its task share: batches by partition.
+//! The state shared by a producer and its sender task. Each partition has a queue of batches, called a lane.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,40 +18,40 @@ use crate::topic::TopicPartition;
 #[derive(Default)]
 pub(super) struct Shared {
     pub(super) state: Mutex<State>,
-    /// There is something new for the task.
+    /// Wakes the sender task when there is new work.
     pub(super) wake: Notify,
-    /// Something was acknowledged, or has failed. Only the producer waits for it.
+    /// Signals an acknowledgement or a failure. The producer is the only waiter.
     pub(super) progress: Notify,
 }
 
 #[derive(Default)]
 pub(super) struct State {
     pub(super) lanes: Vec<Lane>,
-    /// Lanes with records that are not acknowledged.
+    /// The indexes of the lanes with unacknowledged records.
     pub(super) busy: BTreeSet<usize>,
     pub(super) buffered_bytes: usize,
     /// Measures the acknowledged bytes.
     pub(super) debloater: Debloater,
-    /// Requests under way.
+    /// The number of requests in flight.
     pub(super) under_way: usize,
     pub(super) identity: Option<Identity>,
     /// Whether batches are sent before they are due.
     pub(super) is_flushing: bool,
-    /// Whether the caller waits for room in the buffer. Batches do not linger then.
+    /// Whether the caller is blocked on a full buffer, in which case batches do not linger.
     pub(super) is_full: bool,
-    /// Whether nothing is sent any more.
+    /// Whether sending has been stopped.
     pub(super) is_stopped: bool,
     pub(super) failure: Option<Error>,
 }
 
-/// Who writes.
+/// The producer id, epoch and transactional id under which batches are written.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub(super) stamp: Stamp,
     pub(super) transactional_id: Option<Arc<str>>,
 }
 
-/// Who has written, and if anything was written then where first.
+/// The stamp of a previous identity and, if it wrote anything, the partition and offset of a first record when known.
 pub(super) struct WriteSummary {
     pub(super) stamp: Stamp,
     pub(super) first: Option<Option<(TopicPartition, i64)>>,
@@ -61,7 +61,7 @@ pub(super) struct WriteSummary {
 pub(super) struct Lane {
     pub(super) partition: TopicPartition,
     pub(super) filling: Filling,
-    /// Since when there is something in it.
+    /// The time at which the first record was added to `filling`.
     pub(super) since: Instant,
     pub(super) waiting: VecDeque<Parcel>,
     pub(super) is_under_way: bool,
@@ -71,15 +71,15 @@ pub(super) struct Lane {
     pub(super) failures: u32,
     /// How often the sequence numbers were restarted. It is added to the producer's epoch in this partition.
     pub(super) epoch_bumps: i16,
-    /// The number of the next record, for the broker to find what it has already.
+    /// The sequence number of the next record, which the broker uses for deduplication.
     sequence: i32,
-    /// No batch is larger.
+    /// The maximum size of a batch.
     pub(super) batch_bytes_max: usize,
     /// Whether the transaction has written here, and the offset of its first record if that is known.
     pub(super) written: Option<Option<i64>>,
 }
 
-/// A batch on its way.
+/// A closed batch that is queued or in flight.
 pub(super) struct Parcel {
     pub(super) filled: Filled,
     pub(super) sequence: i32,
@@ -111,7 +111,7 @@ impl Lane {
     }
 }
 
-/// Sequence numbers begin again at 0.
+/// Advances a sequence number by `records`, wrapping around to 0.
 pub(super) fn following(sequence: i32, records: i32) -> i32 {
     sequence.wrapping_add(records) & i32::MAX
 }
@@ -139,7 +139,8 @@ impl Shared {
         self.state.lock().identity.is_some()
     }
 
-    /// Changes who writes, when nothing is under way. Who has written until now.
+    /// Replaces the producer's identity and returns a summary of the previous identity's writes. No request may be in
+    /// flight.
     pub(super) fn identify(&self, identity: Option<Identity>) -> Option<WriteSummary> {
         let mut state = self.state.lock();
         let before = std::mem::replace(&mut state.identity, identity)?;
@@ -155,7 +156,7 @@ impl Shared {
         Some(WriteSummary { stamp: before.stamp, first })
     }
 
-    /// Adds a record to its batch; false if the buffer has no room now.
+    /// Adds a record to its lane's batch. Returns false if the buffer is full.
     pub(super) fn push(
         &self,
         lane: usize,
@@ -186,7 +187,7 @@ impl Shared {
             state.busy.insert(index);
         }
         state.buffered_bytes += lane.filling.push(record, timestamp);
-        // The task has to know when a batch begins, and when it is full enough.
+        // Wake the sender task when a batch starts and when it reaches the batch size.
         let is_news = before == 0 || before < settings.batch_bytes && lane.filling.len() >= settings.batch_bytes;
         drop(guard);
         if is_news {
@@ -195,7 +196,7 @@ impl Shared {
         Ok(true)
     }
 
-    /// Whether everything is acknowledged; sees to it that it will be.
+    /// Returns whether all records are acknowledged, and requests a flush if they are not.
     pub(super) fn is_flushed(&self) -> Result<bool> {
         let mut state = self.state.lock();
         if let Some(error) = &state.failure {
@@ -208,7 +209,8 @@ impl Shared {
         Ok(!state.is_flushing)
     }
 
-    /// Whether everything that was not acknowledged is dropped, and nothing is under way; sees to it that it will be.
+    /// Discards all unacknowledged records and returns true. If requests are still in flight, only stops sending and
+    /// returns false.
     pub(super) fn is_dropped(&self) -> bool {
         let mut guard = self.state.lock();
         let state = &mut *guard;

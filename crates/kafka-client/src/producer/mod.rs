@@ -1,7 +1,8 @@
-//! Writing records.
+//! The Kafka producer.
 //!
-//! Callers add records to a batch per partition; a task sends what is due, one request to each broker at a time. While it is under way the
-//! next batches grow, so that a busy producer writes few large ones.
+//! Callers append records to one batch per partition. A background task sends the batches that are due, with one
+//! request in flight per broker. The next batches grow while a request is in flight, so a busy producer writes fewer,
+//! larger batches.
 
 mod deliver;
 mod driver;
@@ -28,24 +29,25 @@ pub use partitioner::partition_of;
 /// A record to be written.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewRecord<'a> {
-    /// Where to.
+    /// The destination topic.
     pub topic: &'a str,
-    /// Which partition; `None`: as the Java client does, by the hash of the key unless `partitioner.*` says otherwise.
+    /// The destination partition. If `None`, it is chosen as in the Java client: by the key's hash, unless
+    /// `partitioner.*` overrides that.
     pub partition: Option<i32>,
-    /// In ms since 1970; `None` is now.
+    /// The timestamp in milliseconds since the epoch, or `None` for the current time.
     pub timestamp: Option<i64>,
-    /// Its key.
+    /// The record key.
     pub key: Option<&'a [u8]>,
-    /// Its value; `None` deletes the key in a compacted topic.
+    /// The record value. `None` is a tombstone, which deletes the key in a compacted topic.
     pub value: Option<&'a [u8]>,
-    /// Its headers.
+    /// The record headers.
     pub headers: &'a [(&'a str, Option<&'a [u8]>)],
 }
 
 impl NewRecord<'_> {
-    /// Bytes that it takes at most.
+    /// Returns an upper bound on the encoded size in bytes.
     fn size(&self) -> usize {
-        // Lengths and numbers of variable size.
+        // An allowance for the varint lengths and deltas.
         const FIELDS: usize = 48;
         let part = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
         let headers = self.headers.iter().map(|(name, value)| name.len() + part(*value) + 10).sum::<usize>();
@@ -53,34 +55,36 @@ impl NewRecord<'_> {
     }
 }
 
-/// Writes records to any number of topics, in batches per partition, each once and in the order of the calls. What waits to be written is
-/// bounded by `buffer.memory`. Dropping it drops what was not flushed, and leaves its transaction open.
+/// A producer that writes records to any number of topics, batched per partition, without duplicates and in call order.
+///
+/// Buffered data is limited by `buffer.memory`. Dropping the producer discards unflushed records and leaves its
+/// transaction open.
 pub struct Producer {
     client: Client,
     shared: Arc<Shared>,
     driver: AbortHandle,
     topics: HashMap<Arc<str>, Partitions>,
-    /// The id of the transaction that records belong to.
+    /// The id of the open transaction.
     open: Option<String>,
-    /// Whether there ever was one: then there must be one.
+    /// Whether a transaction was ever begun. If so, every record must be sent within one.
     is_transactional: bool,
 }
 
-/// The partitions of a topic, as lanes.
+/// The lanes of a topic's partitions, and the partitioner's state.
 struct Partitions {
     lanes: Vec<usize>,
     since: Instant,
     id: Option<TopicId>,
     /// Whether the open transaction has written to the topic. The id is then the one that the topic had before the first record.
     is_in_transaction: bool,
-    /// The partition that gets the next record which is not placed by its key.
+    /// The partition for the next record that is not partitioned by key.
     current: usize,
-    /// The bytes that it has got since it became the current one.
+    /// The bytes assigned to that partition since it became current.
     current_bytes: usize,
 }
 
 impl Partitions {
-    /// Returns the partition for a record of `size` bytes that names none.
+    /// Chooses the partition for a record of `size` bytes that does not specify one.
     fn choose(&mut self, key: Option<&[u8]>, size: usize, settings: &Produce) -> usize {
         let count = self.lanes.len();
         if let (Partitioner::KeyHash, Some(key)) = (settings.partitioner, key) {
@@ -109,10 +113,10 @@ impl Drop for Producer {
 }
 
 impl Producer {
-    /// A producer. Without [`Producer::begin`], records become visible as they are written.
+    /// Creates a producer. Unless [`Producer::begin`] is called, records become visible as they are written.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if no broker answers.
+    /// `UNAVAILABLE` if no broker responds.
     pub async fn open(client: &Client) -> Result<Self> {
         client.metadata(Some(&[]), false).await?;
         let shared = Arc::new(Shared::default());
@@ -127,19 +131,22 @@ impl Producer {
         self.shared.state.lock().debloater = target.for_client();
     }
 
-    /// The number of a topic's partitions, for a partitioner of one's own. Cheap once it is known; asked for again after `metadata.max.age.ms`.
+    /// Returns a topic's partition count, for use by a custom partitioner. The count is cached for
+    /// `metadata.max.age.ms`.
     ///
     /// # Errors
-    /// `NOT_FOUND` if there is no such topic, and brokers create none by themselves.
+    /// `NOT_FOUND` if the topic does not exist and the brokers do not auto-create it.
     pub async fn partitions(&mut self, topic: &str) -> Result<i32> {
         Ok(self.topic(topic, false).await?.lanes.len() as i32)
     }
 
-    /// Queues a record; waits while the buffer is full. May be cancelled: then it is not queued.
+    /// Queues a record, waiting while the buffer is full. If the call is cancelled, the record is not queued.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the record is larger than `max.request.size`, `NOT_FOUND` if there is no such partition; what earlier records
-    /// failed with, after which the producer takes no more: `FENCED`, or `TIMEOUT` after `delivery.timeout.ms`.
+    /// - `INVALID_ARGUMENT` if the record exceeds `max.request.size`.
+    /// - `NOT_FOUND` if the partition does not exist.
+    /// - The error of an earlier record, such as `FENCED`, or `TIMEOUT` after `delivery.timeout.ms`. The producer then
+    ///   rejects further records.
     pub async fn send(&mut self, record: &NewRecord<'_>) -> Result<()> {
         let size = record.size();
         let settings = self.client.config().produce;
@@ -160,10 +167,10 @@ impl Producer {
         Ok(())
     }
 
-    /// Waits until everything is acknowledged.
+    /// Waits until all queued records are acknowledged.
     ///
     /// # Errors
-    /// As [`Producer::send`].
+    /// The same as [`Producer::send`].
     pub async fn flush(&mut self) -> Result<()> {
         while !self.shared.is_flushed()? {
             self.shared.progress.notified().await;
@@ -171,11 +178,13 @@ impl Producer {
         Ok(())
     }
 
-    /// Begins a transaction: what follows belongs to it. Whatever was left open under this id is aborted, and who wrote it is fenced off: so an
-    /// id must not be used again before its last transaction is known to have ended. Everything earlier must be flushed or prepared.
+    /// Begins a transaction for the following records. All earlier records must be flushed or prepared.
+    ///
+    /// This aborts any transaction left open under the same id and fences its producer, so an id must not be reused
+    /// until its last transaction is known to have ended.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if `transaction.timeout.ms` is more than the broker allows.
+    /// `INVALID_ARGUMENT` if `transaction.timeout.ms` exceeds the broker's limit.
     pub async fn begin(&mut self, transactional_id: &str) -> Result<()> {
         if let Some(open) = &self.open {
             return Err(Error::new(
@@ -192,11 +201,11 @@ impl Producer {
         Ok(())
     }
 
-    /// Has everything of the transaction acknowledged and leaves it to [`Client::end`]. `None` if nothing was written: there is nothing to end.
-    /// The next transaction needs another id, unless this one has ended before.
+    /// Flushes the transaction and returns a handle for committing or aborting it with [`Client::end`], or `None` if
+    /// nothing was written. The next transaction needs a different id unless this one has ended by then.
     ///
     /// # Errors
-    /// As [`Producer::send`].
+    /// The same as [`Producer::send`].
     pub async fn prepare(&mut self) -> Result<Option<Prepared>> {
         self.flush().await?;
         let Some(transactional_id) = self.open.take() else { return Ok(None) };
@@ -208,12 +217,12 @@ impl Producer {
         Ok(Some(Prepared { transactional_id, producer_id, epoch, first, topics }))
     }
 
-    /// Drops what was not sent, and aborts the transaction. Afterwards the producer can be used again, whatever had failed.
+    /// Discards unsent records and aborts the transaction. The producer is then usable again, even after a failure.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if no broker answers: it is aborted at its timeout, or when its id is fenced.
+    /// `UNAVAILABLE` if no broker responds. The transaction is then aborted when it times out or its id is fenced.
     pub async fn abort(&mut self) -> Result<()> {
-        // What is under way would come too late, and belong to nothing.
+        // Wait for in-flight requests, which could otherwise arrive after the abort, outside any transaction.
         while !self.shared.is_dropped() {
             self.shared.progress.notified().await;
         }
@@ -224,7 +233,7 @@ impl Producer {
         self.client.end(&prepared, false).await.map(drop)
     }
 
-    /// Gets a number from the broker for records without a transaction.
+    /// Sets the identity for non-transactional records, requesting a producer id if idempotence is enabled.
     async fn identify(&self) -> Result<()> {
         if self.is_transactional {
             return Err(Error::new(Code::FailedPrecondition, "there is no open transaction to write to"));
@@ -235,7 +244,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Where a record goes.
+    /// Chooses the record's partition and returns its lane index.
     async fn lane(&mut self, record: &NewRecord<'_>, size: usize, settings: &Produce) -> Result<usize> {
         let partitions = self.topic(record.topic, self.open.is_some()).await?;
         let count = partitions.lanes.len();

@@ -1,6 +1,7 @@
-//! Which partition a key goes to.
+//! Maps record keys to partitions.
 
-/// The partition that the Java client writes a key to: its murmur2 hash, without the sign, modulo the number of partitions.
+/// Returns the partition that the Java client chooses for a key: its murmur2 hash with the sign bit cleared, modulo the
+/// partition count.
 pub fn partition_of(key: &[u8], partitions: i32) -> i32 {
     (murmur2(key) & 0x7fff_ffff) as i32 % partitions.max(1)
 }

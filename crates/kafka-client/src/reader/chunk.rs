@@ -1,4 +1,4 @@
-//! What one fetch has brought of one partition: batches, read one after the other.
+//! Decodes the batches of one partition in a fetch response, one batch at a time.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -8,25 +8,25 @@ use super::{Ends, Position};
 use crate::answers;
 use crate::records::{DecodeError, Header, Records, is_abort_marker};
 
-/// Batches of a partition that were not returned yet.
+/// The fetched batches of a partition that have not yet been returned to the caller.
 #[derive(Debug)]
 pub(super) struct Chunk {
     batches: Bytes,
-    /// First offset and producer of aborted transactions, in order.
+    /// The first offset and producer id of each aborted transaction, sorted by offset.
     aborted: VecDeque<(i64, i64)>,
-    /// Producers whose records are aborted where reading has got to.
+    /// The producers that are within an aborted transaction at the current position.
     aborting: BTreeSet<i64>,
-    /// Behind the last batch that was returned or left out.
+    /// The position after the last batch that was returned or skipped.
     pub(super) position: Position,
     pub(super) ends: Ends,
-    /// Behind the last batch.
+    /// The position after the last complete batch.
     end: Position,
-    /// The size of the first batch, if it was cut off.
+    /// The full size of the first batch, if it was truncated.
     needs: Option<i32>,
 }
 
 impl Chunk {
-    /// What was fetched from an offset on.
+    /// Creates a chunk from the result of a fetch at position `from`.
     pub(super) fn new(fetched: answers::Fetched, from: Position, read_committed: bool) -> Self {
         let answers::Fetched { high_watermark, last_stable, start, aborted, records: mut batches, .. } = fetched;
         let last_stable = if last_stable < 0 { high_watermark } else { last_stable };
@@ -35,7 +35,7 @@ impl Chunk {
         aborted.sort_unstable();
         let mut whole = 0;
         let mut end = from;
-        // A flaw shows when its batch is read.
+        // A decode error is reported later, when its batch is read.
         while let Ok(Some(header)) = Header::parse(&batches[whole..]) {
             whole += header.bytes;
             end = after(end, &header);
@@ -58,7 +58,7 @@ impl Chunk {
         }
     }
 
-    /// Bytes that are left.
+    /// Returns the number of unread bytes.
     pub(super) fn len(&self) -> usize {
         self.batches.len()
     }
@@ -67,20 +67,21 @@ impl Chunk {
         self.batches.is_empty()
     }
 
-    /// From where on to fetch next.
+    /// Returns the position for the next fetch.
     pub(super) fn end(&self) -> Position {
         self.end
     }
 
-    /// How many bytes to ask for, if this was too little for a single batch.
+    /// Returns the required fetch size if this fetch was too small for a single batch.
     pub(super) fn needs(&self) -> Option<i32> {
         self.needs
     }
 
-    /// The next records from an offset on; `None` at the end. What was aborted and what producers tell brokers is left out.
+    /// Returns the next batch's records at or after offset `from`, or `None` at the end. Skips control batches and, if
+    /// `read_committed`, aborted records.
     ///
     /// # Errors
-    /// The offset of a batch that cannot be read, and why.
+    /// Returns the offset of a batch that cannot be decoded, and the reason.
     pub(super) fn next(
         &mut self,
         from: i64,

@@ -1,7 +1,7 @@
-//! Reading partitions from given offsets on.
+//! Reads partitions from explicit offsets.
 //!
-//! Fetches run as tasks beside the caller. A partition is asked for again while its last answer is still being read, as long as no more than
-//! `fetch.max.bytes` wait here.
+//! Fetches run as background tasks. A partition is prefetched while the caller is still reading its previous response,
+//! as long as less than `fetch.max.bytes` is buffered.
 
 mod chunk;
 mod fetch;
@@ -25,18 +25,21 @@ use fetch::{Completed, Step, Wanted};
 use partition::PartitionState;
 pub use position::Position;
 
-/// Answers of a partition that may wait here.
+/// Maximum number of buffered fetch responses per partition.
 const CHUNKS_AHEAD: usize = 2;
-/// Fetches that wait for one broker at a time. Whoever waits for idle partitions must not hold up the others.
+/// Maximum number of concurrent fetches per broker. Several are allowed so that a long poll on idle partitions does not
+/// delay the others.
 const FETCHES_PER_BROKER: usize = 4;
 
-/// Reads partitions, which may be added, paused and removed at any time. It fetches ahead within `fetch.max.bytes`, and goes on by itself
-/// after lost connections and changes of leaders. With `isolation.level=read_committed` it leaves out what was aborted.
+/// A consumer of partitions that can be added, paused and removed at any time.
+///
+/// It prefetches up to `fetch.max.bytes` and resumes automatically after lost connections and leader changes. With
+/// `isolation.level=read_committed`, it skips aborted records.
 #[derive(Debug)]
 pub struct Reader {
     client: Client,
     partitions: BTreeMap<TopicPartition, PartitionState>,
-    /// Those with something to return, in the order of their turns.
+    /// The round-robin queue of partitions that have a batch or an error to return.
     ready: VecDeque<TopicPartition>,
     requests: JoinSet<Completed>,
     /// The number of requests in flight of each kind and broker.
@@ -47,9 +50,9 @@ pub struct Reader {
     /// The latest generation that a partition was given.
     generation: u64,
     buffered_bytes: usize,
-    /// Whether more may be fetched than when that was last tried …
+    /// Whether a new request may have become possible since requests were last started.
     may_fetch: bool,
-    /// … and when some that had to wait need not any more.
+    /// The earliest time at which a partition's backoff ends.
     wake_at: Option<Instant>,
     lost: Option<Loss>,
 }
@@ -76,35 +79,37 @@ pub enum LossKind {
     Deleted,
 }
 
-/// Records of one partition, in order: as many as their writer had put together, or none where only [`Batch::next_offset`] or the ends have
-/// moved. Records are borrowed from the batch, which is decompressed already.
+/// The records of one producer batch from one partition, in offset order. The batch is empty if only
+/// [`Batch::next_offset`] or the partition's ends have changed. It is already decompressed, and records borrow from it.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// Where they come from.
+    /// The source partition.
     pub partition: TopicPartition,
-    /// The position after them. Offsets may have gaps.
+    /// The offset after these records. Offsets may have gaps.
     pub next_offset: i64,
-    /// Where the partition ended when they were read.
+    /// The partition's start and end offsets at the time of the fetch.
     pub ends: Ends,
     next: Position,
     records: Records,
 }
 
-/// The ends of a partition.
+/// The start and end offsets of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ends {
-    /// The oldest offset that is still there.
+    /// The log start offset, which is the oldest retained offset.
     pub start: i64,
-    /// Behind the last record that is on all replicas.
+    /// The offset after the last record that is on all in-sync replicas.
     pub high_watermark: i64,
-    /// Behind the last record that is decided: where committed readers wait.
+    /// The last stable offset. All transactions before it are committed or aborted, and `read_committed` readers stop
+    /// there.
     pub last_stable: i64,
-    /// That of the two which the reader can get to: it is caught up once [`Batch::next_offset`] is there.
+    /// `last_stable` for a `read_committed` reader, otherwise `high_watermark`. The reader is caught up when
+    /// [`Batch::next_offset`] reaches it.
     pub readable: i64,
 }
 
 impl Reader {
-    /// A reader without partitions.
+    /// Creates a reader with no partitions.
     pub fn new(client: &Client) -> Self {
         Self {
             client: client.clone(),
@@ -122,7 +127,7 @@ impl Reader {
         }
     }
 
-    /// Reads a partition too, from this offset on; one that is read already, from there.
+    /// Starts reading a partition at offset `from`. If the partition is already being read, seeks to that offset.
     pub fn add(&mut self, partition: TopicPartition, from: i64) {
         self.seek(partition, Position::at(from));
     }
@@ -136,7 +141,7 @@ impl Reader {
         self.partitions.insert(partition, state);
     }
 
-    /// Reads a partition no more.
+    /// Stops reading a partition.
     pub fn remove(&mut self, partition: &TopicPartition) {
         if let Some(state) = self.partitions.remove(partition) {
             self.buffered_bytes -= state.buffered_bytes();
@@ -144,7 +149,7 @@ impl Reader {
         }
     }
 
-    /// Returns nothing of a partition until [`Reader::resume`]. What was read ahead of it is dropped.
+    /// Pauses a partition until [`Reader::resume`] is called, and discards its prefetched records.
     pub fn pause(&mut self, partition: &TopicPartition) {
         if let Some(state) = self.partitions.get_mut(partition).filter(|state| !state.is_paused) {
             self.buffered_bytes -= state.buffered_bytes();
@@ -154,7 +159,7 @@ impl Reader {
         }
     }
 
-    /// Goes on with a paused partition where it was.
+    /// Resumes a paused partition from its previous position.
     pub fn resume(&mut self, partition: &TopicPartition) {
         if let Some(state) = self.partitions.get_mut(partition) {
             state.is_paused = false;
@@ -172,7 +177,7 @@ impl Reader {
         }
     }
 
-    /// The offsets behind everything that [`Reader::next`] has returned.
+    /// Returns each partition's offset after the last batch that [`Reader::next`] returned.
     pub fn positions(&self) -> BTreeMap<TopicPartition, i64> {
         self.partitions.iter().map(|(partition, state)| (partition.clone(), state.returned.offset)).collect()
     }
@@ -200,13 +205,19 @@ impl Reader {
             .collect())
     }
 
-    /// The next batch of any partition; partitions take turns. Waits while nothing is there: after everything of a partition was returned, a
-    /// batch without records says once that it is caught up, and another whenever its ends have moved without records for this reader. May be
-    /// cancelled (used in `select!`) without losing anything.
+    /// Waits for the next batch, serving partitions in round-robin order. This method is cancel-safe, so it can be used
+    /// in `select!`.
+    ///
+    /// After all of a partition's records have been returned, one empty batch signals that it is caught up. Another
+    /// follows whenever its ends change without new records for this reader.
     ///
     /// # Errors
-    /// `OFFSET_TRUNCATED` or `NOT_FOUND` if a position no longer exists; [`Reader::lost`] returns the partition and the cause. `CORRUPT` for
-    /// a damaged batch. The partition is not read until it is added again. Lost connections are retried forever, but rejected logins are not.
+    /// - `OFFSET_TRUNCATED` or `NOT_FOUND` if a position no longer exists. [`Reader::lost`] returns the partition and
+    ///   the cause.
+    /// - `CORRUPT` if a batch is damaged.
+    ///
+    /// The failed partition is not read until it is added again. Lost connections are retried indefinitely, but
+    /// rejected logins are not.
     pub async fn next(&mut self) -> Result<Batch> {
         self.lost = None;
         loop {
@@ -214,7 +225,7 @@ impl Reader {
             if let Some(batch) = self.take()? {
                 return Ok(batch);
             }
-            // Taking may have made room for another request.
+            // `take` may have freed enough buffer space for another request.
             if self.may_fetch && self.has_room() {
                 continue;
             }
@@ -232,7 +243,7 @@ impl Reader {
         }
     }
 
-    /// The next batch that has arrived, or the failure of a partition.
+    /// Returns the next buffered batch, or a partition's pending error.
     fn take(&mut self) -> Result<Option<Batch>> {
         let config = self.client.config();
         let read_committed = config.read_committed;
@@ -287,7 +298,7 @@ impl Reader {
         Ok(None)
     }
 
-    /// Gives a partition a turn, if it has something to return.
+    /// Adds a partition to the ready queue if it has a batch or an error to return.
     fn offer(&mut self, partition: &TopicPartition) {
         if let Some(state) = self.partitions.get_mut(partition)
             && !state.is_ready
@@ -390,7 +401,7 @@ impl Reader {
 }
 
 impl Batch {
-    /// The records.
+    /// Returns an iterator over the records.
     pub fn records(&self) -> impl ExactSizeIterator<Item = Record<'_>> + Clone + use<'_> {
         self.records.iter()
     }
@@ -402,27 +413,28 @@ impl Batch {
         Position { offset, is_epoch_inferred: self.next.is_epoch_inferred || is_first, ..self.next }
     }
 
-    /// Number of records.
+    /// Returns the number of records.
     pub fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the batch has no records.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What the records' timestamps mean.
+    /// Returns the type of the records' timestamps.
     pub fn timestamp_type(&self) -> TimestampType {
         self.records.timestamp_type()
     }
 
-    /// The epoch of the leader that the records were written to; `None` for very old ones.
+    /// Returns the leader epoch in which the records were written, or `None` if the batch is empty or predates leader
+    /// epochs.
     pub fn leader_epoch(&self) -> Option<i32> {
         self.records.leader_epoch()
     }
 
-    /// Bytes that it holds in memory.
+    /// Returns the batch's memory usage in bytes.
     pub fn memory_size(&self) -> usize {
         self.records.memory_size()
     }

@@ -44,13 +44,13 @@ pub(super) struct PartitionState {
     fetch_bytes: i32,
     pub(super) is_requested: bool,
     pub(super) is_paused: bool,
-    /// Whether the partition is in the reader's queue of turns.
+    /// Whether the partition is in the reader's ready queue.
     pub(super) is_ready: bool,
     /// The offset and ends that the caller received last.
     pub(super) told: Option<(i64, Ends)>,
     /// Whether reading has stopped because of an error.
     pub(super) is_stopped: bool,
-    /// That error, until the caller has received it.
+    /// The error that stopped reading, kept until the caller receives it.
     pub(super) failure: Option<(Option<LossKind>, Error)>,
     pub(super) not_before: Option<Instant>,
     outage: Option<Outage>,
@@ -114,7 +114,8 @@ impl PartitionState {
         let grace = match is_same_topic {
             Some(false) => RECREATED_AFTER,
             None if self.was_deleted => Duration::ZERO,
-            // Without topic ids, only its duration distinguishes a re-created topic from stale metadata.
+            // Without topic ids, a re-created topic differs from stale metadata only in how long the lower epoch
+            // persists.
             None if is_epoch_lower => DELETED_AFTER,
             Some(true) if is_epoch_lower => {
                 let message = format!("the broker reports an outdated leader of {}", self.partition);

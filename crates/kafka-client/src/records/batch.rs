@@ -1,16 +1,16 @@
-//! Reading the batches that records lie in.
+//! Decodes Kafka record batches.
 
 use bytes::Bytes;
 
 use super::{Compression, Cursor, Headers, Record, TimestampType, legacy, put_varint};
 
-/// Bytes before the records of a batch.
+/// The size of a batch header.
 pub(crate) const HEADER_BYTES: usize = 61;
-/// Base offset and length, which the length does not count.
+/// The size of the base offset and length fields, which the batch length excludes.
 pub(super) const PREFIX_BYTES: usize = 12;
-/// From where on the checksum counts.
+/// The offset of the first byte that the checksum covers.
 pub(super) const CHECKED_FROM: usize = 21;
-/// The smallest record: seven fields of a byte each.
+/// The minimum size of a record: seven one-byte fields.
 const RECORD_BYTES_MIN: usize = 7;
 
 pub(super) const TRANSACTIONAL: i16 = 1 << 4;
@@ -21,11 +21,11 @@ const LOG_APPEND_TIME: i16 = 1 << 3;
 #[derive(Debug)]
 pub(crate) struct DecodeError(pub(crate) String);
 
-/// What stands before the records of a batch.
+/// The header of a record batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Header {
     pub(crate) base_offset: i64,
-    /// Of the whole batch.
+    /// The size of the whole batch.
     pub(crate) bytes: usize,
     pub(crate) leader_epoch: i32,
     /// The message format.
@@ -40,7 +40,8 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// The header of the batch that `bytes` begin with; `None` if it is cut off, as the last one of an answer may be.
+    /// Parses the header of the first batch in `bytes`. Returns `None` if that batch is truncated, as the last one in a
+    /// response may be.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Self>, DecodeError> {
         let Some(prefix) = bytes.get(..PREFIX_BYTES + 5) else { return Ok(None) };
         let length = i32::from_be_bytes(field(prefix, 8));
@@ -73,13 +74,13 @@ impl Header {
         }))
     }
 
-    /// The size of the batch that `bytes` begin with, though it is cut off.
+    /// Returns the full size of the first batch in `bytes`, even if it is truncated.
     pub(crate) fn bytes_needed(bytes: &[u8]) -> Option<i32> {
         let length = i32::from_be_bytes(field(bytes.get(..PREFIX_BYTES)?, 8));
         length.checked_add(PREFIX_BYTES as i32).filter(|needed| *needed > 0)
     }
 
-    /// Behind the batch's last offset, whose record may be gone.
+    /// Returns the offset after the batch's last offset, even if compaction has removed that record.
     pub(crate) fn next_offset(&self) -> i64 {
         self.base_offset.saturating_add(i64::from(self.last_offset_delta.max(0))).saturating_add(1)
     }
@@ -101,24 +102,24 @@ impl Header {
     }
 }
 
-/// The bytes at a place that is known to be there.
+/// Returns the `N` bytes at offset `at`, which must be in bounds.
 pub(super) fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     let mut field = [0; N];
     field.copy_from_slice(&bytes[at..at + N]);
     field
 }
 
-/// The records of a batch, unpacked. Their places are found once, so that reading them cannot fail.
+/// The decompressed records of a batch. They are validated and indexed once, so iterating over them cannot fail.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Records {
     bytes: Bytes,
     places: Vec<RecordLayout>,
-    /// Copies of the headers that have names with invalid UTF-8, in which these names are repaired.
+    /// Copies of the headers whose names had invalid UTF-8, with those names repaired.
     repaired_headers: Vec<u8>,
     header: Header,
 }
 
-/// Where a record's parts lie.
+/// The deltas of a record and the byte ranges of its key, value and headers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecordLayout {
     pub(super) timestamp_delta: i64,
@@ -131,7 +132,7 @@ pub(super) struct RecordLayout {
 }
 
 impl Records {
-    /// Reads a whole batch, leaving out records before offset `from`.
+    /// Decodes a whole batch, skipping records before offset `from`.
     pub(crate) fn parse(batch: &Bytes, header: Header, from: i64, check_crc: bool) -> Result<Self, DecodeError> {
         let mut repaired_headers = Vec::new();
         if header.magic < 2 {
@@ -192,7 +193,7 @@ impl Records {
     }
 }
 
-/// Finds all records from an offset on; `None` if they are broken.
+/// Indexes the records at or after offset `from`. Returns `None` if any record is malformed.
 fn places(bytes: &[u8], header: &Header, from: i64, repaired_headers: &mut Vec<u8>) -> Option<Vec<RecordLayout>> {
     let count = usize::try_from(header.records).ok().filter(|count| count * RECORD_BYTES_MIN <= bytes.len())?;
     let mut places = Vec::with_capacity(count);
@@ -200,7 +201,7 @@ fn places(bytes: &[u8], header: &Header, from: i64, repaired_headers: &mut Vec<u
     for _ in 0..count {
         let length = usize::try_from(rest.varint()?).ok()?;
         let end = rest.at.checked_add(length).filter(|end| *end <= bytes.len())?;
-        // Its attributes mean nothing yet.
+        // Skip the record attributes, which Kafka does not use.
         rest.at += 1;
         let timestamp_delta = rest.varint()?;
         let offset_delta = i32::try_from(rest.varint()?).ok()?;
@@ -258,7 +259,7 @@ fn repair_headers(headers: &[u8], to: &mut Vec<u8>) -> Option<(u32, u32)> {
     Some((u32::try_from(start).ok()?, u32::try_from(to.len()).ok()?))
 }
 
-/// Whether the records of a control batch say that its producer's transaction is aborted: the key is a version and a kind.
+/// Returns whether a control batch is an abort marker. The marker's key consists of a version and a type.
 pub(crate) fn is_abort_marker(records: &Records) -> bool {
     records.iter().next().and_then(|marker| marker.key?.get(2..4)).is_some_and(|kind| kind == [0, 0])
 }

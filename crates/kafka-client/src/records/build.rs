@@ -1,4 +1,4 @@
-//! Building the batches that records are written in.
+//! Encodes Kafka record batches.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use super::batch::{CHECKED_FROM, HEADER_BYTES, PREFIX_BYTES, TRANSACTIONAL};
 use super::{Compression, Header, Records, put_varint, varint_length};
 use crate::producer::NewRecord;
 
-/// Who writes a batch, as the broker numbers producers.
+/// The producer id, epoch and transactional flag written in a batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
     pub(crate) producer_id: i64,
@@ -17,11 +17,11 @@ pub(crate) struct Stamp {
 }
 
 impl Stamp {
-    /// Of a producer that the broker does not know: what it writes again is there twice.
+    /// The stamp of a non-idempotent producer, whose retries may create duplicates.
     pub(crate) const NOBODY: Self = Self { producer_id: -1, epoch: -1, is_transactional: false };
 }
 
-/// A batch that records are added to. Its header's place is kept free.
+/// An open batch to which records are appended. Space for the header is reserved at its start.
 #[derive(Debug, Default)]
 pub(crate) struct Filling {
     bytes: Vec<u8>,
@@ -30,7 +30,7 @@ pub(crate) struct Filling {
     max_timestamp: i64,
 }
 
-/// Records that belong to one batch.
+/// A closed batch that is ready to be encoded.
 #[derive(Debug)]
 pub(crate) struct Filled(Filling);
 
@@ -39,12 +39,12 @@ impl Filling {
         self.count == 0
     }
 
-    /// Bytes of the batch before it is compressed.
+    /// Returns the uncompressed size in bytes.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Adds a record, and returns the bytes that it takes.
+    /// Appends a record and returns the number of bytes added.
     pub(crate) fn push(&mut self, record: &NewRecord<'_>, timestamp: i64) -> usize {
         let before = self.bytes.len();
         if self.is_empty() {
@@ -80,7 +80,7 @@ impl Filling {
         self.bytes.len() - before
     }
 
-    /// Takes what there is, and begins a new batch with as much room.
+    /// Closes and returns the current batch, and starts a new one with capacity for the same size.
     pub(crate) fn take(&mut self) -> Filled {
         let next = Self { bytes: Vec::with_capacity(self.bytes.len()), ..Self::default() };
         Filled(std::mem::replace(self, next))
@@ -88,17 +88,17 @@ impl Filling {
 }
 
 impl Filled {
-    /// Number of records.
+    /// Returns the number of records.
     pub(crate) fn count(&self) -> i32 {
         self.0.count
     }
 
-    /// Bytes before compression.
+    /// Returns the uncompressed size in bytes.
     pub(crate) fn len(&self) -> usize {
         self.0.bytes.len()
     }
 
-    /// The batch as it travels.
+    /// Compresses the batch and encodes it in wire format.
     pub(crate) fn seal(&self, stamp: Stamp, sequence: i32, compression: Compression) -> io::Result<Bytes> {
         let Filling { bytes: raw, count, base_timestamp, max_timestamp } = &self.0;
         let mut bytes = Vec::with_capacity(if compression == Compression::None { raw.len() } else { raw.len() / 2 });
@@ -127,7 +127,7 @@ impl Filled {
         Ok(bytes.into())
     }
 
-    /// The same records in two batches; `None` if there is one record only.
+    /// Splits the batch in half. Returns `None` if it has only one record.
     pub(crate) fn split(&self) -> Option<[Self; 2]> {
         let sealed = self.seal(Stamp::NOBODY, 0, Compression::None).ok()?;
         let header = Header::parse(&sealed).ok()??;

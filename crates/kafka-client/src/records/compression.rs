@@ -2,10 +2,10 @@
 
 use std::io::{self, Read, Write};
 
-/// Batches are not unpacked to more: a writer packs megabytes at most.
+/// The maximum decompressed size of a batch. Real producers write a few megabytes at most.
 const UNPACKED_BYTES_MAX: usize = 256 << 20;
 
-/// What Java's snappy streams begin with: a name, a version, and the oldest version that can read it.
+/// The header of Java's Snappy streams: a magic string, followed by the version and the minimum compatible version.
 const SNAPPY_MAGIC: &[u8] = b"\x82SNAPPY\0";
 const SNAPPY_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
@@ -13,7 +13,7 @@ const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
 /// The start of an LZ4 frame with independent blocks of up to 64 KiB: magic number, flags, block size and checksum.
 const LZ4_DESCRIPTOR: &[u8] = &[0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 
-/// How a batch is compressed, numbered as in its attributes.
+/// A compression codec, numbered as in the batch attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compression {
     None,
@@ -24,7 +24,7 @@ pub(crate) enum Compression {
 }
 
 impl Compression {
-    /// By the names of `compression.type`, in the order of their numbers.
+    /// The codecs and their `compression.type` names, indexed by codec number.
     pub(crate) const NAMES: [(&str, Self); 5] = [
         ("none", Self::None),
         ("gzip", Self::Gzip),
@@ -37,7 +37,7 @@ impl Compression {
         Self::NAMES.get(usize::from(attributes as u16 & 7)).map(|(_, compression)| *compression)
     }
 
-    /// Appends what `bytes` are compressed to.
+    /// Compresses `bytes` and appends the result to `to`.
     pub(crate) fn pack(self, bytes: &[u8], to: &mut Vec<u8>) -> io::Result<()> {
         match self {
             Self::None => to.extend_from_slice(bytes),
@@ -76,12 +76,12 @@ impl Compression {
         Ok(())
     }
 
-    /// What `bytes` were before. Fails instead of taking more memory than a batch may need.
+    /// Decompresses `bytes`. Fails if the result would exceed `UNPACKED_BYTES_MAX`.
     pub(crate) fn unpack(self, bytes: &[u8]) -> io::Result<Vec<u8>> {
         self.unpack_within(bytes, UNPACKED_BYTES_MAX)
     }
 
-    /// Unpacks the value of a wrapper in message format 0.
+    /// Decompresses the value of a wrapper message in format 0.
     pub(crate) fn unpack_format_0(self, bytes: &[u8]) -> io::Result<Vec<u8>> {
         if self != Self::Lz4 {
             return self.unpack(bytes);
@@ -110,14 +110,14 @@ fn bounded(packed: impl Read, packed_bytes: usize, bytes_max: usize) -> io::Resu
     if unpacked.len() > bytes_max { Err(too_large(bytes_max)) } else { Ok(unpacked) }
 }
 
-/// Java frames blocks; other clients write a single one without a frame.
+/// Decompresses Snappy data. Java writes framed blocks, while other clients write a single unframed block.
 fn unpack_snappy(bytes: &[u8], bytes_max: usize) -> io::Result<Vec<u8>> {
     let mut unpacked = Vec::new();
     let mut decoder = snap::raw::Decoder::new();
     let mut append = |block: &[u8]| {
         let start = unpacked.len();
         let length = snap::raw::decompress_len(block)?;
-        // A block grows by a factor of 64 at most: more is a lie.
+        // A block expands by a factor of at most 64, so a larger declared length is invalid.
         if length > block.len().saturating_mul(64) || start + length > bytes_max {
             return Err(too_large(bytes_max));
         }

@@ -13,7 +13,7 @@ use super::batch::{DecodeError, Header, PREFIX_BYTES, RecordLayout, field};
 const MAGIC_AT: usize = 16;
 const ATTRIBUTES_AT: usize = 17;
 const TIMESTAMP_AT: usize = 18;
-/// The length fields of the key and the value.
+/// The combined size of the key and value length fields.
 const LENGTHS_BYTES: usize = 8;
 /// The timestamp of a message in format 0.
 const NO_TIMESTAMP: i64 = -1;

@@ -1,4 +1,4 @@
-//! Records as they lie in a partition.
+//! Kafka records and their binary encoding.
 
 mod batch;
 mod build;
@@ -9,19 +9,19 @@ pub(crate) use batch::{DecodeError, Header, Records, is_abort_marker};
 pub(crate) use build::{Filled, Filling, Stamp};
 pub(crate) use compression::Compression;
 
-/// What a record's timestamp means.
+/// The origin of a record's timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
-    /// Its writer has set it.
+    /// The timestamp was set by the producer.
     Create,
-    /// When the broker took it.
+    /// The timestamp is the time at which the broker appended the record.
     LogAppend,
     /// The record is in message format 0, which has no timestamps. Its timestamp is -1.
     None,
 }
 
 impl TimestampType {
-    /// Its name in Flink and Kafka: `CreateTime`, `LogAppendTime` or `NoTimestampType`.
+    /// Returns the name used by Flink and Kafka: `CreateTime`, `LogAppendTime` or `NoTimestampType`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Create => "CreateTime",
@@ -34,20 +34,20 @@ impl TimestampType {
 /// A record, borrowed from its batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// Its position.
+    /// The record's offset in its partition.
     pub offset: i64,
-    /// In ms since 1970.
+    /// The timestamp in milliseconds since the epoch.
     pub timestamp: i64,
-    /// Its key.
+    /// The record key.
     pub key: Option<&'a [u8]>,
-    /// Its value; none: its key is deleted.
+    /// The record value, or `None` for a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Its headers.
+    /// The record headers.
     pub headers: Headers<'a>,
 }
 
-/// The headers of a record, an iterator of names and values. Names may come more than once. Bytes of a name that
-/// are not valid UTF-8 are replaced with U+FFFD, as in Kafka's Java client.
+/// An iterator over the names and values of a record's headers. Names may repeat. Invalid UTF-8 in a name is replaced
+/// with U+FFFD, as in Kafka's Java client.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Headers<'a> {
     rest: Cursor<'a>,
@@ -62,7 +62,7 @@ impl<'a> Iterator for Headers<'a> {
     }
 }
 
-/// Numbers and bytes as records hold them.
+/// A reader for the varints and length-prefixed fields of a record.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Cursor<'a> {
     bytes: &'a [u8],
@@ -74,7 +74,7 @@ impl<'a> Cursor<'a> {
         Self { bytes, at: 0 }
     }
 
-    /// A signed number of variable length; `None` if it does not end.
+    /// Reads a zigzag varint. Returns `None` if it is truncated or too long.
     #[inline]
     fn varint(&mut self) -> Option<i64> {
         let first = *self.bytes.get(self.at)?;
@@ -98,7 +98,7 @@ impl<'a> Cursor<'a> {
         Some((value >> 1) as i64 ^ -((value & 1) as i64))
     }
 
-    /// Where bytes of this length lie; the length -1 stands for null.
+    /// Reads a length-prefixed field and returns its byte range. A length of -1 means null.
     #[inline]
     fn span(&mut self) -> Option<Option<(u32, u32)>> {
         let length = self.varint()?;
@@ -110,14 +110,14 @@ impl<'a> Cursor<'a> {
         Some(Some((u32::try_from(start).ok()?, u32::try_from(self.at).ok()?)))
     }
 
-    /// Bytes behind their length; the outer `None` if they are cut off.
+    /// Reads a length-prefixed field. Returns `None` if it is truncated, and `Some(None)` if it is null.
     fn sized(&mut self) -> Option<Option<&'a [u8]>> {
         let span = self.span()?;
         Some(span.and_then(|(start, end)| self.bytes.get(start as usize..end as usize)))
     }
 }
 
-/// Appends a signed number of variable length.
+/// Appends a zigzag varint.
 #[inline]
 fn put_varint(to: &mut Vec<u8>, number: i64) {
     let mut rest = ((number << 1) ^ (number >> 63)) as u64;
@@ -128,7 +128,7 @@ fn put_varint(to: &mut Vec<u8>, number: i64) {
     to.push(rest as u8);
 }
 
-/// How many bytes [`put_varint`] appends.
+/// Returns the number of bytes that [`put_varint`] appends.
 #[inline]
 fn varint_length(number: i64) -> usize {
     let bits = 64 - (((number << 1) ^ (number >> 63)) as u64 | 1).leading_zeros();

@@ -11,10 +11,11 @@ use x509_cert::ext::pkix::name::GeneralName;
 use super::certificate::Certificate;
 use super::chain::{malformed, rejected};
 
-/// Verifies that a certificate is for a host. The common name counts only for a DNS name, and only if no alternative name is a DNS name.
+/// Verifies that a certificate is valid for a host. The common name is used only for a DNS host, and only if the
+/// certificate has no DNS alternative name.
 ///
 /// # Errors
-/// `FAILED_PRECONDITION` if it is not.
+/// `FAILED_PRECONDITION` if the host does not match.
 pub(super) fn verify(certificate: &Certificate, host: &ServerName<'_>) -> Result<()> {
     let alternatives = certificate.extension::<SubjectAltName>().map_err(malformed)?.unwrap_or_default();
     let mut names = Vec::new();
@@ -48,7 +49,7 @@ fn address(octets: &[u8]) -> Option<IpAddr> {
     <[u8; 4]>::try_from(octets).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from)).ok()
 }
 
-/// The most specific common name, which is encoded last.
+/// Returns the most specific common name, which is encoded last.
 fn common_name(certificate: &Certificate) -> Option<&str> {
     let attribute = certificate.fields().subject().iter().filter(|attribute| attribute.oid == COMMON_NAME).last()?;
     std::str::from_utf8(attribute.value.value()).ok()

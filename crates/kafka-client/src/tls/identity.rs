@@ -27,7 +27,7 @@ struct Identity {
 }
 
 impl Identities {
-    /// Skips unusable entries.
+    /// Loads the entries of a key store, skipping unusable ones.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if no entry is usable.

@@ -34,7 +34,7 @@ pub struct TlsOptions {
     pub key_store: Option<Store>,
     /// The password of the private keys, if it differs from that of the key store.
     pub key_password: Option<Secret>,
-    /// Whether the server's certificate may be for any host. Its chain is verified in any case.
+    /// Whether host name verification is disabled. The certificate chain is always verified.
     pub accepts_any_host: bool,
     /// The protocol versions to offer.
     pub versions: TlsVersions,
@@ -67,17 +67,18 @@ pub enum Store {
 }
 
 impl Store {
-    /// A store in a file.
+    /// Creates a reference to a store file.
     pub fn file(path: impl Into<PathBuf>, password: Option<&str>) -> Self {
         Self::File { path: path.into(), password: password.map(Secret::from) }
     }
 }
 
 impl TlsOptions {
-    /// Reads the stores. This blocks: it reads files and derives keys from passwords.
+    /// Builds the rustls configuration. This blocks, because it reads the store files and derives keys from passwords.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a missing or damaged store or a wrong password, `UNSUPPORTED` for an unsupported algorithm.
+    /// `INVALID_ARGUMENT` for a missing or damaged store or a wrong password, or `UNSUPPORTED` for an unsupported
+    /// algorithm.
     pub fn client_config(&self) -> Result<ClientConfig> {
         let provider = Arc::new(ring::default_provider());
         let verifier = ServerVerifier::new(self, provider.signature_verification_algorithms)?;

@@ -1,8 +1,8 @@
 //! Verifies the server's certificate and its handshake signature.
 //!
-//! webpki gets the first attempt. It implements the rules for public web sites, which many certificates of private CAs do not meet, so a
-//! certificate that it rejects is validated again, from the start, by Java's rules (see [`chain`] and [`hostname`]). webpki takes every anchor
-//! for a CA and ignores key usages, so both are checked in addition.
+//! webpki is tried first. It implements the rules for public web sites, which many certificates of private CAs do not
+//! meet, so a certificate that it rejects is validated again from scratch by Java's rules (see [`chain`] and
+//! [`hostname`]). webpki treats every anchor as a CA and ignores key usages, so both are checked separately.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use super::certificate::{self, Certificate};
 use super::chain::{self, Anchor};
 use super::{TlsOptions, hostname, store};
 
-/// Rejects a certificate with [`CertificateError::Other`], which holds a [`weir_types::Error`] that explains the reason.
+/// The server certificate verifier. It rejects a certificate with [`CertificateError::Other`], which holds a
+/// [`weir_types::Error`] that explains the reason.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     roots: RootCertStore,
@@ -144,7 +145,7 @@ fn check_key_usages(path: &VerifiedPath<'_>) -> Result<(), webpki::Error> {
     if is_allowed { Ok(()) } else { Err(webpki::Error::UnknownIssuer) }
 }
 
-/// The public key of a certificate that either of the two parsers understands.
+/// Extracts a certificate's public key, trying webpki's parser first and then the lenient one.
 fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
     match ParsedCertificate::try_from(certificate) {
         Ok(parsed) => Ok(parsed.subject_public_key_info()),

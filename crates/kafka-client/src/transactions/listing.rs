@@ -24,7 +24,7 @@ const STATE_TOPIC: &str = "__transaction_state";
 /// The number of probes if the client may not describe [`STATE_TOPIC`]. The topic has 50 partitions by default.
 const PROBES_DEFAULT: usize = 256;
 
-/// How far a transaction has come that was found by its id.
+/// The stage of a listed transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// Its producer has registered the id, and the coordinator knows of no record yet.
@@ -35,22 +35,23 @@ pub enum Stage {
     Committing,
     /// It is being aborted.
     Aborting,
-    /// It is aborted, and its id was not used since: if it was to be committed, it is lost. [`Client::fence`] clears it away.
+    /// It was aborted, and its id has not been used since. If it should have been committed, its records are lost.
+    /// [`Client::fence`] clears this state.
     Aborted,
 }
 
-/// A transaction that was found by its id.
+/// A transaction found by listing transactional ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenTransaction {
-    /// What ends it.
+    /// The handle for committing or aborting the transaction.
     pub prepared: Prepared,
-    /// How far it has come.
+    /// The transaction's current stage.
     pub stage: Stage,
-    /// When it was begun, in ms since 1970.
+    /// The start time in milliseconds since the epoch.
     pub started_ms: i64,
-    /// After how long the broker aborts it.
+    /// The timeout after which the broker aborts the transaction.
     pub timeout_ms: i32,
-    /// Where it holds back committed readers.
+    /// The partitions in which the transaction blocks `read_committed` consumers.
     pub partitions: Vec<TopicPartition>,
 }
 

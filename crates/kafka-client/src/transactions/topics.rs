@@ -13,10 +13,10 @@ use crate::failure::check;
 use crate::topic::TopicId;
 
 impl Client {
-    /// Returns the names of the topics of these transactions that no longer exist under the id that they had.
+    /// Returns the names of the topics that were deleted or re-created after these transactions wrote to them.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if a broker cannot be asked: call again.
+    /// `UNAVAILABLE` if a broker cannot be reached. The caller should retry.
     pub async fn deleted_topics(&self, transactions: &[Prepared]) -> Result<BTreeSet<String>> {
         let written = transactions.iter().flat_map(|prepared| &prepared.topics);
         let mut unconfirmed: BTreeSet<(String, TopicId)> = written.map(|(name, id)| (name.clone(), *id)).collect();
@@ -34,7 +34,7 @@ impl Client {
         Ok(unconfirmed.into_iter().map(|(name, _)| name).collect())
     }
 
-    /// Removes the topics that a broker knows under their ids.
+    /// Removes from `unconfirmed` each topic that the broker reports with the expected id.
     async fn confirm_topics(&self, broker: To, unconfirmed: &mut BTreeSet<(String, TopicId)>) -> Result<()> {
         let mut names: Vec<&str> = unconfirmed.iter().map(|(name, _)| name.as_str()).collect();
         names.dedup();

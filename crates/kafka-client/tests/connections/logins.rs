@@ -1,4 +1,4 @@
-//! What an OAuth login sends, and how often it requests a token.
+//! Tests the messages of an OAuth login and how often it requests a token.
 
 use kafka_protocol::error::ResponseError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,4 +1,4 @@
-//! Making, checking and replacing the files.
+//! Tests creating, validating and rotating certificate files.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, SystemTime};

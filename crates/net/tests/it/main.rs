@@ -1,4 +1,4 @@
-//! Listeners and dials against each other, over loopback.
+//! Tests listeners and outgoing connections against each other over loopback.
 
 #[cfg(test)]
 mod certificates;

@@ -1,4 +1,4 @@
-//! A CA in a temporary directory, and a server that tells who has called it.
+//! Test helpers: a CA in a temporary directory, and a server that reports its caller's identity.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,4 @@
-//! Who is taken for whom, at either end.
+//! Tests peer authentication on both the client and the server side.
 
 use axum::Extension;
 use axum::routing::get;

@@ -1,7 +1,7 @@
-//! What a secured server asks of an HTTP request beside a login, and who may look at its metrics.
+//! Protects a secured server's HTTP endpoints against cross-site requests, and controls access to its metrics.
 //!
-//! A browser on the server's machine is a local admin, whichever page it shows. Invariant: no page reads or changes anything by that: it
-//! cannot choose the `Host` of a request, nor leave out its `Origin`.
+//! A browser on the server's machine can count as a local admin, whichever page it displays. Invariant: a web page
+//! cannot use this to read or change anything, because it can neither choose a request's `Host` nor omit its `Origin`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -20,20 +20,20 @@ use weir_types::{Code, Error, Result};
 
 use super::HttpError;
 
-/// What a server's section `[http]` says about its callers.
+/// The access settings from a server's `[http]` section.
 #[derive(Clone, Debug, Default)]
 pub struct RequestCheck {
-    /// Names that it is called by, beside addresses, `localhost` and the name of its machine.
+    /// The accepted host names, in addition to IP addresses, `localhost` and the machine's name.
     pub hosts: Vec<String>,
-    /// A file with a token that is good for metrics, and for nothing else.
+    /// A file with a token that grants access only to metrics.
     pub metrics_token_file: Option<PathBuf>,
 }
 
 impl RequestCheck {
-    /// Refuses what a page in a browser may have sent.
+    /// Rejects requests that an untrusted web page could have sent.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED`.
+    /// `PERMISSION_DENIED` if the host, origin or content type is not allowed.
     pub fn check(&self, peer: &Peer, method: &Method, headers: &HeaderMap) -> Result<()> {
         let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let refused = |why: String, hint: &str| Err(Error::new(Code::PermissionDenied, why).with_hint(hint));
@@ -57,7 +57,7 @@ impl RequestCheck {
             );
         }
         let kind = text(CONTENT_TYPE).and_then(|kind| kind.split(';').next()).unwrap_or_default();
-        // Scripts say what `curl -d` does, or nothing.
+        // Exempt local scripts, which often send the default content type of `curl -d`, or none.
         let is_script = is_by_kernel && !headers.contains_key(ORIGIN) && !headers.contains_key("sec-fetch-site");
         if method.is_safe() || is_script || kind.trim().eq_ignore_ascii_case("application/json") {
             return Ok(());
@@ -65,12 +65,12 @@ impl RequestCheck {
         refused("a request that modifies state must be JSON".to_owned(), "Send `Content-Type: application/json`.")
     }
 
-    /// Routes that show all namespaces, for local admins, nodes, and who has the token for metrics.
+    /// Restricts routes that expose all namespaces to local admins, nodes and holders of the metrics token.
     pub fn for_monitors(&self, routes: Router) -> Router {
         routes.route_layer(from_fn_with_state(Arc::new(self.clone()), monitors))
     }
 
-    /// Whether a name is one that nobody else can let point here.
+    /// Returns whether `host` is a name that a third party cannot point at this server through DNS rebinding.
     fn is_own(&self, host: &str) -> bool {
         let is_own = |name: &str| {
             let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -93,14 +93,14 @@ impl RequestCheck {
         let kept = kept.unwrap_or_default();
         let given = token.reveal().as_bytes();
         let kept = kept.trim().as_bytes();
-        // In a time that does not tell how much of it is right.
+        // Compare in constant time, so that timing does not reveal how much of the token matches.
         let differs =
             given.iter().zip(kept).fold(0, |differs, (one, other)| std::hint::black_box(differs | (one ^ other)));
         !kept.is_empty() && given.len() == kept.len() && differs == 0
     }
 }
 
-/// Whether somebody may know more of a server than that it is there.
+/// Returns whether the peer may see details about the server beyond its liveness.
 pub(super) fn is_insider(peer: &Peer) -> bool {
     !peer.secured || peer.node.is_some() || peer.is_local_admin()
 }
@@ -113,7 +113,7 @@ async fn monitors(
     let (head, body) = request.into_parts();
     let peer = Peer::of(&head.extensions)?;
     request_check.check(peer, &head.method, &head.headers)?;
-    // One that sends a token has not been screened as a page.
+    // A request with a token may have skipped the browser checks, so it must be authorized by that token.
     let is_inside = is_insider(peer) && (!peer.secured || !head.headers.contains_key(AUTHORIZATION));
     if !is_inside && !request_check.is_for_metrics(bearer(peer, &head.headers)?).await {
         return Err(HttpError(Error::new(Code::Unauthenticated, "the token in http.metrics_token_file is required")));
@@ -121,10 +121,10 @@ async fn monitors(
     Ok(next.run(Request::from_parts(head, body)).await)
 }
 
-/// The token of a request, if it has one.
+/// Returns the request's bearer token, if any.
 ///
 /// # Errors
-/// `UNAUTHENTICATED` for another kind of login, and for a token that others may have read on its way.
+/// `UNAUTHENTICATED` for another authorization scheme, or if the token was sent over neither TLS nor loopback.
 pub fn bearer(peer: &Peer, headers: &HeaderMap) -> Result<Option<Secret>> {
     let Some(value) = headers.get(AUTHORIZATION) else { return Ok(None) };
     let refused = |why: &str, hint: &str| Error::new(Code::Unauthenticated, why).with_hint(hint);

@@ -1,7 +1,7 @@
-//! Calls of aggregates.
+//! Binds aggregate function calls.
 //!
-//! LISTAGG and COLLECT are what ARRAY_AGG has gathered, written otherwise: so they share its state. With ORDER BY it is sorted
-//! whenever it is emitted.
+//! LISTAGG and COLLECT are computed from the result of ARRAY_AGG, so they share its state. With ORDER BY, the array is
+//! sorted each time it is emitted.
 
 use arrow::datatypes::{DataType, Field};
 use datafusion::common::ScalarValue;
@@ -17,21 +17,21 @@ use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::Call;
 use crate::relations::simplify::conjunction;
 
-/// An aggregate as scripts call it.
+/// An aggregate function as written in SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Aggregate {
-    /// One that operators know.
+    /// An aggregate that the operators implement directly.
     Function(AggregateFunction),
-    /// All texts in one, with a separator.
+    /// LISTAGG, which concatenates strings with a separator.
     Joined,
-    /// How often there is each value.
+    /// COLLECT, which counts the occurrences of each value.
     Multiset,
-    /// The value below which a fraction of all lies.
+    /// PERCENTILE.
     Percentile,
 }
 
 impl Aggregate {
-    /// By its name, in upper case.
+    /// Looks up an aggregate by its uppercase name.
     pub(super) fn named(name: &str) -> Option<Self> {
         Some(Self::Function(match name {
             "COUNT" => AggregateFunction::Count,
@@ -43,7 +43,7 @@ impl Aggregate {
             "STDDEV_SAMP" | "STDDEV" => AggregateFunction::StddevSamp,
             "VAR_POP" => AggregateFunction::VarPop,
             "VAR_SAMP" | "VARIANCE" => AggregateFunction::VarSamp,
-            // Any is as good as the first.
+            // ANY_VALUE may return any value, so use the first.
             "FIRST_VALUE" | "ANY_VALUE" => AggregateFunction::FirstValue,
             "LAST_VALUE" => AggregateFunction::LastValue,
             "ARRAY_AGG" => AggregateFunction::ArrayAgg,
@@ -54,7 +54,7 @@ impl Aggregate {
         }))
     }
 
-    /// What operators compute for it.
+    /// Returns the underlying aggregate that the operators compute.
     fn function(self) -> AggregateFunction {
         match self {
             Self::Function(function) => function,
@@ -63,7 +63,7 @@ impl Aggregate {
     }
 }
 
-/// What stands in the parentheses of a call, and behind them.
+/// The arguments of an aggregate call, with its DISTINCT, ORDER BY and FILTER clauses.
 #[derive(Clone, Copy)]
 pub(super) struct Arguments<'e> {
     pub(super) distinct: bool,
@@ -73,19 +73,19 @@ pub(super) struct Arguments<'e> {
 }
 
 impl<'e> Arguments<'e> {
-    /// Nothing but these values.
+    /// Creates an argument list without any clauses.
     pub(super) fn plain(values: &'e [&'e FunctionArgExpr]) -> Self {
         Self { distinct: false, values, order: &[], filter: None }
     }
 }
 
-/// Takes a call that is to be computed, and answers what stands for its result.
+/// A callback that registers an aggregate call and returns a placeholder for its result.
 pub(super) type Collect<'c> = &'c dyn Fn(Call) -> Expr;
 
-/// How gathered values are put in order: by this function, with these arguments behind them.
+/// The function that sorts the collected values, and its additional arguments.
 type Sorting = (&'static str, Vec<Value>);
 
-/// Whether a function makes one value out of many rows.
+/// Returns whether `name` is an aggregate function.
 pub(crate) fn is_aggregate(name: &ast::ObjectName) -> bool {
     let name = match name.0.as_slice() {
         [part] => part.as_ident(),
@@ -95,7 +95,7 @@ pub(crate) fn is_aggregate(name: &ast::ObjectName) -> bool {
 }
 
 impl Context<'_> {
-    /// An aggregate of the rows of a group.
+    /// Binds an aggregate over the rows of a group.
     pub(super) fn aggregate(self, aggregate: Aggregate, name: &str, arguments: Arguments<'_>) -> Result<Value> {
         let Some(calls) = self.calls else {
             return Err(invalid(self.at, format!("the aggregate {name} cannot be used here"))
@@ -112,7 +112,7 @@ impl Context<'_> {
         Self { calls: None, scalars, ..self }.collected(aggregate, name, arguments, &collect)
     }
 
-    /// An aggregate whose arguments are bound here.
+    /// Binds an aggregate's arguments in this context and registers the call through `collect`.
     pub(super) fn collected(
         self,
         aggregate: Aggregate,
@@ -160,7 +160,7 @@ impl Context<'_> {
                 .ok_or_else(|| invalid(self.at, format!("{name} does not take {}", value.type_name())))?,
         };
         let mut filter = filter.map(|filter| self.condition(filter)).transpose()?.map(|filter| filter.expr);
-        // Of arrays and rows only those that are there can be counted: nothing of them is kept.
+        // COUNT of a nested value only needs to know whether it is null, so it becomes a filtered COUNT(*).
         let is_counted = function == AggregateFunction::Count
             && !distinct
             && argument.as_ref().is_some_and(|value| value.data_type.is_nested());
@@ -169,7 +169,7 @@ impl Context<'_> {
             && value.nullable
             && !distinct
         {
-            // ARRAY_AGG keeps nulls, unless values are told apart.
+            // Filter out nulls, which ARRAY_AGG keeps unless it has DISTINCT.
             let present = value.expr.clone().is_not_null();
             filter = Some(match filter {
                 Some(filter) => filter.and(present),
@@ -187,7 +187,7 @@ impl Context<'_> {
         let nullable = function != AggregateFunction::Count;
         let call = Call {
             function,
-            // MIN and MAX of distinct values are those of all.
+            // DISTINCT has no effect on MIN and MAX.
             distinct: distinct && !matches!(function, AggregateFunction::Min | AggregateFunction::Max),
             argument: argument.filter(|_| !is_counted).map(|value| value.expr),
             filter,
@@ -212,7 +212,7 @@ impl Context<'_> {
         }
     }
 
-    /// ORDER BY of a call, within its parentheses or behind them.
+    /// Returns a call's ORDER BY, from either its argument list or its WITHIN GROUP clause.
     pub(super) fn order_within<'e>(
         self,
         name: &str,
@@ -241,7 +241,7 @@ impl Context<'_> {
         Ok(order)
     }
 
-    /// What is gathered of values that are to be in an order, and how it is sorted.
+    /// Returns the value to collect for an ordered aggregate, and how to sort the collected array.
     fn in_order(
         self,
         name: &str,
@@ -255,7 +255,7 @@ impl Context<'_> {
             let key = self.bind(&by.expr)?;
             let sort = self.sort_by(&key, by)?;
             if parts.is_empty() && key.expr == value.expr {
-                // Whatever follows it decides between equal values.
+                // The first sort key is the value itself, so further keys would only reorder equal values.
                 let how = [!sort.descending, sort.nulls_first].map(|flag| Value::literal(ScalarValue::from(flag)));
                 return Ok((value, ("array_sort", how.into())));
             }
@@ -271,7 +271,8 @@ impl Context<'_> {
         Ok((self.row_of(parts)?, ("$ordered", vec![Value::literal(ScalarValue::from(letters))])))
     }
 
-    /// Several values as one that tells them apart: a text or, if one of them has parts, a ROW. NULL if one of them is.
+    /// Combines the arguments of a multi-argument COUNT into one value that preserves distinctness: a JSON string, or a
+    /// ROW if any is nested. The result is NULL if any argument is NULL.
     fn side_by_side(self, name: &str, values: &[&FunctionArgExpr]) -> Result<Value> {
         let mut parts = vec![lit("NULL")];
         let mut present = Vec::new();
@@ -306,7 +307,7 @@ impl Context<'_> {
         })
     }
 
-    /// The fraction of PERCENTILE, or several in an array.
+    /// Binds the fraction argument of PERCENTILE, which may be an array of fractions.
     fn fraction(self, expr: &ast::Expr) -> Result<Value> {
         let value = self.bind(expr)?;
         let target = match &value.data_type {
@@ -316,7 +317,7 @@ impl Context<'_> {
         self.cast(value, &target)
     }
 
-    /// The separator of LISTAGG, which is the same for all rows.
+    /// Binds the separator of LISTAGG, which must be a string literal.
     fn separator(self, name: &str, expr: &ast::Expr) -> Result<Value> {
         let value = self.bind(expr)?;
         match value.as_literal() {
@@ -329,7 +330,7 @@ impl Context<'_> {
     }
 }
 
-/// The result's type; none if the function does not take the argument.
+/// Returns an aggregate's result type, or `None` if it does not accept the argument type.
 pub(crate) fn result_type(function: AggregateFunction, argument: &DataType) -> Option<DataType> {
     use AggregateFunction::{FirstValue, LastValue, Max, Min};
     let is_ordered = types::is_numeric(argument)

@@ -1,4 +1,4 @@
-//! Function calls: aggregates, functions that are short for other expressions, functions of the registry.
+//! Binds function calls: aggregates, functions that expand to other expressions, and functions from the registry.
 
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::ScalarValue;
@@ -29,7 +29,8 @@ impl Context<'_> {
         } = function;
         let name = match name.0.as_slice() {
             [part] => match part.as_ident() {
-                // Names that begin with $ are those of `crate::syntax::clauses`, which quotes nothing.
+                // Names starting with `$` are internal. `crate::syntax::clauses` generates them unquoted, so a quoted
+                // one comes from the user.
                 Some(ident) if ident.value.starts_with('$') && ident.quote_style.is_some() => {
                     return Err(invalid(self.at, format!("function {} does not exist", ident.value)));
                 }
@@ -76,7 +77,7 @@ impl Context<'_> {
         self.scalar(&name, &args)
     }
 
-    /// Whether DISTINCT was given, and the arguments.
+    /// Returns whether DISTINCT was specified, and the arguments.
     fn arguments(self, args: &FunctionArguments) -> Result<(bool, Vec<&FunctionArgExpr>)> {
         let list = match args {
             FunctionArguments::None => return Ok((false, Vec::new())),
@@ -161,7 +162,7 @@ impl Context<'_> {
             ("UCASE", [_]) => self.call("upper", values),
             ("LCASE", [_]) => self.call("lower", values),
             ("ROW", _) => self.row_of(values),
-            // There is one, called as Flink calls its own.
+            // There is only one database, and it has Flink's default name.
             ("CURRENT_DATABASE", []) => Ok(text("default_database")),
             ("ISNULL" | "ISNOTNULL", _) => Err(unsupported(self.at, name, "Write x IS NULL or x IS NOT NULL.")),
             ("CHARACTER_LENGTH" | "CHAR_LENGTH" | "LENGTH", [_]) => self.call("char_length", values),
@@ -172,7 +173,7 @@ impl Context<'_> {
             ("ENCODE", [_, _]) => self.call("$encode", values),
             ("MAP_UNION", [_, ..]) => self.call("$map_union", values),
             ("PRINTF", _) => {
-                // Instants are written in the session's time zone.
+                // TIMESTAMP_LTZ values are formatted in the session time zone.
                 let local = |value: Value| match value.data_type {
                     DataType::Timestamp(unit, Some(_)) => self.cast(value, &DataType::Timestamp(unit, None)),
                     _ => Ok(value),
@@ -212,7 +213,8 @@ impl Context<'_> {
         Ok(Value::new(expr, data_type, nullable))
     }
 
-    /// A DECIMAL that is rounded to a constant number of places has no more digits behind the point.
+    /// Binds ROUND or TRUNCATE. For a DECIMAL and a constant number of places, the result's scale is reduced to that
+    /// number.
     fn rounded(self, name: &str, number: &Value, places: Option<&Value>) -> Result<Value> {
         let all = || std::iter::once(number).chain(places).cloned().collect();
         let DataType::Decimal128(precision, scale) = number.data_type else { return self.call(name, all()) };
@@ -222,7 +224,7 @@ impl Context<'_> {
             Some(_) => {
                 let mut all: Vec<Value> = all();
                 if name == "ROUND" {
-                    // Room for a carry.
+                    // Add a digit for a possible carry.
                     let wider = DataType::Decimal128((precision + 1).min(types::DECIMAL_PRECISION_MAX), scale);
                     all[0] = self.cast(all[0].clone(), &wider)?;
                 }
@@ -236,7 +238,8 @@ impl Context<'_> {
         if name == "ROUND" && places >= 0 {
             return self.cast(number.clone(), &target);
         }
-        // What stands behind the point does not matter for digits before it, and is in the way of a carry.
+        // Truncate first. Fractional digits cannot affect rounding to negative places, and dropping them frees a digit
+        // for a carry.
         let whole = self.call("TRUNCATE", vec![number.clone(), literal_int(places.max(0))])?;
         let whole = self.cast(whole, &target)?;
         if name == "TRUNCATE" && places >= 0 {
@@ -246,7 +249,8 @@ impl Context<'_> {
         self.cast(rounded, &target)
     }
 
-    /// Functions that take a time unit, or depend on the session's time zone.
+    /// Binds the functions that take a time unit or depend on the session time zone. Returns `None` for other
+    /// functions.
     fn timed(self, name: &str, args: &[&ast::Expr]) -> Result<Option<Value>> {
         let local_ms = DataType::Timestamp(TimeUnit::Millisecond, None);
         let value = match (name, args) {
@@ -322,7 +326,7 @@ impl Context<'_> {
                 if arguments.len() < 2 {
                     arguments.push(text("yyyy-MM-dd HH:mm:ss.SSS"));
                 }
-                // Whatever the session's time zone is.
+                // The default is UTC, regardless of the session time zone.
                 if arguments.len() < 3 {
                     arguments.push(text("UTC"));
                 }
@@ -333,7 +337,7 @@ impl Context<'_> {
         Ok(Some(value))
     }
 
-    /// `DATE_TRUNC('month', ts)`, as other databases have it: there, weeks begin on Monday.
+    /// Binds `DATE_TRUNC('month', ts)`. As in other databases, weeks start on Monday.
     fn truncated(self, unit: &ast::Expr, time: &ast::Expr) -> Result<Value> {
         let unit = self.bind(unit)?;
         let time = self.bind(time)?;
@@ -354,7 +358,7 @@ impl Context<'_> {
         self.arithmetic_of(Arithmetic::Add, sunday, day)
     }
 
-    /// The pattern of FROM_UNIXTIME, to which `u` alone is the day of the week.
+    /// Adapts a FROM_UNIXTIME pattern, in which a single `u` means the day of the week.
     fn with_weekday(self, pattern: Value) -> Result<Value> {
         match pattern.as_literal() {
             Some(ScalarValue::Utf8(Some(text))) if text.contains('u') => self.call("$weekday_pattern", vec![pattern]),
@@ -362,7 +366,7 @@ impl Context<'_> {
         }
     }
 
-    /// A time as text: an instant as clocks of the session's time zone show it.
+    /// Formats a time as a string. A TIMESTAMP_LTZ is shown in the session time zone.
     fn formatted(self, time: Value, format: Value) -> Result<Value> {
         if types::is_instant(&time.data_type) && may_show_offset(&format.expr) {
             return self.call("$format_instant", vec![time, format, self.zone()]);
@@ -380,7 +384,7 @@ fn is_within_a_day(unit: &Value) -> bool {
     matches!(unit.as_literal(), Some(ScalarValue::Utf8(Some(unit))) if units.contains(&unit.as_str()))
 }
 
-/// Whether a pattern shows how far clocks are from UTC; one that is no literal may.
+/// Returns whether a pattern may print the UTC offset. A non-literal pattern is assumed to.
 fn may_show_offset(pattern: &Expr) -> bool {
     match pattern {
         Expr::Literal(ScalarValue::Utf8(Some(text)), _) => {

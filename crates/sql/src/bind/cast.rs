@@ -1,4 +1,4 @@
-//! Casts: explicit ones, and those that Flink makes by itself.
+//! Binds explicit casts and Flink's implicit casts.
 
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::common::ScalarValue;
@@ -23,10 +23,10 @@ pub(crate) struct Assignment<'a> {
 }
 
 impl Context<'_> {
-    /// `CAST(x AS type)`, `TRY_CAST(x AS type)`
+    /// Binds `CAST(x AS type)` and `TRY_CAST(x AS type)`.
     pub(super) fn explicit_cast(self, kind: &CastKind, expr: &ast::Expr, data_type: &ast::DataType) -> Result<Value> {
         let attempt = match kind {
-            // `x::type` is what other databases have.
+            // `x::type` is accepted for compatibility with other databases.
             CastKind::Cast | CastKind::DoubleColon => false,
             CastKind::TryCast => true,
             CastKind::SafeCast => {
@@ -60,7 +60,7 @@ impl Context<'_> {
             (_, Some(digits)) if target.data_type == DataType::Utf8 => {
                 Value { expr: self.udf("$cut_zeros", vec![cast.expr, lit(digits as i32)])?, ..cast }
             }
-            // Its unit has room for more.
+            // The Arrow unit holds more digits than the declared precision, so truncate the extra ones.
             (Some(digits), _) if digits < types::precision(&target.data_type) => {
                 Value { expr: self.udf("$cut_time", vec![cast.expr, lit(i32::from(digits))])?, ..cast }
             }
@@ -75,7 +75,8 @@ impl Context<'_> {
         Ok(Value::new(fitted, target.data_type, nullable))
     }
 
-    /// For a constant time outside of the years that a type of nanoseconds has, as 9999-12-31 is: the type of microseconds, which has it.
+    /// Returns a microsecond timestamp type if `target` has nanosecond precision and the constant, such as 9999-12-31,
+    /// is outside its range.
     pub(super) fn beyond_nanoseconds(self, value: &Value, target: &DataType) -> Option<DataType> {
         let DataType::Timestamp(TimeUnit::Nanosecond, zone) = target else { return None };
         let text = match value.as_literal()? {
@@ -87,7 +88,8 @@ impl Context<'_> {
         (!fits(target) && fits(&coarser)).then(|| coarser.clone())
     }
 
-    /// An integer as an interval. As in Flink, only a literal counts the unit that is named: all else counts milliseconds or months.
+    /// Casts an integer to an interval. As in Flink, only a literal uses the declared unit. Other values are
+    /// interpreted as milliseconds or months.
     fn as_interval(self, count: Value, declared: &ast::DataType, target: &DataType) -> Result<Value> {
         const UNITS: [(&str, i64); 6] = [
             ("YEAR", 12),
@@ -98,7 +100,7 @@ impl Context<'_> {
             ("SECOND", 1000),
         ];
         let declared = declared.to_string().to_uppercase();
-        // Of `DAY TO HOUR` the last one counts.
+        // For a range such as `DAY TO HOUR`, use the last unit.
         let unit = UNITS.iter().rfind(|(unit, _)| declared.contains(unit)).filter(|_| count.as_literal().is_some());
         let unit = unit.map_or(1, |(_, size)| *size);
         let one = match target {
@@ -108,7 +110,7 @@ impl Context<'_> {
         self.arithmetic_of(Arithmetic::Multiply, Value::literal(one), count)
     }
 
-    /// A value whose texts and bytes are as long as the type says that they are parts of.
+    /// Trims or pads the strings and bytes within a nested value to their declared lengths.
     fn fit_parts(self, value: Value, declared: &ast::DataType) -> Result<Value> {
         let lengths = data_type::lengths_within(declared, self.at)?;
         if lengths.iter().all(Option::is_none) {
@@ -123,7 +125,7 @@ impl Context<'_> {
         Ok(Value { expr: self.udf("$fit_parts", vec![value.expr, lit(written)])?, ..value })
     }
 
-    /// A cast that was found to be allowed.
+    /// Applies a cast that the caller has already validated.
     pub(crate) fn cast(self, value: Value, target: &DataType) -> Result<Value> {
         if value.data_type == *target {
             return Ok(value);
@@ -134,12 +136,12 @@ impl Context<'_> {
         self.convert(value, target, false)
     }
 
-    /// A cast that was found to be allowed, and that gives NULL for a value that does not fit.
+    /// Applies an already validated cast that gives NULL for values that cannot be converted.
     pub(crate) fn try_cast(self, value: Value, target: &DataType) -> Result<Value> {
         self.convert_or_done(value, target, true)
     }
 
-    /// The cast of a constant, if it is one and the cast needs no evaluation beyond Arrow's.
+    /// Folds the cast of a literal. Returns `None` if the value is not a literal or the cast needs full evaluation.
     pub(super) fn constant_cast(self, value: Value, target: &DataType) -> Option<Value> {
         let literal = value.as_literal()?;
         if literal.is_null() {
@@ -161,13 +163,13 @@ impl Context<'_> {
             let cast = Expr::Cast(Cast::new(Box::new(expr), target.clone()));
             return Ok(Value::new(cast, target.clone(), nullable));
         }
-        // Through the session's time zone where TIMESTAMP_LTZ meets anything that shows local time.
+        // Conversions between TIMESTAMP_LTZ and local types use the session time zone.
         if types::is_instant(&from) && !types::is_instant(target) {
             let DataType::Timestamp(unit, _) = from else { return Err(invalid(self.at, "expected a TIMESTAMP_LTZ")) };
             let local = self.udf("$to_local", vec![expr, lit(self.time_zone)])?;
             return self.convert_or_done(Value::new(local, DataType::Timestamp(unit, None), nullable), target, attempt);
         }
-        // A text may have an offset of its own, which counts more.
+        // Strings are handled below, because an offset in the string overrides the session time zone.
         if from != DataType::Utf8 && !types::is_instant(&from) && types::is_instant(target) {
             let DataType::Timestamp(unit, _) = target else { return Err(invalid(self.at, "expected a TIMESTAMP_LTZ")) };
             let local = DataType::Timestamp(*unit, None);
@@ -182,7 +184,7 @@ impl Context<'_> {
             arguments.push(lit(self.time_zone));
         }
         let cast = self.udf(name, arguments)?;
-        // A decimal whose digits do not fit, and a failed TRY_CAST, give NULL.
+        // A decimal overflow and a failed TRY_CAST both give NULL.
         let nullable = nullable || attempt || matches!(target, DataType::Decimal128(..));
         Ok(Value::new(cast, target.clone(), nullable))
     }
@@ -191,7 +193,7 @@ impl Context<'_> {
         if value.data_type == *target { Ok(value) } else { self.convert(value, target, attempt) }
     }
 
-    /// The value as it is written to a table's column.
+    /// Converts a value to the type, length and nullability of the table column that it is written to.
     pub(crate) fn assign(self, assignment: Assignment<'_>) -> Result<Value> {
         let Assignment { value, name, target } = assignment;
         if !types::casts_implicitly(&value.data_type, &target.data_type) {
@@ -223,7 +225,7 @@ impl Context<'_> {
     }
 }
 
-/// Whether Arrow's cast is Flink's: nothing is rounded, refused or spelt out.
+/// Returns whether Arrow's cast matches Flink's, because it involves no rounding, validation or formatting.
 fn is_plain(from: &DataType, to: &DataType) -> bool {
     let finer = |from: &TimeUnit, to: &TimeUnit| from <= to;
     match (from, to) {
@@ -251,7 +253,7 @@ fn width(data_type: &DataType) -> usize {
     data_type.primitive_width().unwrap_or(usize::MAX)
 }
 
-/// Whether CAST takes `from` to `to`.
+/// Returns whether an explicit CAST from `from` to `to` is allowed.
 pub(crate) fn castable(from: &DataType, to: &DataType) -> bool {
     if types::casts_implicitly(from, to) {
         return true;
@@ -260,7 +262,7 @@ pub(crate) fn castable(from: &DataType, to: &DataType) -> bool {
     let is_simple = |data_type: &DataType| {
         types::is_numeric(data_type) || types::is_temporal(data_type) || *data_type == DataType::Boolean
     };
-    // The session's time zone has no say within a nested value.
+    // The session time zone does not apply inside nested values.
     let writable = |part: &Field| !types::is_instant(part.data_type()) && castable(part.data_type(), to);
     match (from, to) {
         (DataType::Struct(parts), to) if is_text(to) => parts.iter().all(|part| writable(part)),

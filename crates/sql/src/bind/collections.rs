@@ -1,4 +1,4 @@
-//! Functions on arrays and maps: their arguments are brought to one type of element before they are called.
+//! Binds array and map functions, casting their arguments to a common element type.
 
 mod type_of;
 
@@ -10,7 +10,7 @@ use super::context::{Context, Value};
 use crate::error::{invalid, unsupported};
 
 impl Context<'_> {
-    /// A call of one of these functions, if it is one.
+    /// Binds a call to an array or map function. Returns `None` for other functions.
     pub(super) fn collection(self, name: &str, values: &[Value]) -> Result<Option<Value>> {
         let value = match (name, values) {
             (
@@ -63,7 +63,7 @@ impl Context<'_> {
         }
     }
 
-    /// `MAP[key, value, …]`
+    /// Binds `MAP[key, value, …]`.
     fn map(self, values: &[Value]) -> Result<Value> {
         if !values.len().is_multiple_of(2) {
             return Err(
@@ -73,7 +73,7 @@ impl Context<'_> {
         let every_other = |from: usize| values.iter().skip(from).step_by(2).cloned().collect::<Vec<Value>>();
         let (keys, key) = self.unify(every_other(0), "MAP")?;
         let (mut values, mut value) = self.unify(every_other(1), "MAP")?;
-        // NULLs alone beside texts are texts, as in Flink.
+        // As in Flink, if the keys are strings and all values are NULL, the value type is STRING.
         if (&key, &value) == (&DataType::Utf8, &DataType::Null) {
             value = DataType::Utf8;
             values = values.into_iter().map(|null| self.cast(null, &value)).collect::<Result<_>>()?;

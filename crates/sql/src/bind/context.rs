@@ -1,4 +1,4 @@
-//! Bound expressions, and what an expression may mean where it stands.
+//! Bound expressions, and the context in which an expression is bound.
 
 use std::cell::RefCell;
 
@@ -29,7 +29,7 @@ impl Value {
         Self { expr, data_type, nullable }
     }
 
-    /// A constant.
+    /// Creates a constant.
     pub(crate) fn literal(value: ScalarValue) -> Self {
         let data_type = value.data_type();
         let nullable = value.is_null();
@@ -52,29 +52,29 @@ impl Value {
     }
 }
 
-/// Where an expression stands.
+/// The binding context of an expression: the names in scope and the constructs allowed at its position.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) scope: Scope<'a>,
-    /// What a subquery can name beyond its own columns.
+    /// The enclosing scope that a correlated subquery can refer to.
     pub(crate) outer: Option<&'a Outer>,
-    /// Place of the nearest enclosing construct that has one.
+    /// The source location of the nearest enclosing construct that has one.
     pub(crate) at: Location,
-    /// Where aggregate calls are collected; none: they are not allowed here.
+    /// The collector for aggregate calls, or `None` if they are not allowed here.
     pub(crate) calls: Option<&'a RefCell<Vec<Call>>>,
-    /// Where calls with OVER are collected; none: they are not allowed here.
+    /// The collector for OVER calls, or `None` if they are not allowed here.
     pub(crate) overs: Option<&'a Overs<'a>>,
-    /// Where subqueries that stand for values are collected; none: they are not allowed here.
+    /// The collector for subqueries used as values, or `None` if they are not allowed here.
     pub(crate) scalars: Option<&'a dyn Subqueries>,
-    /// The older kind of window that the query groups by.
+    /// The legacy group window that the query groups by.
     pub(crate) group_window: Option<GroupWindow>,
-    /// What is said of the rows of a match; none: it cannot be here.
+    /// The MATCH_RECOGNIZE navigation context, or `None` where the rows of a match cannot be referenced.
     pub(crate) navigation: Option<&'a Navigation>,
-    /// What the query groups by.
+    /// The query's GROUP BY clause.
     pub(crate) grouping: Option<&'a Grouping>,
     /// IANA name of the session's time zone.
     pub(crate) time_zone: &'a str,
-    /// How deep within an expression this is.
+    /// The current expression nesting depth.
     pub(crate) depth: u16,
 }
 
@@ -94,21 +94,23 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Binds subqueries that stand for values.
+/// Binds subqueries that are used as values.
 pub(crate) trait Subqueries {
-    /// The value of a subquery, of EXISTS, or of a comparison with the rows of one: a placeholder until it is joined.
+    /// Binds a scalar subquery, an EXISTS, or a comparison with a subquery's rows. The result is a placeholder until
+    /// the subquery is joined.
     fn bind(&self, cx: Context<'_>, expr: &ast::Expr) -> Result<Value>;
 
-    /// Where those go that stand within an aggregate: they are asked for each row, not for each group.
+    /// Returns the collector for subqueries inside aggregate arguments, which are evaluated per row rather than per
+    /// group.
     fn of_rows(&self) -> Option<&dyn Subqueries>;
 }
 
-/// The column that stands for an aggregate call until the aggregate is planned.
+/// Returns the placeholder column that represents an aggregate call until the aggregation is planned.
 pub(crate) fn call_placeholder(index: usize) -> Expr {
     Expr::Column(DfColumn::new_unqualified(format!("@{index}")))
 }
 
-/// The number of a call made by [`call_placeholder`].
+/// Returns the call index of a placeholder created by [`call_placeholder`].
 pub(crate) fn placeholder_index(expr: &Expr) -> Option<usize> {
     match expr {
         Expr::Column(column) => column.name.strip_prefix('@')?.parse().ok(),
@@ -116,7 +118,7 @@ pub(crate) fn placeholder_index(expr: &Expr) -> Option<usize> {
     }
 }
 
-/// Where the calls of a SELECT are collected.
+/// The named windows and the collected OVER calls of a SELECT.
 pub(crate) struct Overs<'a> {
     /// `WINDOW name AS (…)`
     pub(crate) named: &'a [ast::NamedWindowDefinition],
@@ -138,7 +140,7 @@ pub(crate) struct OverCall {
 }
 
 impl OverCall {
-    /// The same call with its expressions over other columns.
+    /// Applies `rewrite` to every expression in the call, to rebind it to different columns.
     pub(crate) fn over(self, mut rewrite: impl FnMut(&Expr, Location) -> Result<Expr>) -> Result<Self> {
         let Self { function, window: OverWindow { keys, order, frame }, at } = self;
         let function = match function {
@@ -161,12 +163,12 @@ pub(crate) enum OverFunction {
     Aggregate(Box<Call>),
 }
 
-/// What a query groups by: see [`super::grouping`].
+/// A bound GROUP BY clause. See [`super::grouping`].
 #[derive(Debug, Default)]
 pub(crate) struct Grouping {
-    /// Whatever is grouped by, each once.
+    /// The distinct grouping keys.
     pub(crate) keys: Vec<GroupKey>,
-    /// For every set which of the keys it has; none: there is one, of all keys.
+    /// For each grouping set, which keys it contains. Empty if there is a single set with all keys.
     pub(crate) sets: Vec<Vec<bool>>,
 }
 
@@ -175,7 +177,7 @@ pub(crate) struct Grouping {
 pub(crate) struct GroupKey {
     pub(crate) value: Value,
     pub(crate) role: Role,
-    /// As written.
+    /// The expression's SQL text.
     pub(crate) text: String,
     pub(crate) place: Location,
 }
@@ -185,6 +187,6 @@ pub(crate) struct GroupKey {
 pub(crate) struct GroupWindow {
     pub(crate) window: WindowSpec,
     pub(crate) time: usize,
-    /// The column of the window's start; those of its end and time follow.
+    /// The index of the window start column. The window end and window time columns follow it.
     pub(crate) first: usize,
 }

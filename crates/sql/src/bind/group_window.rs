@@ -1,5 +1,6 @@
-//! The older group windows: `GROUP BY TUMBLE(ts, size)`, `HOP(ts, slide, size)` and `SESSION(ts, gap)`, whose borders
-//! `TUMBLE_START(ts, size)` and its like select. They become the window table functions' windows.
+//! Binds the legacy group windows `GROUP BY TUMBLE(ts, size)`, `HOP(ts, slide, size)` and `SESSION(ts, gap)`, and their
+//! auxiliary functions such as `TUMBLE_START(ts, size)`. They are translated to the same windows as the window table
+//! functions.
 
 use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Location;
@@ -12,7 +13,7 @@ use super::literal::interval_ms;
 use crate::error::{invalid, start};
 use crate::relations::{Column, Role, column_index};
 
-/// `TUMBLE`, `HOP` or `SESSION`, if an expression of GROUP BY calls one.
+/// Returns the name and the call if a GROUP BY expression is `TUMBLE`, `HOP` or `SESSION`.
 pub(crate) fn group_function(expr: &ast::Expr) -> Option<(&'static str, &ast::Function)> {
     let ast::Expr::Function(function) = expr else { return None };
     let name = function.name.to_string();
@@ -25,7 +26,7 @@ pub(crate) fn is_group_window(expr: &ast::Expr) -> bool {
     group_function(expr).is_some()
 }
 
-/// A function that gives a border of a group window: the window's function and which border.
+/// Splits the name of an auxiliary function such as `TUMBLE_START` into the window function and the property.
 pub(crate) fn border_function(name: &str) -> Option<(&'static str, &str)> {
     let (function, border) = name.split_once('_')?;
     let function = ["TUMBLE", "HOP", "SESSION"].into_iter().find(|known| *known == function)?;
@@ -40,7 +41,7 @@ pub(crate) fn example(name: &str) -> String {
 }
 
 impl Context<'_> {
-    /// The window that the arguments of `TUMBLE`, `HOP` or `SESSION` describe, and the column that it is over.
+    /// Binds the arguments of `TUMBLE`, `HOP` or `SESSION`. Returns the window and the index of its time column.
     pub(crate) fn window_of(self, name: &str, arguments: &[&ast::Expr]) -> Result<(WindowSpec, usize)> {
         let malformed = || {
             let message = format!("{name} takes a time attribute and intervals, not {} arguments", arguments.len());
@@ -72,7 +73,7 @@ impl Context<'_> {
         Ok((window, index))
     }
 
-    /// `TUMBLE_START(ts, size)` and the like.
+    /// Binds an auxiliary function such as `TUMBLE_START(ts, size)`.
     pub(crate) fn window_border(self, (name, border): (&str, &str), arguments: &[&ast::Expr]) -> Result<Value> {
         let called = format!("{name}_{border}");
         let grouped = self.group_window.ok_or_else(|| {
@@ -97,7 +98,7 @@ impl Context<'_> {
     }
 }
 
-/// Refuses a column that windows cannot be over.
+/// Rejects a column that is not a time attribute.
 pub(crate) fn check_time(time: &Column, place: Location) -> Result<()> {
     if !time.role.is_event_time() && !time.role.is_processing_time() {
         return Err(invalid(place, format!("column {} is not a time attribute", time.name))
@@ -109,7 +110,7 @@ pub(crate) fn check_time(time: &Column, place: Location) -> Result<()> {
     Ok(())
 }
 
-/// The length of an interval that must have one.
+/// Returns the length of an interval in milliseconds, which must be positive.
 pub(crate) fn positive(expr: &ast::Expr, what: &str, at: Location) -> Result<i64> {
     let place = start(expr.span(), at);
     let ms = interval_ms(expr, place)?;
@@ -119,7 +120,7 @@ pub(crate) fn positive(expr: &ast::Expr, what: &str, at: Location) -> Result<i64
     Ok(ms)
 }
 
-/// Refuses sliding windows that leave time between them.
+/// Rejects a hopping window whose slide exceeds its size, which would leave gaps.
 pub(crate) fn without_gaps(size_ms: i64, slide_ms: i64, at: Location) -> Result<()> {
     if slide_ms <= size_ms {
         return Ok(());
@@ -128,7 +129,7 @@ pub(crate) fn without_gaps(size_ms: i64, slide_ms: i64, at: Location) -> Result<
         .with_hint("The order is slide, then size."))
 }
 
-/// Refuses a size that is no multiple of the step.
+/// Rejects a window size that is not a multiple of the step.
 pub(crate) fn multiple(size_ms: i64, step_ms: i64, at: Location) -> Result<()> {
     if size_ms % step_ms == 0 {
         return Ok(());

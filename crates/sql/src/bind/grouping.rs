@@ -1,8 +1,8 @@
-//! What a query groups by: plain keys, and `GROUPING SETS`, `ROLLUP` and `CUBE`, which group the same rows in several ways
-//! at once.
+//! Binds GROUP BY clauses: plain keys, `GROUPING SETS`, `ROLLUP` and `CUBE`.
 //!
-//! With several sets of keys each row counts once for every set. A further key, [`set_marker`], is the number of the set;
-//! keys that a set lacks are null there. `GROUPING`, `GROUPING_ID` and `GROUP_ID` are read off that number.
+//! With several grouping sets, each row is aggregated once per set. An additional key, [`set_marker`], holds the index
+//! of the set, and keys that are not in the set are null. `GROUPING`, `GROUPING_ID` and `GROUP_ID` are computed from
+//! that index.
 
 use arrow::datatypes::DataType;
 use datafusion::common::{Column as DfColumn, ScalarValue};
@@ -17,13 +17,13 @@ use super::group_window::is_group_window;
 use crate::error::{invalid, start, unsupported};
 use crate::relations::{Column, Role, column_index};
 
-/// Most sets of one query: each is a branch of the dataflow.
+/// Maximum number of grouping sets in a query. Each adds a branch to the dataflow.
 const SETS_MAX: usize = 64;
 
-/// Sets of keys, by the places of these.
+/// Grouping sets, each a list of key indexes.
 type Sets = Vec<Vec<usize>>;
 
-/// The key that is the number of the set.
+/// Returns the synthetic key column that holds the index of the grouping set.
 pub(crate) fn set_marker() -> Expr {
     Expr::Column(DfColumn::new_unqualified("@set"))
 }
@@ -32,7 +32,7 @@ impl Grouping {
     /// Binds GROUP BY over these columns.
     pub(crate) fn bind(cx: Context<'_>, groups: &[ast::Expr], columns: &[Column]) -> Result<Self> {
         let mut grouping = Self::default();
-        // Elements of GROUP BY combine: each of their sets goes with each of those of the others.
+        // The grouping sets are the cross product of the sets of all GROUP BY elements.
         let mut sets: Sets = vec![Vec::new()];
         for group in groups.iter().filter(|group| !is_group_window(group)) {
             let place = start(group.span(), cx.at);
@@ -57,7 +57,7 @@ impl Grouping {
         Ok(grouping)
     }
 
-    /// The sets of one element of GROUP BY.
+    /// Returns the grouping sets of one GROUP BY element.
     fn element(&mut self, cx: Context<'_>, group: &ast::Expr, columns: &[Column]) -> Result<Sets> {
         let mut parts = |lists: &[Vec<ast::Expr>]| -> Result<Sets> {
             lists.iter().map(|list| self.keys_of(cx, list, columns)).collect()
@@ -66,7 +66,7 @@ impl Grouping {
             ast::Expr::GroupingSets(lists) => {
                 let mut sets = Sets::new();
                 for list in lists {
-                    // `GROUPING SETS (CUBE (a, b), c)` has the sets of the CUBE among its own.
+                    // A nested CUBE or ROLLUP, as in `GROUPING SETS (CUBE (a, b), c)`, contributes all of its sets.
                     let within = match list.as_slice() {
                         [ast::Expr::Function(call)] => sets_of_call(call),
                         _ => None,
@@ -89,14 +89,14 @@ impl Grouping {
                     let what = format!("a CUBE of more than {SETS_MAX} grouping sets");
                     return Err(unsupported(place, what, "List the sets that you need: GROUPING SETS (…)."));
                 }
-                // From all parts down to none, as in a binary number whose first digit is the first part.
+                // Enumerate the subsets from full to empty as a bitmask whose highest bit is the first part.
                 let chosen = |subset: u32| {
                     let has = |part: &usize| subset >> (parts.len() - 1 - part) & 1 == 1;
                     (0..parts.len()).filter(has).flat_map(|part| parts[part].clone()).collect()
                 };
                 Ok((0..1u32 << parts.len()).rev().map(chosen).collect())
             }
-            // `(a, b)` is both, and `()` all rows.
+            // `(a, b)` is one set with both keys, and `()` puts all rows in one group.
             ast::Expr::Tuple(list) => parts(std::slice::from_ref(list)),
             expr => Ok(vec![vec![self.key(cx, expr, columns)?]]),
         }
@@ -117,7 +117,7 @@ impl Grouping {
         Ok(self.keys.len() - 1)
     }
 
-    /// Whether all sets have a key of this role.
+    /// Returns whether every grouping set has a key with this role.
     pub(crate) fn by(&self, role: Role) -> bool {
         let has = |keys: &dyn Fn(usize) -> bool| {
             self.keys.iter().enumerate().any(|(index, key)| key.role == role && keys(index))
@@ -125,7 +125,7 @@ impl Grouping {
         if self.sets.is_empty() { has(&|_| true) } else { self.sets.iter().all(|set| has(&|index| set[index])) }
     }
 
-    /// Leaves out the keys that tell which window a row is in.
+    /// Removes the keys that identify a row's window.
     #[must_use]
     pub(crate) fn within_windows(self) -> Self {
         let kept: Vec<bool> = self.keys.iter().map(|key| !key.role.is_of_window()).collect();
@@ -135,7 +135,7 @@ impl Grouping {
     }
 }
 
-/// `CUBE (…)` or `ROLLUP (…)` within GROUPING SETS, which sqlparser reads as a call.
+/// Recognizes `CUBE (…)` or `ROLLUP (…)` within GROUPING SETS, where sqlparser parses them as function calls.
 fn sets_of_call(call: &ast::Function) -> Option<ast::Expr> {
     let ast::FunctionArguments::List(list) = &call.args else { return None };
     let part = |arg: &ast::FunctionArg| match arg {
@@ -152,8 +152,9 @@ fn sets_of_call(call: &ast::Function) -> Option<ast::Expr> {
 }
 
 impl Context<'_> {
-    /// `GROUPING(a, …)` or `GROUPING_ID(a, …)`: a bit for each argument, set where a row is of a set without it.
-    /// `GROUP_ID()`: how many equal sets were named before that of the row.
+    /// Binds the grouping functions. `GROUPING(a, …)` and `GROUPING_ID(a, …)` return one bit per argument, which is set
+    /// if the row's grouping set lacks that key. `GROUP_ID()` returns the number of identical sets listed before the
+    /// row's set.
     pub(crate) fn grouping_call(self, name: &str, arguments: &[&ast::Expr]) -> Result<Value> {
         let Some(grouping) = self.grouping.filter(|_| self.calls.is_some()) else {
             return Err(invalid(self.at, format!("{name} cannot be used here"))
@@ -190,7 +191,7 @@ impl Context<'_> {
     }
 }
 
-/// Refuses keys without a type.
+/// Rejects an untyped NULL as a grouping key.
 pub(crate) fn groupable(value: &Value, place: Location) -> Result<()> {
     match value.data_type {
         DataType::Null => Err(unsupported(place, "grouping by NULL", "CAST it to a type.")),

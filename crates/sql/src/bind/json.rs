@@ -1,4 +1,4 @@
-//! JSON functions, whose clauses [`crate::syntax::clauses`] has made arguments of.
+//! Binds JSON functions. [`crate::syntax::clauses`] has already rewritten their clauses as arguments.
 
 use arrow::datatypes::{DataType, Field};
 use datafusion::common::ScalarValue;
@@ -13,7 +13,7 @@ use crate::error::{invalid, start, unsupported};
 use crate::syntax::data_type;
 
 impl Context<'_> {
-    /// A call of one of these functions, if it is one.
+    /// Binds a call to a JSON function. Returns `None` for other functions.
     pub(super) fn json(self, name: &str, args: &[&ast::Expr]) -> Result<Option<Value>> {
         let value = match (name, args) {
             ("$JSON_VALUE", [text, path, returned, empty, empty_default, error, error_default]) => {
@@ -43,7 +43,7 @@ impl Context<'_> {
             }
             ("$JSON_OBJECT", [nulls, members @ ..]) => self.constructed("$json_members", nulls, members, 2)?,
             ("$JSON_ARRAY", [nulls, elements @ ..]) => self.constructed("$json_elements", nulls, elements, 1)?,
-            // A value as it stands in JSON.
+            // Serialize a value as JSON, unless it is already the output of a JSON constructor.
             ("$JSON_TEXT", [value]) if makes_json(value) => self.bind(value)?,
             ("$JSON_TEXT" | "JSON_STRING", [value]) => match self.bind(value)? {
                 null if null.data_type == DataType::Null => self.cast(null, &DataType::Utf8)?,
@@ -54,7 +54,7 @@ impl Context<'_> {
         Ok(Some(value))
     }
 
-    /// The text and the path, which is checked if it is a literal.
+    /// Binds the document and path arguments. A literal path is also validated.
     fn document(self, text: &ast::Expr, path: &ast::Expr) -> Result<Vec<Expr>> {
         let mut exprs = Vec::with_capacity(7);
         for (part, what) in [(text, "a document"), (path, "a path")] {
@@ -75,7 +75,7 @@ impl Context<'_> {
         Ok(exprs)
     }
 
-    /// The type of `RETURNING`: STRING or one of these.
+    /// Returns the `RETURNING` type, which must be STRING or one of `others`.
     fn returned(self, returned: &ast::Expr, others: &[DataType]) -> Result<DataType> {
         let ast::Expr::Cast { data_type, .. } = returned else {
             return Err(invalid(self.at, "RETURNING requires a type"));
@@ -92,7 +92,7 @@ impl Context<'_> {
         ))
     }
 
-    /// `DEFAULT x`, as the type that is returned; numbers and BOOLEANs become texts as JSON writes them.
+    /// Binds `DEFAULT x` and casts it to the return type. For STRING, numbers and BOOLEANs are formatted as in JSON.
     fn default(self, default: &ast::Expr, target: &DataType) -> Result<Expr> {
         let value = self.bind(default)?;
         let value = match (&value.data_type, target) {
@@ -107,7 +107,7 @@ impl Context<'_> {
         Ok(self.cast(value, target)?.expr)
     }
 
-    /// JSON_OBJECT and JSON_ARRAY: what they hold is SQL, or the JSON that another of them makes.
+    /// Binds JSON_OBJECT or JSON_ARRAY. Each member is tagged as either a SQL value or JSON from a nested constructor.
     fn constructed(self, name: &str, nulls: &ast::Expr, parts: &[&ast::Expr], width: usize) -> Result<Value> {
         let mut exprs = vec![self.bind(nulls)?.expr];
         for member in parts.chunks(width) {
@@ -131,7 +131,7 @@ impl Context<'_> {
     }
 }
 
-/// The text of `JSON(text)`.
+/// Returns the argument if `expr` is a call of the form `JSON(string)`.
 fn document(expr: &ast::Expr) -> Option<&ast::Expr> {
     let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = expr else {
         return None;
@@ -158,7 +158,7 @@ fn null_of(target: &DataType) -> Result<Expr> {
     Ok(Expr::Literal(ScalarValue::try_from(target).map_err(crate::relations::internal)?, None))
 }
 
-/// The message of a function's error.
+/// Returns the message of a function's error without DataFusion's prefix.
 pub(super) fn plain(error: &datafusion::error::DataFusionError) -> String {
     let text = error.strip_backtrace();
     text.strip_prefix("Execution error: ").unwrap_or(&text).to_owned()

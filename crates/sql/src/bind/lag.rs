@@ -1,7 +1,8 @@
-//! Window functions that go by the places of rows.
+//! Binds the window functions that depend on row positions, such as LAG, LEAD and NTILE.
 //!
-//! `LAG(x [, rows [, default]])` is the value of so many rows before, or the default where there is none. That row is the first one of a
-//! frame, and aggregates tell how many rows the frame has and what the first one holds. The row of `LEAD` is a frame by itself.
+//! `LAG(x [, rows [, default]])` returns the value `rows` rows earlier, or the default if there is no such row. It is
+//! expressed with COUNT and FIRST_VALUE over a frame that starts at that row. `LEAD` uses a frame that contains only
+//! its target row.
 
 use std::num::NonZeroU64;
 
@@ -18,11 +19,11 @@ use super::context::{Context, Value};
 use crate::error::{invalid, start, unsupported};
 use crate::relations::{Call, OverWindow};
 
-/// Takes a call that is to be computed over a frame, and answers what stands for its result.
+/// A callback that registers a call over a window frame and returns a placeholder for its result.
 type Framing<'f> = &'f dyn Fn(Call, Frame) -> Expr;
 
 impl Context<'_> {
-    /// LAG or LEAD.
+    /// Binds LAG or LEAD.
     pub(super) fn neighbour(
         self,
         name: &str,
@@ -64,7 +65,7 @@ impl Context<'_> {
         let mut conditions = vec![count()?.lt_eq(lit(i64::from(rows)))];
         let mut values = vec![default];
         if self.bind(value)?.nullable {
-            // The first value of a frame is the first that is no null.
+            // FIRST_VALUE skips nulls, so check separately whether the first row's value is null.
             conditions.push(first(ast::Expr::IsNull(Box::new(value.clone())))?.expr);
             values.push(Value::literal(ScalarValue::Null));
         }
@@ -73,7 +74,7 @@ impl Context<'_> {
         self.case_of(conditions, values)
     }
 
-    /// NTILE, PERCENT_RANK, CUME_DIST or NTH_VALUE.
+    /// Binds NTILE, PERCENT_RANK, CUME_DIST or NTH_VALUE.
     pub(super) fn positional(
         self,
         name: &str,
@@ -88,7 +89,8 @@ impl Context<'_> {
                 (Positional::Ntile(self.positive(name, parts)?), DataType::Int64)
             }
             ("NTH_VALUE", [FunctionArgExpr::Expr(value), FunctionArgExpr::Expr(number)]) => {
-                // Aggregates that are final keep less than it needs.
+                // Use `Frame::Between`, because the OVER aggregation that emits final results keeps too little state
+                // for NTH_VALUE.
                 let between = |rows, preceding: Option<u64>| {
                     let start = preceding.map(|preceding| -i64::try_from(preceding).unwrap_or(i64::MAX));
                     Frame::Between { rows, start, end: Some(0) }
@@ -146,7 +148,7 @@ impl Context<'_> {
     }
 }
 
-/// The result of a function that is NULL only where it picks a value.
+/// Registers a positional function. Its result is nullable only if it selects the value of an argument.
 fn called(
     function: Positional,
     argument: Option<Expr>,

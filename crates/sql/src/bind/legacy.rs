@@ -1,6 +1,8 @@
-//! The narrower types that decimals have under `table.legacy-types`; [`crate::syntax::legacy`] has marked where they differ.
+//! Binds expressions with the narrower decimal types of `table.legacy-types`. [`crate::syntax::legacy`] marks the
+//! affected expressions.
 //!
-//! Invariant: what comes of these is the very expression that earlier releases made, as their state is named and typed by it.
+//! Invariant: the result is exactly the expression that earlier releases produced, because the names and types of their
+//! state derive from it.
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;

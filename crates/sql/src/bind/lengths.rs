@@ -1,5 +1,5 @@
-//! What a declared type says beyond the type of its values: how long texts are, and how many digits of a second a TIMESTAMP has. It
-//! decides what is cut for a table's column, and how a TIMESTAMP is written as a text.
+//! Tracks the details of declared types that Arrow types omit: string lengths and the fractional-second precision of a
+//! TIMESTAMP. They determine how a value is truncated for a table column, and how a TIMESTAMP is formatted.
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
@@ -15,7 +15,8 @@ use super::context::{Context, Value, placeholder_index};
 use crate::relations::{Call, Column, column_index};
 use crate::syntax::data_type::{Length, cast_type};
 
-/// The [`length`](Column::length) of the column that a value over these columns makes, which may be `written` in the script.
+/// Returns the [`length`](Column::length) of the column produced by `value`, an expression over `columns`. `written` is
+/// its syntax tree, if available.
 pub(crate) fn of(written: Option<&ast::Expr>, value: &Value, columns: &[Column]) -> Length {
     if let DataType::Timestamp(..) = value.data_type {
         let digits = written.and_then(written_digits).or_else(|| digits(&value.expr, columns, &[]));
@@ -27,7 +28,8 @@ pub(crate) fn of(written: Option<&ast::Expr>, value: &Value, columns: &[Column])
     }
 }
 
-/// The digits of a literal or a CAST, of which what is bound may have no trace.
+/// Returns the precision of a timestamp literal or CAST from its syntax, since the bound expression may not preserve
+/// it.
 fn written_digits(expr: &ast::Expr) -> Option<u32> {
     match expr {
         ast::Expr::Nested(time) => written_digits(time),
@@ -41,7 +43,7 @@ fn written_digits(expr: &ast::Expr) -> Option<u32> {
     }
 }
 
-/// The digits of a TIMESTAMP; none: all that its unit has.
+/// Infers the precision of a TIMESTAMP expression. `None` means the full precision of its unit.
 fn digits(time: &Expr, columns: &[Column], calls: &[Call]) -> Option<u32> {
     let of = |time: &Expr| digits(time, columns, calls);
     let most = |times: &mut dyn Iterator<Item = &Expr>| times.map(of).try_fold(0, |most, one| Some(one?.max(most)));
@@ -69,7 +71,7 @@ fn digits(time: &Expr, columns: &[Column], calls: &[Call]) -> Option<u32> {
 }
 
 impl Context<'_> {
-    /// How many digits of a second a value has, if it is a TIMESTAMP whose unit has room for more.
+    /// Returns the precision of a TIMESTAMP value if it is lower than that of its Arrow unit.
     pub(super) fn fewer_digits(self, written: Option<&ast::Expr>, value: &Value) -> Option<u32> {
         let DataType::Timestamp(..) = value.data_type else { return None };
         let calls = self.calls.map(|calls| calls.borrow());
@@ -78,7 +80,7 @@ impl Context<'_> {
         digits.filter(|digits| *digits < u32::from(types::precision(&value.data_type)))
     }
 
-    /// A value that had one length when it was selected, cut or padded to that of a table's column, as by a CAST.
+    /// Truncates or pads a value of length `own` to a table column's length `wanted`, as a CAST would.
     pub(super) fn fitted(self, value: Value, own: Length, wanted: Length) -> Result<Value> {
         let Some((length, padded)) = wanted else { return Ok(value) };
         let is_shorter = own.is_some_and(|(own, _)| own <= length);

@@ -1,4 +1,4 @@
-//! Literals: numbers, texts, dates and times, intervals.
+//! Binds literals: numbers, strings, dates, times and intervals.
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
@@ -39,7 +39,7 @@ impl Context<'_> {
         Ok(Value::literal(scalar))
     }
 
-    /// `TIMESTAMP '…'`, `DATE '…'`, `TIME '…'`
+    /// Binds `TIMESTAMP '…'`, `DATE '…'` and `TIME '…'`.
     pub(super) fn typed_string(self, typed: &ast::TypedString) -> Result<Value> {
         let ast::TypedString { data_type, value, uses_odbc_syntax: _ } = typed;
         let ast::Value::SingleQuotedString(text) = &value.value else {
@@ -62,7 +62,7 @@ impl Context<'_> {
             .ok_or_else(|| invalid(self.at, format!("'{text}' is not a {}", types::name(&target))))
     }
 
-    /// `INTERVAL '1' DAY`, or `INTERVAL n DAY`: so many days.
+    /// Binds `INTERVAL '1' DAY`, or `INTERVAL n DAY` where `n` is an expression.
     pub(super) fn interval(self, interval: &ast::Interval) -> Result<Value> {
         let literal = |interval: &ast::Interval| -> Result<Value> {
             Ok(Value::literal(match interval_of(interval, self.at)? {
@@ -78,7 +78,7 @@ impl Context<'_> {
         self.arithmetic_of(Arithmetic::Multiply, one, self.bind(&interval.value)?)
     }
 
-    /// `'90 days'::INTERVAL`
+    /// Binds `'90 days'::INTERVAL`.
     pub(super) fn interval_with_units(self, text: &ast::Expr) -> Result<Value> {
         self.interval(&ast::Interval {
             value: Box::new(text.clone()),
@@ -90,7 +90,7 @@ impl Context<'_> {
     }
 }
 
-/// INT, BIGINT, DECIMAL or DOUBLE, as Flink types a number.
+/// Parses a numeric literal as INT, BIGINT, DECIMAL or DOUBLE, following Flink's rules.
 fn number(text: &str) -> Option<ScalarValue> {
     if text.contains(['e', 'E']) {
         return text.parse().ok().map(|value| ScalarValue::Float64(Some(value)));
@@ -108,7 +108,7 @@ fn number(text: &str) -> Option<ScalarValue> {
     if digits.trim_start_matches('0').len().max(fraction.len()) > usize::from(types::DECIMAL_PRECISION_MAX) {
         return None;
     }
-    // Zeros before the first digit count, too.
+    // Leading zeros count toward the precision.
     let precision = digits.len().min(usize::from(types::DECIMAL_PRECISION_MAX));
     Some(ScalarValue::Decimal128(Some(digits.parse().ok()?), precision as u8, fraction.len() as i8))
 }
@@ -125,7 +125,7 @@ enum IntervalValue {
     Millis(i64),
 }
 
-/// The milliseconds of an interval literal of days or less.
+/// Returns the length of a day-time interval literal in milliseconds.
 pub(crate) fn interval_ms(expr: &ast::Expr, at: Location) -> Result<i64> {
     let ast::Expr::Interval(interval) = expr else {
         return Err(invalid(at, format!("expected an INTERVAL, found {expr}")).with_hint("Write INTERVAL '10' SECOND."));
@@ -165,7 +165,7 @@ fn interval_of(interval: &ast::Interval, at: Location) -> Result<IntervalValue> 
     millis.map(IntervalValue::Millis).ok_or_else(malformed)
 }
 
-/// `90 days` or `1 day 2 hours`, as other databases write intervals.
+/// Parses an interval in the style of other databases, such as `90 days` or `1 day 2 hours`.
 fn with_units(text: &str, opposite: bool) -> Option<IntervalValue> {
     const UNITS: [(&str, i64); 6] = [
         ("week", 604_800_000),
@@ -200,12 +200,12 @@ fn with_units(text: &str, opposite: bool) -> Option<IntervalValue> {
         _ if words.is_empty() => None,
         (0, millis) => millis.checked_mul(sign).map(IntervalValue::Millis),
         (months, 0) => months.checked_mul(sign as i32).map(IntervalValue::Months),
-        // Months have no fixed length: no value holds both.
+        // Months have no fixed length, so they cannot be combined with days or smaller units.
         _ => None,
     }
 }
 
-/// A text with whether a minus stands before it: `-'1'`.
+/// Unwraps an optionally signed string literal such as `-'1'`. Returns whether it is negated, and its content.
 fn signed(value: &ast::Expr) -> Option<(bool, &str)> {
     match value {
         ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(text), .. }) => {
@@ -217,7 +217,7 @@ fn signed(value: &ast::Expr) -> Option<(bool, &str)> {
     }
 }
 
-/// Year 0, month 1, day 2, hour 3, minute 4, second 5; a week counts as 6, a quarter as 7.
+/// Maps an interval unit to an index: year 0, month 1, day 2, hour 3, minute 4, second 5, week 6 and quarter 7.
 fn unit_of(field: &DateTimeField) -> Option<usize> {
     Some(match field {
         DateTimeField::Year | DateTimeField::Years => 0,
@@ -262,7 +262,8 @@ fn millis(text: &str, first: usize, last: usize) -> Option<i64> {
     Some(total)
 }
 
-/// `1.5` as 1500 ms; finer digits are dropped, as intervals count milliseconds.
+/// Parses seconds such as `1.5` into milliseconds. Finer digits are dropped, since intervals have millisecond
+/// precision.
 fn seconds(text: &str) -> Option<i64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {

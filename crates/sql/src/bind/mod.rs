@@ -1,7 +1,9 @@
-//! Binding: sqlparser's expressions become typed DataFusion expressions over numbered columns, by Flink's rules.
+//! The binder, which converts sqlparser expressions into typed DataFusion expressions over column indexes, following
+//! Flink's rules.
 //!
-//! Invariant: every variant of the syntax tree is either bound or refused with its place; every cast is explicit in the
-//! result, so that nothing downstream decides about types.
+//! Invariants:
+//! - Every syntax tree variant is either bound or rejected with its source location.
+//! - Every cast is explicit in the result, so later stages make no typing decisions.
 
 pub(crate) mod aggregates;
 mod calls;
@@ -45,13 +47,13 @@ pub(crate) use context::{
 pub(crate) use predicates::malformed_pattern;
 pub(crate) use scope::{Outer, Relation, Scope};
 
-/// Deepest nesting of an expression: what evaluates it walks it recursively on an ordinary stack.
+/// Maximum nesting depth of an expression. The evaluator traverses expressions recursively on a normal-sized stack.
 const DEPTH_MAX: u16 = 200;
 
-/// Deepest nesting of its encoding, with room for what is put around it.
+/// Maximum nesting depth of an encoded expression, leaving headroom for the levels added around it.
 const ENCODED_DEPTH_MAX: usize = 75;
 
-/// Whether an expression is a subquery, or asks one.
+/// Returns whether an expression is a subquery, or an EXISTS, IN, ANY or ALL predicate on one.
 pub(crate) fn is_subquery(expr: &ast::Expr) -> bool {
     match expr {
         ast::Expr::Subquery(_) | ast::Expr::Exists { .. } | ast::Expr::InSubquery { .. } => true,
@@ -137,7 +139,7 @@ impl<'a> Context<'a> {
             ast::Expr::SimilarTo { negated, expr, pattern, escape_char } => {
                 cx.similar(expr, pattern, escape_char.as_ref(), *negated)
             }
-            // `_UTF8'…'`: texts have no other character set here.
+            // Ignore a prefix such as `_UTF8'…'`, because all strings are UTF-8.
             ast::Expr::Prefixed { prefix, value } if is_character_set(&prefix.value) => cx.bind(value),
             ast::Expr::Tuple(parts) => cx.row(parts),
             ast::Expr::Array(array) => cx.array(&array.elem),
@@ -149,7 +151,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Expressions of SQL or of other dialects that are not bound.
+    /// Builds the error for an unsupported expression, with a hint for common constructs of SQL and other dialects.
     fn refuse(self, expr: &ast::Expr) -> weir_types::Error {
         let (what, hint) = match expr {
             _ if is_subquery(expr) => (
@@ -176,7 +178,7 @@ impl<'a> Context<'a> {
         unsupported(self.at, what, hint)
     }
 
-    /// Binds a BOOLEAN.
+    /// Binds an expression that must be a BOOLEAN.
     pub(crate) fn condition(self, expr: &ast::Expr) -> Result<Value> {
         let value = self.bind(expr)?;
         if value.data_type == DataType::Null {
@@ -205,7 +207,7 @@ impl<'a> Context<'a> {
         self.around(|cx| cx.identifier(name)).ok_or_else(|| self.no_column(&name.value))
     }
 
-    /// What a name means in a query around this one.
+    /// Resolves a name in an enclosing query, as a correlated reference.
     fn around(self, bind: impl FnOnce(Context<'a>) -> Result<Value>) -> Option<Value> {
         let Outer { row, columns, relations, outer } = self.outer?;
         let value = bind(Self { scope: Scope { columns, relations }, outer: outer.as_deref(), ..self }).ok()?;
@@ -232,7 +234,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The number of the column that a name means.
+    /// Resolves a column name to its index.
     pub(crate) fn column_named(self, name: &str) -> Result<usize> {
         self.find(name)?.ok_or_else(|| self.no_column(name))
     }
@@ -258,7 +260,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The relation of this name.
+    /// Looks up a relation in scope by name.
     pub(crate) fn relation(self, name: &str) -> Result<Option<&'a Relation>> {
         let mut named = self.scope.relations.iter().filter(|relation| relation.name.as_deref() == Some(name));
         match (named.next(), named.next()) {
@@ -270,13 +272,13 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// `alias.column`, `column.field`, `alias.column.field`, …
+    /// Binds a dotted name such as `alias.column`, `column.field` or `alias.column.field`.
     fn compound(self, parts: &[Ident]) -> Result<Value> {
         let (first, rest) = match parts {
             [first, rest @ ..] if !rest.is_empty() => (first, rest),
             _ => return Err(self.no_column("")),
         };
-        // A table may be named with its database and its catalog.
+        // A table name may be qualified by its database and catalog.
         match (first.value.as_str(), rest) {
             (CATALOG, [_, _, _, ..]) => return self.compound(&parts[2..]),
             (DATABASE, [_, _, ..]) => return self.compound(rest),
@@ -313,7 +315,7 @@ impl<'a> Context<'a> {
         Ok(value)
     }
 
-    /// A field of a ROW.
+    /// Binds an access to a field of a ROW.
     pub(crate) fn field(self, value: Value, name: &str) -> Result<Value> {
         let DataType::Struct(fields) = &value.data_type else {
             return Err(invalid(self.at, format!("{} has no field {name}", value.type_name())));
@@ -331,9 +333,10 @@ impl<'a> Context<'a> {
         Ok(Value::new(self.udf("$field", arguments)?, data_type, nullable))
     }
 
-    /// `a.b[1]`, `f(x).y`
+    /// Binds an access chain such as `a.b[1]` or `f(x).y`.
     fn access(self, root: &ast::Expr, chain: &[ast::AccessExpr]) -> Result<Value> {
-        // sqlparser gives `a.b[1]` a root of `a`: names before the first subscript are looked up like any others.
+        // sqlparser makes `a` the root of `a.b[1]`. Resolve the names before the first subscript as an ordinary dotted
+        // name.
         let names = chain.iter().map_while(|part| match part {
             ast::AccessExpr::Dot(ast::Expr::Identifier(name)) => Some(name.clone()),
             _ => None,
@@ -358,13 +361,13 @@ impl<'a> Context<'a> {
         Ok(value)
     }
 
-    /// A call of a function of the registry that the planner makes itself.
+    /// Builds a planner-generated call to a registry function, without checking or casting its arguments.
     fn udf(self, name: &str, arguments: Vec<Expr>) -> Result<Expr> {
         let udf = registry().function(name).map_err(internal)?;
         Ok(Expr::ScalarFunction(ScalarFunction::new_udf(udf, arguments)))
     }
 
-    /// A call of a function by name, with Flink's implicit casts of its arguments.
+    /// Binds a function call by name, applying Flink's implicit casts to its arguments.
     pub(crate) fn call(self, name: &str, arguments: Vec<Value>) -> Result<Value> {
         let Some(definition) = registry().lookup(name) else {
             let error = invalid(self.at, format!("function {} does not exist", name.to_uppercase()));
@@ -431,7 +434,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Whether the operand of CASE is a value, or one of those of `WHEN 1, 2`.
+    /// Builds the condition that the CASE operand equals a WHEN value, or any value of a list such as `WHEN 1, 2`.
     fn matches(self, operand: &ast::Expr, condition: &ast::Expr) -> Result<Value> {
         match listed(condition) {
             Some(values) => self.in_list(operand, &values, false),
@@ -439,7 +442,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// CASE of a value that is another one each time it is computed: so it is computed once.
+    /// Binds a CASE whose operand is nondeterministic, so that the operand is evaluated only once.
     fn case_of_drawn(self, drawn: Value, whens: &[ast::CaseWhen], results: Vec<Value>) -> Result<Value> {
         let mut compared = vec![drawn];
         for ast::CaseWhen { condition, .. } in whens {
@@ -464,7 +467,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// CASE with one result more than conditions.
+    /// Builds a CASE. `results` has one value per condition, followed by the ELSE value.
     fn case_of(self, conditions: Vec<Expr>, results: Vec<Value>) -> Result<Value> {
         let nullable = results.iter().any(|value| value.nullable);
         let (mut results, data_type) = self.unify(results, "CASE")?;
@@ -492,7 +495,7 @@ impl<'a> Context<'a> {
         }
         for item in items {
             let (subject, item) = self.comparable(values[0].clone(), item)?;
-            // The subject's type is settled below; only literals of another kind are cast here.
+            // The subject's final type is determined below. This step only converts literals of a different kind.
             if subject.data_type == values[0].data_type {
                 values.push(item);
             } else {
@@ -530,7 +533,7 @@ fn is_character_set(prefix: &str) -> bool {
     ["_UTF8", "_UTF16", "_LATIN1"].iter().any(|known| prefix.eq_ignore_ascii_case(known))
 }
 
-/// Whether an expression is another one each time it is computed.
+/// Returns whether an expression calls a random function.
 fn is_drawn(expr: &ast::Expr) -> bool {
     let found = ast::visit_expressions(expr, |expr| match expr {
         ast::Expr::Function(call) if registry().is_random(&call.name.to_string()) => ControlFlow::Break(()),
@@ -539,7 +542,7 @@ fn is_drawn(expr: &ast::Expr) -> bool {
     found.is_break()
 }
 
-/// The values of `WHEN 1, 2`, which [`crate::syntax::clauses`] has made a call.
+/// Returns the values of `WHEN 1, 2`, which [`crate::syntax::clauses`] has rewritten as a call.
 fn listed(condition: &ast::Expr) -> Option<Vec<ast::Expr>> {
     let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = condition else {
         return None;

@@ -1,6 +1,8 @@
-//! What DEFINE and MEASURES say of the rows of a match beside their columns: `LAST(A.price, 1)`, `MATCH_ROWTIME()`.
+//! Binds the navigation functions in the DEFINE and MEASURES clauses of MATCH_RECOGNIZE, such as `LAST(A.price, 1)` and
+//! `MATCH_ROWTIME()`.
 //!
-//! Columns stand for those of the last row: first those of all rows together, then those of each variable.
+//! A plain column reference means the last matched row. The scope lists the columns of the whole match first, then
+//! those of each pattern variable.
 
 use std::cell::RefCell;
 
@@ -12,25 +14,25 @@ use super::context::{Context, Value};
 use crate::error::{invalid, unsupported};
 use crate::relations::{Role, column, columns_of, substitute};
 
-/// A column of another row than the last one.
+/// A reference to a column of a particular row of the match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// Counted from the first row, not from the last.
+    /// Whether `offset` counts from the first row instead of the last.
     pub(crate) first: bool,
-    /// So many rows on.
+    /// The distance from that row, in rows.
     pub(crate) offset: u64,
-    /// Among the columns that can be named.
+    /// The column's index in the scope.
     pub(crate) column: usize,
-    /// It is the time of the match.
+    /// Whether this is the event time of the match, `MATCH_ROWTIME()`.
     pub(crate) is_time: bool,
 }
 
-/// Where such calls are collected. They stand behind the columns that can be named.
+/// The collector for navigation calls. Each distinct step gets a column index after the columns in scope.
 #[derive(Debug)]
 pub(crate) struct Navigation {
-    /// How many columns a row has.
+    /// The number of columns in an input row.
     pub(crate) width: usize,
-    /// The one with the event time, if rows are ordered by it.
+    /// The index of the event-time column, if rows are ordered by event time.
     pub(crate) time: Option<usize>,
     pub(crate) steps: RefCell<Vec<Step>>,
 }
@@ -48,7 +50,7 @@ impl Navigation {
 }
 
 impl Context<'_> {
-    /// A call that is about the rows of a match; none if it is about something else.
+    /// Binds a MATCH_RECOGNIZE navigation call. Returns `None` for other functions.
     pub(super) fn navigated(self, name: &str, args: &[&FunctionArgExpr]) -> Result<Option<Value>> {
         let Some(navigation) = self.navigation else { return Ok(None) };
         let columns = self.scope.columns.len();
@@ -109,7 +111,7 @@ impl Context<'_> {
         Ok(Some(Value { expr, nullable: true, ..value }))
     }
 
-    /// The time of the last row.
+    /// Binds `MATCH_ROWTIME()`, the event time of the last matched row.
     fn match_time(self, navigation: &Navigation) -> Result<Value> {
         let Some(time) = navigation.time else {
             return Err(invalid(self.at, "MATCH_ROWTIME requires rows ordered by event time")

@@ -1,4 +1,5 @@
-//! Operators: arithmetic, comparison, logic, LIKE. Result types are Flink's, settled before any evaluation.
+//! Binds arithmetic, comparison, logical and LIKE operators. Result types follow Flink's rules and are determined
+//! before evaluation.
 
 use arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
 use datafusion::common::ScalarValue;
@@ -111,7 +112,7 @@ impl Context<'_> {
         self.arithmetic_of(op, left, right)
     }
 
-    /// Arithmetic on bound values.
+    /// Applies an arithmetic operator to bound values.
     pub(super) fn arithmetic_of(self, op: Arithmetic, left: Value, right: Value) -> Result<Value> {
         // A bare NULL takes the type of the other side.
         let left = if left.data_type == DataType::Null { self.cast(left, &right.data_type)? } else { left };
@@ -124,7 +125,7 @@ impl Context<'_> {
             }
             let divisor = right.data_type.clone();
             let result = self.decimal_arithmetic(op, left, right)?;
-            // The remainder of whole numbers has the divisor's type, as that of integers has.
+            // A decimal remainder with scale 0 has the divisor's type, like an integer remainder.
             let is_whole = op == Arithmetic::Modulo && matches!(result.data_type, DataType::Decimal128(_, 0));
             return if is_whole { self.cast(result, &divisor) } else { Ok(result) };
         }
@@ -153,7 +154,8 @@ impl Context<'_> {
             (Arithmetic::Multiply, number, DataType::Interval(_)) if number.is_signed_integer() => {
                 self.months(right, left)
             }
-            // As in other databases: days, or the time between.
+            // As in other databases, an integer added to a date counts days, and dates and timestamps can be
+            // subtracted.
             (Arithmetic::Add | Arithmetic::Subtract, DataType::Date32, days) if days.is_signed_integer() => {
                 let days = self.scaled(Value::literal(ScalarValue::DurationMillisecond(Some(86_400_000))), right)?;
                 self.shift(op, left, days)
@@ -214,7 +216,7 @@ impl Context<'_> {
         let nullable = left.nullable || right.nullable;
         let fits = matches!(data_type, DataType::Decimal128(precision, _) if precision < types::DECIMAL_PRECISION_MAX);
         if fits && matches!(op, Arithmetic::Add | Arithmetic::Subtract | Arithmetic::Multiply) {
-            // Here Arrow computes the same digits in the same type, and nothing can overflow.
+            // Use Arrow's operator, which gives the same value and type here and cannot overflow.
             return Ok(Value::new(binary(left.expr, operator(op), right.expr), data_type, nullable));
         }
         let name = match op {
@@ -228,7 +230,7 @@ impl Context<'_> {
         Ok(Value::new(expr, data_type, true))
     }
 
-    /// A date or time moved by an interval.
+    /// Adds an interval to a date or time, or subtracts it.
     fn shift(self, op: Arithmetic, time: Value, interval: Value) -> Result<Value> {
         let nullable = time.nullable || interval.nullable;
         match (&time.data_type, &interval.data_type) {
@@ -263,7 +265,7 @@ impl Context<'_> {
         }
     }
 
-    /// An interval times an integer.
+    /// Multiplies a day-time interval by an integer.
     fn scaled(self, interval: Value, factor: Value) -> Result<Value> {
         let data_type = interval.data_type.clone();
         let nullable = interval.nullable || factor.nullable;
@@ -273,7 +275,7 @@ impl Context<'_> {
         Ok(Value::new(cast(product, data_type.clone()), data_type, nullable))
     }
 
-    /// An interval of months times an integer.
+    /// Multiplies a year-month interval by an integer.
     fn months(self, interval: Value, factor: Value) -> Result<Value> {
         let months = match interval.as_literal() {
             Some(ScalarValue::IntervalYearMonth(months)) => Value::literal(ScalarValue::Int32(*months)),
@@ -283,12 +285,13 @@ impl Context<'_> {
         self.call("$months", vec![self.cast(product, &DataType::Int32)?])
     }
 
-    /// `(later - earlier) DAY`: an interval of milliseconds, or of whole months.
+    /// Binds `(later - earlier) DAY` and similar forms. The result is an interval in milliseconds or whole months,
+    /// depending on the unit.
     pub(super) fn difference(self, later: &ast::Expr, earlier: &ast::Expr, unit: &ast::Expr) -> Result<Value> {
         let later = self.bind(later)?;
         let earlier = self.bind(earlier)?;
         if types::is_numeric(&later.data_type) && types::is_numeric(&earlier.data_type) {
-            // What looks like a unit is the name of a column: `SELECT (a - b) day`.
+            // For numbers, the apparent unit is a column alias, as in `SELECT (a - b) day`.
             return self.arithmetic_of(Arithmetic::Subtract, later, earlier);
         }
         let (later, earlier) = self.comparable(later, earlier)?;
@@ -312,7 +315,7 @@ impl Context<'_> {
         self.time_between(later, earlier)
     }
 
-    /// An interval of milliseconds between two dates or timestamps, whose finer digits do not count.
+    /// Returns the interval between two dates or timestamps in milliseconds, ignoring finer digits.
     fn time_between(self, later: Value, earlier: Value) -> Result<Value> {
         let target = match types::is_instant(&later.data_type) {
             true => types::ltz(TimeUnit::Millisecond),
@@ -325,9 +328,9 @@ impl Context<'_> {
         Ok(Value::new(between, DataType::Duration(TimeUnit::Millisecond), nullable))
     }
 
-    /// Values that are compared, brought to types that can be: a text literal beside a date or time becomes one.
+    /// Casts two operands to comparable types. A string literal compared with a date or time is parsed as that type.
     pub(super) fn comparable(self, left: Value, right: Value) -> Result<(Value, Value)> {
-        // So far away, nanoseconds make no difference.
+        // If a constant is outside the nanosecond range, compare in microseconds, which cannot change the result.
         let beside = |value: Value, other: &Value| match self.beyond_nanoseconds(other, &value.data_type) {
             Some(coarser) => self.cast(value, &coarser),
             None => Ok(value),
@@ -347,7 +350,7 @@ impl Context<'_> {
             let right = parse(right, &left.data_type)?;
             return Ok((left, right));
         }
-        // A text beside a number, a time or a BOOLEAN is read as one.
+        // A string compared with a number, a time or a BOOLEAN is cast to that type.
         let reads_text = |Value { data_type, .. }: &Value| {
             types::is_numeric(data_type) || types::is_temporal(data_type) || *data_type == DataType::Boolean
         };
@@ -368,7 +371,7 @@ impl Context<'_> {
         Ok((self.cast(left, &common)?, self.cast(right, &common)?))
     }
 
-    /// Refuses to ask which of two values comes first where they have parts: these are equal, or they are not.
+    /// Rejects ordering comparisons of nested types, which support only equality.
     pub(super) fn ordered(self, value: &Value) -> Result<()> {
         if !value.data_type.is_nested() {
             return Ok(());
@@ -376,15 +379,15 @@ impl Context<'_> {
         Err(unsupported(self.at, format!("ordering values of type {}", value.type_name()), "Compare their fields."))
     }
 
-    /// An exact number as bytes in the order of the numbers, to be compared with one of the same scale.
+    /// Encodes an exact number as order-preserving bytes, for comparison with another number encoded at the same scale.
     pub(super) fn sortable(self, value: Value, scale: u8) -> Result<Value> {
         self.call("$sortable", vec![value, Value::literal(ScalarValue::Int32(Some(i32::from(scale))))])
     }
 
-    /// `left = right`
+    /// Binds `left = right`.
     pub(crate) fn equal(self, left: Value, right: Value) -> Result<Value> {
         if let (Some(left), Some(right)) = (written_out(&left), written_out(&right)) {
-            // As Flink does: where a part is NULL, the answer may be, too.
+            // As in Flink, ROW constructors are compared field by field, so a NULL field can make the result NULL.
             return self.all_equal(left, right);
         }
         self.compared(left, Operator::Eq, right)
@@ -450,7 +453,7 @@ impl Context<'_> {
         let pattern = self.cast(pattern, &DataType::Utf8)?;
         let nullable = subject.nullable || pattern.nullable;
         let escape = self.escape(escape)?;
-        // Arrow escapes with a backslash, always; Flink only with the character that is named.
+        // Arrow always uses the backslash as the escape character, while Flink uses only the one given by ESCAPE.
         let pattern = match pattern.as_literal() {
             Some(ScalarValue::Utf8(Some(text))) => {
                 let mut escaped = String::with_capacity(text.len());
@@ -468,7 +471,7 @@ impl Context<'_> {
     }
 }
 
-/// The parts of `ROW(…)`.
+/// Returns the arguments if the value is a `ROW(…)` constructor.
 fn written_out(value: &Value) -> Option<Vec<Value>> {
     let (Expr::ScalarFunction(call), DataType::Struct(fields)) = (&value.expr, &value.data_type) else { return None };
     let parts = call.args.iter().zip(fields);

@@ -1,4 +1,4 @@
-//! Calls with OVER, and the windows that they name.
+//! Binds function calls with OVER and their window specifications.
 
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::Column as DfColumn;
@@ -15,11 +15,11 @@ use super::literal::interval_ms;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::{OverWindow, Sort, column, internal};
 
-/// What a frame may look like.
+/// The error hint that shows the supported frame syntax.
 const FRAMES: &str = "Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT \
      ROW; UNBOUNDED can replace an offset.";
 
-/// The function that ranks rows by this name.
+/// Returns the ranking function with this name, if there is one.
 pub(super) fn rank_function(name: &str) -> Option<RankFunction> {
     Some(match name {
         "ROW_NUMBER" => RankFunction::RowNumber,
@@ -29,19 +29,19 @@ pub(super) fn rank_function(name: &str) -> Option<RankFunction> {
     })
 }
 
-/// Whether a function is nothing without OVER.
+/// Returns whether the function requires an OVER clause.
 pub(super) fn needs_over(name: &str) -> bool {
     rank_function(name).is_some() || ["LAG", "LEAD", "NTILE", "PERCENT_RANK", "CUME_DIST", "NTH_VALUE"].contains(&name)
 }
 
 impl Context<'_> {
-    /// `name(args) [FILTER (…)] OVER window`
+    /// Binds `name(args) [FILTER (…)] OVER window`.
     pub(super) fn over(self, name: &str, arguments: Arguments<'_>, window: &ast::WindowType) -> Result<Value> {
         let Some(overs) = self.overs else {
             return Err(invalid(self.at, format!("{name} with OVER cannot be used here"))
                 .with_hint("Calls with OVER are allowed in SELECT. Filter on their results in an outer query."));
         };
-        // Aggregates within it are those of the groups that it is over.
+        // Aggregates nested in the call belong to the query's GROUP BY; the window runs over the grouped rows.
         let inner = Self { overs: None, scalars: None, ..self };
         let (window, framed) = inner.over_window(overs, window)?;
         let collect = |function, frame| {
@@ -75,7 +75,7 @@ impl Context<'_> {
         }
     }
 
-    /// A window, and whether it says which rows of a key it is over.
+    /// Binds a window, and also returns whether it has an explicit frame.
     fn over_window(self, overs: &Overs<'_>, window: &ast::WindowType) -> Result<(OverWindow, bool)> {
         match window {
             ast::WindowType::WindowSpec(spec) => self.window_spec(overs.named, spec),
@@ -83,7 +83,7 @@ impl Context<'_> {
         }
     }
 
-    /// A window by its name, which must be one of those defined before.
+    /// Binds a reference to a named window, which must have been defined earlier.
     fn named_window(self, named: &[ast::NamedWindowDefinition], name: &Ident) -> Result<(OverWindow, bool)> {
         let Some(index) = named.iter().position(|ast::NamedWindowDefinition(known, _)| known.value == name.value)
         else {
@@ -129,12 +129,12 @@ impl Context<'_> {
         Ok((window, framed))
     }
 
-    /// One expression of ORDER BY.
+    /// Binds one ORDER BY expression.
     pub(crate) fn sort(self, sort: &ast::OrderByExpr) -> Result<Sort> {
         self.sort_by(&self.bind(&sort.expr)?, sort)
     }
 
-    /// The same, whose value is known. Nulls are the smallest values, unless it says otherwise.
+    /// Builds the sort key of an already bound ORDER BY expression. By default, nulls sort as the smallest values.
     pub(crate) fn sort_by(self, value: &Value, sort: &ast::OrderByExpr) -> Result<Sort> {
         let ast::OrderByExpr { expr, options: ast::OrderByOptions { asc, nulls_first }, with_fill } = sort;
         let place = start(expr.span(), self.at);
@@ -160,7 +160,7 @@ impl Context<'_> {
         let size = |bound: &ast::WindowFrameBound| match bound {
             CurrentRow => Ok(Some(0)),
             Preceding(None) | Following(None) => Ok(None),
-            // Without a number they are what a range is.
+            // GROUPS is supported only without an offset, where it is equivalent to RANGE.
             _ if *units == ast::WindowFrameUnits::Groups => Err(unsupported(self.at, "GROUPS in a frame", FRAMES)),
             Preceding(Some(count)) | Following(Some(count)) if rows => {
                 count.to_string().parse().map(Some).map_err(|_| {
@@ -197,7 +197,7 @@ impl Context<'_> {
         Ok(Frame::Between { rows, start, end })
     }
 
-    /// How far a RANGE reaches, in units of the column that rows are ordered by.
+    /// Returns the offset of a RANGE bound, in the units of the ORDER BY column.
     fn distance(self, distance: &ast::Expr, order_by: &[ast::OrderByExpr]) -> Result<u64> {
         let place = start(distance.span(), self.at);
         let [order] = order_by else {
@@ -228,15 +228,15 @@ impl Context<'_> {
     }
 }
 
-/// Without a frame: all rows up to the last one that the order leaves equal.
+/// The default frame: all rows up to the last peer of the current row.
 const ALL: Frame = Frame::Range { preceding: None };
 
-/// The column that stands for a call until it is planned.
+/// Returns the placeholder column that represents an OVER call until the call is planned.
 pub(crate) fn placeholder(index: usize) -> Expr {
     Expr::Column(DfColumn::new_unqualified(format!("~{index}")))
 }
 
-/// Replaces the placeholders of calls by their columns.
+/// Replaces the placeholders of OVER calls with the columns that hold their results.
 pub(crate) fn resolve(expr: &Expr, columns: &[usize]) -> Result<Expr> {
     let replaced = expr.clone().transform(|expr| {
         let index = match &expr {
@@ -251,7 +251,7 @@ pub(crate) fn resolve(expr: &Expr, columns: &[usize]) -> Result<Expr> {
     replaced.data().map_err(internal)
 }
 
-/// Refuses to compare rows by values that have no order.
+/// Rejects sorting by a type that has no ordering.
 pub(crate) fn sortable(data_type: &DataType, name: &str, at: Location) -> Result<()> {
     match data_type {
         DataType::Struct(_) | DataType::List(_) | DataType::Map(..) | DataType::Null => {

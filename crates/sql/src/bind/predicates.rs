@@ -11,7 +11,7 @@ use super::json::plain;
 use crate::error::{invalid, start, unsupported};
 use crate::syntax::clauses::arguments;
 
-/// What the user is told of a call whose regular expression is none: as in Flink, that is no error.
+/// Returns a warning if a call has a malformed literal regular expression. As in Flink, this is not an error.
 pub(crate) fn malformed_pattern(expr: &ast::Expr) -> Option<String> {
     let ast::Expr::Function(call) = expr else { return None };
     let name = call.name.to_string().to_uppercase();
@@ -41,7 +41,7 @@ impl Context<'_> {
         Ok(if negated { Value { expr: Expr::Not(Box::new(value.expr)), ..value } } else { value })
     }
 
-    /// The character of `ESCAPE '!'`.
+    /// Returns the escape character of a clause such as `ESCAPE '!'`.
     pub(super) fn escape(self, escape: Option<&ast::ValueWithSpan>) -> Result<Option<char>> {
         match escape.map(|escape| &escape.value) {
             None => Ok(None),
@@ -51,7 +51,7 @@ impl Context<'_> {
         }
     }
 
-    /// Says before the job runs what is wrong with a pattern that is a literal.
+    /// Validates a literal regular expression or time pattern at planning time.
     pub(super) fn check_pattern(self, name: &str, args: &[&ast::Expr]) -> Result<()> {
         let Some(ast::Expr::Value(pattern)) = args.get(1) else { return Ok(()) };
         let ast::Value::SingleQuotedString(text) = &pattern.value else { return Ok(()) };
@@ -64,13 +64,13 @@ impl Context<'_> {
         checked.map_err(|error| invalid(start(pattern.span, self.at), plain(&error)).with_hint(hint))
     }
 
-    /// `x BETWEEN SYMMETRIC a AND b`
+    /// Binds `x BETWEEN SYMMETRIC a AND b`.
     pub(super) fn between_symmetric(self, subject: &Value, low: &Value, high: &Value) -> Result<Value> {
         let (values, _) = self.unify(vec![subject.clone(), low.clone(), high.clone()], "BETWEEN")?;
         let nullable = values.iter().any(|value| value.nullable);
         let [subject, low, high] = [0, 1, 2].map(|index: usize| values[index].expr.clone());
         if values.iter().any(|value| value.expr.is_volatile()) {
-            // Each is computed once.
+            // Use a function so that each volatile operand is evaluated only once.
             let between = self.udf("$between_symmetric", vec![subject, low, high])?;
             return Ok(Value::new(between, DataType::Boolean, nullable));
         }
@@ -79,7 +79,7 @@ impl Context<'_> {
         Ok(Value::new(within(&low, &high).or(within(&high, &low)), DataType::Boolean, nullable))
     }
 
-    /// `(start, end) OVERLAPS (start, end)`, where an end may be an interval.
+    /// Binds `(start, end) OVERLAPS (start, end)`, where an end may be an interval.
     pub(super) fn overlaps(self, left: &ast::Expr, right: &ast::Expr) -> Result<Value> {
         let first = self.period(left)?;
         let second = self.period(right)?;
@@ -92,7 +92,7 @@ impl Context<'_> {
         Ok(Value::new(left.expr.and(right.expr), DataType::Boolean, left.nullable || right.nullable))
     }
 
-    /// The two ends of a period, the earlier one first.
+    /// Returns the two endpoints of a period, the earlier one first.
     fn period(self, expr: &ast::Expr) -> Result<(Value, Value)> {
         let at = start(expr.span(), self.at);
         let ast::Expr::Tuple(parts) = expr else {
@@ -112,7 +112,7 @@ impl Context<'_> {
         Ok((ends("least")?, ends("greatest")?))
     }
 
-    /// `(a, b) = (c, d)` or `<>`, if both sides are such lists.
+    /// Binds `(a, b) = (c, d)` or `(a, b) <> (c, d)`. Returns `None` unless both sides are tuples.
     pub(super) fn row_comparison(
         self,
         left: &ast::Expr,
@@ -136,7 +136,7 @@ impl Context<'_> {
         self.joined(parts.collect::<Result<_>>()?, Operator::And)
     }
 
-    /// Whether each value equals its counterpart.
+    /// Builds the condition that `left` and `right` are pairwise equal.
     pub(super) fn all_equal(self, left: Vec<Value>, right: Vec<Value>) -> Result<Value> {
         if left.len() != right.len() {
             return Err(invalid(self.at, format!("cannot compare {} values with {}", left.len(), right.len())));
@@ -158,7 +158,7 @@ impl Context<'_> {
         }
     }
 
-    /// `(a, b) IN ((1, 2), (3, 4))`, if the left side is such a list.
+    /// Binds `(a, b) IN ((1, 2), (3, 4))`. Returns `None` unless the left side is a tuple.
     pub(super) fn row_in_list(self, expr: &ast::Expr, list: &[ast::Expr], negated: bool) -> Result<Option<Value>> {
         let ast::Expr::Tuple(wanted) = expr else { return Ok(None) };
         let each = list.iter().map(|item| match item {
@@ -170,7 +170,7 @@ impl Context<'_> {
         self.one_holds(each.collect::<Result<_>>()?, negated).map(Some)
     }
 
-    /// `x IN (a, b)` for values that have parts.
+    /// Binds `x IN (a, b)` for values of nested types.
     pub(super) fn any_equal(self, subject: &Value, items: Vec<Value>, negated: bool) -> Result<Value> {
         let each = items.into_iter().map(|item| self.equal(subject.clone(), item));
         self.one_holds(each.collect::<Result<_>>()?, negated)

@@ -1,4 +1,4 @@
-//! Calls of aggregates that are other calls in other words: with `IGNORE NULLS`, and PERCENTILE with frequencies.
+//! Aggregate calls that are rewritten as other calls: those with `IGNORE NULLS`, and PERCENTILE with frequencies.
 
 use arrow::datatypes::{DataType, Field};
 use sqlparser::ast::{
@@ -13,7 +13,7 @@ use crate::error::{invalid, unsupported};
 use crate::syntax::clauses::arguments;
 
 impl Context<'_> {
-    /// The value of a call, if it is one of these.
+    /// Rewrites and binds a call. Returns `None` if the call needs no rewriting.
     pub(super) fn respelled(self, name: &str, call: &ast::Function) -> Result<Option<Value>> {
         if let ("PERCENTILE", [number, fraction, frequency]) = (name, arguments(call).as_slice()) {
             return self.percentile_by_frequency(call, [number, frequency], fraction).map(Some);
@@ -31,7 +31,7 @@ impl Context<'_> {
                     None => present,
                 });
             }
-            // It is what they do anyway.
+            // This is already the default behaviour of these functions.
             ("ARRAY_AGG" | "LAG" | "LEAD" | "NTH_VALUE", NullTreatment::RespectNulls, _)
             | ("FIRST_VALUE" | "LAST_VALUE", NullTreatment::IgnoreNulls, _) => {}
             _ => return Err(unsupported(self.at, format!("{treatment} in {name}"), "Remove it.")),
@@ -39,7 +39,7 @@ impl Context<'_> {
         self.function(&plain).map(Some)
     }
 
-    /// Numbers are gathered with how often each counts.
+    /// Binds PERCENTILE as a scalar function over an `ARRAY_AGG` of (number, frequency) pairs.
     fn percentile_by_frequency(self, call: &ast::Function, pair: [&Expr; 2], fraction: &Expr) -> Result<Value> {
         let mut gathering = ast::Function { name: vec![Ident::new("ARRAY_AGG")].into(), ..call.clone() };
         if let FunctionArguments::List(list) = &mut gathering.args {
@@ -65,7 +65,7 @@ impl Context<'_> {
     }
 }
 
-/// `IGNORE NULLS` or `RESPECT NULLS`, within the parentheses or behind them.
+/// Returns the call's `IGNORE NULLS` or `RESPECT NULLS`, which may be inside or after the parentheses.
 fn null_treatment(call: &ast::Function) -> Option<NullTreatment> {
     let FunctionArguments::List(list) = &call.args else { return call.null_treatment };
     let within = list.clauses.iter().find_map(|clause| match clause {

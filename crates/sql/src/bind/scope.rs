@@ -1,79 +1,79 @@
-//! What names stand for: the columns of the relations in FROM.
+//! Resolves names to the columns of the relations in FROM.
 
 use std::rc::Rc;
 
 use crate::relations::Column;
 use crate::relations::outer::OuterRow;
 
-/// Columns of a query around the one at hand: a name means one of them if it means nothing nearer.
+/// The columns of an enclosing query. A name resolves to one of them only if no inner scope has that name.
 #[derive(Debug)]
 pub(crate) struct Outer {
     pub(crate) row: OuterRow,
     pub(crate) columns: Vec<Column>,
     pub(crate) relations: Vec<Relation>,
-    /// The query around that one.
+    /// The next enclosing query.
     pub(crate) outer: Option<Rc<Outer>>,
 }
 
-/// Columns that an expression can name.
+/// The columns that an expression can reference.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scope<'a> {
     pub(crate) columns: &'a [Column],
-    /// Whose columns they are; none: only the columns can be named, and nothing before a dot.
+    /// The relations that the columns belong to. If empty, only unqualified names resolve.
     pub(crate) relations: &'a [Relation],
 }
 
-/// A relation of FROM.
+/// A relation in the FROM clause.
 #[derive(Clone, Debug)]
 pub(crate) struct Relation {
-    /// Its name or alias.
+    /// The relation's name or alias.
     pub(crate) name: Option<String>,
-    /// Where its columns are among those of all relations.
+    /// The indexes of this relation's columns among the columns of all relations.
     pub(crate) columns: Vec<usize>,
-    /// Columns of the relations behind it for which its own stand: those of USING. Only with their relation are they named.
+    /// The USING columns of later relations that this relation's columns replace. Only qualified names resolve to them.
     pub(crate) hides: Vec<usize>,
-    /// By how many queries it is further out than the expression: the nearest column of a name counts.
+    /// The number of query levels between the expression and this relation. A name resolves to the innermost match.
     pub(crate) depth: u32,
 }
 
 impl Relation {
-    /// A relation that has these columns.
+    /// Creates a relation with the given column indexes.
     pub(crate) fn new(name: Option<String>, columns: impl IntoIterator<Item = usize>) -> Self {
         Self { name, columns: columns.into_iter().collect(), hides: Vec::new(), depth: 0 }
     }
 
-    /// The same relation behind so many further columns.
+    /// Returns a copy with all column indexes shifted up by `width`.
     pub(crate) fn behind(&self, width: usize) -> Self {
         let moved = |columns: &[usize]| columns.iter().map(|column| width + column).collect();
         Self { columns: moved(&self.columns), hides: moved(&self.hides), ..self.clone() }
     }
 
-    /// For messages.
+    /// Returns the relation's name for use in messages.
     pub(super) fn shown(&self) -> &str {
         let unnamed = if self.hides.is_empty() { "a subquery" } else { "USING" };
         self.name.as_deref().unwrap_or(unnamed)
     }
 
-    /// The column of this name.
+    /// Looks up a column of this relation by name.
     pub(super) fn find(&self, columns: &[Column], name: &str) -> Named<'static> {
         only(self.columns.iter().copied(), columns, name)
     }
 }
 
-/// What a name stands for.
+/// The result of resolving a column name.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Named<'a> {
-    /// This column.
+    /// The index of the only matching column.
     Column(usize),
-    /// Columns of two relations.
+    /// The name matches columns of two relations.
     Ambiguous(&'a Relation, &'a Relation),
-    /// Two columns of one relation.
+    /// The name matches two columns of one relation.
     Twice,
-    /// Nothing.
+    /// The name matches no column.
     Unknown,
 }
 
-/// The only one of some columns that has the name.
+/// Resolves `name` among the columns whose indexes are in `of`.
 fn only(of: impl Iterator<Item = usize>, columns: &[Column], name: &str) -> Named<'static> {
     let mut named = of.filter(|index| columns[*index].name == name);
     match (named.next(), named.next()) {
@@ -84,12 +84,13 @@ fn only(of: impl Iterator<Item = usize>, columns: &[Column], name: &str) -> Name
 }
 
 impl<'a> Scope<'a> {
-    /// Columns without a relation that could be named.
+    /// Creates a scope without relations, in which only unqualified names resolve.
     pub(crate) fn nameless(columns: &'a [Column]) -> Self {
         Self { columns, relations: &[] }
     }
 
-    /// By relation, the columns that can be named alone, and that `*` stands for: what USING makes one is there once.
+    /// Returns each relation with the columns that unqualified names and `*` refer to. A USING column appears only
+    /// once.
     pub(crate) fn visible(self) -> impl Iterator<Item = (&'a Relation, Vec<usize>)> {
         let mut hidden = Vec::new();
         self.relations.iter().map(move |relation| {
@@ -99,7 +100,7 @@ impl<'a> Scope<'a> {
         })
     }
 
-    /// The column that a name without a dot means.
+    /// Resolves an unqualified column name.
     pub(super) fn find(&self, name: &str) -> Named<'a> {
         if self.relations.is_empty() {
             return only(0..self.columns.len(), self.columns, name);

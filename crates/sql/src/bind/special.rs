@@ -1,4 +1,4 @@
-//! Constructs with a syntax of their own: EXTRACT, CEIL and FLOOR, TRIM, ROW and ARRAY, time units.
+//! Binds expressions with special syntax: EXTRACT, CEIL, FLOOR, TRIM, ROW, ARRAY and time units.
 
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::common::ScalarValue;
@@ -10,7 +10,7 @@ use weir_types::Result;
 use super::context::{Context, Value};
 use crate::error::{invalid, unsupported};
 
-/// Time units that functions take, as `SECOND` in `TIMESTAMPADD(SECOND, 1, ts)`.
+/// The time units that functions accept, such as `SECOND` in `TIMESTAMPADD(SECOND, 1, ts)`.
 const UNITS: [&str; 19] = [
     "YEAR",
     "QUARTER",
@@ -34,7 +34,7 @@ const UNITS: [&str; 19] = [
 ];
 
 impl Context<'_> {
-    /// A unit's name, checked.
+    /// Validates a time unit and returns its canonical name as a literal.
     pub(super) fn unit(self, text: &str) -> Result<Value> {
         let name = text.to_uppercase();
         let name = match name.strip_prefix("SQL_TSI_").unwrap_or(&name) {
@@ -50,7 +50,7 @@ impl Context<'_> {
         }
     }
 
-    /// TIMESTAMP_LTZ as the local TIMESTAMP that people see; anything else as it is.
+    /// Converts a TIMESTAMP_LTZ to a TIMESTAMP in the session time zone. Other values are unchanged.
     pub(crate) fn local(self, value: Value) -> Result<Value> {
         match value.data_type {
             DataType::Timestamp(unit, Some(_)) => self.cast(value, &DataType::Timestamp(unit, None)),
@@ -58,7 +58,7 @@ impl Context<'_> {
         }
     }
 
-    /// A date or TIMESTAMP as the instant at which clocks show it.
+    /// Converts a DATE or TIMESTAMP to a TIMESTAMP_LTZ, interpreting it in the session time zone.
     pub(super) fn instant(self, value: Value) -> Result<Value> {
         match value.data_type {
             DataType::Timestamp(unit, None) => self.cast(value, &types::ltz(unit)),
@@ -102,7 +102,7 @@ impl Context<'_> {
         }
     }
 
-    /// CEIL or FLOOR of a number. That of a DECIMAL has as many digits, all before the point.
+    /// Binds CEIL or FLOOR of a number. A DECIMAL result keeps the argument's precision and has scale 0.
     pub(super) fn whole(self, name: &str, number: Value) -> Result<Value> {
         let DataType::Decimal128(precision, _) = number.data_type else { return self.call(name, vec![number]) };
         self.cast(self.call(name, vec![number])?, &DataType::Decimal128(precision, 0))
@@ -126,7 +126,7 @@ impl Context<'_> {
         self.call(name, arguments)
     }
 
-    /// `ROW(a, b)` or `(a, b)`
+    /// Binds `ROW(a, b)` or `(a, b)`.
     pub(super) fn row(self, parts: &[ast::Expr]) -> Result<Value> {
         let values = parts.iter().map(|part| self.bind(part)).collect::<Result<Vec<_>>>()?;
         self.row_of(values)
@@ -137,7 +137,7 @@ impl Context<'_> {
         let mut arguments = Vec::with_capacity(values.len());
         for (index, value) in values.into_iter().enumerate() {
             let value = if value.data_type == DataType::Null { self.cast(value, &DataType::Utf8)? } else { value };
-            // Fields of a row function are nullable, as its arguments may be.
+            // The fields of a row constructor are always nullable, because its arguments may be null.
             fields.push(Field::new(format!("EXPR${index}"), value.data_type.clone(), true));
             arguments.push(value.expr);
         }
@@ -145,7 +145,7 @@ impl Context<'_> {
         Ok(Value::new(self.udf("$row", arguments)?, data_type, false))
     }
 
-    /// `ARRAY[a, b]`
+    /// Binds `ARRAY[a, b]`.
     pub(super) fn array(self, elements: &[ast::Expr]) -> Result<Value> {
         let values = elements.iter().map(|element| self.bind(element)).collect::<Result<Vec<_>>>()?;
         if values.is_empty() {
@@ -157,7 +157,7 @@ impl Context<'_> {
         Ok(Value::new(self.udf("$array", arguments)?, data_type, false))
     }
 
-    /// `array[1]`, `map['key']`
+    /// Binds a subscript such as `array[1]` or `map['key']`.
     pub(super) fn element(self, value: Value, index: &ast::Expr) -> Result<Value> {
         let index = self.bind(index)?;
         match &value.data_type {
@@ -194,7 +194,7 @@ impl Context<'_> {
         Err(invalid(self.at, format!("expected {}, found {}", types::name(target), value.type_name())))
     }
 
-    /// The session's time zone as an argument.
+    /// Returns the session time zone as a literal function argument.
     pub(super) fn zone(self) -> Value {
         Value::new(lit(self.time_zone), DataType::Utf8, false)
     }

@@ -1,4 +1,4 @@
-//! Patterns, in `EXPLAIN`.
+//! Formats MATCH_RECOGNIZE operators for `EXPLAIN`.
 
 use arrow::datatypes::SchemaRef;
 use weir_types::graph::{PatternSpec, PatternValue, PatternVariable, SkipTo, ValueOf};
@@ -7,7 +7,7 @@ use super::ranks::order_text;
 use super::words::{call_text, column_name};
 use crate::relations::text::duration;
 
-/// `A B+ C`
+/// Formats a pattern, for example `A B+ C`.
 pub(super) fn text(pattern: &PatternSpec) -> String {
     let variable = |variable: &PatternVariable| {
         let PatternVariable { name, rows_min, rows_max, greedy, .. } = variable;

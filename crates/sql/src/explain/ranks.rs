@@ -1,4 +1,4 @@
-//! Ranks and aggregates over the rows before each row, in `EXPLAIN`.
+//! Formats rank operators and OVER aggregates for `EXPLAIN`.
 
 use arrow::datatypes::SchemaRef;
 use weir_types::graph::{Frame, OverMode, OverSpec, RankFunction, RankSpec, SortColumn};
@@ -61,7 +61,7 @@ pub(crate) fn over_details(over: &OverSpec, input: Option<&SchemaRef>) -> Vec<St
     [format!("order: {order}"), format!("frame: {frame}")].into_iter().chain(calls).collect()
 }
 
-/// `price DESC, dateTime`; nulls are named where they are not the smallest values.
+/// Formats a sort order such as `price DESC, dateTime`. The null ordering is shown only if it is not the default.
 pub(super) fn order_text(order: &[SortColumn], input: Option<&SchemaRef>) -> String {
     let sort = |sort: &SortColumn| {
         let direction = if sort.descending { " DESC" } else { "" };

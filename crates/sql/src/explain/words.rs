@@ -1,15 +1,15 @@
-//! What operators call columns and aggregate calls, in `EXPLAIN`.
+//! Formats column names and aggregate calls for `EXPLAIN`.
 
 use arrow::datatypes::SchemaRef;
 use weir_types::graph::{AggregateFunction, AggregateSpec, Positional};
 
-/// ` by key, key`
+/// Formats keys as ` by a, b`, or as an empty string if there are none.
 pub(super) fn by(keys: &[usize], input: Option<&SchemaRef>) -> String {
     let keys: Vec<String> = keys.iter().map(|key| column_name(input, *key)).collect();
     if keys.is_empty() { String::new() } else { format!(" by {}", keys.join(", ")) }
 }
 
-/// The name of a column of an operator's input.
+/// Returns the name of an operator's input column.
 pub(super) fn column_name(input: Option<&SchemaRef>, index: usize) -> String {
     match input.and_then(|schema| schema.fields().get(index)) {
         Some(field) => field.name().clone(),

@@ -1,4 +1,4 @@
-//! Lookups and UNNEST as operators: the tables that are looked up are scans.
+//! Builds the operator specs of lookup joins and UNNEST. A lookup table is planned as a scan.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::spec::{calc_spec, source_spec};
 use crate::lower::{EachKind, EachNode, Input, Node, NodeKind};
 use crate::relations::{Column, Table, column, internal, numbered_schema};
 
-/// `output` are the columns of the node.
+/// Builds the spec of a lookup or UNNEST node whose output schema is `output`.
 pub(super) fn spec(each: &EachNode, output: &SchemaRef) -> Result<OperatorSpec> {
     let EachNode { what, input_columns, found_columns, outer } = each;
     match what {
@@ -45,7 +45,7 @@ pub(super) fn spec(each: &EachNode, output: &SchemaRef) -> Result<OperatorSpec> 
     }
 }
 
-/// What is kept in memory of a table that is looked up.
+/// The projection of a lookup table that the operator keeps in memory.
 struct Memory {
     table: Arc<Table>,
     numbered: datafusion::common::DFSchema,
@@ -68,7 +68,7 @@ impl Memory {
         Ok(Self { table, numbered, exprs: Vec::new(), columns: Vec::new() })
     }
 
-    /// The place of an expression over the table's columns.
+    /// Adds an expression over the table's columns to the projection, unless already present, and returns its index.
     fn add(&mut self, expr: &Expr) -> Result<usize> {
         use datafusion::logical_expr::ExprSchemable;
         if let Some(place) = self.exprs.iter().position(|known| known == expr) {

@@ -1,4 +1,4 @@
-//! Nodes become the job graph: scans planned, expressions simplified, guarded and encoded, exchanges chosen.
+//! Builds the job graph from nodes: plans the scans, simplifies, guards and encodes expressions, and chooses exchanges.
 
 mod correlate;
 mod pattern;
@@ -128,13 +128,13 @@ fn simplify_calcs(nodes: &mut [Node]) -> Result<()> {
     Ok(())
 }
 
-/// The columns of late rows: those of the window's input.
+/// Returns the columns of a window's late-row output, which are the columns of its input.
 fn late_input(nodes: &[Node], window: usize) -> Option<Vec<Column>> {
     let input = nodes[window].inputs.first()?;
     Some(nodes[input.from].columns.clone())
 }
 
-/// Drops the columns of windows that nobody reads.
+/// Removes the `window_start`, `window_end` and `window_time` columns that no consumer reads.
 fn prune_windows(nodes: &mut [Node]) {
     for (index, mut consumers) in readers(nodes).into_iter().enumerate() {
         let NodeKind::Window(window) = &nodes[index].kind else { continue };
@@ -172,7 +172,7 @@ fn prune_windows(nodes: &mut [Node]) {
     }
 }
 
-/// By node: the nodes that read it, each once.
+/// Returns the distinct consumers of each node, indexed by node.
 fn readers(nodes: &[Node]) -> Vec<Vec<usize>> {
     let mut readers = vec![Vec::new(); nodes.len()];
     for (index, node) in nodes.iter().enumerate() {
@@ -182,7 +182,7 @@ fn readers(nodes: &[Node]) -> Vec<Vec<usize>> {
     readers
 }
 
-/// Takes out calcs that change nothing; what is left, in order.
+/// Bypasses identity calcs, and returns the indexes of the remaining nodes in order.
 fn elide(nodes: &mut [Node]) -> Vec<usize> {
     let mut kept = Vec::new();
     for (index, readers) in readers(nodes).into_iter().enumerate() {
@@ -220,7 +220,7 @@ fn input_schema(nodes: &[Node], schemas: &BTreeMap<usize, SchemaRef>, node: &Nod
     schemas.get(&from).cloned().ok_or_else(missing)
 }
 
-/// The edges into a node. Notes in `single` which nodes run as one subtask.
+/// Builds the input edges of a node, and adds the node to `single` if it runs as one subtask.
 fn edges(
     nodes: &[Node],
     index: usize,
@@ -232,10 +232,12 @@ fn edges(
     let alone = node.inputs.len() == 1;
     let mut edges = Vec::with_capacity(node.inputs.len());
     for Input { from, output, number } in &node.inputs {
-        // Several inputs are never joined one by one with a single subtask: the job may come to run at another parallelism.
+        // A node with several inputs never has a forward edge from a single-subtask node, because the job may be
+        // rescaled.
         let narrow = single.contains(from) && (!alone || parallelism != Parallelism::ONE);
         let exchange = match &node.kind {
-            // Its subtasks may be fewer than those before it. Records of one key stay in order, and so do updates without one.
+            // The sink may have fewer subtasks than its input. Preserve the order per key, and the total order of
+            // keyless updates.
             NodeKind::Sink(sink) if sink_parallelism(&node.kind).is_some() && !(alone && single.contains(from)) => {
                 match sink.record_key(&node.columns) {
                     keys if keys.is_empty() && !sink.updating => Exchange::Rebalance,
@@ -244,7 +246,7 @@ fn edges(
             }
             // Updates of one row must not overtake one another.
             NodeKind::Sink(SinkNode { updating: true, .. }) if narrow && !alone => Exchange::Hash { keys: Vec::new() },
-            // Nor may records of one key, nor rows that the query has put in order.
+            // Preserve the order of records with the same key, and of rows that the query has sorted.
             NodeKind::Sink(sink) if !sink.updating && narrow && !(alone && is_sorted(nodes, *from)) => {
                 match sink.record_key(&node.columns) {
                     keys if keys.is_empty() => Exchange::Rebalance,
@@ -253,7 +255,7 @@ fn edges(
             }
             NodeKind::Sink(_) if !alone => Exchange::Forward,
             kind => match kind.keys(*number) {
-                // They are where they belong already.
+                // The input is already partitioned by these keys.
                 Some(keys) if alone && *output == Output::Main && placed_by(nodes, *from).as_deref() == Some(keys) => {
                     Exchange::Chained
                 }
@@ -274,7 +276,7 @@ fn edges(
     edges
 }
 
-/// Whether a node runs as one subtask, whatever the job's parallelism.
+/// Returns whether a node runs as one subtask regardless of the job's parallelism.
 fn is_single(node: &NodeKind) -> bool {
     match node {
         NodeKind::Source(table) => table.is_read_in_order(),
@@ -282,7 +284,7 @@ fn is_single(node: &NodeKind) -> bool {
     }
 }
 
-/// The most subtasks that a table wants to be written by.
+/// Returns the maximum parallelism that a sink table sets with `sink.parallelism`.
 fn sink_parallelism(node: &NodeKind) -> Option<Parallelism> {
     let NodeKind::Sink(sink) = node else { return None };
     let most = sink.table.connector.integer("sink.parallelism", 0).ok()?;

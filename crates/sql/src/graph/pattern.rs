@@ -1,4 +1,4 @@
-//! Patterns as operators: conditions encoded over the values that they read.
+//! Builds the operator spec of MATCH_RECOGNIZE. Each condition is encoded against the schema of the values it reads.
 
 use weir_types::Result;
 use weir_types::graph::{OperatorSpec, PatternCondition, PatternSpec, PatternVariable};

@@ -1,5 +1,5 @@
-//! Aggregates in two phases: rows of equal keys are combined where they are, and only what has become of them travels to
-//! the subtask that keeps their group.
+//! Two-phase aggregation. Each upstream subtask pre-aggregates its rows by key, and sends only the partial results to
+//! the subtask that owns the group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use weir_types::ids::OperatorId;
 
 use super::spec::keyed_name;
 
-/// Puts a local aggregate before every aggregate that can be split and whose rows travel.
+/// Inserts a local aggregate before every splittable aggregate whose inputs are all hash exchanges.
 pub(crate) fn in_two_phases(graph: &JobGraph) -> Result<JobGraph> {
     let all = graph.inputs_of_each();
     let split = graph
@@ -20,7 +20,7 @@ pub(crate) fn in_two_phases(graph: &JobGraph) -> Result<JobGraph> {
     let mut split: BTreeMap<OperatorId, Local> = split.collect();
     let JobGraph { name, options, operators, edges: _, expression_version } = graph.clone();
     let mut whole = JobGraph { name, options, operators: Vec::new(), edges: Vec::new(), expression_version };
-    // Ids are in topological order: operators behind a new one move on.
+    // Ids are in topological order, so inserting an operator renumbers all later ones.
     let mut ids: BTreeMap<OperatorId, OperatorId> = BTreeMap::new();
     for mut operator in operators {
         let inputs = all.get(&operator.id).into_iter().flatten().copied();
@@ -54,7 +54,7 @@ pub(crate) fn in_two_phases(graph: &JobGraph) -> Result<JobGraph> {
     Ok(whole)
 }
 
-/// The phases of an aggregate, and what the first is called.
+/// The two phases of an aggregate, and the operator name of the local phase.
 struct Local {
     name: String,
     phases: Phases,

@@ -1,11 +1,11 @@
-//! Which columns decide where rows are: operators with equal keys run in one chain, without an exchange between them.
+//! Derives how a node's output is partitioned, so that operators with the same keys are chained without an exchange.
 
 use weir_types::graph::{Output, OverMode};
 
 use crate::lower::{Input, Node, NodeKind};
 use crate::relations::column_index;
 
-/// The columns of a node's output whose hash says in which subtask a row is; none if nothing says so.
+/// Returns the output columns by which a node's rows are hash-partitioned, or `None` if there are no such columns.
 pub(super) fn placed_by(nodes: &[Node], index: usize) -> Option<Vec<usize>> {
     match &nodes[index].kind {
         NodeKind::Group(group) => Some((0..group.keys.len()).collect()),
@@ -19,7 +19,7 @@ pub(super) fn placed_by(nodes: &[Node], index: usize) -> Option<Vec<usize>> {
             placed_by(nodes, *from)?.iter().map(place).collect()
         }
         NodeKind::Join(join) => {
-            // Where a side is padded with nulls, only the other one says where a row is.
+            // If one side can be null-padded, only the keys of the other side determine the partitioning.
             let sides = (0..2).filter(|side| !join.kind.pads(1 - side) && (*side == 0 || !join.kind.is_filter()));
             let first = |side: usize| if side == 0 { 0 } else { join.meanings[0].len() };
             let place = |column: usize| join.output.iter().position(|output| *output == column);
@@ -31,7 +31,7 @@ pub(super) fn placed_by(nodes: &[Node], index: usize) -> Option<Vec<usize>> {
     }
 }
 
-/// Whether a node emits all rows of a query in one order: that of event time.
+/// Returns whether a node's output is totally ordered by event time.
 pub(super) fn is_sorted(nodes: &[Node], index: usize) -> bool {
     match (&nodes[index].kind, nodes[index].inputs.as_slice()) {
         (NodeKind::Over(over), _) => over.keys.is_empty() && over.mode == OverMode::EventTime,

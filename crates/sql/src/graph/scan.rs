@@ -1,8 +1,8 @@
-//! What is pushed into scans: columns and nested fields that nothing reads are pruned, `column IN (…)` filters are given
-//! to the connector, and expressions are simplified by what such a filter says.
+//! Pushes projections and filters into scans. Unused columns and nested fields are pruned, `column IN (…)` filters are
+//! passed to the connector, and expressions are simplified on the assumption that such a filter holds.
 //!
-//! Invariant: no filter crosses a watermark assigner, except one that the connector applies while it goes on advancing
-//! event time with the rows that it leaves out (which needs a watermark of a constant delay).
+//! Invariant: a filter is pushed past a watermark assigner only if the connector still advances event time for the rows
+//! that it filters out. This requires a watermark with a constant delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,16 +23,17 @@ use crate::relations::{Column, Origin, Table, column, column_index, columns_of, 
 /// A scan, ready to become a source operator.
 #[derive(Debug)]
 pub(crate) struct Scan {
-    /// What the connector produces.
+    /// The columns that the connector produces.
     pub(crate) columns: Vec<Column>,
     /// Metadata keys by index into `columns`.
     pub(crate) metadata: BTreeMap<usize, String>,
     pub(crate) filters: Vec<PushedFilter>,
-    /// See [`super::splits`].
+    /// The filter that skips whole files. See [`super::splits`].
     pub(crate) split_filter: Option<Expr>,
-    /// The source's output over `columns`; none: the columns as they are.
+    /// The source's output as expressions over `columns`, or `None` if it emits `columns` unchanged.
     pub(crate) exprs: Option<Vec<Expr>>,
-    /// The rowtime column's index in the output, and the watermark over the output.
+    /// The rowtime column's output index, the watermark expression over the output, and its constant delay in ms, if
+    /// any.
     pub(crate) watermark: Option<(usize, Expr, Option<i64>)>,
 }
 
@@ -71,7 +72,7 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
         });
     }
     if used.is_empty() {
-        // Rows are still counted: some column must carry them.
+        // Keep one column so that batches still carry their row count.
         used.insert(cheapest(&table));
     }
     let used: Vec<usize> = used.into_iter().collect();
@@ -118,8 +119,8 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
     })
 }
 
-/// What a source gives to its readers: columns of the table, and instead of a ROW that nobody reads whole, the fields
-/// that are read, so that whatever filters rows moves no other field.
+/// The output columns of a source. A ROW column that no consumer reads whole is replaced by the fields that are read,
+/// so that downstream filters do not copy unused fields.
 struct Outputs {
     paths: Vec<(usize, Vec<String>)>,
     columns: Vec<Column>,
@@ -165,7 +166,7 @@ impl Outputs {
         }
     }
 
-    /// An expression over the table's columns, over the outputs.
+    /// Rewrites an expression over the table's columns into one over the source's outputs.
     fn rewrite(&self, expr: &Expr) -> Result<Expr> {
         let rewritten = expr.clone().transform_down(|node| {
             let Some((index, path)) = path_of(&node) else { return Ok(Transformed::no(node)) };
@@ -186,13 +187,13 @@ impl Outputs {
     }
 }
 
-/// `expr.a.b`
+/// Builds a nested field access such as `expr.a.b`.
 fn fields_of(expr: Expr, path: &[String]) -> datafusion::common::Result<Expr> {
     let udf = weir_functions::registry().function("$field")?;
     Ok(path.iter().fold(expr, |row, name| udf.call(vec![row, lit(name.as_str())])))
 }
 
-/// `rowtime - constant` or `rowtime` alone.
+/// Returns the delay of a watermark of the form `rowtime - constant` or `rowtime`, and `None` for any other form.
 fn constant_delay_ms(expr: &Expr, rowtime: usize) -> Option<i64> {
     match expr {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Minus, right }) if column_index(left) == Some(rowtime) => {
@@ -210,16 +211,16 @@ fn constant_delay_ms(expr: &Expr, rowtime: usize) -> Option<i64> {
     }
 }
 
-/// A filter that every reader of a table applies, or a part of it.
+/// A pushed-down filter that is implied by the predicate of every consumer of the table.
 struct Filter {
-    /// The table's column.
+    /// The index of the filtered column in the table.
     column: usize,
     pushed: PushedFilter,
     data_type: DataType,
 }
 
 impl Filter {
-    /// The expression, for rows that pass the filter.
+    /// Simplifies `expr` on the assumption that every row passes this filter.
     fn assume(&self, expr: Expr) -> Result<Expr> {
         let known = match self.pushed.values.as_slice() {
             [value] => Some(*value),
@@ -245,7 +246,7 @@ impl Filter {
     }
 }
 
-/// `column = a`, `column IN (a, b)`, or several of these joined by OR.
+/// Returns the column and values of `column = a`, `column IN (a, b)`, or a disjunction of these.
 fn in_set(expr: &Expr) -> Option<(usize, BTreeSet<i64>)> {
     if let Some((column, value)) = equality(expr) {
         return Some((column, BTreeSet::from([value])));
@@ -268,7 +269,7 @@ fn in_set(expr: &Expr) -> Option<(usize, BTreeSet<i64>)> {
     }
 }
 
-/// The filter that all readers have in common: on one column, the union of their values.
+/// Finds a pushable column that all consumers filter on, and returns a filter for the union of their values.
 fn common_filter(nodes: &[Node], consumers: &[usize], table: &Table) -> Option<Filter> {
     let pushable = table.kind().descriptor().filter_push_down;
     (0..table.columns.len())
@@ -295,7 +296,7 @@ fn common_filter(nodes: &[Node], consumers: &[usize], table: &Table) -> Option<F
         })
 }
 
-/// Drops from a reader what the connector does for it, and simplifies the rest.
+/// Removes from a consumer the conditions that the connector applies, and simplifies its other expressions.
 fn apply_filter(node: &mut Node, filter: &Filter, table: &Table) -> Result<()> {
     let NodeKind::Calc { predicate, exprs } = &mut node.kind else { return Ok(()) };
     let pushed: BTreeSet<i64> = filter.pushed.values.iter().copied().collect();
@@ -317,7 +318,7 @@ fn each_expr(node: &Node, visit: &mut dyn FnMut(&Expr)) {
     }
 }
 
-/// The physical column that costs least to produce.
+/// Returns the index of the narrowest physical column, which is the cheapest to produce.
 fn cheapest(table: &Table) -> usize {
     let width = |index: &usize| match &table.columns[*index].data_type {
         DataType::Boolean => 1,
@@ -326,7 +327,7 @@ fn cheapest(table: &Table) -> usize {
     (0..table.columns.len()).filter(|index| table.origins[*index] == Origin::Physical).min_by_key(width).unwrap_or(0)
 }
 
-/// Which fields of a column are read.
+/// The tree of a column's nested fields that are read.
 #[derive(Clone, Debug, Default)]
 struct PathTree {
     whole: bool,
@@ -375,7 +376,7 @@ fn collect_paths(expr: &Expr, into: &mut BTreeMap<usize, PathTree>) {
     debug_assert!(visited.is_ok(), "the closure never fails");
 }
 
-/// Scan columns by table column: position in the scan, column as scanned, metadata key.
+/// Maps a table column index to its position in the scan, the column as scanned, and its metadata key.
 type ScanColumns = BTreeMap<usize, (usize, Column, Option<String>)>;
 
 fn scan_columns(
@@ -396,7 +397,7 @@ fn scan_columns(
     }
     computed.values().for_each(|expr| collect_paths(expr, &mut paths));
     for output in used {
-        // A column that is an output only to carry rows is read whole.
+        // A column that is kept only to carry the row count is read whole.
         paths.entry(*output).or_insert_with(PathTree::whole);
     }
     let prunes = push_down && table.connector.prunes_columns();

@@ -1,4 +1,4 @@
-//! Schemas of batches: columns need names that tell them apart.
+//! Builds Arrow schemas with unique field names.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub(super) fn schema_of(columns: &[Column]) -> SchemaRef {
     Arc::new(Schema::new(fields))
 }
 
-/// Names of columns, with repeated ones told apart.
+/// Returns the column names, with a numeric suffix added to duplicates.
 pub(super) fn unique_names(columns: &[Column]) -> Vec<String> {
     let mut seen: BTreeSet<String> = BTreeSet::new();
     columns

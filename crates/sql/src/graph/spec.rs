@@ -1,4 +1,4 @@
-//! What operators are told: specifications and names out of nodes, expressions encoded.
+//! Converts nodes to operator specs and operator names, and encodes their expressions.
 
 mod formats;
 
@@ -26,7 +26,7 @@ pub(super) fn encode(expr: &Expr, input: &SchemaRef) -> Result<ScalarExpr> {
     encode_as(expr, guard(expr.clone())?, input)
 }
 
-/// Encodes what is guarded, shown as what was written.
+/// Encodes `guarded`, using the original `expr` for its display text.
 fn encode_as(expr: &Expr, guarded: Expr, input: &SchemaRef) -> Result<ScalarExpr> {
     let name = |index: usize| input.fields().get(index).map_or("?".to_owned(), |field| field.name().clone());
     let shown = text(expr, &name);
@@ -49,7 +49,7 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
     let mut connector = table.connector.clone();
     let has_keys = connector.text("key.format").is_some();
     if connector.has_change_format() {
-        // A change format needs the key to recognise an old row that has nothing else.
+        // A changelog format needs the key to recognise a before image that contains only the key columns.
         let names: Vec<&str> = table.primary_key.iter().map(|key| table.columns[*key].name.as_str()).collect();
         if connector.text(KEY_FIELDS).is_some() && !connector.is_upsert() {
             connector.options.insert(PRIMARY_KEY.to_owned(), names.join(";"));

@@ -1,6 +1,6 @@
-//! Filters that spare a source whole files: those about the folders that files lie in, and about their names.
+//! Derives filters that let a source skip whole files, from conditions on partition directories and file names.
 //!
-//! Invariant: a file is left out only if no reader wants a row of it, and if no result waits for its event time.
+//! Invariant: a file is skipped only if no consumer needs its rows and no result needs it to advance event time.
 
 use datafusion::prelude::Expr;
 use weir_connector_kinds::filesystem::monitor_interval;
@@ -13,9 +13,9 @@ use crate::relations::simplify::{conjunction, conjuncts};
 use crate::relations::{Table, columns_of, substitute};
 use crate::tables::metadata::is_of_format;
 
-/// What a file must fulfil for any of these readers to want it, over the columns of the scan.
+/// Returns the condition, over the scan's columns, that a file must satisfy for any of `readers` to need it.
 pub(super) fn filter<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item = &'n Node>) -> Option<Expr> {
-    // Where files have no end, windows are ended by those that nobody wants, too.
+    // In an unbounded source, files without matching rows still advance the watermark and so fire windows.
     let is_timed = table.watermark.is_some() && monitor_interval(&table.connector).is_some();
     if table.kind().descriptor().partitions != Partitions::Folders || is_timed {
         return None;
@@ -42,5 +42,5 @@ pub(super) fn filter<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item
     Some(wanted).filter(|wanted| wanted.len() <= READERS_MAX)?.into_iter().reduce(Expr::or)
 }
 
-/// Most different filters that are made one: each nests it deeper.
+/// The maximum number of distinct filters that are combined with OR. Each one adds a level of nesting.
 const READERS_MAX: usize = 8;

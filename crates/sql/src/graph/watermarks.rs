@@ -1,11 +1,12 @@
-//! `CURRENT_WATERMARK` has a value in calcs alone: other operators do not tell their conditions how far event time has come.
+//! Checks that `CURRENT_WATERMARK` is used only in calcs. Other operators do not pass the watermark to their
+//! conditions.
 
 use weir_functions::reads_watermark;
 use weir_types::{Code, Error, Result};
 
 use crate::lower::{EachKind, Node, NodeKind};
 
-/// Refuses a node that would ask for it elsewhere.
+/// Rejects `CURRENT_WATERMARK` in the condition of a join, a lookup or UNNEST.
 pub(super) fn check(node: &Node) -> Result<()> {
     let condition = match &node.kind {
         NodeKind::Join(join) => join.condition.as_ref(),

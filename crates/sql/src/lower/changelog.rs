@@ -1,11 +1,12 @@
-//! Which changes every node of the dataflow produces, and which it is asked for, as Flink infers them.
+//! Infers, as Flink does, which kinds of changes each dataflow node produces and which its consumers require.
 //!
-//! Two passes. From the sources down: what may come out of a node, and by which columns its rows are told apart (its
-//! upsert key); a node that cannot take what comes is an error. Only where all changes of a row go one way do they stay in order, so
-//! that a row may be replaced by its key; elsewhere a delete may come behind the insert that followed it, and rows are taken back
-//! as they were. From the sinks up: whether anybody needs the old version of
-//! a row that changes; where nobody does, it is not made. A consumer that could do without takes it all the same, where
-//! another one needs it.
+//! The first pass runs from the sources to the sinks. It derives the changes that each node may emit and its upsert
+//! key, and fails if a node cannot consume its input. The changes of a row stay in order only if they all take the same
+//! path, and only then may a row be replaced by key. Otherwise a delete may arrive after the insert that followed it,
+//! so rows must be retracted by their full content.
+//!
+//! The second pass runs from the sinks to the sources. It determines whether any consumer needs update-before rows; if
+//! none does, the node does not emit them. If one consumer needs them, all consumers of that node receive them.
 
 mod identity;
 mod keys;
@@ -24,16 +25,16 @@ use volatile::VolatileColumns;
 
 pub(super) use identity::add_identity_columns;
 
-/// What comes out of a node.
+/// The changelog properties of a node's output.
 #[derive(Clone, Debug, Default)]
 struct Produced {
     updates: bool,
     deletes: bool,
-    /// By which columns rows are told apart, if they are.
+    /// The columns that uniquely identify a row, if any.
     upsert_key: Option<Vec<usize>>,
-    /// All changes of the rows that share an upsert key come from one subtask, in their order.
+    /// Whether all changes with the same upsert key come from one subtask, in order.
     in_order: bool,
-    /// Which node began with updates or deletes.
+    /// The index of the node that introduced the updates or deletes.
     origin: Option<usize>,
 }
 
@@ -42,23 +43,23 @@ impl Produced {
         !self.updates && !self.deletes
     }
 
-    /// Whether rows keep the order of their changes where they are placed by these columns: all that share the upsert key go to the
-    /// same subtask then. A row that only comes, once, has no order to lose.
+    /// Returns whether changes stay in order after partitioning by `keys`, which requires that all changes with the
+    /// same upsert key go to the same subtask. Always true for append-only output.
     fn stays_in_order(&self, keys: &[usize]) -> bool {
         let within = |upsert_key: &Vec<usize>| keys.iter().all(|key| upsert_key.contains(key));
         self.is_inserts() || (self.in_order && self.upsert_key.as_ref().is_some_and(within))
     }
 
-    /// The upsert key, if rows that are placed by these columns may replace one another by it.
+    /// Returns the upsert key if rows can still be replaced by that key after partitioning by `keys`.
     fn upserts_within(&self, keys: &[usize]) -> Option<Vec<usize>> {
         self.upsert_key.clone().filter(|_| self.stays_in_order(keys))
     }
 }
 
-/// Finds out what flows where, and tells the nodes that depend on it. Returns warnings for the user.
+/// Infers the changelog modes and stores them in the nodes that depend on them. Returns warnings for the user.
 ///
 /// # Errors
-/// `INVALID_SQL` at a sink that cannot take what comes to it.
+/// `INVALID_SQL` if a sink cannot consume the changes that it would receive.
 pub(crate) fn infer(nodes: &mut [Node]) -> Result<Vec<String>> {
     let mut produced: Vec<Produced> = Vec::with_capacity(nodes.len());
     for index in 0..nodes.len() {
@@ -77,19 +78,19 @@ pub(crate) fn infer(nodes: &mut [Node]) -> Result<Vec<String>> {
                     *retracting = !merged(&node.inputs, &produced, number).is_inserts();
                 }
                 join.volatile = [0, 1].map(|number| volatile.entering(&node.inputs, number));
-                // Rows that may be taken back at any time are kept for good.
+                // Rows that may be retracted at any time must be kept indefinitely, so time bounds do not apply.
                 let has_versions = join.has_versions();
                 join.bounds = join.bounds.filter(|_| join.retracting == [false; 2] || has_versions);
             }
             NodeKind::Group(group) => {
-                // A group of a window goes as one does whose rows are taken back.
+                // The group of a window is removed in the same way as a group whose rows have all been retracted.
                 group.retracting = updating || group.window_end.is_some();
                 group.update_before = update_before;
             }
             NodeKind::Rank(rank) => {
                 rank.input = row_changes(&produced, &volatile, &node.inputs, &rank.keys);
                 rank.update_before = update_before;
-                // The rows of a window are final only if nothing is taken back.
+                // The rows of a window are final only if the input has no retractions.
                 rank.window_end = rank.window_end.filter(|_| !updating);
             }
             NodeKind::Over(over) => {
@@ -112,17 +113,18 @@ pub(crate) fn infer(nodes: &mut [Node]) -> Result<Vec<String>> {
     Ok(warnings)
 }
 
-/// Tells nodes what the job's options say of how long state lives.
+/// Adjusts nodes to the state TTL settings in the job's options.
 pub(crate) fn assign_state_ttls(nodes: &mut [Node], options: &JobOptions) {
     for node in nodes {
         let Some(uid) = &node.uid else { continue };
         match &mut node.kind {
-            // Groups that will be forgotten keep their distinct values as those do that rows are taken back from: one by one, so that
-            // they can go with their group.
+            // With a TTL, store distinct values individually, as a retracting aggregate does, so that they can expire
+            // together with their group.
             NodeKind::Group(group) if options.state_ttl_ms(uid).is_some() => {
                 group.retracting |= group.calls.iter().any(|call| call.distinct);
             }
-            // What an idle source brings later is not late for a join without bounds. And rows go in one way only.
+            // Drop `Until` bounds: a regular join must not treat rows from a formerly idle source as late, and its rows
+            // can expire by TTL or by watermark, but not both.
             NodeKind::Join(join) if options.source_idle_timeout_ms > 0 || options.join_ttls_ms(uid) != [None; 2] => {
                 join.bounds = join.bounds.filter(|bounds| !matches!(bounds, TimeBounds::Until { .. }));
             }
@@ -131,16 +133,16 @@ pub(crate) fn assign_state_ttls(nodes: &mut [Node], options: &JobOptions) {
     }
 }
 
-/// For every node whose rows change, the columns by which they are told apart, if they are.
+/// Returns the upsert key of each node, or `None` for a node that is append-only or has no key.
 pub(crate) fn upsert_keys(nodes: &[Node]) -> Vec<Option<Vec<usize>>> {
-    // No more than that: it decides which columns are in state.
+    // Do not track keys through casts here, because the result determines which columns are stored in state.
     produced_by(nodes, keys::same)
         .into_iter()
         .map(|node| node.upsert_key.clone().filter(|_| !node.is_inserts()))
         .collect()
 }
 
-/// What comes out of nodes that may still be refused.
+/// Derives the output properties of all nodes, ignoring errors, which `infer` reports later.
 fn produced_by(nodes: &[Node], stands_for: StandsFor) -> Vec<Produced> {
     let mut produced: Vec<Produced> = Vec::with_capacity(nodes.len());
     for index in 0..nodes.len() {
@@ -150,8 +152,8 @@ fn produced_by(nodes: &[Node], stands_for: StandsFor) -> Vec<Produced> {
     produced
 }
 
-/// The sinks of tables that are written by their PRIMARY KEY, while the query does not keep the changes of such a key in order: they
-/// come from several subtasks, or several rows share it.
+/// Returns the sinks that write by PRIMARY KEY but may receive the changes of a key out of order, because the changes
+/// come from several subtasks or several rows share the key.
 pub(crate) fn out_of_order(nodes: &[Node]) -> Vec<usize> {
     let produced = produced_by(nodes, keys::distinct);
     let is_unordered = |index: &usize| {
@@ -165,8 +167,8 @@ pub(crate) fn out_of_order(nodes: &[Node]) -> Vec<usize> {
     (0..nodes.len()).filter(is_unordered).collect()
 }
 
-/// How the rows of a node's only input are taken back. Those of one upsert key come in order if they all have the key by
-/// which the node places them.
+/// Returns how a single-input node receives changes. It can treat them as upserts if its partitioning `keys` are part
+/// of the upsert key, so that they stay in order.
 fn row_changes(produced: &[Produced], volatile: &VolatileColumns, inputs: &[Input], keys: &[usize]) -> RowChanges {
     if inputs.iter().all(|input| produced[input.from].is_inserts()) {
         return RowChanges::Inserts;
@@ -180,11 +182,11 @@ fn row_changes(produced: &[Produced], volatile: &VolatileColumns, inputs: &[Inpu
     if volatile.is_empty() { RowChanges::Retracts } else { RowChanges::RetractsVolatile(volatile) }
 }
 
-/// What comes into an input of a node.
+/// Returns the combined changelog properties of all edges into input `number` of a node.
 fn merged(inputs: &[Input], produced: &[Produced], number: usize) -> Produced {
     let several: Vec<&Input> = inputs.iter().filter(|input| input.number == number).collect();
     match several.as_slice() {
-        // Late rows are as they came to a window, which takes inserts only.
+        // Late rows are the unchanged input of a window, which is append-only.
         [] | [Input { output: Output::Late, .. }] => Produced::default(),
         [Input { from, output: Output::Main, .. }] => produced[*from].clone(),
         several => {
@@ -200,8 +202,8 @@ fn merged(inputs: &[Input], produced: &[Produced], number: usize) -> Produced {
     }
 }
 
-/// What a join produces: rows come and go. They are told apart by what tells the rows of both inputs apart; by that of one
-/// alone, if the other has one row to a key.
+/// Derives the output of a join, which emits inserts and deletes but no updates. Its upsert key combines those of both
+/// inputs, or is that of one input if the other has at most one row per join key.
 fn joined(nodes: &[Node], join: &JoinNode, inputs: [&Produced; 2], index: usize) -> Result<Produced> {
     if join.has_versions() {
         return as_of(nodes, join, inputs);
@@ -214,7 +216,7 @@ fn joined(nodes: &[Node], join: &JoinNode, inputs: [&Produced; 2], index: usize)
         let column = column + if number == 0 { 0 } else { width };
         join.output.iter().position(|output| *output == column)
     };
-    // Rows of one key go through one subtask: only there is the order of their changes kept.
+    // An upsert key survives only if it contains the join key, so that its changes pass through one subtask in order.
     let key = |number: usize| {
         let key = inputs[number].upsert_key.as_ref()?;
         join.keys[number].iter().all(|column| key.contains(column)).then_some((number, key))
@@ -236,17 +238,19 @@ fn joined(nodes: &[Node], join: &JoinNode, inputs: [&Produced; 2], index: usize)
         }
         _ => None,
     };
-    // Event time goes on behind a join that it bounds. Whoever goes by it is told which table's rows change.
+    // A time-bounded join preserves event time. Keep the input's origin, so that errors of downstream event-time
+    // operators name the updating table.
     let bounded = join.bounds.is_some_and(|bounds| !matches!(bounds, TimeBounds::Until { .. }));
     let origin = changing.filter(|_| bounded).map_or(Some(index), |input| input.origin);
     let in_order = inputs.iter().all(|input| input.in_order || input.is_inserts());
     Ok(Produced { updates: false, deletes, upsert_key, in_order, origin: origin.filter(|_| deletes) })
 }
 
-/// What a join with versions produces: each left row once, with the version of its time. What becomes of a version later does not matter.
+/// Derives the output of a temporal join. Each left row is joined once, with the version valid at its time; later
+/// changes to that version have no effect.
 fn as_of(nodes: &[Node], join: &JoinNode, [left, right]: [&Produced; 2]) -> Result<Produced> {
     let is_version = |column: &usize| join.keys[1].contains(column);
-    // Of rows that change, one of each key is a version: else one that is deleted would bring back another.
+    // An updating right input must be unique on the join key. Otherwise deleting one row would expose another.
     if !right.is_inserts() && !right.upsert_key.as_ref().is_some_and(|key| key.iter().all(is_version)) {
         let what = "an event time temporal join on columns other than the PRIMARY KEY";
         return Err(over_changes(nodes, right, what, "Join the table itself."));
@@ -257,7 +261,7 @@ fn as_of(nodes: &[Node], join: &JoinNode, [left, right]: [&Produced; 2]) -> Resu
     Ok(Produced { updates: false, deletes: !left.is_inserts(), upsert_key, in_order, origin: left.origin })
 }
 
-/// What a node produces, given what those above it do.
+/// Derives the output properties of a node from those of its upstream nodes.
 fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: StandsFor) -> Result<Produced> {
     let node = &nodes[index];
     let input = merged(&node.inputs, produced, 0);
@@ -274,16 +278,16 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
             let upsert_key = input.upsert_key.as_ref().and_then(|key| keys::passed_on(key, exprs, columns, stands_for));
             Produced { upsert_key, ..input }
         }
-        // What is taken back would meet other rows of the table than it did when it came.
+        // A retraction might match different rows of the lookup table than the original row did.
         NodeKind::Correlate(EachNode { what: EachKind::Lookup { table, .. }, .. }) if !input.is_inserts() => {
             let what = format!("a lookup join with table {} for rows that are updated or deleted", table.name);
             let hint = "Do the lookup before aggregating, or join the table without FOR SYSTEM_TIME AS OF.";
             return Err(unsupported(table.location, what, hint));
         }
-        // Several rows may be found for one.
+        // One input row may produce several output rows.
         NodeKind::Correlate(_) => Produced { upsert_key: None, ..input },
-        // Watermarks do not pass an updating aggregate: only a table's own changes get here, and only to sessions and to windows of
-        // the clock. Others are groups.
+        // Watermarks do not pass an updating aggregate, so these changes come from a table. Only session and
+        // processing-time windows get here; other windows over changes are planned as group aggregates.
         NodeKind::Window(_) if !input.is_inserts() => {
             let hint = "TUMBLE, HOP and CUMULATE over event time accept updating input.";
             return Err(over_changes(nodes, &input, "this kind of window", hint));
@@ -330,7 +334,7 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
     })
 }
 
-/// Refuses updates and deletes at a sink that takes inserts only.
+/// Rejects updates and deletes at an append-only sink.
 fn refuse(nodes: &[Node], input: &Produced, sink: &SinkNode) -> Result<()> {
     let changes = match (input.updates, input.deletes) {
         (false, false) => return Ok(()),
@@ -348,13 +352,13 @@ fn refuse(nodes: &[Node], input: &Produced, sink: &SinkNode) -> Result<()> {
     Err(invalid(sink.at, message).with_hint(hint))
 }
 
-/// Whether rows are told apart by exactly these columns.
+/// Returns whether the upsert key consists of exactly the columns in `key`.
 fn has_key(produced: &Produced, key: &[usize]) -> bool {
     let within = |one: &[usize], other: &[usize]| one.iter().all(|column| other.contains(column));
     produced.upsert_key.as_ref().is_some_and(|upsert_key| within(upsert_key, key) && within(key, upsert_key))
 }
 
-/// Refuses what goes by event time over a table whose rows change.
+/// Creates the error for a time-based operation that does not support its updating input.
 fn over_changes(nodes: &[Node], input: &Produced, what: &str, hint: &str) -> Error {
     match input.origin.map(|origin| &nodes[origin].kind) {
         Some(NodeKind::Source(table)) => unsupported(
@@ -372,7 +376,7 @@ fn over_changes(nodes: &[Node], input: &Produced, what: &str, hint: &str) -> Err
     }
 }
 
-/// A node as messages name it.
+/// Returns the name of a node for use in messages.
 fn name(nodes: &[Node], index: usize) -> String {
     let columns = |list: &[usize]| {
         let names = list.iter().map(|column| nodes[index].columns[*column].name.as_str());
@@ -394,7 +398,7 @@ fn name(nodes: &[Node], index: usize) -> String {
     }
 }
 
-/// For every node, whether somebody behind it needs the old versions of rows that change.
+/// Returns for each node whether a downstream consumer needs update-before rows.
 fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
     let mut needed = vec![false; nodes.len()];
     for (index, node) in nodes.iter().enumerate().rev() {
@@ -404,7 +408,8 @@ fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
                 continue;
             }
             needed[*from] |= match &node.kind {
-                // A row that no longer passes has to be taken back, unless it passes by its key.
+                // An updated row that no longer passes the filter must be retracted, unless the filter reads only the
+                // upsert key.
                 NodeKind::Calc { predicate: Some(predicate), .. } => {
                     let mut by_key = true;
                     columns_of(predicate, &mut |column| {
@@ -413,7 +418,7 @@ fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
                     needed[index] || !by_key
                 }
                 NodeKind::Calc { predicate: None, .. } => needed[index],
-                // A row whose table key changes leaves its old version behind, unless that is deleted.
+                // If an update can change the table's key, the sink needs the old row in order to delete it.
                 NodeKind::Sink(sink) => match sink.table.connector.takes() {
                     Takes::Inserts => false,
                     Takes::AllButUpdateBefore => {
@@ -424,7 +429,7 @@ fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
                 NodeKind::Rank(RankSpec { keys, .. }) | NodeKind::Over(OverSpec { keys, .. }) => {
                     node.inputs.len() > 1 || input.upserts_within(keys).is_none()
                 }
-                // A version lasts until the next one.
+                // A version is valid until the next one replaces it, so the versioned input needs no update-before.
                 NodeKind::Join(join) => *number == 0 || !join.has_versions(),
                 NodeKind::Group(_)
                 | NodeKind::Window(_)

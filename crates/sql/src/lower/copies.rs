@@ -1,4 +1,4 @@
-//! Windows without an aggregate: every row once for each window that it lies in.
+//! Lowers windows without an aggregate, by copying each row once for every window that contains it.
 
 use std::sync::Arc;
 
@@ -16,39 +16,39 @@ use crate::query::sets::BRANCHES_MAX;
 use crate::relations::correlate::passed_on;
 use crate::relations::{Column, Correlate, Kind, Rel, column};
 
-/// Most windows of a row that are each a branch of the dataflow. More are the elements of an array.
+/// The maximum number of windows per row that get a dataflow branch each. Above this, an array is unnested instead.
 const BRANCHED_MAX: i64 = 64;
 
-/// Most windows that a row may lie in: the minutes of a day.
+/// The maximum number of windows per row, which is the number of minutes in a day.
 const COPIES_MAX: i64 = 1440;
 
-/// One of the windows that rows lie in.
+/// The expressions that compute one of a row's windows.
 struct Placement {
-    /// Whether there is such a window for a row; none: always.
+    /// The condition under which the row has this window, or `None` if it always does.
     predicate: Option<Expr>,
     /// window_start, window_end and window_time.
     borders: [Expr; 3],
 }
 
-/// How far a window lies from the first one of its row.
+/// The offset of a window from the row's first window.
 #[derive(Clone, Copy)]
 enum Shift {
     By(i64),
-    /// As this column says.
+    /// The offset is the value of this column.
     Column(usize),
 }
 
-/// How the time of rows is cut.
+/// The parameters for assigning rows to windows.
 struct Cut<'r> {
     window: WindowSpec,
-    /// What clocks show where there is a zone.
+    /// The row's time, converted to local time if `zone` is set.
     time: Expr,
     zone: Option<&'r str>,
     border: &'r Column,
 }
 
 impl Lowering<'_> {
-    /// The rows of a relation in their windows, whose borders are the last columns.
+    /// Lowers a window relation to its input rows with the window bounds appended as the last columns.
     pub(super) fn in_windows(&mut self, rel: &Arc<Rel>) -> Result<Vec<Piece>> {
         let Kind::Window { input, window, time, zone, at, .. } = &rel.kind else {
             return Err(Error::internal("no windows"));
@@ -75,7 +75,7 @@ impl Lowering<'_> {
             let exprs = (0..width).map(column).chain(borders).collect();
             let rows =
                 Arc::new(Rel { kind: Kind::Calc { input: rows, predicate, exprs }, columns: rel.columns.clone() });
-            // Relations are told apart by where they are.
+            // Keep the relation alive, because relations are identified by address.
             self.settled.push(Arc::clone(&rows));
             return self.pieces(&rows);
         }
@@ -95,7 +95,7 @@ impl Lowering<'_> {
     }
 }
 
-/// Each row once with each of these intervals behind its columns.
+/// Repeats each row once per shift, with the shift appended as an interval column.
 fn with_each(input: &Arc<Rel>, shifts_ms: impl Iterator<Item = i64>) -> Result<Arc<Rel>> {
     let array = call("$array", shifts_ms.map(interval).collect())?;
     let found = [
@@ -112,7 +112,7 @@ fn interval(ms: i64) -> Expr {
 }
 
 impl Shift {
-    /// A time, moved by this and by so much more.
+    /// Returns `time` plus this shift plus `more_ms`.
     fn moved(self, time: Expr, more_ms: i64) -> Expr {
         match self {
             Self::By(ms) if ms + more_ms == 0 => time,
@@ -123,7 +123,7 @@ impl Shift {
 }
 
 impl Cut<'_> {
-    /// In how many windows a row lies at most, and how far each is from the one before.
+    /// Returns the maximum number of windows per row, and the offset in milliseconds from each window to the next.
     fn copies(&self) -> (i64, i64) {
         match self.window {
             WindowSpec::Tumble { .. } | WindowSpec::Session { .. } => (1, 0),
@@ -136,7 +136,7 @@ impl Cut<'_> {
         let Placement { predicate, borders: [start, end, time] } = self.as_shown(shift)?;
         let borders = match self.zone {
             None => [as_border(start, self.border)?, as_border(end, self.border)?, time],
-            // Where clocks show a time twice, a window has the rows of both.
+            // If a local time occurs twice (at the end of DST), the window covers both occurrences.
             Some(zone) => {
                 let end = call("$last_from_local", vec![end, lit(zone)])?;
                 [call("$from_local", vec![start, lit(zone)])?, end.clone(), end - interval(1)]
@@ -145,7 +145,7 @@ impl Cut<'_> {
         Ok(Placement { predicate, borders })
     }
 
-    /// With the borders that clocks show.
+    /// Computes a window with its bounds in local time.
     fn as_shown(&self, shift: Shift) -> Result<Placement> {
         let border = |border: &str, size_ms, offset_ms| window_call(border, self.time.clone(), size_ms, offset_ms);
         let ends = |step_ms, offset_ms, more_ms| -> Result<[Expr; 2]> {
@@ -157,7 +157,8 @@ impl Cut<'_> {
                 let [end, time] = ends(size_ms, offset_ms, 0)?;
                 Ok(Placement { predicate: None, borders: [border("$window_start", size_ms, offset_ms)?, end, time] })
             }
-            // The last window begins with the slide that the row is in; those before it end earlier, the first one maybe before the row.
+            // The latest window starts at the slide that contains the row. The earliest candidate may end before the
+            // row.
             WindowSpec::Hop { size_ms, slide_ms, offset_ms } => {
                 let start = shift.moved(border("$window_start", slide_ms, offset_ms)?, 0);
                 let [end, time] = ends(slide_ms, offset_ms, size_ms - slide_ms)?;
@@ -171,7 +172,8 @@ impl Cut<'_> {
                 let predicate = match (self.zone, shift) {
                     (None, Shift::By(0)) => None,
                     (None, _) => Some(end.clone().lt_eq(longest)),
-                    // A step that ends at a time which clocks leave out would be a later one over again.
+                    // Omit a step that ends at a nonexistent local time (a DST gap), because it would duplicate a later
+                    // step.
                     (Some(zone), _) => {
                         let instant = call("$from_local", vec![end.clone(), lit(zone)])?;
                         let exists = call("$to_local", vec![instant, lit(zone)])?.eq(end.clone());

@@ -1,4 +1,4 @@
-//! Lookups and UNNEST: one node per piece of the input, as they need no exchange.
+//! Lowers lookup joins and UNNEST. They need no exchange, so each piece of the input gets its own node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Lowering<'_> {
     }
 }
 
-/// Drops columns that nobody reads, and what computes them. What stands behind was pruned before.
+/// Removes unused output columns and the expressions that compute them. Downstream nodes must be pruned first.
 pub(super) fn prune(nodes: &mut [Node], index: usize) {
     let NodeKind::Correlate(each) = &nodes[index].kind else { return };
     let mut each = each.clone();
@@ -73,7 +73,7 @@ pub(super) fn prune(nodes: &mut [Node], index: usize) {
             used.insert(column);
         });
     }
-    // Rows are still counted: some column must carry them.
+    // Keep one column so that batches still carry their row count.
     if used.is_empty() {
         used.insert(0);
     }
@@ -93,7 +93,7 @@ pub(super) fn prune(nodes: &mut [Node], index: usize) {
     nodes[index].kind = NodeKind::Correlate(each);
 }
 
-/// The calc before computes only what is read.
+/// Prunes the upstream calc to the columns that this node reads.
 fn prune_input(nodes: &mut [Node], index: usize, each: &mut EachNode) {
     let Some(from) = nodes[index].inputs.first().map(|input| input.from) else { return };
     let mut read: BTreeSet<usize> = each.input_columns.iter().copied().collect();
@@ -115,7 +115,7 @@ fn exprs_of(node: &mut Node) -> impl Iterator<Item = &mut Expr> {
     predicate.into_iter().chain(exprs)
 }
 
-/// Gives columns their new places.
+/// Replaces each column index in `expr` with its position in `kept`.
 fn renumber(expr: &mut Expr, kept: &[usize]) {
     *expr = substitute(expr, &mut |index| column(kept.binary_search(&index).unwrap_or(0)));
 }

@@ -1,4 +1,4 @@
-//! Aggregates by keys alone.
+//! Lowers group aggregates.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl Lowering<'_> {
             }
         }
         if pre.exprs.is_empty() {
-            // Rows are still counted: some column must carry them.
+            // Add one column so that batches still carry their row count.
             pre.add(lit(true), "")?;
         }
         // The last key of grouping sets is the number of the set.
@@ -73,8 +73,8 @@ impl Lowering<'_> {
         Ok(node)
     }
 
-    /// One row of NULLs. It passes the filter of no aggregate call, but makes the group exist. `set` is the column that holds the number
-    /// of a grouping set, and that number.
+    /// Adds an input with one all-NULL row, which creates the group but passes no aggregate call's filter. `set` gives
+    /// the index of the grouping set column and the set number to put in it.
     fn row_of_nulls(&mut self, columns: &[Column], set: Option<(usize, i64)>) -> Result<Input> {
         let null =
             |column: &Column| Ok(Expr::Literal(ScalarValue::try_from(&column.data_type).map_err(internal)?, None));

@@ -1,4 +1,5 @@
-//! Joins: what reads a join says which of its columns are needed, and which rows. So no more is kept in state than that.
+//! Lowers joins. The projections and filters on a join are pushed into it, so that its state holds only the columns and
+//! rows that are needed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::relations::join::{Reads, of_right};
 use crate::relations::simplify::{conjunction, conjuncts, encoded_depth};
 use crate::relations::{Join, Kind, Rel, column, columns_of, substitute};
 
-/// Whether a relation is a join with nothing but projections and filters on it.
+/// Returns whether a relation is a join, possibly under projections and filters.
 pub(super) fn is_below(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Join(_) => true,
@@ -25,7 +26,7 @@ pub(super) fn is_below(rel: &Rel) -> bool {
 }
 
 impl Lowering<'_> {
-    /// A projection and filter on a relation, as pieces.
+    /// Lowers a relation to pieces, with a filter and a projection applied to it.
     pub(super) fn selected(&mut self, rel: &Arc<Rel>, predicate: Option<Expr>, exprs: Vec<Expr>) -> Result<Vec<Piece>> {
         match &rel.kind {
             Kind::Join(join) => self.join(rel, join, predicate, &exprs),
@@ -97,7 +98,7 @@ impl Lowering<'_> {
         let ttl_ms = self.ttl_ms.take();
         let sides = [&join.left, &join.right];
         let condition = conjunction(join.condition.iter().cloned().chain(pairs));
-        // Columns come in the order of the relation, whatever asks for them first: so their state stays the same.
+        // Keep the columns in the relation's order, not in order of first use, so that the state layout is stable.
         let mut read: BTreeSet<usize> = columns.iter().copied().collect();
         condition.iter().for_each(|condition| {
             columns_of(condition, &mut |index| {
@@ -122,7 +123,7 @@ impl Lowering<'_> {
             }
         }
         for pre in pres.iter_mut().filter(|pre| pre.exprs.is_empty()) {
-            // Rows are still joined: some column must carry them.
+            // Add one column so that batches still carry their row count.
             pre.add(lit(true), "")?;
         }
         let mut inputs = Vec::new();
@@ -149,7 +150,7 @@ impl Lowering<'_> {
             out_columns.push(pres[0].columns[0].clone());
         }
         if join.kind == JoinKind::Right || join.kind == JoinKind::Full {
-            // What carries the rows may be missing in some of them.
+            // Left columns may be null-padded, including one that is kept only to carry the row count.
             out_columns
                 .iter_mut()
                 .zip(&output)
@@ -191,7 +192,7 @@ impl Lowering<'_> {
     }
 }
 
-/// Leaves out what nobody reads of a join, since what is behind it reads less than it says.
+/// Removes the output and input columns of a join that are unused after its consumers have been pruned.
 pub(super) fn prune(nodes: &mut [Node], index: usize) {
     let consumers: Vec<usize> =
         (0..nodes.len()).filter(|node| nodes[*node].inputs.iter().any(|input| input.from == index)).collect();
@@ -205,7 +206,7 @@ pub(super) fn prune(nodes: &mut [Node], index: usize) {
         });
     }
     if used.is_empty() {
-        // Rows still count: some column must carry them.
+        // Keep one column so that batches still carry their row count.
         used.insert(0);
     }
     let kept: Vec<usize> = used.into_iter().collect();
@@ -232,7 +233,7 @@ pub(super) fn prune(nodes: &mut [Node], index: usize) {
 }
 
 impl JoinNode {
-    /// Renumbers the columns of both inputs, so that only those are left that it needs: answers which these are.
+    /// Renumbers the columns of both inputs to include only those that the join reads. Returns their old indexes.
     fn keep_what_is_read(&mut self) -> [Vec<usize>; 2] {
         let width = self.meanings[0].len();
         let mut read: [BTreeSet<usize>; 2] =
@@ -277,13 +278,13 @@ impl JoinNode {
     }
 }
 
-/// Where conditions on a join's rows are asked.
+/// The conjuncts of a filter on a join, grouped by where they are evaluated.
 struct Conditions {
-    /// Of the rows of an input.
+    /// The conjuncts that are pushed down to each input.
     inputs: [Vec<Expr>; 2],
-    /// Of pairs.
+    /// The conjuncts that become part of the join condition.
     pairs: Vec<Expr>,
-    /// Of what the join gives.
+    /// The filter that remains on the join's output.
     above: Option<Expr>,
 }
 
@@ -292,7 +293,7 @@ impl Conditions {
         let mut inputs = [Vec::new(), Vec::new()];
         let mut pairs = Vec::new();
         let mut above = Vec::new();
-        // What would leave out a version would make an older one the last.
+        // Do not filter the versioned input of a temporal join: dropping a version would make an older one current.
         let versions = matches!(join.bounds, Some(TimeBounds::Version { .. }));
         for condition in predicate.into_iter().flat_map(conjuncts) {
             let left = !join.kind.pads(1);

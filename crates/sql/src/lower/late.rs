@@ -1,4 +1,4 @@
-//! Tables that late rows are written to.
+//! Plans the sinks for late rows (`late-rows.table`).
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::relations::{Column, Rel, Table, column, tables};
 use crate::tables::Entry;
 
 impl Lowering<'_> {
-    /// The table that the sources under a window name for late rows.
+    /// Returns the late-rows table that the sources of a window specify, if any.
     pub(super) fn late_table(&self, base: &Rel) -> Result<Option<Arc<Table>>> {
         let tables = tables(base);
         let mut named = tables.iter().filter(|table| table.late_rows_table.is_some());
@@ -28,11 +28,11 @@ impl Lowering<'_> {
         self.late_table_of(source)
     }
 
-    /// The table that a source names for late rows.
+    /// Returns the late-rows table that a source specifies, if any.
     pub(super) fn late_table_of(&self, source: &Table) -> Result<Option<Arc<Table>>> {
         let Some(name) = &source.late_rows_table else { return Ok(None) };
         let named = format!("late-rows.table {name} of table {}", source.name);
-        // A name without a database is one of the source's own.
+        // Look up an unqualified name in the source's database first.
         let own = source.name.rsplit_once('.').map(|(database, _)| format!("{database}.{name}"));
         let beside = own.and_then(|own| self.catalog.entries.get(&own));
         match beside.or_else(|| self.catalog.entries.get(name)) {
@@ -71,7 +71,7 @@ impl Lowering<'_> {
     }
 }
 
-/// Columns of a window's input for the table of late rows, matched by name.
+/// Adds to `pre` the window input columns that the late-rows table has, matched by name, and returns their indexes.
 pub(super) fn late_columns(table: &Table, base: &Rel, pre: &mut PreCalc) -> Result<Vec<usize>> {
     table
         .writable()

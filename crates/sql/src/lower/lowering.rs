@@ -1,4 +1,4 @@
-//! What nodes are built from, and those that have been.
+//! The state of the lowering pass: its context and the nodes built so far.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::query::hints::UID_HINT;
 use crate::relations::{Rel, Table, column};
 use crate::tables::Catalog;
 
-/// Builds nodes.
+/// The builder that turns relations into dataflow nodes.
 pub(crate) struct Lowering<'a> {
     pub(super) nodes: Vec<Node>,
     pub(super) catalog: &'a Catalog,
@@ -23,16 +23,16 @@ pub(crate) struct Lowering<'a> {
     pub(super) uids: Uids,
     pub(super) sources: HashMap<*const Table, usize>,
     pub(super) aggregates: HashMap<*const Rel, usize>,
-    /// For the next operator that keeps state.
+    /// The pending STATE_TTL hint, which applies to the next stateful operator.
     pub(super) ttl_ms: Option<u64>,
     pub(super) ttls: BTreeMap<OperatorUid, u64>,
     pub(super) reasons: BTreeMap<OperatorUid, String>,
-    /// The first node of the INSERT at hand.
+    /// The index of the first node of the current INSERT.
     pub(super) insert_from: usize,
     pub(super) joins: Vec<Joined>,
-    /// By relation: what it has become, where it is read more than once.
+    /// The nodes of each lookup or UNNEST relation, for reuse if the relation is read again.
     pub(super) each: HashMap<*const Rel, Vec<usize>>,
-    /// Relations that were made here. Relations are told apart by where they are, so that they must stay there.
+    /// Relations created during lowering. They are kept alive because relations are identified by address.
     pub(super) settled: Vec<Arc<Rel>>,
 }
 
@@ -59,12 +59,12 @@ impl<'a> Lowering<'a> {
     }
 }
 
-/// The error of a hint about state that is not there.
+/// Creates the error for a STATE_TTL hint on a stateless query.
 pub(super) fn keeps_no_state(at: Location) -> Error {
     invalid(at, "STATE_TTL cannot be used on a query that keeps no state of its own").with_hint(UID_HINT)
 }
 
-/// A join that is a node already, with what it was asked for.
+/// A join that has been lowered, with the filter and the output columns that were pushed into it.
 pub(super) struct Joined {
     pub(super) rel: *const Rel,
     pub(super) condition: Option<Expr>,
@@ -72,7 +72,7 @@ pub(super) struct Joined {
     pub(super) node: usize,
 }
 
-/// A relation as a projection and filter on a node. A UNION ALL has several.
+/// A pending projection and filter on a node's output. A relation lowers to one piece, or to several for UNION ALL.
 #[derive(Clone, Debug)]
 pub(super) struct Piece {
     pub(super) node: usize,
@@ -81,7 +81,7 @@ pub(super) struct Piece {
 }
 
 impl Piece {
-    /// All columns of a node.
+    /// Creates a piece that selects all columns of a node.
     pub(super) fn whole(node: usize, columns: usize) -> Self {
         Self { node, predicate: None, exprs: (0..columns).map(column).collect() }
     }

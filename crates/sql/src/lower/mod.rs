@@ -1,5 +1,5 @@
-//! Relations become nodes of a dataflow: calcs merged, aggregates with what they need computed before them, sinks. A kind of
-//! operator has a file of its own.
+//! Lowers relations to dataflow nodes. It merges adjacent calcs, computes the keys and arguments of aggregates upstream
+//! of them, and adds the sinks. Each kind of operator has its own file.
 
 pub(crate) mod changelog;
 mod copies;
@@ -39,7 +39,7 @@ pub(crate) use pattern::{ConditionNode, PatternNode, VariableNode};
 pub(crate) use uid::uid_prefix;
 
 impl<'a> Lowering<'a> {
-    /// `INSERT INTO table` of a relation that has the table's columns.
+    /// Lowers `INSERT INTO table`. `rel` must have the table's columns.
     pub(crate) fn insert(&mut self, table: &Arc<Table>, rel: &Arc<Rel>, at: Location) -> Result<()> {
         self.uids.lead_to(table);
         self.insert_from = self.nodes.len();
@@ -52,11 +52,11 @@ impl<'a> Lowering<'a> {
         Ok(())
     }
 
-    /// The nodes, and the uids of those that equal an earlier one but for their filters. Changes are put in order by the key of the
-    /// table that they are written to, or written `as_they_come`.
+    /// Returns the nodes, and the uids of operators that differ from an earlier one only in their filters. Unless
+    /// `as_they_come` is set, changes are reordered by the sink's primary key where necessary.
     ///
     /// # Errors
-    /// `UNSUPPORTED` at a sink whose rows would have to be kept, and cannot be.
+    /// `UNSUPPORTED` if a sink's rows would have to be stored in state but cannot be.
     pub(crate) fn finish(mut self, as_they_come: bool) -> Result<(Vec<Node>, Vec<OperatorUid>)> {
         let mut nodes = self.nodes;
         prune::prune(&mut nodes);
@@ -71,12 +71,12 @@ impl<'a> Lowering<'a> {
         Ok((nodes, self.uids.by_order()))
     }
 
-    /// How long the state of single operators lives, by uid, as hints say.
+    /// Returns the state TTLs that hints set, by operator uid.
     pub(crate) fn state_ttls(&self) -> BTreeMap<OperatorUid, u64> {
         self.ttls.clone()
     }
 
-    /// Why joins are where they are, by uid.
+    /// Returns the join order explanations, by operator uid.
     pub(crate) fn reasons(&self) -> BTreeMap<OperatorUid, String> {
         self.reasons.clone()
     }

@@ -1,8 +1,9 @@
-//! Tables that are written by their PRIMARY KEY, behind queries that do not keep the changes of such a key in order.
+//! Materializes upserts for sinks that write by PRIMARY KEY when the query does not keep each key's changes in order.
 //!
-//! Where a row moves to another group, partition or join key, its delete and its insert come from different subtasks, in any order.
-//! So a rank before the sink keeps the rows of each table key, counted as they come and go, and passes on what has become of the
-//! newest one. Several rows of one key are settled in the same way: the last one to come counts.
+//! When a row moves to another group, partition or join key, its delete and its insert come from different subtasks and
+//! can arrive in either order. A rank operator before the sink therefore stores the rows of each primary key, counts
+//! their inserts and retractions, and emits the changes of the newest row. If several rows share a key, the last one to
+//! arrive wins.
 
 use weir_types::Result;
 use weir_types::graph::{RankFunction, RankSpec, RowChanges};
@@ -12,8 +13,9 @@ use super::node::{Input, Node, NodeKind};
 use super::uid::Uids;
 use crate::relations::column;
 
-/// Puts such a rank before every sink that needs one. The sink goes to the end, where it is still behind its input.
-/// With `as_written`, the rank stores no [identity columns](changelog::add_identity_columns), as in earlier releases.
+/// Inserts a rank operator before every sink that needs one, and moves the sink to the end of `nodes` to preserve
+/// topological order. With `as_written`, the rank stores no [identity columns](changelog::add_identity_columns), as in
+/// earlier releases.
 pub(super) fn put_in_order(nodes: &mut Vec<Node>, uids: &mut Uids, as_written: bool) -> Result<()> {
     for index in changelog::out_of_order(nodes) {
         let hidden = if as_written { Vec::new() } else { changelog::add_identity_columns(nodes, index)? };

@@ -1,4 +1,4 @@
-//! Nodes of the dataflow, as the planner has them before they become operators.
+//! Dataflow nodes, the planner's intermediate form between relations and operators.
 
 use std::sync::Arc;
 
@@ -20,23 +20,23 @@ pub(crate) struct Node {
     pub(crate) uid: Option<OperatorUid>,
 }
 
-/// Rows of another node that flow into one.
+/// An incoming edge of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Input {
     pub(crate) from: usize,
     pub(crate) output: Output,
-    /// Which input of the node; several of one number are a UNION ALL.
+    /// The input of the node that this edge feeds. Edges with the same number form a UNION ALL.
     pub(crate) number: usize,
 }
 
 impl Input {
-    /// Results of a node, into the only input of another.
+    /// Creates an edge from the main output of `from` to a single-input node.
     pub(crate) fn only(from: usize) -> Self {
         Self { from, output: Output::Main, number: 0 }
     }
 }
 
-/// What a node does.
+/// The operation that a node performs.
 #[derive(Debug)]
 pub(crate) enum NodeKind {
     Source(Arc<Table>),
@@ -46,9 +46,9 @@ pub(crate) enum NodeKind {
     },
     Window(WindowNode),
     Group(GroupNode),
-    /// What comes in and goes out is found out once the graph is whole, as for a group.
+    /// A rank. Its input and output changelog modes are inferred once the graph is complete.
     Rank(RankSpec),
-    /// The same.
+    /// An OVER aggregate. Its changelog modes are also inferred once the graph is complete.
     Over(OverSpec),
     Pattern(Box<PatternNode>),
     Join(JoinNode),
@@ -60,7 +60,7 @@ pub(crate) enum NodeKind {
 #[derive(Debug, PartialEq)]
 pub(crate) struct WindowNode {
     pub(crate) window: WindowSpec,
-    /// The column with the event time; none: windows end by the clock.
+    /// The event-time column, or `None` for processing-time windows.
     pub(crate) time: Option<usize>,
     pub(crate) keys: Vec<usize>,
     pub(crate) calls: Vec<AggregateSpec>,
@@ -68,7 +68,7 @@ pub(crate) struct WindowNode {
     pub(crate) late: bool,
 }
 
-/// An aggregate by keys alone. What it takes and emits is found out once the graph is whole ([`crate::lower::changelog`]).
+/// A group aggregate. Its changelog modes are inferred once the graph is complete ([`crate::lower::changelog`]).
 #[derive(Debug, PartialEq)]
 pub(crate) struct GroupNode {
     pub(crate) keys: Vec<usize>,
@@ -79,49 +79,49 @@ pub(crate) struct GroupNode {
     pub(crate) window_end: Option<usize>,
 }
 
-/// A join of two inputs; columns of both are numbered one behind the other.
+/// A join of two inputs. The right input's columns are numbered after the left input's.
 #[derive(Debug)]
 pub(crate) struct JoinNode {
     pub(crate) kind: JoinKind,
-    /// By input: the columns of its key.
+    /// The key columns of each input.
     pub(crate) keys: [Vec<usize>; 2],
     pub(crate) nulls_equal: Vec<bool>,
     pub(crate) condition: Option<Expr>,
     pub(crate) output: Vec<usize>,
     pub(crate) bounds: Option<TimeBounds>,
-    /// By input and column: what the column means.
+    /// For each column of each input, a hash of its lineage that identifies the column in state.
     pub(crate) meanings: [Vec<String>; 2],
-    /// By input: whether it retracts rows. Found out once the graph is whole.
+    /// Whether each input has retractions. Inferred once the graph is complete.
     pub(crate) retracting: [bool; 2],
-    /// By input: the columns in which a retraction may differ from its row. Found out with `retracting`.
+    /// The columns of each input in which a retraction may differ from its row. Inferred with `retracting`.
     pub(crate) volatile: [Vec<usize>; 2],
 }
 
-/// A table that is written.
+/// A sink that writes to a table.
 #[derive(Debug)]
 pub(crate) struct SinkNode {
     pub(crate) table: Arc<Table>,
-    /// Where the script says so.
+    /// The location in the script, for errors.
     pub(crate) at: Location,
-    /// Its rows may be updates or deletes.
+    /// Whether the input may contain updates or deletes.
     pub(crate) updating: bool,
     /// The columns in which a retraction may differ from its row.
     pub(crate) volatile: Vec<usize>,
 }
 
 impl SinkNode {
-    /// Whether the rows go to a client that waits for the result of a query.
+    /// Returns whether the sink delivers a query result to a client.
     pub(crate) fn is_client(&self) -> bool {
         self.table.kind() == weir_connector_kinds::client::KIND
     }
 
-    /// Whether a change is written to the row that its PRIMARY KEY names, so that those of one key must come in order.
+    /// Returns whether the sink applies changes by PRIMARY KEY, so that the changes of a key must arrive in order.
     pub(crate) fn is_keyed(&self) -> bool {
         let connector = &self.table.connector;
         (connector.is_upsert() || connector.has_change_format()) && !self.table.primary_key.is_empty()
     }
 
-    /// The columns that make the key of a record, out of those that are written: records of one key stay in order.
+    /// Returns the indexes of the record key among the written columns. Records with the same key must stay in order.
     pub(crate) fn record_key(&self, columns: &[Column]) -> Vec<usize> {
         let writable = self.table.writable();
         let is_key =
@@ -136,7 +136,7 @@ impl SinkNode {
         }
     }
 
-    /// The columns of the PRIMARY KEY among those that are written.
+    /// Returns the indexes of the PRIMARY KEY among the written columns.
     pub(crate) fn key_columns(&self) -> Vec<usize> {
         let writable = self.table.writable();
         let place = |column: &usize| writable.iter().position(|written| written == column);
@@ -145,14 +145,15 @@ impl SinkNode {
 }
 
 impl JoinNode {
-    /// Whether rows of the right input are versions.
+    /// Returns whether this is a temporal join, whose right input is a versioned table.
     pub(crate) fn has_versions(&self) -> bool {
         matches!(self.bounds, Some(TimeBounds::Version { .. }))
     }
 }
 
 impl NodeKind {
-    /// By which columns of an input rows are placed, if state is kept by key. No columns: all rows go to one subtask.
+    /// Returns the columns by which an input is partitioned, or `None` if the node has no keyed state. An empty key
+    /// sends all rows to one subtask.
     pub(crate) fn keys(&self, input: usize) -> Option<&[usize]> {
         match self {
             NodeKind::Window(window) => Some(&window.keys),
@@ -170,31 +171,31 @@ impl NodeKind {
 #[derive(Clone, Debug)]
 pub(crate) struct EachNode {
     pub(crate) what: EachKind,
-    /// Columns of the input that are passed on.
+    /// The input columns that are included in the output.
     pub(crate) input_columns: Vec<usize>,
-    /// Columns of what is found that are passed on.
+    /// The columns of the looked-up row or array element that are included in the output.
     pub(crate) found_columns: Vec<usize>,
     pub(crate) outer: bool,
 }
 
-/// See [`Correlate`].
+/// The operation of a lookup or UNNEST node. See [`Correlate`].
 #[derive(Clone, Debug)]
 pub(crate) enum EachKind {
     Lookup {
         table: Arc<Table>,
-        /// Columns of the input, with what they must equal over those of the table.
+        /// The lookup keys: each input column with the expression over the table's columns that it must equal.
         keys: Vec<(usize, Expr)>,
         filter: Option<Expr>,
     },
     Unnest {
         array: usize,
-        /// What an element must fulfil, over the node's columns.
+        /// The condition that an element must satisfy, over the node's output columns.
         condition: Option<Expr>,
     },
 }
 
 impl EachNode {
-    /// For people.
+    /// Returns the operator's display name.
     pub(crate) fn name(&self) -> String {
         match &self.what {
             EachKind::Lookup { table, .. } => format!("LookupJoin({})", table.name),
@@ -202,7 +203,7 @@ impl EachNode {
         }
     }
 
-    /// Columns of the input that it reads, beside those that are passed on.
+    /// Returns the indexes of the lookup keys or the array in the input, mutably so that they can be renumbered.
     pub(crate) fn reads(&mut self) -> Vec<&mut usize> {
         match &mut self.what {
             EachKind::Lookup { keys, .. } => keys.iter_mut().map(|(column, _)| column).collect(),

@@ -1,4 +1,5 @@
-//! Patterns: what is said of single rows is computed before them, and only the columns that they read are kept.
+//! Lowers MATCH_RECOGNIZE. Single-row conditions are evaluated upstream, and only columns that the pattern reads are
+//! kept.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ pub(crate) struct PatternNode {
     pub(crate) at: Location,
 }
 
-/// A variable with its conditions.
+/// A pattern variable with its quantifier and conditions.
 #[derive(Clone, Debug)]
 pub(crate) struct VariableNode {
     pub(crate) name: String,
@@ -44,7 +45,7 @@ pub(crate) struct VariableNode {
     pub(crate) condition: Option<ConditionNode>,
 }
 
-/// A condition over values of the rows so far.
+/// A condition over values from the rows matched so far.
 #[derive(Clone, Debug)]
 pub(crate) struct ConditionNode {
     pub(crate) expr: Expr,
@@ -75,7 +76,7 @@ impl Lowering<'_> {
         let variables = variables.iter().map(|variable| node_of(variable, &mut pre)).collect::<Result<_>>()?;
         let values = values_of(values, &mut pre)?;
         if pre.exprs.is_empty() {
-            // Rows are still counted: some column must carry them.
+            // Add one column so that batches still carry their row count.
             pre.add(lit(true), "")?;
         }
         let inputs = self.computed(input, None, &pre)?;
@@ -119,7 +120,7 @@ fn values_of(readings: &[Reading], pre: &mut PreCalc) -> Result<Vec<PatternValue
 }
 
 impl PatternNode {
-    /// All columns of the input that it reads.
+    /// Returns all of the pattern's references to input columns, mutably so that they can be renumbered.
     fn reads(&mut self) -> Vec<&mut usize> {
         let Self { keys, order, time, variables, values, .. } = self;
         let mut all: Vec<&mut usize> = keys.iter_mut().chain(order.iter_mut().map(|sort| &mut sort.column)).collect();
@@ -139,7 +140,7 @@ impl PatternNode {
     }
 }
 
-/// Drops values that nobody reads, and the columns that only they were made of. What stands behind was pruned before.
+/// Removes unused measures and the input columns that only they read. Downstream nodes must be pruned first.
 pub(super) fn prune(nodes: &mut [Node], index: usize) {
     let NodeKind::Pattern(pattern) = &nodes[index].kind else { return };
     let mut pattern = pattern.clone();
@@ -163,7 +164,7 @@ pub(super) fn prune(nodes: &mut [Node], index: usize) {
         }
     }
     if used.is_empty() && !pattern.values.is_empty() {
-        // Matches are still counted: some column must carry them.
+        // Keep one column so that batches still carry the number of matches.
         used.insert(0);
     }
     let used: Vec<usize> = used.into_iter().collect();
@@ -192,7 +193,8 @@ pub(super) fn prune(nodes: &mut [Node], index: usize) {
 }
 
 impl Uids {
-    /// All that decides which rows are kept, and what was computed of them.
+    /// Returns the canonical form for a pattern's uid: everything that determines which rows and computed values are in
+    /// state.
     pub(super) fn pattern_form(&self, input: &Rel, pattern: &Pattern) -> String {
         let Pattern { keys, time: _, order, variables, skip, within_ms, values: _, at: _ } = pattern;
         let name = |index: usize| self.column_form(input, index);

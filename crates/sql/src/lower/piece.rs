@@ -1,4 +1,4 @@
-//! Projections and filters that are not nodes yet, so that they merge with those above.
+//! Pending projections and filters. They become nodes as late as possible, so that consecutive ones can be merged.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::relations::simplify::encoded_depth;
 use crate::relations::{Call, Column, Rel, column, column_index, columns_of, internal, numbered_schema, substitute};
 
 impl Lowering<'_> {
-    /// A calc on top of a piece: merged into it, unless that would compute something twice or nest too deeply.
+    /// Applies a calc to a piece. The two are merged unless that would evaluate an expression twice or nest too deeply.
     pub(super) fn compose(
         &mut self,
         piece: Piece,
@@ -34,7 +34,7 @@ impl Lowering<'_> {
         merge(&Piece::whole(node, columns.len()), predicate, exprs)
     }
 
-    /// The node whose output is the piece.
+    /// Turns a piece into a calc node and returns the node's index.
     pub(super) fn materialise(&mut self, piece: Piece, columns: &[Column]) -> usize {
         let kind = NodeKind::Calc { predicate: piece.predicate, exprs: piece.exprs };
         let inputs = vec![Input::only(piece.node)];
@@ -42,7 +42,7 @@ impl Lowering<'_> {
         self.nodes.len() - 1
     }
 
-    /// The nodes whose output are the rows of a relation with these expressions computed.
+    /// Lowers `input` with `predicate` and the projection `pre` applied, and returns edges from the resulting nodes.
     pub(super) fn computed(&mut self, input: &Arc<Rel>, predicate: Option<&Expr>, pre: &PreCalc) -> Result<Vec<Input>> {
         let pieces = self.selected(input, predicate.cloned(), pre.exprs.clone())?;
         Ok(pieces.into_iter().map(|piece| Input::only(self.materialise(piece, &pre.columns))).collect())
@@ -50,7 +50,7 @@ impl Lowering<'_> {
 }
 
 impl Lowering<'_> {
-    /// The inputs of an aggregate, whose rows are repeated for every grouping set.
+    /// Expands the inputs of an aggregate so that each row is repeated once per grouping set.
     pub(super) fn in_sets(
         &mut self,
         inputs: Vec<Input>,
@@ -76,7 +76,7 @@ impl Lowering<'_> {
     }
 }
 
-/// Deepest encoding of merged expressions: what is put around them still fits.
+/// The maximum encoded depth of a merged expression. It leaves headroom for expressions that later wrap it.
 pub(super) const MERGED_DEPTH_MAX: usize = 85;
 
 pub(super) fn merge(piece: &Piece, predicate: Option<&Expr>, exprs: &[Expr]) -> Piece {
@@ -86,7 +86,7 @@ pub(super) fn merge(piece: &Piece, predicate: Option<&Expr>, exprs: &[Expr]) -> 
     Piece { node: piece.node, predicate, exprs: exprs.iter().map(over).collect() }
 }
 
-/// Whether merging would compute an expression more than once, or a volatile one apart from its other uses.
+/// Returns whether merging would evaluate a non-trivial expression more than once, which is wrong if it is volatile.
 pub(super) fn repeats(below: &[Expr], predicate: Option<&Expr>, exprs: &[Expr]) -> bool {
     let mut uses = vec![0_usize; below.len()];
     for expr in exprs.iter().chain(predicate) {
@@ -103,13 +103,13 @@ fn is_cheap(expr: &Expr) -> bool {
     }
 }
 
-/// The columns computed before an operator that keeps state, each once.
+/// The projection that computes the input columns of a stateful operator. Equal expressions share one column.
 pub(super) struct PreCalc {
     schema: datafusion::common::DFSchema,
     input: Vec<Column>,
     pub(super) exprs: Vec<Expr>,
     pub(super) columns: Vec<Column>,
-    /// The keys of grouping sets, which are null in some of them: no aggregate reads them.
+    /// The key columns of grouping sets. They are null in some sets, so aggregate calls must not reuse them.
     of_sets: Range<usize>,
 }
 
@@ -119,7 +119,8 @@ impl PreCalc {
         Ok(Self { schema, input: base.columns.clone(), exprs: Vec::new(), columns: Vec::new(), of_sets: 0..0 })
     }
 
-    /// Aggregate calls over the columns, once `over` has made their expressions ones over the input.
+    /// Adds the arguments and filters of `calls` and returns their specs. `over` rewrites each expression onto the
+    /// input.
     pub(super) fn calls(&mut self, calls: &[Call], over: impl Fn(&Expr) -> Result<Expr>) -> Result<Vec<AggregateSpec>> {
         let mut specs = Vec::with_capacity(calls.len());
         for call in calls {
@@ -130,13 +131,13 @@ impl PreCalc {
         Ok(specs)
     }
 
-    /// The keys of an aggregate, called as `named` are. Those of grouping sets are columns of their own, as they are null in
-    /// some sets; the last is the number of the set.
+    /// Adds the keys of an aggregate, with names from `named`, and returns their indexes. With grouping sets, each key
+    /// gets its own column because it is null in some sets, and the last key is the set number.
     pub(super) fn keys(&mut self, keys: Vec<Expr>, sets: &[Vec<bool>], named: &[Column]) -> Result<Vec<usize>> {
         if sets.is_empty() {
             let key = |(key, named): (Expr, &Column)| {
                 let place = self.add(key, &named.name)?;
-                // The expression's parts do not always say that it is never NULL, which its results are planned by.
+                // The plan relies on the key's declared NOT NULL, which cannot always be derived from the expression.
                 self.columns[place].nullable &= named.nullable;
                 Ok(place)
             };

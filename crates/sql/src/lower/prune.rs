@@ -1,5 +1,5 @@
-//! Leaves out columns that nobody reads of rows that are kept whole, so that each one counts: of ranked, framed and joined ones, and
-//! of those that something is found for.
+//! Prunes unused columns from operators that store or copy whole rows: ranks, OVER aggregates, patterns, joins, lookups
+//! and UNNEST.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::node::{Input, Node, NodeKind};
 use super::{correlate, join, pattern};
 use crate::relations::{column, columns_of, substitute};
 
-/// Prunes all nodes, from the sinks up. What tells changing rows apart is kept, so that they need not be taken back.
+/// Prunes all nodes, from the sinks to the sources. Upsert keys are kept, so that updates need no retractions.
 pub(super) fn prune(nodes: &mut [Node]) {
     if !nodes.iter().any(|node| is_pruned(&node.kind)) {
         return;
@@ -38,7 +38,7 @@ fn prune_node(nodes: &mut [Node], index: usize, upsert_keys: &[Option<Vec<usize>
     let only_calcs =
         |nodes: &[Node], list: &[usize]| list.iter().all(|node| matches!(nodes[*node].kind, NodeKind::Calc { .. }));
     let inputs: Vec<usize> = nodes[index].inputs.iter().map(|Input { from, .. }| *from).collect();
-    // What computes the input was made for this node alone.
+    // The input calcs were created for this node alone, so they can be modified.
     if !only_calcs(nodes, &consumers) || !only_calcs(nodes, &inputs) {
         return;
     }
@@ -64,13 +64,13 @@ fn prune_node(nodes: &mut [Node], index: usize, upsert_keys: &[Option<Vec<usize>
         NodeKind::Over(over) => {
             used.extend(over.keys.iter().copied().chain(over.order.iter().map(|sort| sort.column)));
             used.extend(over.aggregates.iter().flat_map(|call| [call.argument, call.filter]).flatten());
-            // Results are computed in any case.
+            // Aggregate results are computed even if they are unused.
             used.extend(width..all);
         }
         _ => {}
     }
     if used.range(..width).next().is_none() {
-        // Rows still count: some column must carry them.
+        // Keep one column so that batches still carry their row count.
         used.insert(0);
     }
     let kept: Vec<usize> = used.into_iter().collect();

@@ -1,4 +1,4 @@
-//! Ranks, and aggregates over the rows before each row.
+//! Lowers ranks and OVER aggregates.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::relations::{Column, Kind, Ranking, Rel, Role, Sort, column, column_in
 impl Lowering<'_> {
     pub(super) fn rank(&mut self, rel: &Arc<Rel>) -> Result<Vec<Piece>> {
         let Kind::Rank { input, ranking } = &rel.kind else { return Err(Error::internal("not a rank")) };
-        // Each row comes at an instant of its own: none shares its rank with another.
+        // Arrival order has no ties, so every ranking function is equivalent to ROW_NUMBER.
         let by_arrival = is_by_arrival(&ranking.order, input);
         let function = if by_arrival { RankFunction::RowNumber } else { ranking.function };
         let ranking = &Ranking { function, ..ranking.clone() };
@@ -42,7 +42,7 @@ impl Lowering<'_> {
             None => {
                 let by_clock = window.order.iter().any(|sort| time_of(&sort.expr, input) == Some(Time::Processing));
                 if by_clock && matches!(window.frame, Frame::Between { .. }) {
-                    // A row that is updated would have another processing time, and another place.
+                    // An updated row would get a new processing time, and so a new position in the order.
                     let at = rel.columns.last().and_then(|column| column.at).unwrap_or(Location::empty());
                     let what = "this function or frame ordered by processing time";
                     return Err(unsupported(at, what, "Order by event time, or by another column."));
@@ -70,7 +70,7 @@ impl Lowering<'_> {
         let numbered = *function == RankFunction::RowNumber && *from == 1 && to.is_none();
         let columns = &rel.columns[input.columns.len()..];
         if let Some(time) = time.filter(|_| numbered) {
-            // In the order of time, numbers are final: they count the rows so far.
+            // In time order, row numbers never change, so they are computed as a running count.
             let keys = add_all(&mut pre, keys)?;
             let order = if time == Time::Event { sorted(&mut pre, order)? } else { Vec::new() };
             let count =
@@ -84,7 +84,7 @@ impl Lowering<'_> {
         let starts = |key: &Expr| column_index(key).is_some_and(|index| input.columns[index].role == Role::WindowStart);
         let window_end = keys.iter().find_map(ends).filter(|_| keys.iter().any(starts));
         let single = *function == RankFunction::RowNumber && *to == Some(*from);
-        // Of rows of the same instant, the newest is the last.
+        // Among rows with the same timestamp, the one that arrives last counts as the latest.
         let newest_first =
             single && matches!(order.as_slice(), [sort] if sort.descending && time_of(&sort.expr, input).is_some());
         let arrival = is_by_arrival(order, input);
@@ -103,7 +103,7 @@ impl Lowering<'_> {
         self.stateful(rel, input, &pre, NodeKind::Rank(spec), columns)
     }
 
-    /// Passes on all columns of a relation, and whatever is added.
+    /// Creates a projection with all columns of `input`, to which more can be added.
     fn all_of(input: &Rel) -> Result<PreCalc> {
         let mut pre = PreCalc::new(input)?;
         for (index, found) in input.columns.iter().enumerate() {
@@ -112,7 +112,7 @@ impl Lowering<'_> {
         Ok(pre)
     }
 
-    /// A node that passes on the columns of its input, and adds some.
+    /// Adds a stateful node that outputs its input columns followed by `added`, and returns its index.
     fn stateful(
         &mut self,
         rel: &Arc<Rel>,
@@ -124,7 +124,7 @@ impl Lowering<'_> {
         let ttl_ms = self.ttl_ms.take();
         let inputs = self.computed(input, None, pre)?;
         let passed = rel.columns.iter().zip(&pre.columns).take(input.columns.len());
-        // For messages about what cannot be kept.
+        // The location for errors about columns that cannot be stored in state.
         let at = added.iter().find_map(|column| column.at);
         let passed =
             passed.map(|(named, computed)| Column { role: named.role, at: computed.at.or(at), ..computed.clone() });
@@ -138,14 +138,14 @@ impl Lowering<'_> {
         Ok(self.nodes.len() - 1)
     }
 
-    /// The columns of a relation out of such a node: the input's, and those that were added at the end.
+    /// Selects the first `input` and the last `added` columns of a node, skipping the helper columns between them.
     fn results(&self, node: usize, input: usize, added: usize) -> Vec<Expr> {
         let width = self.nodes[node].columns.len();
         (0..input).chain(width - added..width).map(column).collect()
     }
 }
 
-/// Whether rows are ordered by processing time alone, up or down.
+/// Returns whether rows are ordered only by processing time, in either direction.
 fn is_by_arrival(order: &[Sort], input: &Rel) -> bool {
     matches!(order, [sort] if time_of(&sort.expr, input) == Some(Time::Processing))
 }

@@ -1,5 +1,5 @@
-//! Rows of sessions, without an aggregate. Where a session ends is known only when it is over: so its rows are gathered in an array until
-//! then, and made rows again.
+//! Lowers session windows without an aggregate. The end of a session is known only when it closes, so its rows are
+//! collected in an array until then and unnested afterwards.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use crate::relations::correlate::passed_on;
 use crate::relations::{Call, Column, Correlate, Kind, Rel, Role, column, internal, numbered_schema};
 
 impl Lowering<'_> {
-    /// The rows of a relation in sessions, whose borders are the last columns.
+    /// Lowers a session window relation to its input rows with the session bounds appended as the last columns.
     pub(super) fn in_sessions(&mut self, rel: &Arc<Rel>) -> Result<Vec<Piece>> {
         let rows = gathered(rel)?;
-        // Relations are told apart by where they are.
+        // Keep the relation alive, because relations are identified by address.
         self.settled.push(Arc::clone(&rows));
         self.pieces(&rows)
     }
@@ -42,7 +42,7 @@ fn gathered(rel: &Arc<Rel>) -> Result<Arc<Rel>> {
         data_type,
         nullable: true,
     };
-    // The clock's windows are over when their rows come.
+    // A processing-time session has already closed when its rows are emitted, so its bounds become plain columns.
     let role = |role: Role| if matches!(role, Role::ClockStart | Role::ClockEnd) { Role::Plain } else { role };
     let borders = rel.columns[width..].iter().map(|border| Column { role: role(border.role), ..border.clone() });
     let key = |key: &usize| Column { role: Role::Plain, ..input.columns[*key].clone() };

@@ -1,5 +1,5 @@
-//! Equal aggregates of one INSERT are one node: `counts JOIN (SELECT MAX(n) FROM counts)` counts once, whether or not the
-//! script writes the query twice.
+//! Shares one node among equal aggregates of an INSERT. For example, `counts JOIN (SELECT MAX(n) FROM counts)` computes
+//! `counts` once, even if the script spells out its query twice.
 
 use std::sync::Arc;
 
@@ -10,23 +10,23 @@ use super::node::{Input, NodeKind};
 use crate::relations::{Kind, Rel};
 
 impl Lowering<'_> {
-    /// The node that a relation which keeps state has become, where it was read before.
+    /// Returns the node of a stateful relation if the relation has already been lowered.
     pub(super) fn known(&mut self, rel: &Arc<Rel>) -> Option<usize> {
         let node = *self.aggregates.get(&Arc::as_ptr(rel))?;
         self.consume_applied_hint(self.nodes[node].uid.clone());
         Some(node)
     }
 
-    /// The hint at hand is done with if the state with one of these uids lives by it already: a view brings its hint along
-    /// wherever it is read.
+    /// Clears the pending STATE_TTL hint if one of `uids` already has that TTL. This happens because a view's hint is
+    /// seen again at each use of the view.
     pub(super) fn consume_applied_hint(&mut self, uids: impl IntoIterator<Item = OperatorUid>) {
         if uids.into_iter().any(|uid| self.ttls.get(&uid).copied() == self.ttl_ms) {
             self.ttl_ms = None;
         }
     }
 
-    /// The node that already does for the same rows what `kind` would do with `inputs`, if there is one. The nodes that were
-    /// built for these since there were `before` are dropped then.
+    /// Returns an existing node that is equivalent to `kind` over `inputs`, if there is one. In that case, drops the
+    /// nodes from index `before` on, which were built for `inputs`.
     pub(super) fn shared(&mut self, rel: &Arc<Rel>, kind: &NodeKind, inputs: &[Input], before: usize) -> Option<usize> {
         let named = matches!(&rel.kind, Kind::Aggregate { hint: Some(_), .. } | Kind::Group { hint: Some(_), .. });
         let calcs_alone = self.nodes[before..].iter().all(|node| matches!(node.kind, NodeKind::Calc { .. }));
@@ -40,7 +40,7 @@ impl Lowering<'_> {
                 (NodeKind::Group(known), NodeKind::Group(kind)) => known == kind,
                 _ => false,
             };
-            // State that a hint lets go is not for those who have none.
+            // State with a hinted TTL must not be shared with a query that has no hint.
             let is_hinted = known.uid.as_ref().is_some_and(|uid| self.ttls.contains_key(uid));
             same && !is_hinted && self.same_rows(&known.inputs, inputs)
         })?;

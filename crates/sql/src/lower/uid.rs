@@ -1,19 +1,20 @@
-//! Stable names of what keeps state: a hash of what the script says, and of where joins have been put.
+//! Derives stable uids for stateful operators by hashing a canonical form of the query and of the join order.
 //!
-//! Taken in: what an operator is, its window, keys and aggregate calls resolved to columns of tables (computed columns to
-//! what they compute), and the uids of whatever keeps state above it; for tables, name, connector, and which stream or
-//! files that is. Left out: WHERE and HAVING, projections, names and types of columns, views, parallelism, options. Adding
-//! a filter, a projection, a sink or another INSERT therefore keeps every uid; another window or key changes it, and with
-//! it those of everything behind.
+//! An operator's form includes its kind, its window, its keys and aggregate calls resolved to table columns (with
+//! computed columns expanded), and the uids of upstream stateful operators. A table's form includes its name, its
+//! connector, and the stream or files that it refers to. Forms exclude WHERE, HAVING, projections, column names and
+//! types, views, parallelism and options. Adding a filter, a projection, a sink or another INSERT therefore keeps every
+//! uid. Changing a window or a key changes the uid of that operator and of all downstream operators.
 //!
-//! Operators that are equal in all of that are told apart by a hint, else by the sink that they lead to first, else by
-//! their order. The first of them has the plain uid.
+//! Operators with the same form are distinguished by a hint, otherwise by the first sink that they feed, and otherwise
+//! by their order. The first of them gets the plain uid.
 //!
-//! A join that the planner has moved has a uid that begins with a hash of which relations it joins. So a snapshot shows the order of
-//! its job's joins, and no state is taken for that of another order, even among joins of a table with itself.
+//! The uid of a reordered join starts with a hash of the relations that it joins. A snapshot therefore reveals its
+//! job's join order, and state is never restored into a different order, even for self-joins.
 //!
-//! A restore may give the operator of a table the uid that it has in the snapshot, for example after the table's brokers have changed.
-//! The uids of downstream operators are derived from that alias, so they match the snapshot as well.
+//! A restore may give the operator of a table the uid that it has in the snapshot, for example after the table's
+//! brokers have changed. The uids of downstream operators are derived from that alias, so they match the snapshot as
+//! well.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use super::{Lowering, uid_text};
 use crate::relations::text::text;
 use crate::relations::{Call, Join, Kind, Origin, Ranking, Rel, Sort, Table};
 
-/// Gives out uids, from the sources to the sinks.
+/// The generator of operator uids. They must be assigned in order from the sources to the sinks.
 #[derive(Debug, Default)]
 pub(crate) struct Uids {
     given: BTreeMap<String, u32>,
@@ -40,7 +41,7 @@ pub(crate) struct Uids {
 }
 
 impl Lowering<'_> {
-    /// Gives the operators of tables other uids than their options produce. The keys are the uids of a new job.
+    /// Overrides the uids of table operators. The keys of `aliases` are the uids that a new job would get.
     pub(crate) fn with_uid_aliases(mut self, aliases: &BTreeMap<OperatorUid, OperatorUid>) -> Self {
         self.uids.aliases.clone_from(aliases);
         self
@@ -48,24 +49,24 @@ impl Lowering<'_> {
 }
 
 impl Uids {
-    /// What follows leads to this sink.
+    /// Records the sink that the operators lowered next will feed.
     pub(crate) fn lead_to(&mut self, sink: &Table) {
         self.sink.clone_from(&sink.name);
     }
 
-    /// The uid of a source.
+    /// Assigns the uid of a source.
     pub(crate) fn of_source(&mut self, table: &Arc<Table>) -> OperatorUid {
         let uid = self.of_table("source", table);
         self.tables.insert(Arc::as_ptr(table), uid.clone());
         uid
     }
 
-    /// The uid of a sink.
+    /// Assigns the uid of a sink.
     pub(crate) fn of_sink(&mut self, table: &Table, late: bool) -> OperatorUid {
         self.of_table(if late { "late-sink" } else { "sink" }, table)
     }
 
-    /// The uid of what keeps the rows of a table by its key, before they are written.
+    /// Assigns the uid of the operator that materializes rows by primary key before a sink.
     pub(crate) fn of_newest(&mut self, table: &Table) -> OperatorUid {
         self.of_table("newest", table)
     }
@@ -79,7 +80,7 @@ impl Uids {
         self.aliases.get(&uid).cloned().unwrap_or(uid)
     }
 
-    /// The uid of an aggregate or a join, once everything above it has one.
+    /// Assigns the uid of an aggregate, rank, pattern or join. All upstream operators must already have theirs.
     pub(crate) fn of_aggregate(&mut self, rel: &Arc<Rel>) -> OperatorUid {
         let form = self.aggregate_form(rel);
         let hint = match &rel.kind {
@@ -101,17 +102,17 @@ impl Uids {
         uid
     }
 
-    /// An aggregate that is one with another.
+    /// Records that `rel` shares the operator with this uid.
     pub(crate) fn share(&mut self, rel: &Arc<Rel>, uid: OperatorUid) {
         self.aggregates.insert(Arc::as_ptr(rel), uid);
     }
 
-    /// Aggregates that equal an earlier one but for their filters.
+    /// Returns the uids of operators that differ from an earlier one only in their filters.
     pub(crate) fn by_order(self) -> Vec<OperatorUid> {
         self.by_order
     }
 
-    /// The uid of a form; equal ones are numbered in the script's order.
+    /// Hashes a form to a uid. Repeated forms are numbered in script order.
     fn numbered(&mut self, form: String) -> OperatorUid {
         let ordinal = self.given.entry(form.clone()).or_default();
         let uid = if *ordinal == 0 { hash(&form) } else { hash(&format!("{form}#{ordinal}")) };
@@ -159,7 +160,7 @@ impl Uids {
         calls.collect::<Vec<_>>().join(",")
     }
 
-    /// The ranks that pass are part of it: what lies beyond them is not kept.
+    /// Returns the form of a rank. It includes the upper rank limit, because rows beyond that are not stored.
     fn rank_form(&self, input: &Rel, ranking: &Ranking) -> String {
         let Ranking { function, keys, order, from: _, to } = ranking;
         let kind = format!("rank {} {}", uid_text::rank_function(*function), uid_text::optional(*to));
@@ -175,8 +176,8 @@ impl Uids {
         format!("{kind}|{}|{}|{order}", self.rows_form(input), keys.join(","))
     }
 
-    /// What tells a join's state: whose rows it keeps, and by which keys. Where it knows how many partners a row has, what rows
-    /// must fulfil to match counts as well.
+    /// Returns the form of a join: its inputs and keys. Except for inner joins it includes the condition, on which the
+    /// stored match counts depend.
     fn join_form(&self, join: &Join) -> String {
         let Join { kind, left, right, keys, condition, bounds, hint: _, ttls_ms: _, placement: _ } = join;
         let sides = [left, right];
@@ -197,12 +198,12 @@ impl Uids {
         format!("join {kind}{bounded}|{left}|{right}|{}|{}", keys.join(","), condition.unwrap_or_default())
     }
 
-    /// What a column of a relation means, whatever the script calls it.
+    /// Returns a hash of an expression's lineage, which does not depend on column aliases.
     pub(crate) fn of_column(&self, rel: &Rel, expr: &Expr) -> String {
         hash(&text(expr, &|index| self.column_form(rel, index)))
     }
 
-    /// The window that a relation's rows are in, with its time column.
+    /// Returns the form of the window that a relation's rows belong to, including its time column.
     fn window_form(&self, rel: &Rel) -> String {
         match &rel.kind {
             Kind::Window { input, window, time, zone, .. } => {
@@ -214,7 +215,7 @@ impl Uids {
                     }
                     WindowSpec::Session { gap_ms } => format!("session {gap_ms}"),
                 };
-                // The time names the table or the aggregate that rows come from, and nothing in between.
+                // The time column identifies the source table or aggregate, but not the operators in between.
                 let rows =
                     if has_rows_of_above(input) { String::new() } else { format!(" of {}", self.rows_form(input)) };
                 let zone = zone.as_ref().map_or(String::new(), |zone| format!(" in {zone}"));
@@ -235,7 +236,7 @@ impl Uids {
         }
     }
 
-    /// Which rows a relation has: what it reads, filters and projections aside.
+    /// Returns the form of the origin of a relation's rows, ignoring filters and projections.
     fn rows_form(&self, rel: &Rel) -> String {
         match &rel.kind {
             Kind::Scan(table) => self.source_uid(table),
@@ -258,7 +259,7 @@ impl Uids {
         }
     }
 
-    /// A column, resolved to those of the tables and aggregates that it comes from.
+    /// Returns the form of a column, resolved to the table and aggregate columns that it derives from.
     pub(super) fn column_form(&self, rel: &Rel, index: usize) -> String {
         match &rel.kind {
             Kind::Scan(table) => self.table_column_form(table, index),
@@ -308,8 +309,8 @@ impl Uids {
     }
 }
 
-/// Whether a relation has the rows of the tables or aggregates above it, filters aside: no join, Top-N or lookup has made others
-/// of them.
+/// Returns whether a relation has the same rows as its upstream tables or aggregates, ignoring filters. A join, Top-N,
+/// pattern, lookup or UNNEST in between makes this false.
 fn has_rows_of_above(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Scan(_) | Kind::Aggregate { .. } | Kind::Group { .. } => true,
@@ -323,12 +324,12 @@ fn has_rows_of_above(rel: &Rel) -> bool {
     }
 }
 
-/// How the uid of a join of this name begins.
+/// Returns the uid prefix of a reordered join with this name.
 pub(crate) fn uid_prefix(name: &str) -> String {
     format!("{:08x}", xxh3_64(name.as_bytes()) >> 32)
 }
 
-/// Which relations a join brings together, if the planner has moved it.
+/// Returns the name that identifies the joined relations, if `rel` is a reordered join.
 fn place_of(rel: &Rel) -> Option<&str> {
     let Kind::Join(join) = &rel.kind else { return None };
     join.placement.as_ref()?.name.as_deref()
@@ -338,7 +339,8 @@ fn hash(form: &str) -> OperatorUid {
     format!("{:016x}", xxh3_64(form.as_bytes()))
 }
 
-/// A table as a place: its name, and what its connector says tells it from others, as the stream or the files that it reads.
+/// Returns the form of a table: its name, its connector, and the connector's identifying options, such as stream or
+/// path.
 fn table_form(what: &str, table: &Table) -> String {
     let value = |key: &&str| table.connector.text(key).unwrap_or_default();
     let values: Vec<&str> = table.kind().descriptor().identity.iter().map(value).collect();

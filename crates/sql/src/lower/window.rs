@@ -1,4 +1,4 @@
-//! Aggregates over windows.
+//! Lowers window aggregates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ impl Lowering<'_> {
         let node = match self.aggregates.get(&Arc::as_ptr(rel)) {
             Some(node) => *node,
             None => {
-                // A hint is not about the state of what the window is over.
+                // A pending STATE_TTL hint must not apply to the window's upstream operators.
                 let ttl_ms = self.ttl_ms.take();
                 let node = self.window_node(rel, &windowed)?;
                 self.ttl_ms = ttl_ms;
@@ -38,7 +38,7 @@ impl Lowering<'_> {
         let start = rel.columns.len() - 3;
         let end = rel.columns.len() - 2;
         let time = rel.columns.len() - 1;
-        // Windows that are grouped again are told apart by their last slide or step; they start where they did.
+        // Re-aggregated windows are identified by their last slide or step, so recompute their original start.
         match windowed.grouped_again {
             Some(WindowSpec::Hop { size_ms, .. }) => {
                 exprs[start] = column(end) - lit(ScalarValue::DurationMillisecond(Some(size_ms)));
@@ -76,7 +76,7 @@ impl Lowering<'_> {
             None => None,
         };
         if pre.exprs.is_empty() {
-            // Rows are still counted: some column must carry them.
+            // Add one column so that batches still carry their row count.
             pre.add(lit(true), "")?;
         }
         let predicate = windowed.predicate.clone().map(|predicate| windowed.over_base(predicate)).transpose()?;
@@ -105,21 +105,21 @@ impl Lowering<'_> {
     }
 }
 
-/// The input of an aggregate, seen from what the window is over.
+/// The input of a window aggregate, expressed over the relation that the window applies to.
 struct Windowed<'r> {
-    /// What the window function names, or the aggregate whose windows are grouped again.
+    /// The input of the window function, or the aggregate whose windows are re-aggregated.
     base: Arc<Rel>,
     window: WindowSpec,
     /// The time attribute in `base`.
     time: usize,
-    /// The column of the windows' starts.
+    /// The `window_start` column.
     border: &'r Column,
-    /// Over the columns of `base`, and behind them those of the window.
+    /// The filter, over the columns of `base` followed by the window columns.
     predicate: Option<Expr>,
     exprs: Vec<Expr>,
-    /// For windows that are grouped again: how they were cut at first.
+    /// The original window definition, if the windows are re-aggregated.
     grouped_again: Option<WindowSpec>,
-    /// The columns of `base` that sessions are found by; none: those of the keys.
+    /// The columns of `base` by which sessions are partitioned, or `None` to use the grouping keys.
     partition: Option<&'r [usize]>,
     at: Location,
 }
@@ -156,7 +156,7 @@ impl<'r> Windowed<'r> {
             },
             Kind::Aggregate { .. } => {
                 let below = Self::of(rel)?;
-                // Each result lies in the last slide or step of its window, by its window_time.
+                // The `window_time` of each result falls in the last slide or step of its window.
                 let (size_ms, offset_ms) = match below.window {
                     WindowSpec::Tumble { size_ms, offset_ms } => (size_ms, offset_ms),
                     WindowSpec::Hop { size_ms, slide_ms, offset_ms } => (slide_ms, offset_ms + size_ms % slide_ms),
@@ -188,14 +188,14 @@ impl<'r> Windowed<'r> {
         windowed.with_drawn(drawn)
     }
 
-    /// Computes what was drawn before rows are in their windows, behind the columns of the base.
+    /// Appends the extracted volatile expressions to `base` as columns, so that they are evaluated before windowing.
     fn with_drawn(self, drawn: Vec<Expr>) -> Result<Self> {
         if drawn.is_empty() {
             return Ok(self);
         }
         let width = self.base.columns.len();
         let more = drawn.len();
-        // What was drawn later stands further down in the script: what was drawn before may read it.
+        // Later entries of `drawn` come from inner queries and may be read by earlier ones, so they are computed first.
         let places: Vec<usize> = (width..width + more).rev().collect();
         let over = |expr: &Expr| {
             let moved = substitute(expr, &mut |index| column(if index < width { index } else { index + more }));
@@ -217,7 +217,7 @@ impl<'r> Windowed<'r> {
         Ok(Self { base, exprs, predicate, ..self })
     }
 
-    /// An expression that may read columns of the window, over those of the base alone.
+    /// Rewrites an expression that may read window columns so that it reads only the columns of `base`.
     fn over_base(&self, expr: Expr) -> Result<Expr> {
         let width = self.base.columns.len();
         let mut reads_window = false;
@@ -238,7 +238,7 @@ impl<'r> Windowed<'r> {
         Ok(substitute(&expr, &mut |index| if index < width { column(index) } else { exprs[index - width].clone() }))
     }
 
-    /// Sessions that were found by some columns can be aggregated by these columns, and no others.
+    /// Checks that sessions are grouped by exactly the columns by which they are partitioned.
     fn check_sessions(&self, keys: &[Expr]) -> Result<()> {
         let Some(partition) = self.partition else { return Ok(()) };
         let found: BTreeSet<Option<usize>> = partition.iter().copied().map(Some).collect();
@@ -252,8 +252,8 @@ impl<'r> Windowed<'r> {
     }
 }
 
-/// The expression with placeholders for what gives another value whenever it is computed, as RAND() does: a row has one,
-/// whoever reads it.
+/// Moves volatile subexpressions such as `RAND()` to `drawn` and replaces them with placeholders, so that all uses see
+/// the same value for a row.
 fn draw(expr: &Expr, drawn: &mut Vec<Expr>) -> Result<Expr> {
     let replaced = expr.clone().transform_down(|node| {
         if !node.is_volatile_node() {
@@ -265,7 +265,7 @@ fn draw(expr: &Expr, drawn: &mut Vec<Expr>) -> Result<Expr> {
     replaced.data().map_err(internal)
 }
 
-/// The function that makes such windows.
+/// Returns the name of the SQL function that defines this kind of window.
 pub(super) fn name(window: &WindowSpec) -> &'static str {
     match window {
         WindowSpec::Tumble { .. } => "TUMBLE",
@@ -275,12 +275,12 @@ pub(super) fn name(window: &WindowSpec) -> &'static str {
     }
 }
 
-/// A function of the window that a time lies in, where windows are side by side.
+/// Builds a call such as `$window_start` for the tumbling window that contains `time`.
 pub(super) fn window_call(name: &str, time: Expr, size_ms: i64, offset_ms: i64) -> Result<Expr> {
     call(name, vec![time, lit(size_ms), lit(offset_ms)])
 }
 
-/// The start or end that such a function gives, as a value of a border's column: in a time zone that is an instant.
+/// Converts the result of `window_call` to the type of the `border` column, which may be TIMESTAMP_LTZ.
 pub(super) fn as_border(time: Expr, border: &Column) -> Result<Expr> {
     if types::is_instant(&border.data_type) { call("$from_local", vec![time, lit("UTC")]) } else { Ok(time) }
 }

@@ -1,4 +1,4 @@
-//! What follows from a condition that has to be true.
+//! Derives the predicates that a condition implies.
 
 use datafusion::logical_expr::{BinaryExpr, ExprSchemable, Operator};
 use datafusion::prelude::Expr;
@@ -8,10 +8,10 @@ use crate::relations::join::Reads;
 use crate::relations::simplify::{can_fail, conjunction, conjuncts, encoded_depth, replaced};
 use crate::relations::{Rel, numbered_schema};
 
-/// Deepest filter that is moved: what is put around it on its way must still fit.
+/// The maximum encoded depth of a filter that may be pushed down. It leaves headroom for later wrapping.
 const DEPTH_MAX: usize = 40;
 
-/// Whether a filter may be asked of more rows than the script asks it of, and more than once.
+/// Returns whether a filter may safely be evaluated more than once, and on more rows than the script specifies.
 pub(super) fn is_movable(filter: &Expr) -> bool {
     !filter.is_volatile() && !can_fail(filter) && encoded_depth(filter) <= DEPTH_MAX
 }
@@ -23,7 +23,7 @@ fn disjuncts(condition: &Expr) -> Vec<&Expr> {
     }
 }
 
-/// Whether two conditions are one, but for the order of an equality's sides.
+/// Returns whether two conditions are the same, ignoring the order of an equality's operands.
 fn is_same(one: &Expr, other: &Expr) -> bool {
     match (one, other) {
         (Expr::BinaryExpr(a), Expr::BinaryExpr(b)) if a.op == b.op && is_equality(a.op) => {
@@ -37,7 +37,7 @@ fn is_equality(op: Operator) -> bool {
     matches!(op, Operator::Eq | Operator::IsNotDistinctFrom)
 }
 
-/// Conditions that are all true where this one is: what all branches of an OR share, and then what is left of it.
+/// Factors an OR into conjuncts: first those that all its branches share, then the remaining disjunction.
 pub(super) fn factored(condition: &Expr) -> Vec<Expr> {
     let branches: Vec<Vec<Expr>> = disjuncts(condition).into_iter().map(conjuncts).collect();
     let [first, others @ ..] = branches.as_slice() else { return Vec::new() };
@@ -47,7 +47,7 @@ pub(super) fn factored(condition: &Expr) -> Vec<Expr> {
     if let Some(equal) = equal_or_both_null(&branches) {
         return vec![equal];
     }
-    // The very first part is computed of every row in any case.
+    // The first conjunct is evaluated for every row anyway, so it may be factored out even if it can fail.
     let is_shared = |(place, part): &(usize, &Expr)| {
         (*place == 0 || !can_fail(part)) && others.iter().all(|branch| branch.iter().any(|own| is_same(own, part)))
     };
@@ -58,12 +58,12 @@ pub(super) fn factored(condition: &Expr) -> Vec<Expr> {
     let rest = |branch: &Vec<Expr>| {
         conjunction(branch.iter().filter(|own| !shared.iter().any(|part| is_same(own, part))).cloned())
     };
-    // A branch of which nothing is left is true.
+    // A branch with no remaining conjuncts is true, and so is the whole disjunction.
     let rest = branches.iter().map(rest).collect::<Option<Vec<_>>>().and_then(|rest| rest.into_iter().reduce(Expr::or));
     shared.iter().flat_map(factored).chain(rest).collect()
 }
 
-/// `a = b OR (a IS NULL AND b IS NULL)`, as those write it who have no IS NOT DISTINCT FROM.
+/// Rewrites `a = b OR (a IS NULL AND b IS NULL)` as `a IS NOT DISTINCT FROM b`.
 fn equal_or_both_null(branches: &[Vec<Expr>]) -> Option<Expr> {
     let [one, other] = branches else { return None };
     [(one, other), (other, one)].into_iter().find_map(|(equal, nulls)| {
@@ -79,7 +79,7 @@ fn equal_or_both_null(branches: &[Vec<Expr>]) -> Option<Expr> {
     })
 }
 
-/// What an OR about both sides of a join says of one of them, if each of its branches says something.
+/// Derives a filter for one side of a join from an OR over both sides, if every branch constrains that side.
 pub(super) fn implied(condition: &Expr, width: usize, side: Reads) -> Option<Expr> {
     let branches = disjuncts(condition);
     let of_side = |branch: &&Expr| {
@@ -89,7 +89,8 @@ pub(super) fn implied(condition: &Expr, width: usize, side: Reads) -> Option<Exp
     said.into_iter().reduce(Expr::or)
 }
 
-/// What a condition compares with constants, if it does nothing else: it holds for whatever is equal to that as well.
+/// Returns the expression that a condition compares with constants, if that is all the condition does. Such a condition
+/// also holds for any equal expression.
 pub(super) fn subject(condition: &Expr) -> Option<&Expr> {
     let is_constant = |expr: &Expr| !expr.any_column_refs();
     match condition {
@@ -110,13 +111,14 @@ pub(super) fn subject(condition: &Expr) -> Option<&Expr> {
     }
 }
 
-/// Whether values of an expression that are equal are the same: -0 equals 0, and a filter can tell them apart.
+/// Returns whether equal values of an expression are identical. For floats, -0 equals 0 but a filter can distinguish
+/// them.
 pub(super) fn is_exact(expr: &Expr, over: &Rel) -> bool {
     let data_type = numbered_schema(&over.columns).ok().and_then(|schema| expr.get_type(&schema).ok());
     data_type.is_some_and(|data_type| !types::is_float(&data_type) && !data_type.is_nested())
 }
 
-/// What filters say of one expression, said of another that is the same.
+/// Returns the filters on `other` that follow from the filters on `one`, given that the two are equal.
 pub(super) fn following(filters: &[Expr], one: &Expr, other: &Expr) -> Vec<Expr> {
     let of_one = filters.iter().filter(|filter| subject(filter) == Some(one) && is_movable(filter));
     of_one.map(|filter| replaced(filter, one, other)).filter(is_movable).collect()

@@ -1,5 +1,5 @@
-//! What is known of a relation's rows before there are any. Filters are relied on; keys and sizes decide about costs alone, as
-//! nobody enforces a PRIMARY KEY.
+//! Planning-time properties and estimates of relations. Derived filters must be exact, because rewrites rely on them.
+//! Keys and sizes affect only cost estimates, because a PRIMARY KEY is not enforced.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
@@ -15,26 +15,26 @@ use crate::relations::shapes::{equality, path_of};
 use crate::relations::simplify::conjuncts;
 use crate::relations::{Join, Kind, Rel, column, column_index, columns_of, substitute};
 
-/// Most keys and filters that are remembered of one relation.
+/// The maximum number of keys, and of filters, that are tracked per relation.
 const KEPT_MAX: usize = 16;
 
-/// Columns, by their numbers.
+/// A set of column indexes.
 pub(super) type Columns = BTreeSet<usize>;
 
-/// See the module's documentation.
+/// The statistics and known properties of a relation.
 #[derive(Clone, Debug)]
 pub(super) struct RelStats {
-    /// For people.
+    /// A description of the relation for messages.
     pub(super) name: String,
-    /// No two rows are equal in all columns of one of these.
+    /// The unique keys of the relation.
     pub(super) keys: Vec<Columns>,
-    /// Comparisons with constants that all rows pass.
+    /// Comparisons with constants that hold for every row.
     pub(super) filters: Vec<Expr>,
-    /// How many rows there are before any filter, if a source says so.
+    /// The row count before filters, if the source provides one.
     pub(super) rows: Option<f64>,
-    /// The share of them that filters are guessed to leave.
+    /// The estimated selectivity of the filters.
     pub(super) share: f64,
-    /// Rows are taken back for sure.
+    /// Whether the relation is known to produce retractions.
     pub(super) changes: bool,
 }
 
@@ -43,7 +43,7 @@ impl RelStats {
         self.keys.iter().any(BTreeSet::is_empty)
     }
 
-    /// Of the rows that pass a further filter.
+    /// Updates the statistics for an additional filter.
     pub(super) fn filter(&mut self, condition: &Expr) {
         let is_equality = matches!(condition, Expr::BinaryExpr(binary) if binary.op == Operator::Eq);
         self.share *= if is_equality { 0.1 } else { 0.4 };
@@ -56,7 +56,7 @@ impl RelStats {
         }
     }
 
-    /// Of rows that have some of the columns, in other places.
+    /// Returns the statistics after a projection, where `place` maps each retained column to its new index.
     fn moved(&self, place: impl Fn(usize) -> Option<usize>) -> Self {
         let filter = |filter: &Expr| {
             let mut is_there = true;
@@ -68,7 +68,7 @@ impl RelStats {
     }
 }
 
-/// The column that an expression is, maybe in a wider type.
+/// Returns the column that an expression refers to, ignoring casts.
 pub(super) fn uncast(expr: &Expr) -> Option<usize> {
     match expr {
         Expr::Cast(cast) => uncast(&cast.expr),
@@ -76,13 +76,13 @@ pub(super) fn uncast(expr: &Expr) -> Option<usize> {
     }
 }
 
-/// What has been found out.
+/// A cache of relation statistics.
 pub(super) struct Facts<'a> {
-    /// By relation; each is kept, as it is known by its address.
+    /// The statistics by relation address. Each entry keeps its relation alive so that the address is not reused.
     known: HashMap<*const Rel, (Arc<Rel>, Rc<RelStats>)>,
     /// See [`crate::PlanContext::sizes`].
     sizes: &'a TableRows,
-    /// Tables whose size was asked for in vain.
+    /// The tables whose size was needed but is not in `sizes`.
     pub(super) unmeasured: BTreeMap<String, ConnectorSpec>,
 }
 
@@ -115,7 +115,7 @@ impl<'a> Facts<'a> {
                 let rows = table.kind().rows_max(&table.connector);
                 let key = table.primary_key.iter().copied().filter(|_| rows != Some(1)).collect();
                 let keys = Vec::from_iter(Some(key).filter(|_| rows == Some(1) || !table.primary_key.is_empty()));
-                // What was measured may change: no key follows from it.
+                // A measured size may change, so it implies no unique key.
                 let rows = rows.or_else(|| self.size(&table.name, &table.connector));
                 let rows = rows.map(|rows| rows as f64);
                 let changes = !table.connector.brings().is_inserts();
@@ -211,13 +211,13 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// What the connector of a table knows of the rows that pass a filter.
+/// Returns the connector's statistics for the rows of a table that pass an equality filter.
 fn subset(rel: &Rel, filter: &Expr) -> Option<Subset> {
     let (Kind::Scan(table), Some((column, value))) = (&rel.kind, equality(filter)) else { return None };
     table.kind().subset(&table.connector, &rel.columns[column].name, value)
 }
 
-/// Those of these expressions over filtered rows of a table that its connector knows to be unique.
+/// Returns as keys those of `exprs` that the connector knows to be unique among the filtered rows of a table.
 fn keys_of_subset(filtered: &Rel, exprs: &[Expr]) -> Vec<Columns> {
     let Kind::Calc { input: table, predicate, exprs: passed } = &filtered.kind else { return Vec::new() };
     let is_at = |expr: &Expr, names: &[&str]| {
@@ -228,7 +228,7 @@ fn keys_of_subset(filtered: &Rel, exprs: &[Expr]) -> Vec<Columns> {
     keys.filter_map(|key| exprs.iter().position(|expr| is_at(expr, key))).map(|key| Columns::from([key])).collect()
 }
 
-/// Views that are joined with themselves double their names.
+/// Truncates a relation's description, which doubles in length with each self-join of a view.
 fn shortened(name: String) -> String {
     const CHARACTERS_MAX: usize = 120;
     match name.char_indices().nth(CHARACTERS_MAX) {

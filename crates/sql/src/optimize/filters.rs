@@ -1,4 +1,5 @@
-//! Filters on their way to the sources: through projections and unions, and through whatever keeps state by the keys that they read.
+//! Pushes filters towards the sources: through projections and unions, and through stateful operators if the filter
+//! reads only the operator's keys.
 
 use std::sync::Arc;
 
@@ -29,11 +30,11 @@ impl Optimizer<'_> {
             Kind::Group { input, keys, sets, window_end: None, .. } if sets.is_empty() => {
                 self.by_keys(rel, input, filters, |index| keys.get(index).cloned())
             }
-            // A filter before a window would keep rows from being late.
+            // A filter before the window would remove rows from the late-rows table.
             Kind::Aggregate { input, keys, sets, .. } if sets.is_empty() && has_nobody_for_late_rows(input) => {
                 let is_plain = |key: &&Expr| column_index(key).is_some_and(|at| input.columns[at].role == Role::Plain);
                 let (rel, _) = self.by_keys(rel, input, filters, |index| keys.get(index).filter(is_plain).cloned())?;
-                // Windows that a restored job finds open may have other keys.
+                // Also keep the filters above: a restored job may have open windows for keys that they reject.
                 Ok((rel, vec![false; filters.len()]))
             }
             Kind::Rank { input, ranking } => self.by_partitions(rel, input, &ranking.keys, filters),
@@ -47,7 +48,7 @@ impl Optimizer<'_> {
                 Ok((rel.over(vec![input]), taken))
             }
             Kind::StateTtl { input, .. } => {
-                // The hint is about the last join of the script, if that is what keeps state.
+                // The hint applies to the last join as written, if the query's state is a join, so keep the join order.
                 self.keep_order(input);
                 Ok((rel.over(vec![self.passing(input, Vec::new())?]), vec![false; filters.len()]))
             }
@@ -65,7 +66,7 @@ impl Optimizer<'_> {
         filters: &[Expr],
     ) -> Result<Filtered> {
         let own = predicate.map(conjuncts).unwrap_or_default();
-        // Rows that are not there are not drawn for.
+        // Do not push filters past a volatile predicate, which would then be evaluated for fewer rows.
         let passes = |index: usize| Some(exprs[index].clone()).filter(|_| !own.iter().any(Expr::is_volatile));
         let all = [below(&own, |index| Some(column(index))), below(filters, passes)].concat();
         let (below, taken) = self.offered(input, &all.iter().flatten().cloned().collect::<Vec<_>>())?;
@@ -82,11 +83,12 @@ impl Optimizer<'_> {
     fn by_partitions(&mut self, rel: &Arc<Rel>, input: &Arc<Rel>, keys: &[Expr], filters: &[Expr]) -> Result<Filtered> {
         let (rel, _) =
             self.by_keys(rel, input, filters, |index| Some(column(index)).filter(|key| keys.contains(key)))?;
-        // Rows that wait for their time in a restored job may have other keys.
+        // Also keep the filters above: a restored job may have buffered rows with keys that they reject.
         Ok((rel, vec![false; filters.len()]))
     }
 
-    /// Filters that read keys alone leave out all rows of a key, or none. `key` says what a column is if it is one.
+    /// Pushes down the filters that read only keys, since they drop either all rows of a key or none. `key` maps an
+    /// output column to its input expression, or to `None` if it is not a key.
     fn by_keys(
         &mut self,
         rel: &Arc<Rel>,
@@ -103,7 +105,8 @@ impl Optimizer<'_> {
     }
 }
 
-/// Each filter over what its columns are below, if all are something there and it may be asked earlier.
+/// Rewrites each filter onto the input through `of`. Yields `None` if a column has no mapping or the filter cannot
+/// move.
 fn below(filters: &[Expr], of: impl Fn(usize) -> Option<Expr>) -> Vec<Option<Expr>> {
     let moved = |filter: &Expr| {
         let mut is_known = true;

@@ -1,4 +1,4 @@
-//! One join: which conditions are its key, and what each side can be asked before it.
+//! Optimises a single join: extracts its keys from the conditions, and pushes filters down to its inputs.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::relations::join::{Reads, of_right};
 use crate::relations::simplify::{conjunction, conjuncts};
 use crate::relations::{Join, Key, Kind, Placement, Rel};
 
-/// The conditions of a join, by where they are asked.
+/// The conditions of a join, grouped by where they are evaluated.
 #[derive(Default)]
 struct Asked {
     of_sides: [Vec<Expr>; 2],
@@ -57,7 +57,7 @@ impl Optimizer<'_> {
         Ok((rel, taken))
     }
 
-    /// A join that event time bounds keeps its place and its sides: it can only gain keys.
+    /// Optimises a time-bounded join. It keeps its position and its inputs, and can only gain keys.
     fn bounded(&mut self, rel: &Arc<Rel>, join: &Join, bounds: TimeBounds, filters: &[Expr]) -> Result<Filtered> {
         let sides = vec![self.passing(&join.left, Vec::new())?, self.passing(&join.right, Vec::new())?];
         let mut rel = rel.over(sides);
@@ -73,7 +73,7 @@ impl Optimizer<'_> {
         Ok((rel, vec![false; filters.len()]))
     }
 
-    /// Filters of a side that follow from others: from an OR about pairs, and from a filter of the other side's key.
+    /// Adds the input filters that are implied by an OR over both sides, or by a filter on the other side's key.
     fn add_implied(&mut self, asked: &mut Asked, kind: JoinKind, join: &Join) {
         let sides = [&join.left, &join.right];
         let width = join.left.columns.len();
@@ -95,7 +95,7 @@ impl Optimizer<'_> {
         }
     }
 
-    /// Tells the user of a join that looks at all pairs, unless a side has one row.
+    /// Warns about a join that must compare all pairs of rows, unless one side is known to be small.
     fn remark_pairs(&mut self, join: &Join) {
         let width = join.left.columns.len();
         let is_range = |condition: Expr| {
@@ -130,10 +130,10 @@ impl Optimizer<'_> {
 }
 
 impl Asked {
-    /// A condition of the join itself.
+    /// Classifies one of the join's own conditions.
     fn add(&mut self, kind: JoinKind, condition: &Expr, width: usize) {
         let parts = factored(condition);
-        // What stands behind another condition is computed for the pairs that this one lets through.
+        // An earlier condition may guard a later one, so only the first may become a key if it can fail.
         let is_first = self.of_pairs.is_empty() && self.keys.is_empty();
         for part in parts {
             let moves = is_movable(&part);
@@ -147,7 +147,7 @@ impl Asked {
         }
     }
 
-    /// Whether a filter of what the join gives can be asked within it.
+    /// Pushes a filter on the join's output into the join, and returns whether that was possible.
     fn take(&mut self, kind: JoinKind, filter: &Expr, width: usize) -> bool {
         match (kind, Reads::of(filter, width)) {
             (JoinKind::Inner, _) => self.add(kind, filter, width),
@@ -159,12 +159,12 @@ impl Asked {
     }
 }
 
-/// Whether rows of a side are emitted that match none: they must not be filtered by what a match takes.
+/// Returns whether the join emits unmatched rows of `side`. If so, the join condition must not filter that input.
 fn gives_alone(kind: JoinKind, side: usize) -> bool {
     kind.pads(side) || (kind == JoinKind::Anti && side == 0)
 }
 
-/// Whether rows are those of VALUES, or distinct truth values.
+/// Returns whether the rows come from VALUES or are grouped only by boolean keys, so that there are few of them.
 fn is_of_script(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Scan(table) => table.is_single_row(),
@@ -174,7 +174,7 @@ fn is_of_script(rel: &Rel) -> bool {
     }
 }
 
-/// Whether a relation is, filters and projections aside, inner joins of which the last or one before it has no key.
+/// Returns whether a relation is a chain of inner joins that includes a cross join, ignoring filters and projections.
 pub(super) fn makes_all_pairs(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Calc { input, .. } => makes_all_pairs(input),

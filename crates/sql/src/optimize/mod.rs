@@ -1,7 +1,7 @@
-//! The same rows at less cost: filters go towards the sources, joins get all the keys that their conditions have, and an order.
+//! The optimiser. It pushes filters towards the sources, extracts join keys from conditions, and orders joins.
 //!
-//! Every rule leaves results as they are, late rows and failures included: what can fail, or is drawn anew each time, stays where
-//! the script has it. A relation that no rule changes stays the very one, so that its readers still share it.
+//! Every rule preserves results, including late rows and failures, so expressions that can fail or are volatile are not
+//! moved. A relation that no rule changes keeps its identity, so its consumers still share it.
 
 mod conditions;
 mod facts;
@@ -22,38 +22,39 @@ use crate::relations::Rel;
 use crate::tables::Catalog;
 use facts::Facts;
 
-/// How the joins of a script are planned. Their state is found by uids, which say what they join and by which keys.
+/// How the joins of a script are ordered. The order affects restores, because a join's uid depends on its inputs and
+/// keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Joins {
-    /// In the order that costs least.
+    /// Use the order with the lowest estimated cost.
     #[default]
     Anew,
-    /// In the order of the job whose snapshot has these uids, whatever would be chosen now.
+    /// Use the order of the job whose snapshot has these uids, even if another would be chosen now.
     Like(BTreeSet<OperatorUid>),
-    /// As the script has them, and its filters too: so jobs were planned before the planner chose.
+    /// Leave joins and filters as written, as releases without the optimiser did.
     AsWritten,
 }
 
-/// A relation, and for each of some filters whether its rows have passed that.
+/// A rewritten relation, and for each offered filter whether the relation now applies it.
 type Filtered = (Arc<Rel>, Vec<bool>);
 
-/// A relation, and the filters that it is asked to take.
+/// A relation and the filters that are offered to it for pushdown.
 type Offer = (*const Rel, Vec<Expr>);
 
 /// Rewrites the relations of one job.
 pub(crate) struct Optimizer<'a> {
     catalog: &'a Catalog,
     joins: &'a Joins,
-    /// Whether joins may leave the order of the script.
+    /// Whether join reordering is enabled.
     reorders: bool,
     facts: Facts<'a>,
-    /// Whether an order of joins was chosen.
+    /// Whether join ordering has run for at least one group of joins.
     has_chosen: bool,
-    /// Relations with several readers: a filter of one is none of the others'.
+    /// Relations with several consumers. One consumer's filter must not affect the others.
     shared: HashSet<*const Rel>,
-    /// What has become of relations; each is kept, as it is known by its address.
+    /// Memoized results. Each entry keeps the original relation alive, because it is identified by address.
     done: HashMap<Offer, (Arc<Rel>, Filtered)>,
-    /// Why joins stay in the order of the script.
+    /// The joins that keep their written order, each with an optional explanation.
     staying: HashMap<*const Rel, Option<String>>,
 }
 
@@ -85,7 +86,7 @@ impl<'a> Optimizer<'a> {
         }
     }
 
-    /// A relation with the same columns and rows.
+    /// Returns an optimised relation with the same columns and rows.
     pub(crate) fn optimized(&mut self, rel: &Arc<Rel>) -> Result<Arc<Rel>> {
         match self.joins {
             Joins::AsWritten => Ok(Arc::clone(rel)),
@@ -93,18 +94,18 @@ impl<'a> Optimizer<'a> {
         }
     }
 
-    /// The tables whose sizes would have had a say.
+    /// Returns the tables of unknown size whose sizes could have affected the join order.
     pub(crate) fn weighed(self) -> BTreeMap<String, ConnectorSpec> {
         if self.has_chosen { self.facts.unmeasured } else { BTreeMap::new() }
     }
 
-    /// The same, of the rows that pass these filters.
+    /// Optimises `rel` and applies all of `filters`, pushing them down where possible.
     fn passing(&mut self, rel: &Arc<Rel>, filters: Vec<Expr>) -> Result<Arc<Rel>> {
         let (rel, taken) = self.offered(rel, &filters)?;
         Ok(rel.filter(left_over(filters, &taken)))
     }
 
-    /// The same, with those of the filters that cost less within the relation than behind it.
+    /// Optimises `rel` and pushes down the filters that are cheaper inside it. The caller must apply the others.
     fn offered(&mut self, rel: &Arc<Rel>, filters: &[Expr]) -> Result<Filtered> {
         if !filters.is_empty() && self.shared.contains(&Arc::as_ptr(rel)) && !joins::makes_all_pairs(rel) {
             return Ok((self.offered(rel, &[])?.0, vec![false; filters.len()]));

@@ -1,7 +1,7 @@
-//! The order of inner joins: of all that could be joined next, always what is least likely to make many rows.
+//! Orders inner joins greedily: each step takes the join that is least likely to produce many rows.
 //!
-//! Little is known before a job runs, and whoever wrote the script knows the data. So the order of the script is left for a reason
-//! only: a join by a unique key, which cannot multiply rows, or a condition that spares all pairs.
+//! Few statistics exist before a job runs, and the script's author knows the data. The written order is therefore
+//! changed only to prefer a join on a unique key, which cannot multiply rows, or to avoid a cross join.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,23 +16,23 @@ use crate::relations::join::region::{Equalities, Region, Set, Step, Tie, members
 use crate::relations::simplify::can_fail;
 use crate::relations::{Join, Kind, Rel, column, substitute};
 
-/// Rows of a table of which nothing is known, and that refers to no other.
+/// The assumed row count of a table that has no statistics and references no other table.
 const ROWS_UNKNOWN: f64 = 1_000.0;
-/// How many rows are guessed to refer to each row of another table.
+/// The assumed number of rows that reference each row of another table.
 const FAN_OUT: f64 = 10.0;
-/// Most unique keys that are remembered of joined rows.
+/// The maximum number of unique keys that are tracked for a join result.
 const KEYS_MAX: usize = 16;
 
-/// What ties two sides together, the best first.
+/// The kind of connection between two join inputs, in order of preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum EdgeKind {
-    /// The job that is restored has joined them.
+    /// The job that is being restored has this join.
     Restored,
-    /// Rows of one side find one row at most.
+    /// One side is joined on a unique key, so each row of the other side has at most one match.
     Key,
-    /// Equalities that the script has.
+    /// Equalities that are written in the script.
     Equality,
-    /// Equalities that follow from others, or by which both refer to a third table: many rows may share their values.
+    /// Derived equalities, or equalities between references to a third table. Many rows may share their values.
     Common,
     Condition,
     /// One side has one row.
@@ -40,28 +40,28 @@ enum EdgeKind {
     Nothing,
 }
 
-/// Relations that have been joined, with guesses about their rows.
+/// A set of relations that have been joined, with its estimates.
 #[derive(Clone)]
 struct Side {
     set: Set,
-    /// Over the columns of the region.
+    /// The unique keys, over the columns of the region.
     keys: Vec<Columns>,
     rows: f64,
-    /// Of the rows that it would have without filters.
+    /// The estimated selectivity of the filters.
     share: f64,
 }
 
 struct Candidate {
     sides: [usize; 2],
     edge_kind: EdgeKind,
-    /// By side: whether it is asked by a unique key.
+    /// Whether each side is joined on one of its unique keys.
     is_by_key: [bool; 2],
     joined: Side,
     cost: f64,
 }
 
 impl Optimizer<'_> {
-    /// The rows of the joins that end with this one, of those that pass the filters, if another order is to be taken.
+    /// Reorders the join tree rooted at `rel` and applies `filters` to it. Returns `None` if the written order is kept.
     pub(super) fn in_order(&mut self, rel: &Arc<Rel>, join: &Join, filters: &[Expr]) -> Option<Arc<Rel>> {
         if !self.reorders || !join.is_movable() || self.staying.contains_key(&Arc::as_ptr(rel)) {
             return None;
@@ -87,7 +87,7 @@ impl Optimizer<'_> {
         None
     }
 
-    /// Lets the joins that a relation ends with stay as they are.
+    /// Prevents the reordering of the join tree at the top of `rel`.
     pub(super) fn keep_order(&mut self, rel: &Arc<Rel>) {
         match &rel.kind {
             Kind::Calc { input, .. } => self.keep_order(input),
@@ -103,12 +103,12 @@ impl Optimizer<'_> {
 struct Order<'r> {
     region: &'r Region,
     equal: Equalities,
-    /// Which relations each condition reads.
+    /// The set of relations that each condition reads.
     reads: Vec<Set>,
-    /// By relation.
+    /// The description of each relation.
     names: Vec<String>,
     sides: Vec<Side>,
-    /// How the uids of a snapshot begin, if joins are to be as they were there.
+    /// The uid prefixes of the snapshot whose join order must be reproduced, if any.
     restored: Option<BTreeSet<&'r str>>,
 }
 
@@ -135,7 +135,8 @@ impl<'r> Order<'r> {
         order
     }
 
-    /// A table that refers to another by its key is taken to be the larger one, unless its source knows better.
+    /// Estimates row counts. A table of unknown size that references another's unique key is assumed to be the larger
+    /// one.
     fn guess_rows(&mut self, known: &[RelStats]) {
         let all = 0..self.sides.len();
         let pairs = all.clone().flat_map(|one| all.clone().map(move |other| [one, other]));
@@ -156,11 +157,11 @@ impl<'r> Order<'r> {
         }
     }
 
-    /// All joins, each behind those that it reads.
+    /// Returns the chosen joins in topological order.
     fn steps(&self) -> Vec<Step> {
         let best = self.chosen(|_| true);
         let is_restored = best.iter().any(|(edge_kind, _)| *edge_kind == EdgeKind::Restored);
-        // What is computed for rows that an earlier join has left may fail for others.
+        // After reordering, a condition may fail on rows that an earlier join would have removed.
         let may_fail = self
             .region
             .conditions
@@ -177,7 +178,7 @@ impl<'r> Order<'r> {
         steps.into_iter().map(|(_, step)| step).collect()
     }
 
-    /// The best of the joins that `may` be, one after the other.
+    /// Greedily picks the best join that `may` allows, until none is left.
     fn chosen(&self, may: impl Fn([Set; 2]) -> bool) -> Vec<(EdgeKind, Step)> {
         let mut sides = self.sides.clone();
         let mut steps = Vec::new();
@@ -192,7 +193,7 @@ impl<'r> Order<'r> {
                     .then(one.cost.total_cmp(&other.cost))
                     .then(is_written(other).cmp(&is_written(one)))
             };
-            // The first of equal ones: sides stay in the order of the script.
+            // `min_by` returns the first of equal candidates, which preserves the written order.
             let Some(best) = pairs.map(|pair| self.candidate(&sides, pair)).min_by(better) else { return steps };
             let [left, right] = best.sides;
             let why = self.why(&best, [&sides[left], &sides[right]]);
@@ -240,7 +241,7 @@ impl<'r> Order<'r> {
             }
         };
         keys.truncate(KEYS_MAX);
-        // Elsewhere guesses are worth less than the order of the script.
+        // For other kinds of edges, the estimates are less reliable than the written order.
         let cost = if edge_kind <= EdgeKind::Key { left.rows + right.rows + rows } else { 0.0 };
         Candidate {
             sides,
@@ -251,7 +252,8 @@ impl<'r> Order<'r> {
         }
     }
 
-    /// Whether equalities are those of a table's key and no more, as when customers and suppliers are of one nation.
+    /// Returns whether the equalities cover exactly a third table's key, as when customers and suppliers are joined by
+    /// nation.
     fn refer_to_third(&self, ties: &[Tie<'_>]) -> bool {
         let classes: Vec<Columns> =
             ties.iter().map(|tie| self.equal.class(tie.class).filter_map(uncast).collect()).collect();

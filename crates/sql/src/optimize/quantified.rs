@@ -1,9 +1,10 @@
-//! `NOT IN`, `ALL` and `ANY` without comparing each row with all rows of the subquery.
+//! Plans `NOT IN`, `ALL` and `ANY` without comparing each row with every row of the subquery.
 //!
-//! - `NOT IN` and `ALL` leave a row out if the comparison is true, or unknown, with some row. So they are two joins: one by the
-//!   comparison, which is a key where it is an equality, and one with the subquery's summary: has it rows, and a NULL among them?
-//! - With several values there is a join for each choice of those that are equal, the others being unknown.
-//! - A value is less than one of the subquery's if it is less than the greatest.
+//! - `NOT IN` and `ALL` drop a row if a comparison with some subquery row is true or unknown. They become two anti
+//!   joins. The first uses the comparison, as a key if it is an equality. The second uses a summary of the subquery:
+//!   whether it has rows, and whether one is NULL.
+//! - If several values are compared, there is one join for each combination of equal and unknown comparisons.
+//! - A value is less than some value of the subquery if it is less than the maximum.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use crate::relations::join::{Reads, join, of_right};
 use crate::relations::simplify::conjuncts;
 use crate::relations::{Call, Column, Join, Key, Rel, column, internal, numbered_schema};
 
-/// `left op right`, each over the columns of its side of a join.
+/// A comparison `left op right`, where each operand reads the columns of its own side of a join.
 struct Comparison {
     sides: [Expr; 2],
     op: Operator,
@@ -45,7 +46,8 @@ impl Comparison {
 }
 
 impl Optimizer<'_> {
-    /// The rows of a semi or anti join whose only condition beside its key is one comparison, if they can be had for less.
+    /// Rewrites a semi or anti join whose only non-key condition is a comparison. Returns `None` if there is no cheaper
+    /// plan.
     pub(super) fn by_summaries(&mut self, own: &Join) -> Result<Option<Arc<Rel>>> {
         let is_hinted = own.hint.is_some() || own.ttls_ms != [None; 2];
         let Some(condition) = own.condition.as_ref().filter(|_| own.kind.is_filter() && !is_hinted) else {
@@ -61,7 +63,7 @@ impl Optimizer<'_> {
             condition => (condition, false),
         };
         let Some(comparison) = Comparison::of(condition, own.left.columns.len()) else { return Ok(None) };
-        // A semi join of inserts makes inserts only, which an extreme that changes would end.
+        // A semi join of append-only inputs is append-only, and joining with an updating MIN or MAX would break that.
         let may_change =
             own.kind == JoinKind::Anti || [&own.left, &own.right].iter().any(|side| self.facts.of(side).changes);
         let compared = match by_extremes(own, &comparison)?.filter(|_| may_change) {
@@ -80,7 +82,8 @@ fn keys(own: &Join) -> impl Iterator<Item = Expr> {
     own.keys.iter().map(|key| key.condition(own.left.columns.len()))
 }
 
-/// The join with the least and the greatest value of its right side. With a key it stays as it is: a key has few rows.
+/// Joins with the minimum or maximum of the right side instead. A keyed join is left alone, since each key has few
+/// rows.
 fn by_extremes(own: &Join, Comparison { sides: [left, right], op }: &Comparison) -> Result<Option<Arc<Rel>>> {
     let data_type = right.get_type(&numbered_schema(&own.right.columns)?).map_err(internal)?;
     let extremes: &[AggregateFunction] = match op {
@@ -89,7 +92,7 @@ fn by_extremes(own: &Join, Comparison { sides: [left, right], op }: &Comparison)
         Operator::NotEq => &[AggregateFunction::Min, AggregateFunction::Max],
         _ => return Ok(None),
     };
-    // A NaN is the greatest value to MAX, and greater than none.
+    // Floats are excluded: MAX treats NaN as the greatest value, but NaN does not compare greater than anything.
     if !own.keys.is_empty() || types::is_float(&data_type) || result_type(AggregateFunction::Max, &data_type).is_none()
     {
         return Ok(None);
@@ -101,9 +104,9 @@ fn by_extremes(own: &Join, Comparison { sides: [left, right], op }: &Comparison)
     join(own.kind, Arc::clone(&own.left), Arc::clone(&own.right).group(Vec::new(), calls), on, None).map(Some)
 }
 
-/// Those of the left side's rows for which no row of the right side is equal in some comparisons and unknown in the others: in
-/// those whose bits `unknown` has. The right side is boiled down to what is compared and which of the others are NULL, so that each row
-/// meets a few at most.
+/// Removes from `rows` each row for which some right row makes the comparisons in the bit mask `unknown` unknown and
+/// all others equal. The right side is first grouped by the equal values and the null flags of the unknown ones, so
+/// each row is compared with only a few rows.
 fn without_unknown(rows: Arc<Rel>, own: &Join, comparisons: &[Comparison], unknown: usize) -> Result<Arc<Rel>> {
     let schema = numbered_schema(&own.right.columns)?;
     let width = own.left.columns.len();
@@ -126,7 +129,7 @@ fn without_unknown(rows: Arc<Rel>, own: &Join, comparisons: &[Comparison], unkno
     join(JoinKind::Anti, rows, Arc::clone(&own.right).group(keys, Vec::new()), on, None)
 }
 
-/// The rows of `(x, y) NOT IN (…)` where several of the values may be NULL, if that is what an anti join's condition says.
+/// Rewrites an anti join for `(x, y) NOT IN (…)` with several nullable values. Returns `None` for any other condition.
 fn by_several(own: &Join, condition: &Expr) -> Result<Option<Arc<Rel>>> {
     let width = own.left.columns.len();
     let comparison = |condition: Expr| match condition {

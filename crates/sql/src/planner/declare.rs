@@ -1,4 +1,4 @@
-//! Statements that declare tables, views and databases, change them or drop them.
+//! Plans the DDL statements that create, alter and drop tables, views and databases.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::syntax::{Alter, ColumnDefinition, ColumnKind, CreateTable, CreateView
 use crate::tables::{DeclarationText, Entry, create, flink_options, options};
 
 impl Planner<'_> {
-    /// `CREATE TABLE`
+    /// Plans `CREATE TABLE`.
     pub(super) fn create_table(&mut self, definition: &CreateTable, at: Location) -> Result<()> {
         if self.declared(&definition.name, definition.if_not_exists)? {
             return Ok(());
@@ -34,7 +34,8 @@ impl Planner<'_> {
     fn declare(&mut self, definition: &CreateTable, at: Location) -> Result<()> {
         self.catalog.definitions.insert(definition.name.value.clone(), definition.clone());
         let names_connector = definition.options.iter().any(|(option, _)| option.key.starts_with("connector"));
-        // What a session declares stays, and is to be of use by itself.
+        // A table declared in a session outlives the statement, so it must be usable by itself and not only as a LIKE
+        // template.
         let is_built_upon = self.context.session.is_none() && self.built_upon.contains(&definition.name.value);
         let table = match create::create(definition, at, self.time_zone()) {
             Err(error) if !names_connector && is_built_upon => {
@@ -84,7 +85,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// `ALTER TABLE`: what has been planned keeps the table as it was.
+    /// Plans `ALTER TABLE`. Statements that have already been planned keep the old definition.
     pub(super) fn alter_table(&mut self, alter: &Alter, at: Location) -> Result<()> {
         let old = &alter.table;
         let table = match self.catalog.definitions.remove(&old.value) {
@@ -103,14 +104,14 @@ impl Planner<'_> {
         self.declare(&table, at)
     }
 
-    /// Hides what a name stands for, and shows what was hidden under it.
+    /// Swaps the visible and the shadowed object with this name.
     pub(super) fn swap(&mut self, name: &str) {
         swap(name, &mut self.catalog.entries, &mut self.hidden.entries);
         swap(name, &mut self.catalog.definitions, &mut self.hidden.definitions);
         swap(name, &mut self.catalog.written, &mut self.hidden.written);
     }
 
-    /// `ALTER VIEW from RENAME TO to`
+    /// Plans `ALTER VIEW from RENAME TO to`.
     pub(super) fn rename_view(&mut self, from: &Ident, to: &Ident) -> Result<()> {
         self.declared(to, false)?;
         match self.catalog.entries.remove(&from.value) {
@@ -126,7 +127,7 @@ impl Planner<'_> {
         }
     }
 
-    /// `DROP DATABASE`
+    /// Plans `DROP DATABASE`.
     pub(super) fn drop_database(&mut self, name: &Ident, cascade: bool, places: &Places) -> Result<()> {
         let prefix = prefix(&name.value);
         let own = |table: &String| table.starts_with(&prefix);
@@ -143,11 +144,11 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Whether the name is taken and that is all right.
+    /// Returns whether `name` already exists. That is an error unless `if_not_exists` is set.
     fn declared(&mut self, name: &Ident, if_not_exists: bool) -> Result<bool> {
         match self.catalog.entries.contains_key(&name.value) || self.catalog.templates.contains_key(&name.value) {
             true if if_not_exists => {
-                // Nothing of the statement is looked at, nor are its hints.
+                // The statement is skipped, so its hints must not be reported as unused.
                 self.catalog.hints.clear();
                 Ok(true)
             }
@@ -157,7 +158,8 @@ impl Planner<'_> {
         }
     }
 
-    /// `CREATE TABLE … AS SELECT …`: a table with the query's columns and those of its own, and an INSERT.
+    /// Plans `CREATE TABLE … AS SELECT …`: declares a table with the listed and the selected columns, and inserts into
+    /// it.
     fn create_table_as(&mut self, definition: &CreateTable, query: &Query, at: Location) -> Result<()> {
         let rel = Binder::new(&self.catalog, self.time_zone()).query(query, at)?;
         let rel = self.as_shown(rel, at)?;
@@ -174,7 +176,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// The rows of a query as a table has them that takes its columns from it: borders of windows are what clocks show.
+    /// Converts window bounds to local timestamps, for a table that takes its columns from the query.
     pub(super) fn as_shown(&self, rel: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
         if !rel.columns.iter().any(|column| column.is_shown_local) {
             return Ok(rel);
@@ -240,7 +242,7 @@ impl Planner<'_> {
     }
 }
 
-/// The names of a query's columns: a name that is there before gets a number, as in `id, id0`.
+/// Returns unique names for a query's columns. A duplicate gets a numeric suffix, as in `id, id0`.
 fn told_apart(selected: &[Column]) -> Vec<Ident> {
     let mut names: Vec<Ident> = Vec::with_capacity(selected.len());
     for Column { name, .. } in selected {
@@ -252,8 +254,9 @@ fn told_apart(selected: &[Column]) -> Vec<Ident> {
     names
 }
 
-/// The columns of `CREATE TABLE t (…) AS SELECT …`: those that the query lacks, then the query's, with the types that are
-/// declared for them; or these alone, in the order in which they are named.
+/// Returns the columns of `CREATE TABLE t (…) AS SELECT …`. Declared columns that the query lacks come first, followed
+/// by the query's columns, with their declared types if any. If `(…)` lists only names, it reorders the query's
+/// columns.
 fn columns_as_selected(
     definition: &CreateTable,
     selected: &[Column],

@@ -1,7 +1,7 @@
-//! What a script finds declared: by the cluster's catalogue, and by the session that it belongs to.
+//! The declarations that a script inherits from the cluster and from its session.
 //!
-//! A script's own declarations come first and stay its own: whatever it creates hides what bears that name already. At the prompt
-//! there is one world, where a name that is taken is taken; only what is temporary hides the rest.
+//! A script's own declarations are private to it and shadow inherited ones with the same name. In the SQL shell,
+//! creating an existing name is an error, and only temporary objects shadow persistent ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,23 +16,23 @@ use crate::syntax::places::Places;
 use crate::syntax::{DropFunction, Statement, StatementKind, script};
 use crate::tables::{Broken, Entry};
 
-/// What was declared before a script, as far as that may need it.
+/// The existing declarations that a script may need.
 pub(super) struct Inherited<'c> {
     declared: Vec<&'c Declaration>,
-    /// Whether nothing was left out.
+    /// Whether `declared` contains all visible declarations.
     pub(super) is_all: bool,
     session: Option<&'c Session>,
     databases: Places,
-    /// Whether the script is a statement of a session that declares or drops something for the session alone.
+    /// Whether the script is a session statement that creates or drops a temporary object.
     is_temporary: bool,
-    /// What the script has hidden so far.
+    /// The inherited objects that the script has shadowed or dropped so far.
     hidden: BTreeSet<(ObjectKind, String)>,
-    /// What the user is to be told.
+    /// Warnings for the user.
     pub(super) remarks: Vec<String>,
 }
 
 impl<'c> Inherited<'c> {
-    /// All that there is.
+    /// Collects all visible declarations.
     pub(super) fn all(script: &str, context: &'c PlanContext) -> Self {
         let PlanContext { catalogue, session, .. } = context;
         let is_database = |declared: &&Declaration| declared.kind == ObjectKind::Database;
@@ -51,7 +51,8 @@ impl<'c> Inherited<'c> {
         }
     }
 
-    /// Only what a script names, and what that names in turn: planning takes no longer where much is declared.
+    /// Collects only the declarations that the script mentions, transitively, so that a large catalog does not slow
+    /// planning.
     pub(super) fn named_in(script: &str, context: &'c PlanContext) -> Self {
         let mut all = Self::all(script, context);
         if all.declared.is_empty() {
@@ -78,12 +79,13 @@ impl<'c> Inherited<'c> {
         Self { is_all: waiting.is_empty(), ..all }
     }
 
-    /// Where the script begins.
+    /// Returns the known databases and the current database at the start of the script.
     pub(super) fn places(&self) -> Places {
         self.databases.within(self.session.map_or("", |session| &session.database))
     }
 
-    /// The statements that declare all this. One that does not even parse is left out; the planner knows it by [`Planner::inherit`].
+    /// Parses the inherited declarations. One that fails to parse is skipped, and [`Planner::inherit`] marks it as
+    /// broken.
     pub(super) fn statements(&self) -> Vec<Statement> {
         self.declared.iter().filter_map(|declared| self.statement(declared).ok()).collect()
     }
@@ -101,7 +103,7 @@ impl<'c> Inherited<'c> {
         Ok(statement)
     }
 
-    /// What is to be done before a statement of the script, so that it finds its name free.
+    /// Returns the implicit DROP that must precede `statement` so that it can shadow an inherited object, if any.
     pub(super) fn before(&mut self, statement: &Statement) -> Option<Statement> {
         let (kind, name) = match &statement.kind {
             StatementKind::CreateTable(table) => (ObjectKind::Table, &table.name),
@@ -130,7 +132,7 @@ impl<'c> Inherited<'c> {
         Some(Statement { location: statement.location, kind, hints: Vec::new() })
     }
 
-    /// A script drops for itself alone what others see too.
+    /// Warns that a script's DROP of a persistent object affects only that script.
     fn note_drop(&mut self, name: &Ident, at: Location) {
         let is_it = |declared: &&&Declaration| declared.kind != ObjectKind::Function && declared.name == name.value;
         let Some(found) = self.declared.iter().find(is_it).filter(|_| self.session.is_none()) else { return };
@@ -149,7 +151,7 @@ const START: Location = Location { line: 1, column: 1 };
 
 fn is_called(declared: &Declaration, name: &str) -> bool {
     match declared.kind {
-        // Functions are found in any case, unlike tables.
+        // Function names are case-insensitive, unlike table names.
         ObjectKind::Function => declared.name.eq_ignore_ascii_case(name),
         _ => declared.name == name,
     }
@@ -159,11 +161,12 @@ fn same_name(one: &Declaration, other: &Declaration) -> bool {
     one.kind.shares_names_with(other.kind) && is_called(one, &other.name)
 }
 
-/// What is declared, with the statements.
+/// The CREATE statement of each declared object, by kind and name.
 pub(super) type DeclaredStatements = BTreeMap<(ObjectKind, String), String>;
 
 impl Planner<'_> {
-    /// Declares what was declared before the script; that never fails it. A view may stand on others, which come first then.
+    /// Adds the inherited declarations to the catalog. An invalid one is marked as broken and does not fail the script.
+    /// Failed statements are retried, because a view may depend on later ones.
     pub(super) fn inherit(&mut self, inherited: &Inherited<'_>, statements: Vec<Statement>) {
         let mut waiting = statements;
         let mut errors: Vec<(String, Error)> = Vec::new();
@@ -195,13 +198,13 @@ impl Planner<'_> {
                 self.catalog.broken.insert(declared.name.clone(), broken);
             }
         }
-        // They are about what others have written.
+        // Discard the warnings about inherited declarations, which are not part of this script.
         self.catalog.remarks.take();
         self.catalog.places = inherited.places();
         self.before = self.known();
     }
 
-    /// What is declared now.
+    /// Returns the current declarations. The result is empty outside a session.
     fn known(&self) -> DeclaredStatements {
         let mut known = DeclaredStatements::new();
         if self.context.session.is_none() {
@@ -224,7 +227,7 @@ impl Planner<'_> {
         known
     }
 
-    /// What the session has said by now, and what is declared otherwise for all.
+    /// Returns the updated session and the changes to the persistent declarations.
     pub(super) fn session_and_changes(&self, is_temporary: bool) -> (Session, Vec<DeclarationChange>) {
         let Some(session) = &self.context.session else { return Default::default() };
         let database = self.catalog.places.current().to_owned();
@@ -256,7 +259,7 @@ impl Planner<'_> {
     }
 }
 
-/// What a statement declares.
+/// Returns the name of the object that a statement creates.
 fn declared_name(statement: &StatementKind) -> String {
     match statement {
         StatementKind::CreateTable(table) => table.name.value.clone(),

@@ -18,11 +18,11 @@ use crate::settings::Settings;
 use crate::tables::flink_options::common_idle_timeout_ms;
 use crate::{explain, graph};
 
-/// The job of some INSERTs.
+/// A job planned from one or more INSERTs.
 pub(super) struct Job {
     pub(super) graph: JobGraph,
     reasons: explain::Reasons,
-    /// What to tell the user about it.
+    /// Warnings for the user.
     pub(super) remarks: Vec<String>,
     /// See [`super::Presentation::volatile_columns`].
     pub(super) volatile_columns: Vec<usize>,
@@ -44,7 +44,7 @@ impl Job {
         (explain::text(&self.graph, &self.reasons), explain::json(&self.graph, &self.reasons))
     }
 
-    /// The plans of jobs that run one after the other.
+    /// Returns the text and JSON plans of jobs that run one after the other.
     pub(super) fn explained_in_turn(jobs: &[Job]) -> (String, serde_json::Value) {
         let (texts, values): (Vec<_>, Vec<_>) = jobs.iter().map(Job::explained).unzip();
         let texts = (1..).zip(texts).map(|(number, text)| format!("Job {number} of {}:\n{text}", jobs.len()));
@@ -131,7 +131,7 @@ impl Planner<'_> {
         let (volatile_columns, identity_columns) = nodes.iter().find_map(of_client).unwrap_or_default();
         changelog::assign_state_ttls(&mut nodes, &options);
         let graph = graph::build(nodes, name, options)?;
-        // One subtask would combine rows only to combine them again.
+        // By default, use one phase at parallelism 1, where pre-aggregation would only add work.
         let two_phases = settings.two_phases.unwrap_or(graph.options.parallelism > Parallelism::ONE);
         let graph = if two_phases { graph::phases::in_two_phases(&graph)? } else { graph };
         for warning in warnings::of_connectors(&graph) {

@@ -1,4 +1,4 @@
-//! What a client needs to know to show the rows of a query. Rows arrive unordered, so the client sorts them.
+//! The metadata that a client needs to display a query result. Rows arrive unordered, so the client sorts them.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub struct Presentation {
     pub hidden_columns: usize,
     /// The columns in which a retraction may differ from its row, such as one that holds `CURRENT_TIMESTAMP`.
     pub volatile_columns: Vec<usize>,
-    /// The most rows that a `LIMIT` lets the result have.
+    /// The maximum number of result rows, if the query has a `LIMIT`.
     pub limit: Option<u64>,
 }
 
@@ -55,7 +55,7 @@ impl Presentation {
     }
 }
 
-/// The most rows that a relation has because of a `LIMIT`, in itself or in the subqueries that it selects from or unites.
+/// Returns the maximum row count implied by a `LIMIT` in the relation, its subqueries or its UNION branches.
 fn rows_max(rel: &Rel) -> Option<u64> {
     match &rel.kind {
         Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => rows_max(input),

@@ -1,4 +1,4 @@
-//! Aggregates: over the windows that a window function assigns, and over all rows of a key.
+//! Binds window aggregates and group aggregates.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ use crate::relations::former_time::is_restored;
 use crate::relations::join::filtered;
 use crate::relations::{Call, Column, Kind, OnEmpty, Rel, Role, column, column_index, columns_of, tables};
 
-/// What SELECT and HAVING ask of an aggregate's results.
+/// The parts of SELECT and HAVING that are evaluated on the aggregate's output.
 struct Behind {
     having: Option<(Value, Location)>,
     overs: Vec<OverCall>,
@@ -37,7 +37,7 @@ struct Behind {
 }
 
 impl Binder<'_> {
-    /// The aggregate of a SELECT, or none if it has neither GROUP BY nor aggregate calls.
+    /// Binds an aggregating SELECT. Returns `None` if it has neither GROUP BY nor aggregate calls.
     pub(crate) fn aggregate(
         &self,
         source: &Source,
@@ -67,7 +67,7 @@ impl Binder<'_> {
         let mut bound = selection.bind(cx)?;
         bound.iter_mut().for_each(|value| value.expr = scalars.compared(&value.expr, false));
         let of_groups = Context { overs: None, ..cx };
-        // A name that SELECT gives counts where no column has it.
+        // HAVING may refer to a SELECT alias if no column has that name.
         let condition = |having| {
             let by_names =
                 |error| selection.written_out(cx, having).and_then(|own| of_groups.condition(&own)).map_err(|_| error);
@@ -82,7 +82,7 @@ impl Binder<'_> {
                 return Err(invalid(place, "GROUP BY needs both window_start and window_end")
                     .with_hint("Write GROUP BY window_start, window_end and then the keys."));
             }
-            // A key as any other, as in Flink.
+            // As in Flink, a single window bound is an ordinary grouping key.
             self.catalog.remark(format!(
                 "line {}: grouping by only one of window_start and window_end gives updating results, which are \
                  kept indefinitely; group by both to emit each result once, when its window closes",
@@ -104,7 +104,7 @@ impl Binder<'_> {
         Ok(Some(self.project(source, aggregate, &keys, &selection.items, bound, behind)?))
     }
 
-    /// SELECT and HAVING on top of an aggregate.
+    /// Applies HAVING and the SELECT list to an aggregate.
     fn project(
         &self,
         source: &Source,
@@ -123,7 +123,7 @@ impl Binder<'_> {
         let in_sets = keys.iter().any(|(key, _)| key.expr == set_marker());
         let values = items.iter().zip(bound).map(|(item, value)| {
             let expr = over(&value.expr, item.at)?;
-            // A key that a grouping set lacks is null there.
+            // A key is null in the grouping sets that omit it.
             let mut nullable = value.nullable;
             columns_of(&expr, &mut |index| {
                 nullable |= in_sets && index < keys.len() && aggregate.columns[index].nullable;
@@ -137,11 +137,11 @@ impl Binder<'_> {
         let (mut input, scalars) = with_scalars(closing(named_calls(aggregate, keys.len(), names)), scalars)?;
         let mut filter = predicate.map(|predicate| scalars.resolve(&predicate));
         if !scalars.is_empty() {
-            // So that it becomes a condition of the join.
+            // Apply HAVING now, so that it becomes a condition of the join with the subqueries.
             input = filtered(input, filter.take().into_iter().collect())?;
         }
         if !overs.is_empty() {
-            // What HAVING takes out is neither ranked nor framed.
+            // HAVING is applied before ranks and OVER aggregates.
             let columns = input.columns.clone();
             let exprs = (0..input.columns.len()).map(column).collect();
             input = Arc::new(Rel { kind: Kind::Calc { input, predicate: filter.take(), exprs }, columns });
@@ -158,8 +158,8 @@ impl Binder<'_> {
     }
 }
 
-/// The same aggregate, where rows may also be updated and deleted, or an operator stands between them and their windows:
-/// of each window that a row is in, its group is one that is emitted when the window is over.
+/// Rewrites a window aggregate as a group aggregate that is keyed by the window bounds and emits when the window ends.
+/// This is done if the input is updating, or if another operator is between the window function and the aggregate.
 fn closing(aggregate: Rel) -> Arc<Rel> {
     let Kind::Aggregate { input, keys, sets, calls, hint } = &aggregate.kind else { return Arc::new(aggregate) };
     let border = |role| input.columns.iter().position(|column| column.role == role);
@@ -167,7 +167,7 @@ fn closing(aggregate: Rel) -> Arc<Rel> {
     let (Some(start), Some(end), true) = (border(Role::WindowStart), border(Role::WindowEnd), closes) else {
         return Arc::new(aggregate);
     };
-    // The borders come first, since the last key may be the number of a grouping set.
+    // The window bounds come first, because the last key may be the grouping set number.
     let borders: Vec<usize> = [start, end].into_iter().chain(border(Role::WindowTime)).collect();
     let lead = borders.len();
     let results = aggregate.columns.len() - 3;
@@ -191,8 +191,9 @@ fn closing(aggregate: Rel) -> Arc<Rel> {
     Arc::new(Rel { kind: Kind::Calc { input, predicate: None, exprs }, columns: aggregate.columns })
 }
 
-/// Whether rows that are in windows of event time are grouped by the borders that they have: they come from a table
-/// whose rows are updated and deleted, lie in windows of unequal lengths, or come from an operator that passes each on before the watermark ends its window.
+/// Returns whether event-time windows must be aggregated by the bounds stored in each row. That is the case if the
+/// input is updating, if windows vary in length because of a time zone, or if the rows come from an operator that emits
+/// each before the watermark closes its window.
 fn keeps_windows(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => keeps_windows(input),
@@ -208,7 +209,8 @@ fn keeps_windows(rel: &Rel) -> bool {
     }
 }
 
-/// Whether expressions over a relation, or its filters, tell overlapping windows apart: then a row does not count alike in all of them.
+/// Returns whether `exprs` or the relation's filters read the bounds of overlapping windows. If so, a row may
+/// contribute differently to each of its windows.
 fn reads_borders(rel: &Rel, exprs: Vec<&Expr>) -> bool {
     let mut read = BTreeSet::new();
     for expr in exprs {
@@ -225,8 +227,8 @@ fn reads_borders(rel: &Rel, exprs: Vec<&Expr>) -> bool {
     }
 }
 
-/// The aggregate with its calls named as in SELECT, where it selects them as they are: that is what people find in its
-/// state. Names stay unique.
+/// Names aggregate results after their SELECT aliases, which users then see when they inspect state. Only directly
+/// selected calls are renamed, and names stay unique.
 fn named_calls<'n>(aggregate: Rel, keys: usize, selected: impl Iterator<Item = (Option<&'n str>, &'n Expr)>) -> Rel {
     let calls = keys..keys + aggregate.calls();
     let Rel { kind, mut columns } = aggregate;
@@ -239,7 +241,7 @@ fn named_calls<'n>(aggregate: Rel, keys: usize, selected: impl Iterator<Item = (
     Rel { kind, columns }
 }
 
-/// Whether rows are as a window function gives them, filters and projections aside.
+/// Returns whether `rel` is the output of a window function, ignoring filters and projections.
 fn is_in_window(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Calc { input, .. } => is_in_window(input),
@@ -248,7 +250,7 @@ fn is_in_window(rel: &Rel) -> bool {
     }
 }
 
-/// The rows of a relation, each once.
+/// Returns the distinct rows of `input`.
 pub(crate) fn distinct(input: Arc<Rel>, hint: Option<String>, place: Location) -> Result<Arc<Rel>> {
     for found in &input.columns {
         let value = Value::new(column(0), found.data_type.clone(), found.nullable);
@@ -282,7 +284,7 @@ fn aggregate_rel(
     let mut columns: Vec<Column> = keys
         .iter()
         .map(|(value, text)| match column_index(&value.expr) {
-            // Event time as a key is a plain value from here on.
+            // A time attribute that is used as a grouping key becomes a plain column.
             Some(index) => Column { role: Role::Plain, nullable: value.nullable, ..input[index].clone() },
             None => Column::plain(text, value.data_type.clone(), value.nullable),
         })
@@ -312,7 +314,7 @@ fn aggregate_rel(
     let border = like(&[Role::WindowStart, Role::WindowEnd, Role::ClockStart, Role::ClockEnd]);
     let time =
         input.iter().find(|column| matches!(column.role, Role::WindowTime | Role::WindowProctime)).unwrap_or(border);
-    // The clock's windows are over when their results come: no watermark tells what is in them.
+    // A processing-time window has already closed when its results are emitted, and no watermark tracks its bounds.
     let roles = match input.iter().any(|column| column.role.is_of_clock_window()) {
         true => [Role::Plain, Role::Plain, Role::WindowProctime],
         false => [Role::WindowStart, Role::WindowEnd, Role::WindowTime],

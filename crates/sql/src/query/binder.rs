@@ -1,4 +1,4 @@
-//! What queries are bound against, and what FROM gives.
+//! The binding context of queries, and the result of binding a FROM clause.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,28 +17,28 @@ use crate::relations::outer::OuterRow;
 use crate::relations::{Column, Kind, Rel, column};
 use crate::tables::{Catalog, Entry};
 
-/// Binds queries against what has been declared.
+/// Binds queries against the catalog.
 #[derive(Clone)]
 pub(crate) struct Binder<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) time_zone: &'a str,
-    /// Common table expressions in force.
+    /// The common table expressions in scope.
     pub(super) ctes: BTreeMap<String, Arc<Rel>>,
-    /// Whether what is bound is read by another query.
+    /// Whether the query being bound is a subquery or a view.
     pub(crate) nested: bool,
-    /// What the queries around a subquery have.
+    /// The scopes of the enclosing queries.
     outer: Option<Rc<Outer>>,
 }
 
-/// What FROM gives: the columns of all its relations.
+/// A bound FROM clause, with the columns of all its relations.
 pub(crate) struct Source {
     pub(crate) rel: Arc<Rel>,
-    /// Whose columns they are, in the order of FROM.
+    /// The relations that the columns belong to, in FROM order.
     pub(crate) relations: Vec<Relation>,
 }
 
 impl Source {
-    /// One relation under its name or alias.
+    /// Creates a source of one relation with the given name or alias.
     pub(crate) fn named(rel: Arc<Rel>, name: Option<String>) -> Self {
         let relations = vec![Relation::new(name, 0..rel.columns.len())];
         Self { rel, relations }
@@ -48,7 +48,7 @@ impl Source {
         Scope { columns: &self.rel.columns, relations: &self.relations }
     }
 
-    /// The columns that `*` stands for.
+    /// Returns the columns that `*` expands to.
     pub(crate) fn all_columns(&self) -> Vec<usize> {
         self.scope().visible().flat_map(|(_, columns)| columns).collect()
     }
@@ -59,12 +59,13 @@ impl<'a> Binder<'a> {
         Self { catalog, time_zone, ctes: BTreeMap::new(), nested: false, outer: None }
     }
 
-    /// Binds queries that others read, as subqueries and views are.
+    /// Returns a binder for a nested query, such as a subquery or a view.
     pub(crate) fn within(&self) -> Self {
         Self { nested: true, ..self.clone() }
     }
 
-    /// Binds a subquery that may name these columns, as values of the row that is returned.
+    /// Returns a binder for a subquery that may reference the columns of `around`, and the outer row that represents
+    /// them.
     pub(super) fn correlated(&self, around: Scope<'_>) -> (Self, OuterRow) {
         let row = OuterRow(self.catalog.number());
         let columns = around.columns.to_vec();
@@ -73,12 +74,12 @@ impl<'a> Binder<'a> {
         (Self { outer, ..self.within() }, row)
     }
 
-    /// Where an expression over these columns stands.
+    /// Returns the context for binding an expression in `scope`.
     pub(super) fn context<'c>(&'c self, scope: Scope<'c>, at: Location) -> Context<'c> {
         Context { outer: self.outer.as_deref(), ..Context::new(scope, at, self.time_zone) }
     }
 
-    /// A table or view; by a name of one part also a common table expression.
+    /// Resolves the name of a table or view. An unqualified name may also refer to a common table expression.
     pub(crate) fn named(&self, names: &[Ident], at: Location) -> Result<Arc<Rel>> {
         if let [name] = names
             && let Some(rel) = self.ctes.get(&name.value)
@@ -110,19 +111,19 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// The parts of a name.
+/// Splits a qualified name into its identifiers.
 pub(crate) fn idents(name: &ast::ObjectName, at: Location) -> Result<Vec<Ident>> {
     let names: Option<Vec<Ident>> = name.0.iter().map(|part| part.as_ident().cloned()).collect();
     names.ok_or_else(|| unsupported(at, format!("the table name {name}"), "Use a plain name."))
 }
 
-/// `AS alias (columns)`
+/// Applies `AS alias (columns)` to a relation.
 pub(super) fn aliased(rel: Arc<Rel>, alias: &TableAlias) -> Result<Source> {
     let (alias, rel) = renamed(rel, alias)?;
     Ok(Source::named(rel, Some(alias)))
 }
 
-/// The columns of a table under the names that an alias gives them.
+/// Returns `columns` renamed according to the alias's column list.
 pub(crate) fn renamed_columns(columns: &[Column], alias: &TableAlias) -> Result<Vec<Column>> {
     if alias.columns.is_empty() {
         return Ok(columns.to_vec());
@@ -148,7 +149,7 @@ pub(super) fn renamed(rel: Arc<Rel>, alias: &TableAlias) -> Result<(String, Arc<
     Ok((name.value.clone(), with_names(rel, &names)?))
 }
 
-/// The relation with its columns renamed.
+/// Returns the relation with its columns renamed.
 pub(crate) fn with_names(rel: Arc<Rel>, names: &[&Ident]) -> Result<Arc<Rel>> {
     if names.len() != rel.columns.len() {
         let at = names.first().map_or(Location { line: 1, column: 1 }, |name| name.span.start);
@@ -164,12 +165,12 @@ pub(crate) fn with_names(rel: Arc<Rel>, names: &[&Ident]) -> Result<Arc<Rel>> {
     Ok(Arc::new(Rel { kind: Kind::Calc { input: rel, predicate: None, exprs }, columns }))
 }
 
-/// The columns of two relations, before they are joined.
+/// Concatenates the columns of two sources that are about to be joined.
 pub(super) fn both(left: &Source, right: &Source) -> Vec<Column> {
     left.rel.columns.iter().chain(&right.rel.columns).cloned().collect()
 }
 
-/// The relations of two sources over the columns of both.
+/// Returns the relations of both sources, with indexes into their concatenated columns.
 pub(super) fn relations(left: &Source, right: &Source) -> Vec<Relation> {
     let width = left.rel.columns.len();
     left.relations.iter().cloned().chain(right.relations.iter().map(|relation| relation.behind(width))).collect()

@@ -1,7 +1,9 @@
-//! Rows that are compared with a subquery's value, and not only filtered by it: `CASE WHEN v > (SELECT AVG(v) FROM t) THEN …`.
+//! Optimises comparisons with a scalar subquery inside an expression, as in
+//! `CASE WHEN v > (SELECT AVG(v) FROM t) THEN …`.
 //!
-//! Joined with the value, every row would change whenever that does. So the comparison is the condition of the join, and rows learn
-//! no more than whether it holds: only those change that the value has crossed.
+//! If rows were joined with the subquery's value, every row would be updated whenever that value changes. Instead, the
+//! comparison becomes the join condition and rows carry only its result, so a row is updated only when the result
+//! flips.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +18,8 @@ use crate::relations::simplify::{can_fail, replaced};
 use crate::relations::{Column, column, column_index};
 
 impl Scalars<'_> {
-    /// An expression whose comparisons with subqueries are asked of these. `is_filter`: NULL is as good as FALSE for it.
+    /// Moves the comparisons with subqueries in `expr` into join conditions. `is_filter` means that NULL is treated as
+    /// FALSE.
     pub(super) fn compared(&self, expr: &Expr, is_filter: bool) -> Expr {
         if self.binder.catalog.as_written || !has_placeholder(expr) {
             return expr.clone();
@@ -38,7 +41,7 @@ impl Scalars<'_> {
                 let when_then_expr = branches.collect();
                 Expr::Case(Case { expr: None, when_then_expr, else_expr: else_expr.map(|own| part(own, is_filter)) })
             }
-            // The closure never fails, and neither does a traversal by itself.
+            // Neither the closure nor the traversal can fail.
             other => {
                 let parts = other.clone().map_children(|part| Ok(Transformed::yes(self.within(part, false, whole))));
                 parts.data().unwrap_or(other)
@@ -46,13 +49,14 @@ impl Scalars<'_> {
         }
     }
 
-    /// What stands for `own < value`, where that is computed from one subquery that `whole` has nowhere else.
+    /// Returns the replacement for a comparison such as `own < value`, if `value` depends only on one subquery that
+    /// occurs nowhere else in `whole`.
     fn asked(&self, expr: &Expr, is_filter: bool, whole: &Expr) -> Option<Expr> {
         let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr else { return None };
         let is_order = matches!(op, Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq);
         let (own, op, value) = if has_placeholder(right) { (left, *op, right) } else { (right, op.swap()?, left) };
         let [placeholder] = Vec::from_iter(value.column_refs())[..] else { return None };
-        // Columns of the row, or results of its aggregate.
+        // `own` may read only the row's columns (`#`) and aggregate results (`@`).
         let is_own = own.column_refs().iter().all(|column| column.name.starts_with(['#', '@']));
         let is_once = whole.column_refs_counts().get(placeholder) == Some(&1);
         if !is_order || !is_own || !is_once || can_fail(expr) || expr.is_volatile() {
@@ -66,7 +70,7 @@ impl Scalars<'_> {
         let mark = column(rows.rel.columns.len()).is_not_null();
         let passed = rows.rel.columns.clone();
         rows.rel = rows.rel.project((0..).map(column).zip(passed).chain([there]));
-        // No column has this number, and its type is asked by nobody: it is replaced before the join is made.
+        // The index and type are dummies: this reference is replaced before the join is built.
         let named = rows.row.value(usize::MAX, &Column::plain("$own", DataType::Null, true));
         let condition = Some(binary_expr(named, op, value.clone()));
         let further = BTreeMap::from([(usize::MAX, own.as_ref().clone())]);

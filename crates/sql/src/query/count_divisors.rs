@@ -33,21 +33,21 @@ pub(super) fn with_nullable_quotients(rel: &Arc<Rel>) -> Arc<Rel> {
     Rewriter::default().rewrite(rel).0
 }
 
-/// Rewrites expressions over some columns.
+/// A rewriter that guards the divisions in expressions over `columns`.
 pub(super) struct CountDivisors {
     columns: Vec<Column>,
     dependencies: Vec<Dependency>,
 }
 
 impl CountDivisors {
-    /// For expressions over the columns of the outer row, followed by those of a subquery.
+    /// Creates a rewriter over the columns of the outer row, followed by those of `subquery`.
     pub(super) fn after(outer: &[Column], subquery: &Arc<Rel>) -> Self {
         let mut dependencies = vec![Dependency::None; outer.len()];
         dependencies.extend(Rewriter::default().rewrite(subquery).1);
         Self { columns: [outer, &subquery.columns].concat(), dependencies }
     }
 
-    /// For expressions over the columns of these relations, in their order.
+    /// Creates a rewriter over the concatenated columns of `inputs`.
     fn over(inputs: &[Rewritten]) -> Self {
         Self {
             columns: inputs.iter().flat_map(|(rel, _)| rel.columns.iter().cloned()).collect(),
@@ -128,7 +128,7 @@ type Rewritten = (Arc<Rel>, Vec<Dependency>);
 
 #[derive(Default)]
 struct Rewriter {
-    /// A relation that is read twice stays one.
+    /// Memoized results, so that a shared relation stays shared.
     done: HashMap<*const Rel, Rewritten>,
 }
 

@@ -15,12 +15,12 @@ use super::count_divisors::with_nullable_quotients;
 use crate::relations::outer::OuterRow;
 use crate::relations::{Kind, OnEmpty, Rel};
 
-/// What the query around a subquery needs of it.
+/// The rows that the enclosing query needs from a subquery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Needed {
-    /// All of its rows.
+    /// All rows, including those that aggregates produce for an empty input.
     Values,
-    /// The same, but the query knows the result of the topmost aggregate for an empty input.
+    /// All rows except the topmost aggregate's row for an empty input, which the enclosing query supplies itself.
     ValuesIfAny,
 }
 
@@ -35,13 +35,13 @@ impl Binder<'_> {
         with_nullable_quotients(&Marking { skipped, done: HashMap::new() }.of(&rel))
     }
 
-    /// Returns the same rows, whose topmost aggregate an enclosing subquery leaves as it is.
+    /// Marks the topmost aggregate so that an enclosing subquery does not add a row for its empty input.
     pub(super) fn with_known_empty_result(&self, rel: Arc<Rel>, row: OuterRow) -> Arc<Rel> {
         if self.catalog.as_written || !row.read_by(&rel).is_empty() { rel } else { left_to_reader(&rel) }
     }
 }
 
-/// The aggregate without keys that a relation is, filters and projections aside.
+/// Returns the keyless aggregate at the top of `rel`, ignoring filters and projections.
 fn top_aggregate(rel: &Rel) -> Option<&Rel> {
     match &rel.kind {
         Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => top_aggregate(input),
@@ -67,11 +67,11 @@ fn with_on_empty(mut group: Arc<Rel>, wanted: OnEmpty) -> Arc<Rel> {
     group
 }
 
-/// Marks the aggregates that the rows of a relation come from. A relation with no such aggregate below it is not copied.
+/// The pass that marks the aggregates which must emit a row for an empty input. Unaffected relations are not copied.
 struct Marking {
-    /// The aggregate whose result for an empty input the reader computes.
+    /// The aggregate whose result for an empty input is computed by the enclosing query.
     skipped: Option<*const Rel>,
-    /// A relation that is read twice stays one.
+    /// Memoized results, so that a shared relation stays shared.
     done: HashMap<*const Rel, Arc<Rel>>,
 }
 
@@ -81,7 +81,8 @@ impl Marking {
             return Arc::clone(known);
         }
         let is_owed_a_row = match &rel.kind {
-            // A row for an empty input has no time, and the subquery of a reader has been marked already.
+            // Stop here: a row for an empty input has no timestamp, and a `LeftToReader` subquery has already been
+            // marked.
             Kind::Window { .. }
             | Kind::Aggregate { .. }
             | Kind::Pattern { .. }

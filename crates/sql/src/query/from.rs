@@ -1,4 +1,4 @@
-//! FROM: relations one after the other, joined as the script says.
+//! Binds the FROM clause, joining its relations in the written order.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::{Column, Kind, Rel, column};
 
 impl Binder<'_> {
-    /// `FROM a, b JOIN c ON …`
+    /// Binds `FROM a, b JOIN c ON …`.
     pub(crate) fn from(&self, from: &[TableWithJoins], at: Location) -> Result<Source> {
         let mut all: Option<Source> = None;
         for tables in from {
@@ -36,11 +36,11 @@ impl Binder<'_> {
         Ok(all.unwrap_or_else(|| self.nothing()))
     }
 
-    /// `a JOIN b ON … JOIN c USING (…)`
+    /// Binds `a JOIN b ON … JOIN c USING (…)`.
     pub(crate) fn joined(&self, tables: &TableWithJoins, at: Location) -> Result<Source> {
         let TableWithJoins { relation, joins } = tables;
         let mut source = match unnested(relation, at)? {
-            // An array of its own needs no row before it.
+            // A leading UNNEST has no left input, so it is applied to a single empty row.
             Some(array) => self.unnest(self.nothing(), &array, false, None)?,
             None => self.factor(relation, at)?,
         };
@@ -66,7 +66,7 @@ impl Binder<'_> {
         Ok(source)
     }
 
-    /// One row without columns.
+    /// Returns a source with one row and no columns.
     fn nothing(&self) -> Source {
         Source { rel: self.single_row(), relations: Vec::new() }
     }
@@ -97,7 +97,8 @@ impl Binder<'_> {
         }
     }
 
-    /// `USING` and `NATURAL`: columns of the same names are equal, and one from here on. `combine` joins the sides by conditions.
+    /// Binds a `USING` or `NATURAL` join, which equates and merges same-named columns. `combine` builds the join
+    /// itself.
     pub(super) fn join_using(
         &self,
         kind: JoinKind,

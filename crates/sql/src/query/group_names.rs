@@ -1,12 +1,12 @@
-//! `GROUP BY` a name that SELECT gives, or the number of what it selects, as other databases have it. A column of that name
-//! goes first.
+//! Resolves SELECT aliases and ordinals in `GROUP BY`, as other databases do. A column takes precedence over an alias
+//! with the same name.
 
 use sqlparser::ast;
 
 use super::projection::{Item, ItemExpr, calls_aggregates};
 use crate::bind::Context;
 
-/// What a query groups by, with such names and numbers written out.
+/// Returns the GROUP BY expressions with aliases and ordinals replaced by the selected expressions.
 pub(super) fn written_out(cx: Context<'_>, groups: &[ast::Expr], items: &[Item<'_>]) -> Vec<ast::Expr> {
     let written = |group: &ast::Expr| {
         let mut group = group.clone();

@@ -1,4 +1,4 @@
-//! `GROUP BY TUMBLE(ts, size)` and its like put rows in the windows that the window table functions give them.
+//! Binds group windows such as `GROUP BY TUMBLE(ts, size)`. They assign the same windows as the window table functions.
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned};
 use sqlparser::tokenizer::Location;
@@ -11,11 +11,11 @@ use crate::error::{invalid, start, unsupported};
 use crate::relations::deduplicated::timed;
 use crate::relations::{column_index, former_time};
 
-/// What the columns of a group window are called; no query can name them.
+/// The internal names of a group window's columns, which no query can reference.
 const COLUMNS: [&str; 3] = ["$window_start", "$window_end", "$window_time"];
 
 impl Binder<'_> {
-    /// The source with its rows in the window that a query groups by, if it groups by one.
+    /// Applies the group window in `groups` to `source`. Returns `None` if the query has no group window.
     pub(crate) fn group_window(
         &self,
         source: &Source,
@@ -52,7 +52,7 @@ impl Binder<'_> {
         let cx = Context::new(source.scope(), place, self.time_zone);
         let (window, time) = cx.window_of(name, &arguments)?;
         let first = source.rel.columns.len();
-        // Sessions are those of the keys that the query groups by.
+        // Sessions are partitioned by the query's grouping keys.
         let rel = self.windowed(source.rel.clone(), (window, None), time, COLUMNS, place)?;
         let source = Source { rel, relations: source.relations.clone() };
         Ok(Some((source, GroupWindow { window, time, first })))

@@ -1,5 +1,5 @@
-//! Hints of a query: `SELECT /*+ STATE_UID('name'), STATE_TTL('t' = '1 h'), JOIN_ORDER(b, a) */ …`. Those that choose how Flink joins have no
-//! effect, which the user is told; any other is refused.
+//! Query hints, as in `SELECT /*+ STATE_UID('name'), STATE_TTL('t' = '1 h'), JOIN_ORDER(b, a) */ …`. Flink's join
+//! strategy hints are ignored with a warning, and any other hint is rejected.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use crate::error::{invalid, placed, refuse_if, start, unsupported};
 use crate::relations::join::region::{Region, Set, Step};
 use crate::relations::{Kind, Rel, join};
 
-/// What hints look like.
+/// The error hint that shows the syntax of query hints.
 pub(crate) const UID_HINT: &str = "SELECT /*+ STATE_UID('name') */ … GROUP BY … names the state of that aggregate; STATE_TTL('t' = '1 h') \
      sets the time to live of the state for table t.";
 
 const RETRY_HINT: &str = "Each row is joined with the lookup table's contents at the time it arrives; the table option \
      'lookup.full-cache.periodic-reload.interval' sets how often they are reloaded.";
 
-/// Hints that say how Flink is to join.
+/// Flink's join strategy hints, which have no effect in Weir.
 const WITHOUT_EFFECT: [&str; 6] = ["BROADCAST", "SHUFFLE_HASH", "SHUFFLE_MERGE", "NEST_LOOP", "LOOKUP", "MULTI_JOIN"];
 
-/// Calls as they are written: the name, and what is in parentheses.
+/// Parses a hint comment into pairs of an uppercase hint name and its raw arguments.
 fn calls(hints: &[ast::OptimizerHint], at: Location) -> Result<Vec<(String, String)>> {
-    // Other databases' forms, `--+ …` and `/*name+ …*/`, are comments here.
+    // The hint syntaxes of other databases, `--+ …` and `/*name+ …*/`, are treated as ordinary comments.
     let is_hint =
         |hint: &&ast::OptimizerHint| hint.prefix.is_empty() && hint.style == ast::OptimizerHintStyle::MultiLine;
     let mut hints = hints.iter().filter(is_hint).map(|hint| hint.text.trim());
@@ -52,13 +52,13 @@ fn calls(hints: &[ast::OptimizerHint], at: Location) -> Result<Vec<(String, Stri
     }
 }
 
-/// A text in single quotes that holds none.
+/// Returns the content of a single-quoted string, if it is not empty and contains no quote.
 fn quoted(text: &str) -> Option<&str> {
     let text = text.trim().strip_prefix('\'')?.strip_suffix('\'')?;
     (!text.is_empty() && !text.contains('\'')).then_some(text)
 }
 
-/// The name that `STATE_UID` gives to the state of a query's aggregate.
+/// Returns the name that a `STATE_UID` hint gives to the query's state.
 pub(crate) fn uid_hint(hints: &[ast::OptimizerHint], at: Location) -> Result<Option<String>> {
     let Some((_, name)) = calls(hints, at)?.into_iter().find(|(function, _)| function == "STATE_UID") else {
         return Ok(None);
@@ -69,14 +69,14 @@ pub(crate) fn uid_hint(hints: &[ast::OptimizerHint], at: Location) -> Result<Opt
     }
 }
 
-/// Whether a query says in which order it joins.
+/// Returns whether a SELECT has a `JOIN_ORDER` hint.
 pub(super) fn has_join_order(select: &ast::Select) -> bool {
     let calls = calls(&select.optimizer_hints, select.select_token.0.span.start).unwrap_or_default();
     calls.iter().any(|(function, _)| function == "JOIN_ORDER")
 }
 
-/// The rows of FROM, joined as `JOIN_ORDER` says: the first relation that it names with the second, these with the third, and then
-/// with the others as FROM has them.
+/// Reorders the joins of FROM according to a `JOIN_ORDER` hint. The named relations are joined first, from left to
+/// right, and then the others in FROM order.
 pub(super) fn in_hinted_order(source: &Source, hints: &[ast::OptimizerHint], at: Location) -> Result<Arc<Rel>> {
     let Some((_, names)) = calls(hints, at)?.into_iter().find(|(function, _)| function == "JOIN_ORDER") else {
         return Ok(Arc::clone(&source.rel));
@@ -108,22 +108,22 @@ pub(super) fn in_hinted_order(source: &Source, hints: &[ast::OptimizerHint], at:
     Ok(region.joined(steps))
 }
 
-/// How long the state over a query's tables lives, as its `STATE_TTL` says.
+/// The state TTLs that a query's `STATE_TTL` hint sets for its tables.
 #[derive(Debug)]
 pub(crate) struct StateTtls {
     at: Location,
-    /// By the table's name or alias, in ms. Whoever keeps the state takes it out.
+    /// The TTLs in milliseconds, by table name or alias. An entry is removed once it has been assigned to an operator.
     of: Vec<(String, u64)>,
 }
 
 impl StateTtls {
-    /// Those of a query. `remarks` takes what is to be said of its hints without effect.
+    /// Parses the TTL hints of a SELECT. Adds warnings about ignored hints to `remarks`.
     pub(crate) fn new(select: &ast::Select, remarks: &RefCell<Vec<String>>) -> Result<Self> {
         let at = start(select.select_token.0.span, select.span().start);
         let mut of = Vec::new();
         let calls = calls(&select.optimizer_hints, at)?;
         for (name, arguments) in calls.iter().filter(|(name, _)| WITHOUT_EFFECT.contains(&name.as_str())) {
-            // All else that it says is how a lookup is made; this is what comes out.
+            // The other LOOKUP options affect only how a lookup runs, but this one changes its results.
             refuse_if(arguments.contains("'retry-predicate'"), at, "LOOKUP with 'retry-predicate'", RETRY_HINT)?;
             let remark = format!("hint {name} has no effect in Weir and is ignored");
             let mut remarks = remarks.borrow_mut();
@@ -151,7 +151,7 @@ impl StateTtls {
         Ok(Self { at, of })
     }
 
-    /// Gives each join the times of its own inputs.
+    /// Assigns each TTL to the join input that it names, if there is one.
     pub(crate) fn give_joins(&mut self, source: &mut Source) {
         self.of.retain(|(table, ttl_ms)| {
             let relation = source.relations.iter().find(|relation| relation.name.as_ref() == Some(table));
@@ -163,7 +163,7 @@ impl StateTtls {
         });
     }
 
-    /// The relation of the query, whose own state lives as long as is left to say.
+    /// Applies the remaining TTL, if any, to the query's own state.
     pub(crate) fn apply_to(self, rel: Arc<Rel>) -> Result<Arc<Rel>> {
         let at = self.at;
         let columns = rel.columns.clone();
@@ -173,7 +173,8 @@ impl StateTtls {
         })
     }
 
-    /// What is left to say, about the one state of the query.
+    /// Returns the TTL that no join has taken. Fails if there are several, because the query has only one state for
+    /// them.
     pub(crate) fn rest(self) -> Result<Option<u64>> {
         let Self { at, of } = self;
         match of.as_slice() {
@@ -187,7 +188,7 @@ impl StateTtls {
     }
 }
 
-/// What FROM calls a relation.
+/// Returns the alias or name of a relation in FROM.
 fn name_of(relation: &TableFactor) -> Option<String> {
     match relation {
         TableFactor::Table { name, alias, .. } => {

@@ -1,5 +1,6 @@
-//! Subqueries whose WHERE compares their rows with the row around by equality alone: that is the key by which they are asked for,
-//! and by which they aggregate and limit. Whatever else they name of that row is left to [`crate::relations::decorrelate`].
+//! Binds subqueries whose WHERE is correlated with the outer row only by equalities. These equalities become the key by
+//! which the subquery is joined, aggregated and limited. Other correlations are left to
+//! [`crate::relations::decorrelate`].
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -22,25 +23,26 @@ use crate::relations::outer::OuterRow;
 use crate::relations::simplify::conjuncts;
 use crate::relations::{Column, Key, Kind, Rel, column, internal, numbered_schema};
 
-/// A subquery's rows: the keys by which they are asked for, then what it selects.
+/// A bound subquery. Its columns are the correlation keys, followed by the SELECT list.
 pub(super) struct Rows {
     pub(super) rel: Arc<Rel>,
-    /// The row around it, which it may still name.
+    /// The outer row, which `rel` may still reference.
     pub(super) row: OuterRow,
     pub(super) keys: Vec<(Expr, Operator)>,
-    /// It aggregates, so that a key has no more than one row.
+    /// Whether the subquery aggregates, and so has at most one row per key.
     pub(super) aggregates: bool,
     pub(super) order: Order,
 }
 
 impl Binder<'_> {
-    /// Any subquery within such columns; it has no keys.
+    /// Binds an arbitrary subquery in the scope `outer`, without extracting correlation keys.
     pub(super) fn rows(&self, outer: Scope<'_>, query: &Query, at: Location) -> Result<Rows> {
         let (binder, row) = self.correlated(outer);
         Ok(Rows { rel: binder.query(query, at)?, row, keys: Vec::new(), aggregates: false, order: Order::default() })
     }
 
-    /// A SELECT of [`single_select`] within such columns.
+    /// Binds a SELECT accepted by [`single_select`] in the scope `outer`, and extracts its correlation keys if
+    /// possible.
     pub(super) fn rows_by_key(
         &self,
         outer: Scope<'_>,
@@ -59,10 +61,11 @@ impl Binder<'_> {
         let conditions = condition.map(|condition| conjuncts(&condition.expr)).unwrap_or_default();
         let is_own = |part: &Expr| matches!(Reads::of(part, width), Reads::Neither | Reads::Right);
         let aggregates = select.projection.iter().any(|item| looks_around(item, false));
-        // Keys beside anything else that is named of the row would be asked for apart from it, which makes pairs.
+        // Extract keys only if they are the sole correlation. Decorrelating the rest separately would cause a cross
+        // join.
         let by_key = conditions.iter().all(|part| is_own(part) || Key::of(part, width).is_some())
             && row.read_by(&inner.rel).is_empty()
-            // What an aggregate makes of no rows is known only where nothing is joined to it.
+            // An aggregate's result for an empty input is known only if no other subquery is joined to it.
             && !(aggregates && selected(select).any(has_subquery))
             && !Names { cx: binder.context(inner.scope(), at), row, depth: 0 }.are_in(select, sorts);
         let (mut own, mut keys): (Vec<Expr>, Vec<Key>) = (Vec::new(), Vec::new());
@@ -94,7 +97,7 @@ impl Binder<'_> {
         Ok(Rows { rel, row, keys, aggregates, order: selection.order })
     }
 
-    /// Adds the keys of a subquery to its columns, and answers how to group by them.
+    /// Appends the correlation keys to the columns of `source`, and returns GROUP BY expressions for them.
     fn with_keys(&self, source: &mut Source, keys: &[Key], at: Location) -> Result<Vec<ast::Expr>> {
         if keys.is_empty() {
             return Ok(Vec::new());
@@ -121,16 +124,17 @@ impl Binder<'_> {
     }
 }
 
-/// A subquery that is one SELECT without anything that a key of its rows would change the meaning of, ORDER BY and LIMIT aside.
+/// Returns the query's SELECT if it is simple enough that adding key columns preserves its meaning. Ignores ORDER BY
+/// and LIMIT.
 pub(super) fn single_select(query: &Query) -> Option<&Select> {
     let Query { with: None, body, .. } = query else { return None };
     let SetExpr::Select(select) = body.as_ref() else { return None };
     let ungrouped = matches!(&select.group_by, GroupByExpr::Expressions(groups, _) if groups.is_empty());
     let ungrouped = ungrouped && select.qualify.is_none();
     let plain = ungrouped && select.distinct.is_none() && select.having.is_none() && select.optimizer_hints.is_empty();
-    // Subqueries of its own are asked where they stand.
+    // Nested subqueries in WHERE need the general binding path.
     let asking = select.selection.iter().any(has_subquery);
-    // OVER would have to look at the rows of each key.
+    // An OVER window would have to be partitioned by the key.
     let framed = select.projection.iter().any(has_over);
     (plain && !asking && !framed && !select.from.is_empty()).then_some(select)
 }
@@ -143,7 +147,7 @@ fn has_over(item: &ast::SelectItem) -> bool {
     ast::visit_expressions(item, is_over).is_break()
 }
 
-/// Looks for names that mean something of the row around a SELECT, outside of its own subqueries.
+/// A visitor that finds references to the outer row in a SELECT, ignoring nested subqueries.
 struct Names<'c> {
     cx: Context<'c>,
     row: OuterRow,
@@ -152,7 +156,7 @@ struct Names<'c> {
 
 impl Names<'_> {
     fn are_in(&mut self, select: &Select, sorts: &[ast::OrderByExpr]) -> bool {
-        // ORDER BY means what is selected first.
+        // A bare name in ORDER BY resolves to the SELECT list first.
         let is_selected = |sort: &&ast::OrderByExpr| matches!(sort.expr, ast::Expr::Identifier(_));
         select.projection.visit(self).is_break()
             || sorts.iter().filter(|sort| !is_selected(sort)).any(|sort| sort.visit(self).is_break())

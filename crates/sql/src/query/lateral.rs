@@ -1,6 +1,6 @@
-//! `FROM a, LATERAL (SELECT … WHERE x = a.x ORDER BY y LIMIT 3)`: for each row, those of a subquery that it asks for.
+//! Binds lateral subqueries, as in `FROM a, LATERAL (SELECT … WHERE x = a.x ORDER BY y LIMIT 3)`.
 //!
-//! What it names of the rows before it is the key by which both meet. LIMIT counts the rows of each key, which makes it a Top-N.
+//! The subquery's references to preceding relations become the join key. LIMIT applies per key, which makes it a Top-N.
 
 use std::sync::Arc;
 
@@ -21,13 +21,13 @@ use crate::error::{refuse_if, start, unsupported};
 use crate::relations::decorrelate::Correlated;
 use crate::relations::{Kind, Rel, column};
 
-/// Whether a relation of FROM is a subquery that may name those before it.
+/// Returns whether a relation in FROM is a LATERAL subquery.
 pub(super) fn is_lateral(factor: &TableFactor) -> bool {
     matches!(factor, TableFactor::Derived { lateral: true, .. })
 }
 
 impl Binder<'_> {
-    /// `left JOIN LATERAL (…) AS alias ON …`
+    /// Binds `left JOIN LATERAL (…) AS alias ON …`.
     pub(super) fn lateral(
         &self,
         left: Source,
@@ -46,7 +46,7 @@ impl Binder<'_> {
         let rel = self.with_empty_aggregates(rel, row, Needed::Values);
         let first = keys.len();
         let selected = keys.len()..rel.columns.len() - order.hidden;
-        // What is selected comes first, since it can be named; the keys are behind it.
+        // Put the selected columns first, because only they are visible. The keys follow.
         let mut columns = rel.columns[selected.clone()].to_vec();
         if let Some(alias) = alias {
             columns = renamed_columns(&columns, alias)?;
@@ -78,10 +78,11 @@ impl Binder<'_> {
         combined(kind, left, right, on)
     }
 
-    /// The rows of a subquery, as many of each key as its LIMIT says.
+    /// Binds a lateral subquery, applying its LIMIT per correlation key.
     fn rows_of_each(&self, outer: Scope<'_>, query: &ast::Query, at: Location) -> Result<Rows> {
         let sorts = query.order_by.as_ref().map_or(Ok(&[][..]), |order_by| sorts(order_by, at))?;
-        // Keys would shift the numbers of columns, and an aggregate has a row for a key that has none.
+        // Do not extract keys if they would shift ORDER BY ordinals, or if an aggregate must emit a row for an
+        // unmatched key.
         let by_number = sorts.iter().any(|sort| matches!(sort.expr, ast::Expr::Value(_)));
         let aggregates = |select: &ast::Select| select.projection.iter().any(|item| looks_around(item, false));
         let Some(select) = single_select(query).filter(|select| !by_number && !aggregates(select)) else {
@@ -92,7 +93,7 @@ impl Binder<'_> {
         let by = std::mem::take(&mut rows.order.by);
         let width = rows.rel.columns.len();
         let ranked = self.limited_by_key(query, (rows.rel, by), keys, at)?;
-        // The rank is the last column, and hidden as others that only ORDER BY names.
+        // The rank is the last column. Hide it, like the columns that only ORDER BY uses.
         rows.order.hidden += ranked.columns.len() - width;
         rows.rel = ranked;
         Ok(rows)

@@ -1,4 +1,4 @@
-//! ORDER BY, LIMIT, OFFSET and FETCH: a Top-N over all rows of a query.
+//! Binds ORDER BY, LIMIT, OFFSET and FETCH, which become a global Top-N.
 
 use std::sync::Arc;
 
@@ -17,10 +17,10 @@ use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::over::{Time, aggregated, by_time, ranked};
 use crate::relations::{Column, Kind, OverWindow, Ranking, Rel, Sort, internal};
 
-/// How many rows a query asks for.
+/// The OFFSET and LIMIT of a query.
 #[derive(Clone, Copy, Debug, Default)]
 struct Count {
-    /// Left out at the start.
+    /// The number of leading rows to skip.
     offset: u64,
     rows: Option<u64>,
 }
@@ -31,9 +31,9 @@ impl Count {
     }
 }
 
-/// The rows of a query, and the order that it asks for.
+/// A bound query with its requested sort order.
 pub(crate) struct SortedRel {
-    /// Has the selected columns first, and may have others that only `order` reads.
+    /// The selected columns, possibly followed by columns that only `order` reads.
     pub(crate) rel: Arc<Rel>,
     pub(crate) order: Vec<Sort>,
     /// How many columns are selected.
@@ -41,8 +41,9 @@ pub(crate) struct SortedRel {
 }
 
 impl SortedRel {
-    /// Rewrites `ORDER BY` event time with `LIMIT n` on a stream of inserts to the first n rows that the watermark releases. Unlike
-    /// those of a Top-N, these are final, so that a client can end the query. A bounded table keeps its Top-N, which drops no late rows.
+    /// On an append-only stream, rewrites `ORDER BY` event time with `LIMIT n` to take the first n rows that the
+    /// watermark releases. Unlike Top-N results these are final, so a client can end the query. A bounded table keeps
+    /// its Top-N, which drops no late rows.
     pub(crate) fn with_final_rows(self, at: Location) -> Result<Self> {
         let Kind::Rank { input, ranking } = &self.rel.kind else { return Ok(self) };
         let is_limit = ranking.keys.is_empty() && ranking.function == RankFunction::RowNumber && ranking.to.is_some();
@@ -56,14 +57,14 @@ impl SortedRel {
         Ok(Self { rel, ..self })
     }
 
-    /// The rows with the selected columns only.
+    /// Returns the relation with only the selected columns.
     pub(super) fn selected(self) -> Arc<Rel> {
         if self.width == self.rel.columns.len() { self.rel } else { self.rel.pick(0..self.width) }
     }
 }
 
 impl Binder<'_> {
-    /// The rows of a query that its ORDER BY and LIMIT ask for.
+    /// Binds the body of a query and applies its ORDER BY and LIMIT.
     pub(crate) fn limited(&self, query: &ast::Query, at: Location) -> Result<SortedRel> {
         let ast::Query { body, order_by, .. } = query;
         let place = order_by.as_ref().map_or(at, |order_by| start(order_by.span(), at));
@@ -81,7 +82,7 @@ impl Binder<'_> {
         if order.is_empty() || !count(query, at)?.is_all() {
             return self.with_limit(SortedRel { rel, order, width }, query, at);
         }
-        // Whoever reads a subquery or view does not see in which order its rows are.
+        // The row order of a subquery or view is not observable, so ignoring it needs no warning.
         let in_time = leads_in_time(&order, &rel);
         if !in_time && !self.nested {
             let line = place.line;
@@ -91,7 +92,7 @@ impl Binder<'_> {
         Ok(SortedRel { rel, order, width })
     }
 
-    /// The first rows in their order, as many as the LIMIT and OFFSET of a query ask for.
+    /// Applies the LIMIT and OFFSET of `query` to `sorted`.
     pub(super) fn with_limit(&self, sorted: SortedRel, query: &ast::Query, at: Location) -> Result<SortedRel> {
         let count = count(query, at)?;
         if count.is_all() {
@@ -107,7 +108,8 @@ impl Binder<'_> {
         Ok(SortedRel { rel, order, width })
     }
 
-    /// An empty relation with these columns. It reads no table, so a job of nothing else finishes at once.
+    /// Returns an empty relation with these columns. It reads no table, so a job with no other input finishes
+    /// immediately.
     fn no_rows(&self, columns: &[Column]) -> Result<Arc<Rel>> {
         let null = |found: &Column| {
             let null = ScalarValue::try_from(&found.data_type).map_err(internal)?;
@@ -120,7 +122,7 @@ impl Binder<'_> {
         Ok(self.single_row().filter([lit(false)]).project(nulls))
     }
 
-    /// The rows of a subquery that its ORDER BY and LIMIT ask for, of each key.
+    /// Applies a subquery's ORDER BY and LIMIT separately to each value of `keys`.
     pub(crate) fn limited_by_key(
         &self,
         query: &ast::Query,
@@ -139,14 +141,14 @@ impl Binder<'_> {
     }
 }
 
-/// So many rows of each key.
+/// Builds the Top-N that applies `count` to each key.
 fn counted(
     rel: Arc<Rel>,
     (keys, order): (Vec<Expr>, Vec<Sort>),
     count: &Count,
     (at, place): (Location, Location),
 ) -> Result<Arc<Rel>> {
-    // The rows' numbers are a BIGINT.
+    // Row numbers must fit in a BIGINT.
     let last = count.offset.checked_add(count.rows.unwrap_or(1)).filter(|last| i64::try_from(*last).is_ok());
     let Some(last) = last else {
         return Err(invalid(at, "LIMIT and OFFSET add up to too many rows"));
@@ -165,12 +167,12 @@ pub(crate) fn sorts(order_by: &ast::OrderBy, at: Location) -> Result<&[ast::Orde
     }
 }
 
-/// Whether rows are ordered by event time, and by anything else only within an instant.
+/// Returns whether the first sort key is ascending event time.
 fn leads_in_time(order: &[Sort], rel: &Rel) -> bool {
     order.first().is_some_and(|first| by_time(std::slice::from_ref(first), rel) == Some(Time::Event))
 }
 
-/// All rows by event time: each is emitted once the watermark has reached it.
+/// Sorts all rows by event time. Each row is emitted once the watermark reaches it.
 fn by_event_time(rel: Arc<Rel>, order: Vec<Sort>, at: Location) -> Result<Arc<Rel>> {
     let window = OverWindow { keys: Vec::new(), order, frame: Frame::Rows { preceding: Some(0) } };
     Ok(Arc::new(aggregated(rel, window, Vec::new(), at)))

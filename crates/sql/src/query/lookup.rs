@@ -1,7 +1,7 @@
-//! Lookup joins: `JOIN t FOR SYSTEM_TIME AS OF proctime ON …`.
+//! Binds lookup joins: `JOIN t FOR SYSTEM_TIME AS OF proctime ON …`.
 //!
-//! Equalities between the row and the table become the key by which the table is asked; what is said about the table alone
-//! filters its rows before they are kept. Whatever else the condition says is checked on the pairs.
+//! Equalities between the input row and the table become the lookup key. Conditions on the table alone filter its rows
+//! before they are cached. All other conditions are evaluated on the joined rows.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::tables::Entry;
 
 const EXAMPLE: &str = "Write JOIN t FOR SYSTEM_TIME AS OF s.proctime ON s.key = t.key, with proctime AS PROCTIME().";
 
-/// Whether a relation of FROM is found for each row before it: UNNEST, or a table as of a time.
+/// Returns whether a relation in FROM is evaluated per input row: UNNEST, a lateral function or a table AS OF a time.
 pub(crate) fn is_each(factor: &TableFactor) -> bool {
     match factor {
         TableFactor::Table { version, .. } => version.is_some(),
@@ -35,7 +35,7 @@ pub(crate) fn is_each(factor: &TableFactor) -> bool {
 }
 
 impl Binder<'_> {
-    /// `left JOIN factor`, where the rows of `factor` are found for each row of `left`; without an operator: `left, factor`.
+    /// Binds `left JOIN factor` for a lookup or UNNEST. `operator` is `None` for `left, factor`.
     pub(crate) fn each_row(
         &self,
         left: Source,
@@ -94,7 +94,7 @@ impl Binder<'_> {
                 (alias.name.value.clone(), named)
             }
             None => {
-                // The last part of the name: the table's own has its database before it.
+                // Use the last part of the written name, because `table.name` may include the database.
                 let own = name.0.last().and_then(|part| Some(part.as_ident()?.value.clone()));
                 (own.unwrap_or_default(), table.columns.clone())
             }
@@ -124,7 +124,7 @@ impl Binder<'_> {
                     "Compare columns of the table with constants, or filter with WHERE.",
                 ));
             }
-            // A row that does not fulfil what is said about itself finds nothing: its key is NULL.
+            // If the row fails the conditions on its own columns, make its key NULL so that it matches nothing.
             if let (Some(of_row), Some((key, _))) = (&of_row, keys.first_mut()) {
                 let whens = vec![(Box::new(of_row.clone()), Box::new(key.clone()))];
                 *key = Expr::Case(Case { expr: None, when_then_expr: whens, else_expr: None });
@@ -136,8 +136,8 @@ impl Binder<'_> {
         Ok(Source { rel: rel.filter(rest), relations })
     }
 
-    /// Whether a relation is a table as of an event time: rows meet its versions then, not what it holds now. Refuses times that
-    /// are neither.
+    /// Returns whether `factor` is a table AS OF an event time, which is a temporal join rather than a lookup. Rejects
+    /// a time that is neither event time nor processing time.
     pub(crate) fn is_of_event_time(&self, left: &Source, factor: &TableFactor, at: Location) -> Result<bool> {
         let TableFactor::Table { version: Some(version), .. } = factor else { return Ok(false) };
         let TableVersion::ForSystemTimeAsOf(time) = version else {
@@ -157,7 +157,7 @@ impl Binder<'_> {
         Err(unsupported(place, format!("FOR SYSTEM_TIME AS OF {time}"), hint))
     }
 
-    /// A table that can be asked.
+    /// Resolves a lookup table and checks that it supports lookups.
     fn dimension(&self, name: &ast::ObjectName, at: Location) -> Result<Arc<Table>> {
         let names = idents(name, at)?;
         let ident = self.catalog.places.table(&names, at)?;
@@ -169,7 +169,7 @@ impl Binder<'_> {
             }
             None => return Err(self.no_table(&ident.value, at)),
         };
-        // Says what is wrong with reading it, if something is.
+        // Fail if the table cannot be read.
         self.named(&names, at)?;
         if !table.kind().descriptor().lookup {
             let what = format!("a lookup join with a table of connector '{}'", table.kind());
@@ -188,19 +188,19 @@ impl Binder<'_> {
     }
 }
 
-/// A join's condition by what it is about.
+/// The conjuncts of a lookup join's condition, grouped by the side that they read.
 struct Parts {
-    /// Equalities of the row and the table.
+    /// The equalities between the input row and the table.
     keys: Vec<(Expr, Expr)>,
-    /// About the table alone, over its columns.
+    /// The conditions on the table alone, over the table's columns.
     filter: Option<Expr>,
-    /// About the row alone.
+    /// The conditions on the input row alone.
     of_row: Option<Expr>,
     rest: Option<Expr>,
 }
 
 impl Parts {
-    /// The table's columns are those from `width` on.
+    /// Splits `condition`, in which the table's columns start at index `width`.
     fn of(condition: &Expr, width: usize) -> Self {
         let side = |expr: &Expr| {
             let mut row = false;
@@ -243,7 +243,7 @@ fn calls_proctime(expr: &Expr) -> bool {
     matches!(expr, Expr::ScalarFunction(call) if call.func.name() == "proctime")
 }
 
-/// Whether a column is `PROCTIME()`, passed on as it is.
+/// Returns whether a column is an unmodified `PROCTIME()`.
 fn is_proctime(rel: &Rel, index: usize) -> bool {
     let through = |expr: &Expr, below: &dyn Fn(usize) -> bool| match column_index(expr) {
         Some(index) => below(index),

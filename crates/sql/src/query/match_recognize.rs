@@ -1,6 +1,6 @@
-//! MATCH_RECOGNIZE: its clauses become a relation with a row for each match, and the measures a projection on top of it.
+//! Binds MATCH_RECOGNIZE to a relation with one row per match, and a projection that computes the measures.
 //!
-//! What a definition says of a row alone is computed with the rows, before any are matched.
+//! The parts of DEFINE conditions that read only the current row are evaluated before matching.
 
 mod readings;
 mod variables;
@@ -27,11 +27,11 @@ use crate::relations::{Column, Kind, Rel, Role, Sort, column, column_index, inte
 use crate::syntax::match_recognize::{ROWS, WITHIN};
 use readings::Readings;
 
-/// How rows are to be ordered.
+/// The error hint for a missing or invalid ORDER BY.
 const ORDERS: &str = "Start ORDER BY with the table's WATERMARK column, or with a column AS PROCTIME().";
 
 impl Binder<'_> {
-    /// `table MATCH_RECOGNIZE (…)`
+    /// Binds `table MATCH_RECOGNIZE (…)`.
     pub(super) fn match_recognize(&self, factor: &TableFactor, at: Location) -> Result<Source> {
         let TableFactor::MatchRecognize {
             table,
@@ -74,7 +74,7 @@ impl Binder<'_> {
                 .with_hint("Write MEASURES A.price AS price, or COUNT(*) AS n."));
         }
         if keys.is_empty() && readings.found.is_empty() {
-            // Matches are still counted: some column must carry them.
+            // Add one column so that batches still carry the number of matches.
             readings.resolve(&column(0), &[], &[], at)?;
         }
         let values = readings.found;
@@ -90,7 +90,7 @@ impl Binder<'_> {
         }
     }
 
-    /// What stands before MATCH_RECOGNIZE; see [`crate::syntax::match_recognize`].
+    /// Binds the input of MATCH_RECOGNIZE. See [`crate::syntax::match_recognize`].
     fn rows_to_match(&self, table: &TableFactor, at: Location) -> Result<Source> {
         let TableFactor::Table { name, args: Some(args), .. } = table else { return self.factor(table, at) };
         let is_wrapped = name.0.first().and_then(|name| name.as_ident()).is_some_and(|name| name.value == ROWS);
@@ -105,7 +105,7 @@ impl Binder<'_> {
     }
 }
 
-/// Matches with the columns of their key, which come first, and what is measured of them.
+/// Projects each match to its partition keys, followed by its measures.
 fn projected(input: Arc<Rel>, keys: usize, measured: Vec<(&ast::Ident, Location, Value)>) -> Result<Arc<Rel>> {
     let schema = numbered_schema(&input.columns)?;
     let mut columns = input.columns[..keys].to_vec();
@@ -120,7 +120,7 @@ fn projected(input: Arc<Rel>, keys: usize, measured: Vec<(&ast::Ident, Location,
     Ok(Arc::new(Rel { kind: Kind::Calc { input, predicate: None, exprs }, columns }))
 }
 
-/// The time that rows are ordered by, and all of ORDER BY.
+/// Binds ORDER BY, which must start with an ascending time attribute. Returns the kind of time and all sort keys.
 fn ordered(cx: Context<'_>, order_by: &[ast::OrderByExpr], input: &Rel) -> Result<(Time, Vec<Sort>)> {
     let Some(first) = order_by.first() else {
         return Err(invalid(cx.at, "MATCH_RECOGNIZE without ORDER BY").with_hint(ORDERS));
@@ -138,7 +138,7 @@ fn ordered(cx: Context<'_>, order_by: &[ast::OrderByExpr], input: &Rel) -> Resul
     Ok((time, order))
 }
 
-/// The column that a part of PARTITION BY names.
+/// Returns the index of the column that a PARTITION BY item refers to.
 fn partitioned(cx: Context<'_>, key: &ast::Expr, order: &[Sort]) -> Result<usize> {
     let value = cx.bind(key)?;
     let place = start(key.span(), cx.at);
@@ -157,12 +157,12 @@ fn partitioned(cx: Context<'_>, key: &ast::Expr, order: &[Sort]) -> Result<usize
     Ok(index)
 }
 
-/// A column that is only a value.
+/// Returns a copy of the column without its time or window role.
 fn plain(column: &Column) -> Column {
     Column { role: Role::Plain, ..column.clone() }
 }
 
-/// What definitions and measures can name: the columns of the last row, of all or by variable.
+/// The scope of DEFINE and MEASURES: the columns of the last matched row, both overall and per variable.
 struct Rows<'a> {
     input: &'a Rel,
     columns: Vec<Column>,
@@ -178,7 +178,7 @@ impl<'a> Rows<'a> {
         let columns = std::iter::repeat_n(own, 1 + variables.len()).flatten().collect();
         let of_variable = |(index, variable): (usize, &Variable)| {
             let first = width * (1 + index);
-            // A name alone is that of all rows.
+            // `depth: 1` makes an unqualified name resolve to the whole match rather than to a variable.
             Relation { depth: 1, ..Relation::new(Some(variable.name.clone()), first..first + width) }
         };
         let relations = variables.iter().enumerate().map(of_variable);
@@ -186,7 +186,7 @@ impl<'a> Rows<'a> {
         Self { input, columns, relations, event_time, time_zone }
     }
 
-    /// An expression over what is read of the rows.
+    /// Binds an expression, and records in `readings` the values that it reads from the matched rows.
     fn bind(&self, expr: &ast::Expr, at: Location, readings: &mut Readings<'_>) -> Result<Value> {
         let navigation =
             Navigation { width: self.input.columns.len(), time: self.event_time, steps: RefCell::default() };
@@ -204,7 +204,7 @@ impl<'a> Rows<'a> {
         Ok(Value { expr, ..value })
     }
 
-    /// Gives variables their conditions. Answers how long a match may take.
+    /// Binds the DEFINE conditions into `variables`. Returns the WITHIN interval in milliseconds, if any.
     fn define(
         &self,
         symbols: &[ast::SymbolDefinition],
@@ -245,7 +245,7 @@ impl<'a> Rows<'a> {
     }
 }
 
-/// What a condition says about the row alone, over the columns of the input, and the rest of it.
+/// Splits a condition into the part that reads only the current row, rewritten over the input columns, and the rest.
 fn divided(condition: &Expr, readings: &Readings<'_>) -> (Option<Expr>, Option<Expr>) {
     let mut row = Vec::new();
     let mut rest = Vec::new();

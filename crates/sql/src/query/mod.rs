@@ -1,7 +1,7 @@
-//! Queries become relations: SELECT, WHERE, GROUP BY, HAVING, DISTINCT, WITH, subqueries.
+//! Binds queries to relations: SELECT, WHERE, GROUP BY, HAVING, DISTINCT, WITH and subqueries.
 //!
-//! Every part of the syntax tree is taken apart by name, so that a part which sqlparser adds breaks the build rather than
-//! being passed over.
+//! Syntax tree nodes are destructured exhaustively, so that a new sqlparser field breaks the build instead of being
+//! silently ignored.
 
 mod aggregate;
 mod binder;
@@ -58,7 +58,7 @@ impl<'a> Binder<'a> {
         Ok(self.with_ctes(query, at)?.limited(query, at)?.selected())
     }
 
-    /// Binds a query whose rows a client sorts. Parentheses around a query keep its order here.
+    /// Binds a query whose rows a client sorts. Here, a parenthesised query keeps its ORDER BY.
     pub(crate) fn sorted_query(&self, query: &Query, at: Location) -> Result<SortedRel> {
         let at = start(query.span(), at);
         let binder = self.with_ctes(query, at)?;
@@ -71,7 +71,7 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// Returns the binder for the body of a query, which knows the query's common table expressions.
+    /// Returns a binder for the body of a query, with the query's common table expressions in scope.
     fn with_ctes(&self, query: &Query, at: Location) -> Result<Self> {
         let Query {
             with,
@@ -125,7 +125,7 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// The relation with its columns cast to those types.
+    /// Casts the columns of `rel` to the types of `columns`.
     pub(crate) fn cast_columns(&self, rel: Arc<Rel>, columns: &[Column], at: Location) -> Result<Arc<Rel>> {
         if rel.columns.iter().zip(columns).all(|(from, to)| from.data_type == to.data_type) {
             return Ok(rel);
@@ -145,7 +145,7 @@ impl<'a> Binder<'a> {
         Ok(Arc::new(Rel { kind: Kind::Calc { input: rel, predicate: None, exprs }, columns }))
     }
 
-    /// A SELECT, and how its rows are sorted.
+    /// Binds a SELECT and its ORDER BY expressions.
     pub(crate) fn selected(&self, select: &Select, sorts: &[ast::OrderByExpr]) -> Result<(Arc<Rel>, Order)> {
         let mut ttls = StateTtls::new(select, &self.catalog.remarks)?;
         let (rel, order) = self.select(select, sorts, &mut ttls)?;
@@ -194,7 +194,7 @@ impl<'a> Binder<'a> {
         Ok((rel, items.order))
     }
 
-    /// A SELECT's items over a relation.
+    /// Binds the SELECT list of a query without aggregation.
     pub(crate) fn items(
         &self,
         source: Source,
@@ -225,7 +225,7 @@ impl<'a> Binder<'a> {
         narrowed(Arc::new(Rel { kind: Kind::Calc { input, predicate, exprs }, columns }))
     }
 
-    /// One relation of FROM.
+    /// Binds one relation of the FROM clause.
     pub(crate) fn factor(&self, factor: &TableFactor, at: Location) -> Result<Source> {
         let at = start(factor.span(), at);
         match factor {
@@ -292,7 +292,7 @@ impl<'a> Binder<'a> {
     }
 }
 
-/// `FROM function(…)`, as it is within `TABLE(…)`.
+/// Converts `FROM function(…)` to the call expression that `TABLE(function(…))` contains.
 fn table_function(name: &ast::ObjectName, args: &ast::TableFunctionArgs, at: Location) -> Result<ast::Expr> {
     let ast::TableFunctionArgs { args, settings } = args;
     refuse_if(settings.is_some(), at, "SETTINGS", "Remove it.")?;

@@ -1,4 +1,5 @@
-//! Subqueries in ON. An inner join asks them as WHERE does; an outer join asks them for the side that they name, before it joins.
+//! Binds subqueries in ON. An inner join treats them as in WHERE. An outer join evaluates them before the join, on the
+//! side that they reference.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::relations::simplify::conjuncts;
 use crate::relations::{column, substitute};
 
 impl Binder<'_> {
-    /// `left JOIN right ON condition`, where that has subqueries.
+    /// Binds `left JOIN right ON condition` for a condition that contains subqueries.
     pub(super) fn join_asking(
         &self,
         kind: JoinKind,
@@ -58,7 +59,7 @@ impl Binder<'_> {
                 right.rel = rel;
                 vec![joined.resolve_as(&condition, &|value| substitute(value, &mut |index| column(width + index)))]
             }
-            // The partners of a left row are a subquery that names it.
+            // Both sides are referenced, so treat the matches of each left row as a correlated subquery.
             [true, true] => {
                 let what = "a subquery that references both sides of a RIGHT or FULL JOIN";
                 refuse_if(kind != JoinKind::Left, at, what, "Write a LEFT JOIN.")?;

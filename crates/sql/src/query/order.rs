@@ -1,5 +1,5 @@
-//! ORDER BY: by columns of the result, and else by whatever the SELECT could have selected beside them, such as `COUNT(*)`
-//! or a column that it leaves out. That becomes a further item, which goes again once the rows are in order.
+//! Binds ORDER BY. A sort key is a result column or any expression that could have been selected, such as `COUNT(*)`.
+//! Such an expression is added as a hidden column and removed after sorting.
 
 use std::ops::ControlFlow;
 
@@ -11,22 +11,22 @@ use crate::bind::{Context, Scope, Value};
 use crate::error::{invalid, start};
 use crate::relations::{Column, Sort, column};
 
-/// How the rows of a relation are sorted.
+/// The sort order of a relation.
 #[derive(Debug, Default)]
 pub(crate) struct Order {
     pub(crate) by: Vec<Sort>,
-    /// How many of the last columns are there for this alone.
+    /// The number of trailing columns that exist only for sorting.
     pub(crate) hidden: usize,
 }
 
-/// The items of a SELECT, and what it is sorted by.
+/// A SELECT list with its ORDER BY expressions.
 pub(crate) struct Selection<'e> {
     pub(crate) items: Vec<Item<'e>>,
     sorts: &'e [ast::OrderByExpr],
     distinct: bool,
-    /// `QUALIFY`: which rows pass, by what is computed over those around them.
+    /// The `QUALIFY` condition, which filters on the results of OVER calls.
     pub(crate) qualify: Option<&'e ast::Expr>,
-    /// Known once all has been bound.
+    /// The sort order, which `bind` fills in.
     pub(crate) order: Order,
 }
 
@@ -35,7 +35,7 @@ impl<'e> Selection<'e> {
         Self { items, sorts, distinct, qualify: None, order: Order::default() }
     }
 
-    /// The values of the items, to which it adds those that only ORDER BY names.
+    /// Binds the SELECT list, and appends hidden items for expressions that only ORDER BY uses.
     pub(crate) fn bind(&mut self, cx: Context<'_>) -> Result<Vec<Value>> {
         let bind = |item: &Item<'_>| match &item.expr {
             ItemExpr::Ast(expr) => cx.bind(expr),
@@ -46,7 +46,7 @@ impl<'e> Selection<'e> {
             return Ok(values);
         }
         let result = |(index, (item, value)): (usize, (&Item<'_>, &Value))| {
-            // One value that has its name twice, as in SELECT *, a, is not ambiguous.
+            // The same value selected twice under one name, as in `SELECT *, a`, is not ambiguous.
             let mut earlier = self.items[..index].iter().zip(&values);
             let again = earlier.any(|(other, known)| other.name() == item.name() && known.expr == value.expr);
             let name = if again { String::new() } else { item.name_at(index) };
@@ -64,13 +64,13 @@ impl<'e> Selection<'e> {
         Ok(values)
     }
 
-    /// The condition of QUALIFY, which may name what is selected.
+    /// Binds the QUALIFY condition, which may reference SELECT aliases.
     pub(crate) fn qualified(&self, cx: Context<'_>) -> Result<Option<Value>> {
         let condition = |condition| cx.condition(&self.written_out(cx, condition)?);
         self.qualify.map(condition).transpose()
     }
 
-    /// Sorts by what the result does not name.
+    /// Binds a sort key that is not a named result column, adding a hidden item if necessary.
     fn add(&mut self, cx: Context<'_>, sort: &ast::OrderByExpr, values: &mut Vec<Value>) -> Result<Sort> {
         let value = Context { scalars: None, ..cx }.bind(&self.written_out(cx, &sort.expr)?)?;
         let by = cx.sort_by(&value, sort)?;
@@ -92,7 +92,8 @@ impl<'e> Selection<'e> {
         Ok(Sort { expr: column(index), ..by })
     }
 
-    /// The expression with the names that SELECT gives written out, as Flink reads it. What is selected stays as it is.
+    /// Expands the SELECT aliases in `expr`, as Flink does. An expression that is itself in the SELECT list is
+    /// unchanged.
     pub(super) fn written_out(&self, cx: Context<'_>, expr: &ast::Expr) -> Result<ast::Expr> {
         let mut written = expr.clone();
         if self.items.iter().any(|item| matches!(item.expr, ItemExpr::Ast(selected) if selected == expr)) {
@@ -103,7 +104,7 @@ impl<'e> Selection<'e> {
             let mut named = self.items.iter().filter(|item| item.name() == Some(name.value.as_str()));
             match (named.next().map(|item| &item.expr), named.next()) {
                 (Some(_), Some(_)) => return ControlFlow::Break(name.clone()),
-                // A name that stands for itself keeps its place in the script.
+                // Leave a name that expands to itself, so that it keeps its location in the script.
                 (Some(ItemExpr::Ast(selected)), None) if *selected != part => {
                     *part = ast::Expr::Nested(Box::new((*selected).clone()));
                 }
@@ -126,7 +127,7 @@ impl<'e> Selection<'e> {
 }
 
 impl Context<'_> {
-    /// One expression of ORDER BY over the columns of a result, which it may also name by their numbers.
+    /// Binds one ORDER BY expression over the result columns, which may also be referenced by ordinal.
     pub(crate) fn sort_result(self, sort: &ast::OrderByExpr) -> Result<Sort> {
         let Some(number) = number(&sort.expr) else { return self.sort(sort) };
         let columns = self.scope.columns.len();

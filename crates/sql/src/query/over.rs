@@ -1,4 +1,4 @@
-//! Calls with OVER as relations: ranks and aggregates over the rows around each row.
+//! Turns OVER calls into rank and OVER aggregate relations.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use crate::bind::{OverCall, OverFunction};
 use crate::relations::over::{aggregated, ranked};
 use crate::relations::{OverWindow, Ranking, Rel};
 
-/// The relation with the results of calls behind its columns, and where each of them is. Ranks come last, so that a filter by
-/// the last of them bounds it.
+/// Appends the results of `calls` to the columns of `input`, and returns the relation and each result's index. Ranks
+/// come last, so that a filter on the last rank can turn it into a Top-N.
 pub(crate) fn with_calls(input: Arc<Rel>, calls: Vec<OverCall>) -> (Arc<Rel>, Vec<usize>) {
     let mut rel = input;
     let mut columns = vec![0; calls.len()];
@@ -23,7 +23,7 @@ pub(crate) fn with_calls(input: Arc<Rel>, calls: Vec<OverCall>) -> (Arc<Rel>, Ve
             }
         }
     }
-    // Those whose results may be final come first: behind one that updates its rows, none is.
+    // Put windows that can be append-only first, because everything downstream of an updating window is updating too.
     windows.sort_by_key(|(window, ..)| matches!(window.frame, Frame::Between { .. }));
     for (window, indices, at) in windows {
         let aggregates = indices.iter().filter_map(|&index| match &calls[index].function {

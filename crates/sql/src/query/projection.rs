@@ -1,4 +1,4 @@
-//! The items of a SELECT: wildcards written out, names given, and everything else of SELECT's syntax refused.
+//! Processes the SELECT list: expands wildcards, names the columns, and rejects unsupported SELECT syntax.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -17,7 +17,7 @@ use crate::syntax::clauses::unit_of_difference;
 use crate::syntax::data_type::{NESTED_MAX, nesting};
 
 impl Binder<'_> {
-    /// The items of a SELECT with wildcards written out.
+    /// Returns the SELECT list with its wildcards expanded.
     pub(crate) fn expand<'e>(
         &self,
         projection: &'e [SelectItem],
@@ -62,7 +62,7 @@ impl Binder<'_> {
         Ok(items)
     }
 
-    /// `alias.*`, or `row_column.*`: the fields of a ROW.
+    /// Expands `alias.*` to the columns of a relation, or `row_column.*` to the fields of a ROW.
     fn expand_qualified(
         &self,
         kind: &SelectItemQualifiedWildcardKind,
@@ -100,7 +100,7 @@ impl Binder<'_> {
     }
 }
 
-/// Adds the columns of a `*`. One whose name is taken gets a number behind it, as in Flink: `id, id0`.
+/// Appends the columns of a `*`. As in Flink, a duplicate name gets a numeric suffix: `id, id0`.
 fn add<'e>(items: &mut Vec<Item<'e>>, columns: impl IntoIterator<Item = Item<'e>>) {
     let mut taken: BTreeSet<String> = items.iter().filter_map(|item| item.name.clone()).collect();
     for mut column in columns {
@@ -118,14 +118,14 @@ pub(crate) struct Item<'e> {
     pub(crate) at: Location,
 }
 
-/// Its expression: as written, or bound already where it comes from a wildcard.
+/// The expression of a SELECT item: either as written, or already bound if it comes from a wildcard.
 pub(crate) enum ItemExpr<'e> {
     Ast(&'e ast::Expr),
     Bound(Value),
 }
 
 impl Item<'_> {
-    /// Its value, where the columns of its source begin at `first`.
+    /// Binds the item in a scope where the columns of its source start at index `first`.
     pub(crate) fn bind(&self, cx: Context<'_>, first: usize) -> Result<Value> {
         match &self.expr {
             ItemExpr::Ast(expr) => cx.bind(expr),
@@ -136,28 +136,28 @@ impl Item<'_> {
         }
     }
 
-    /// One that only stands for a value.
+    /// Creates an unnamed item for a bound value.
     pub(crate) fn unnamed(value: Value, at: Location) -> Self {
         Item { name: None, expr: ItemExpr::Bound(value), at }
     }
 
-    /// The name that the query gives it.
+    /// Returns the item's alias or implied name, if any.
     pub(crate) fn name(&self) -> Option<&str> {
         self.name.as_deref()
     }
 
-    /// A column of the source.
+    /// Creates an item that selects a column of the source.
     pub(crate) fn of_column(index: usize, found: &Column, at: Location) -> Self {
         let value = Value::new(column(index), found.data_type.clone(), found.nullable);
         Item { name: Some(found.name.clone()), expr: ItemExpr::Bound(value), at }
     }
 
-    /// The name of the column it makes; unnamed ones are numbered as in Flink.
+    /// Returns the name of the output column. As in Flink, an unnamed item is called `EXPR$<index>`.
     pub(crate) fn name_at(&self, index: usize) -> String {
         self.name.clone().unwrap_or_else(|| format!("EXPR${index}"))
     }
 
-    /// The column it makes.
+    /// Returns the item's output column.
     pub(crate) fn column(&self, index: usize, value: &Value, input: &[Column]) -> Result<Column> {
         let name = self.name_at(index);
         let mut weight = 0_u32;
@@ -180,13 +180,13 @@ impl Item<'_> {
     }
 }
 
-/// Most columns of a SELECT: views that take all columns twice double them.
+/// The maximum number of columns in a SELECT. Each view that selects `*` twice doubles the count.
 const COLUMNS_MAX: usize = 4_000;
 
-/// Most terms of a column, with all views below written out.
+/// The maximum number of terms in a column's expression after all views are inlined.
 const WEIGHT_MAX: u32 = 10_000;
 
-/// The name of an expression without an alias, if it is a column or field.
+/// Returns the name implied by an expression without an alias, such as a column or field reference.
 fn implied_name(expr: &ast::Expr) -> Option<String> {
     match expr {
         ast::Expr::Identifier(name) => Some(name.value.clone()),
@@ -276,7 +276,7 @@ pub(crate) fn refuse_exotic(select: &Select, at: Location) -> Result<()> {
     )
 }
 
-/// Whether an item of SELECT calls an aggregate itself, or if `overs` also one with OVER; what its subqueries do does not count.
+/// Returns whether a SELECT item contains an aggregate call or, with `overs`, an OVER call. Ignores subqueries.
 pub(crate) fn looks_around(item: &SelectItem, overs: bool) -> bool {
     match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => calls_aggregates(expr, overs),
@@ -288,10 +288,10 @@ pub(crate) fn calls_aggregates(expr: &ast::Expr, overs: bool) -> bool {
     expr.visit(&mut Calls { overs, depth: 0 }).is_break()
 }
 
-/// Breaks off at the first call that counts.
+/// A visitor that stops at the first aggregate call or, with `overs`, OVER call.
 struct Calls {
     overs: bool,
-    /// Subqueries around.
+    /// The current subquery nesting depth.
     depth: u32,
 }
 

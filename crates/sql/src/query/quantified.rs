@@ -1,7 +1,8 @@
-//! `EXISTS`, `IN`, `ANY` and `ALL` as values, which are TRUE, FALSE or NULL.
+//! Binds `EXISTS`, `IN`, `ANY` and `ALL` as three-valued expressions: TRUE, FALSE or NULL.
 //!
-//! No row is compared with all rows of the subquery. Whether one is equal, its distinct values say; whether one is less or greater,
-//! its least and its greatest; whether the answer is unknown, that it has rows, and a NULL among them.
+//! To avoid comparing each row with all rows of the subquery, rows are joined with summaries of it. Equality uses its
+//! distinct values, and ordering comparisons use its minimum and maximum. Whether the result is unknown depends on
+//! whether it has rows and whether one is NULL.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +26,11 @@ use crate::relations::outer::OuterRow;
 use crate::relations::simplify::conjunction;
 use crate::relations::{Call, Column, Rel, column, internal, numbered_schema};
 
-/// Most values of `(x, y) IN` that are found by keys although some may be NULL: each doubles the joins.
+/// The maximum number of nullable values in `(x, y) IN` that are planned as keyed joins. Each doubles the number of
+/// joins.
 pub(crate) const NULLABLE_MAX: usize = 3;
 
-/// A subquery that is asked in several ways.
+/// A quantified subquery, from which several summaries are derived.
 struct Question<'q> {
     scalars: &'q Scalars<'q>,
     cx: Context<'q>,
@@ -36,7 +38,7 @@ struct Question<'q> {
     row: OuterRow,
 }
 
-/// A value of the row around, and one of the subquery's rows, in the type in which they are compared.
+/// An outer value and the subquery column that it is compared with, both cast to the comparison type.
 struct Pair {
     wanted: Value,
     found: Value,
@@ -72,7 +74,7 @@ impl Scalars<'_> {
 }
 
 impl Question<'_> {
-    /// Whether the comparison is true with some row; never NULL.
+    /// Builds an expression, never NULL, that tests whether the comparison is true for some subquery row.
     fn is_true(&self, pairs: &[Pair], op: Operator) -> Result<Expr> {
         let [Pair { wanted, found }] = pairs else { return Ok(self.has_equal(pairs)) };
         if op == Operator::Eq {
@@ -94,7 +96,8 @@ impl Question<'_> {
         Ok(self.scalars.add((self.rows(rel), Vec::new()), value, &further))
     }
 
-    /// Whether there is a row with these values; without any, whether there is a row.
+    /// Builds a test for whether some subquery row has the wanted values. With no pairs, it tests whether any row
+    /// exists.
     fn has_equal(&self, pairs: &[Pair]) -> Expr {
         let keys = pairs.iter().enumerate().map(|(index, Pair { found, .. })| {
             (found.expr.clone(), Column::plain(format!("$key{index}"), found.data_type.clone(), found.nullable))
@@ -104,7 +107,7 @@ impl Question<'_> {
         self.scalars.add((self.rows(rel), keys), column(pairs.len()).is_not_null(), &BTreeMap::new())
     }
 
-    /// Whether the comparison is NULL with some row, given that it is true with none.
+    /// Builds a test for whether the comparison is NULL for some subquery row, assuming that it is true for none.
     fn is_unknown(&self, pairs: &[Pair]) -> Result<Expr> {
         let [Pair { wanted, found }] = pairs else {
             if pairs.len() > NULLABLE_MAX {
@@ -119,7 +122,8 @@ impl Question<'_> {
         Ok(has_null.clone().or(has_null.is_not_null().and(wanted.expr.clone().is_null())))
     }
 
-    /// Whether there is a row with which the pairs are unknown whose bits are set, and the others equal; none: that cannot be.
+    /// Builds a test for whether some row makes the pairs in the bit mask `unknown` unknown and all others equal.
+    /// Returns `None` if nullability rules that out.
     fn is_unknown_in(&self, pairs: &[Pair], unknown: usize) -> Option<Expr> {
         let among =
             |bits: usize| pairs.iter().enumerate().filter(move |(bit, _)| bits >> bit & 1 == 1).map(|(_, pair)| pair);
@@ -130,7 +134,8 @@ impl Question<'_> {
             (found.expr.clone(), Column::plain(format!("$key{index}"), found.data_type.clone(), found.nullable))
         };
         let keys: Vec<_> = among(!unknown).enumerate().map(key).collect();
-        // For each choice of the subquery's values: are they all NULL in some row, and the others in the row around?
+        // For each subset of the unknown pairs, test that it is all NULL in some subquery row and the rest in the outer
+        // row.
         let (named, further) = self.named(pairs);
         let mut calls = Vec::new();
         let mut cases = Vec::new();
@@ -146,7 +151,8 @@ impl Question<'_> {
         Some(self.scalars.add((rel, equal), cases.into_iter().reduce(Expr::or)?, &further))
     }
 
-    /// Whether a row fulfils a condition with each of its values. This does look at all rows, for each distinct question.
+    /// Builds a test for whether some row satisfies `condition` for every pair. This fallback examines all subquery
+    /// rows for each distinct outer value.
     fn has_row(&self, pairs: &[Pair], condition: impl Fn((Expr, Expr)) -> Expr) -> Result<Expr> {
         let (named, further) = self.named(pairs);
         let conditions = named.into_iter().zip(pairs.iter().map(|pair| pair.found.expr.clone())).map(condition);
@@ -155,7 +161,7 @@ impl Question<'_> {
         Ok(self.scalars.add((self.rows(rel), Vec::new()), column(0).is_not_null(), &further))
     }
 
-    /// The wanted values as further ones of the row around, and what they stand for.
+    /// Exposes the wanted values as extra columns of the outer row. Returns references to them and their definitions.
     fn named(&self, pairs: &[Pair]) -> (Vec<Expr>, BTreeMap<usize, Expr>) {
         let named = |(index, Pair { wanted, .. }): (usize, &Pair)| {
             let like = Column::plain(format!("$wanted{index}"), wanted.data_type.clone(), wanted.nullable);
@@ -169,7 +175,7 @@ impl Question<'_> {
     }
 }
 
-/// A key that is NULL only where a join finds no row.
+/// Returns a constant marker key, which is NULL only if an outer join finds no match.
 fn there() -> (Expr, Column) {
     (lit(true), Column::plain("$there", DataType::Boolean, false))
 }

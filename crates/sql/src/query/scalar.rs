@@ -1,7 +1,8 @@
-//! Subqueries that stand for a value: `price > (SELECT AVG(price) FROM bid)`.
+//! Binds scalar subqueries, as in `price > (SELECT AVG(price) FROM bid)`.
 //!
-//! Each is joined to the rows around it as the one row that it has. Without a row it is NULL, but for aggregates that have a value
-//! of nothing, as COUNT has; rows that may be several are gathered first, so that a second one fails the job.
+//! Each subquery is left-joined to the outer rows. If it has no row, its value is NULL, except for aggregates such as
+//! COUNT that have a value for an empty input. If it might have several rows, they are collected first, so that a
+//! second row fails the job.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,30 +32,30 @@ use crate::relations::join::{filtered, join};
 use crate::relations::simplify::simplify;
 use crate::relations::{Call, Column, Kind, Rel, Role, column, columns_of, internal, substitute};
 
-/// Where the subqueries of an expression are collected.
+/// The collector of the subqueries that are found while an expression is bound.
 pub(crate) struct Scalars<'a> {
     pub(super) binder: &'a Binder<'a>,
     found: RefCell<Vec<Scalar>>,
     of_rows: Option<&'a Scalars<'a>>,
 }
 
-/// See the module's documentation.
+/// A scalar subquery that has not yet been joined to the outer rows.
 pub(crate) struct Scalar {
-    /// Tells its placeholder from others.
+    /// The unique number of the subquery's placeholder.
     number: usize,
-    /// One row at most for each key; the keys are its first columns.
+    /// The subquery's relation. It has at most one row per key, and the keys are its first columns.
     pub(super) rows: Correlated,
-    /// What the keys must equal, over the columns around the subquery.
+    /// For each key, the expression over the outer columns that it must equal, and the equality operator.
     pub(super) keys: Vec<(Expr, Operator)>,
-    /// What it names of the row around it, over the same columns.
+    /// The outer values that the subquery references, as expressions over the outer columns.
     named: BTreeMap<usize, Expr>,
-    /// Over the columns of its row, which are NULL where there is none.
+    /// The result, over the subquery's columns. These are NULL if no row matches.
     pub(super) value: Expr,
-    /// Over the same: its row counts as none unless this is true.
+    /// An extra join condition over the subquery's columns. A row that fails it is treated as missing.
     condition: Option<Expr>,
 }
 
-/// The values of subqueries that have been joined, by the numbers of their placeholders.
+/// The value expressions of joined subqueries, by placeholder number.
 #[derive(Default)]
 pub(crate) struct Joined(BTreeMap<usize, Expr>);
 
@@ -63,17 +64,17 @@ impl<'a> Scalars<'a> {
         Self { binder, found: RefCell::default(), of_rows: None }
     }
 
-    /// For what is selected of groups; the subqueries within aggregates go to `of_rows`.
+    /// Creates a collector for expressions over groups. Subqueries inside aggregate calls go to `of_rows`.
     pub(crate) fn of_groups(of_rows: &'a Scalars<'a>) -> Self {
         Self { of_rows: Some(of_rows), ..Self::new(of_rows.binder) }
     }
 
-    /// What was collected.
+    /// Removes and returns the collected subqueries.
     pub(crate) fn found(&self) -> Vec<Scalar> {
         self.found.take()
     }
 
-    /// The rows of an aggregate with the subqueries of its calls joined to them, and the calls over these.
+    /// Joins the subqueries in aggregate calls to the aggregate's input. Returns that input and the rewritten calls.
     pub(crate) fn before_aggregate(
         &self,
         source: &Source,
@@ -87,7 +88,7 @@ impl<'a> Scalars<'a> {
                 own |= expr.any_column_refs();
                 outer |= expr.contains_outer();
             }
-            // The standard makes it an aggregate of the query around.
+            // In standard SQL, such an aggregate belongs to the enclosing query.
             let hint = "Compute the aggregate in a derived table of the outer query, and refer to its column.";
             refuse_if(outer && !own, at, "an aggregate over only outer columns in a correlated subquery", hint)?;
         }
@@ -100,8 +101,8 @@ impl<'a> Scalars<'a> {
         Ok((Source { rel, relations: source.relations.clone() }, calls))
     }
 
-    /// The placeholder for `value`, which is over the one row that `rows` has for each key. `further` are values of the row around
-    /// that are none of its columns.
+    /// Registers a subquery and returns the placeholder for `value`, an expression over its one row per key. `further`
+    /// defines the outer values that are not columns of the outer row.
     pub(super) fn add(
         &self,
         rows: (Correlated, Vec<(Expr, Operator)>),
@@ -111,7 +112,7 @@ impl<'a> Scalars<'a> {
         self.add_if(rows, (value, None), further)
     }
 
-    /// The same for a row that may have to fulfil a condition.
+    /// Registers a subquery like `add`, with an optional extra join condition.
     pub(super) fn add_if(
         &self,
         (mut rows, keys): (Correlated, Vec<(Expr, Operator)>),
@@ -132,7 +133,7 @@ impl<'a> Scalars<'a> {
         placeholder(number)
     }
 
-    /// Takes the subquery of a placeholder out, if it `is_wanted` and none is asked for the value of another.
+    /// Removes and returns the subquery of a placeholder, if `is_wanted` accepts it and no subquery depends on another.
     pub(super) fn take(&self, of: &Expr, is_wanted: impl Fn(&Scalar) -> bool) -> Option<Scalar> {
         let mut found = self.found.borrow_mut();
         let is_nested = found.iter().flat_map(Scalar::asked_for).any(has_placeholder);
@@ -140,7 +141,7 @@ impl<'a> Scalars<'a> {
         Some(found.remove(place.filter(|_| !is_nested)?))
     }
 
-    /// `(SELECT …)`
+    /// Binds the scalar subquery `(SELECT …)`.
     fn scalar(&self, cx: Context<'_>, query: &Query) -> Result<Value> {
         let at = cx.at;
         let unordered = query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none();
@@ -158,12 +159,13 @@ impl<'a> Scalars<'a> {
         let mut value = column(width);
         let mut nullable = true;
         let mut knows_nothing = true;
-        // If HAVING or another query stands between the aggregate and the value, `value_of_nothing` does not know it.
+        // If HAVING or another query is between the aggregate and the value, `value_of_nothing` cannot compute the
+        // value.
         let needed = if aggregate_of(&rel, width).is_some() { Needed::ValuesIfAny } else { Needed::Values };
         rel = self.binder.with_empty_aggregates(rel, row, needed);
         let has_one_row = aggregates || (keys.is_empty() && is_single(&rel));
         if !has_one_row {
-            // Two rows of a key that nobody asks for are no fault.
+            // Several rows for a key are an error only if an outer row has that key.
             let is_asked = !row.read_by(&rel).is_empty() || (width > 0 && !self.binder.catalog.as_written);
             (rel, value) = gathered(rel, (width, is_asked), at)?;
         } else if let Some(missing) = value_of_nothing(&rel, width)? {
@@ -200,7 +202,7 @@ impl Subqueries for Scalars<'_> {
 }
 
 impl Scalar {
-    /// The same subquery with what it is asked for over other columns.
+    /// Applies `rewrite` to the subquery's expressions over the outer columns.
     pub(crate) fn over(mut self, mut rewrite: impl FnMut(&Expr, Location) -> Result<Expr>) -> Result<Self> {
         for expr in self.keys.iter_mut().map(|(key, _)| key).chain(self.named.values_mut()) {
             *expr = rewrite(expr, self.rows.at)?;
@@ -208,7 +210,7 @@ impl Scalar {
         Ok(self)
     }
 
-    /// The columns around it by which it is asked.
+    /// Calls `into` for each outer column that the subquery depends on.
     pub(super) fn reads(&self, into: &mut impl FnMut(usize)) {
         self.asked_for().for_each(|expr| columns_of(expr, into));
     }
@@ -218,12 +220,12 @@ impl Scalar {
     }
 }
 
-/// The relation with subqueries joined to it, and their values.
+/// Left-joins the subqueries to `input`. Returns the joined relation and the subqueries' values.
 pub(crate) fn with_scalars(input: Arc<Rel>, scalars: Vec<Scalar>) -> Result<(Arc<Rel>, Joined)> {
     let mut rel = input;
     let mut joined = Joined::default();
     for scalar in scalars {
-        // It may be asked for the value of an earlier one.
+        // A subquery may depend on the value of an earlier one.
         let Scalar { number, rows, keys, named, value, condition } = scalar.over(|expr, _| Ok(joined.resolve(expr)))?;
         let first = rel.columns.len();
         let named = |index: usize| named.get(&index).cloned().unwrap_or_else(|| column(index));
@@ -248,7 +250,7 @@ impl Joined {
         self.resolve_as(expr, &Expr::clone)
     }
 
-    /// The same where the joined rows are a part of wider ones.
+    /// Replaces placeholders like `resolve`, and applies `moved` to each value to adjust its column indexes.
     pub(super) fn resolve_as(&self, expr: &Expr, moved: &dyn Fn(&Expr) -> Expr) -> Expr {
         let value = |expr: &Expr| match expr {
             Expr::Column(column) => self.0.get(&column.name.strip_prefix('?')?.parse().ok()?),
@@ -256,18 +258,18 @@ impl Joined {
         };
         let replaced =
             expr.clone().transform(|expr| Ok(value(&expr).map(moved).map_or(Transformed::no(expr), Transformed::yes)));
-        // The closure never fails, and neither does a traversal by itself.
+        // Neither the closure nor the traversal can fail.
         replaced.data().unwrap_or_else(|_| expr.clone())
     }
 }
 
 impl Binder<'_> {
-    /// The rows that pass a condition with subqueries in it.
+    /// Filters `source` by a condition that contains subqueries.
     pub(super) fn compare(&self, source: &Source, condition: &ast::Expr, at: Location) -> Result<Arc<Rel>> {
         let scalars = Scalars::new(self);
         let plain = self.context(source.scope(), start(condition.span(), at));
         let condition = Context { scalars: Some(&scalars), ..plain }.condition(condition)?.expr;
-        // A comparison by itself becomes the condition of an inner join.
+        // A lone comparison needs no rewriting, because it becomes the condition of an inner join.
         let is_either = matches!(&condition, Expr::BinaryExpr(binary) if binary.op == Operator::Or);
         let condition = if is_either { scalars.compared(&condition, true) } else { condition };
         let (rel, joined) = with_scalars(Arc::clone(&source.rel), scalars.found())?;
@@ -275,7 +277,7 @@ impl Binder<'_> {
     }
 }
 
-/// Whether a relation has one row at most.
+/// Returns whether a relation has at most one row.
 fn is_single(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => is_single(input),
@@ -288,15 +290,16 @@ fn is_single(rel: &Rel) -> bool {
     }
 }
 
-/// What a relation selects behind so many keys of an aggregate by these alone, with that aggregate and its calls.
+/// Matches a projection over an aggregate with exactly `keys` keys. Returns the expression selected after the keys, the
+/// aggregate and its calls.
 fn aggregate_of(rel: &Rel, keys: usize) -> Option<(&Expr, &Rel, &[Call])> {
     let Kind::Calc { input, predicate: None, exprs } = &rel.kind else { return None };
     let Kind::Group { keys: grouped, calls, .. } = &input.kind else { return None };
     (grouped.len() == keys).then(|| (&exprs[keys], input.as_ref(), calls.as_slice()))
 }
 
-/// What an aggregate behind so many keys gives for no rows, unless it is NULL. It is also where that cannot be computed, as a ratio of
-/// counts: rows of the subquery may just not have come yet.
+/// Returns the value of an aggregate subquery for an empty input, or `None` if it is NULL. A value that cannot be
+/// computed, such as a ratio of counts, is also NULL, because the subquery's rows may just not have arrived yet.
 fn value_of_nothing(rel: &Rel, keys: usize) -> Result<Option<Expr>> {
     let Some((value, input, calls)) = aggregate_of(rel, keys) else { return Ok(None) };
     Ok(match without_rows(value, input, (keys, calls))? {
@@ -305,7 +308,7 @@ fn value_of_nothing(rel: &Rel, keys: usize) -> Result<Option<Expr>> {
     })
 }
 
-/// An expression over an aggregate with so many keys and these calls, in which counts are 0 and all other columns NULL.
+/// Evaluates an expression over an aggregate for an empty input: counts become 0 and all other columns NULL.
 fn without_rows(value: &Expr, input: &Rel, (keys, calls): (usize, &[Call])) -> Result<Expr> {
     let mut failed = None;
     let of_nothing = substitute(value, &mut |index| {
@@ -328,12 +331,12 @@ fn without_rows(value: &Expr, input: &Rel, (keys, calls): (usize, &[Call])) -> R
     simplify(of_nothing, &[])
 }
 
-/// Whether a relation is one aggregate value of all rows, which is NULL if there are none.
+/// Returns whether a relation is a single global aggregate value that is NULL for an empty input.
 pub(super) fn is_null_without_rows(rel: &Rel) -> Result<bool> {
     Ok(rel.columns.len() == 1 && aggregate_of(rel, 0).is_some() && value_of_nothing(rel, 0)?.is_none())
 }
 
-/// Whether an expression without columns has a value.
+/// Returns whether a constant expression evaluates without an error.
 fn is_computable(expr: &Expr) -> bool {
     if matches!(expr, Expr::Literal(..)) {
         return true;
@@ -346,8 +349,8 @@ fn is_computable(expr: &Expr) -> bool {
     expr.ok().zip(row.ok()).is_none_or(|(expr, row)| expr.evaluate(&row).is_ok())
 }
 
-/// One row for each key, and the value of the only row that the key had; several fail the job, if `is_asked` only once
-/// a row is joined with them.
+/// Collects the rows of each key, and returns that relation and an expression for the key's only value. Several rows
+/// fail the job; with `is_asked`, only once an outer row is joined with them.
 fn gathered(rel: Arc<Rel>, (width, is_asked): (usize, bool), at: Location) -> Result<(Arc<Rel>, Expr)> {
     let value = &rel.columns[width];
     let Some(data_type) = result_type(AggregateFunction::ArrayAgg, &value.data_type) else {
@@ -371,7 +374,7 @@ fn placeholder(number: usize) -> Expr {
     Expr::Column(DfColumn::new_unqualified(format!("?{number}")))
 }
 
-/// Whether an expression waits for a subquery to be joined.
+/// Returns whether an expression contains the placeholder of a subquery that has not been joined yet.
 pub(super) fn has_placeholder(expr: &Expr) -> bool {
     expr.column_refs().iter().any(|column| column.name.starts_with('?'))
 }

@@ -1,7 +1,7 @@
-//! UNION, INTERSECT and EXCEPT. Two rows are equal here if all their columns are, nulls too.
+//! Binds UNION, INTERSECT and EXCEPT. Two rows are equal if all their columns are, with NULL equal to NULL.
 //!
-//! Without ALL, INTERSECT and EXCEPT leave the distinct rows of one relation that the other one has, or has not: over inserts,
-//! INTERSECT makes inserts only. With ALL it matters how often each relation has a row: that is counted, and rows are repeated.
+//! Without ALL, INTERSECT and EXCEPT are semi and anti joins followed by DISTINCT, so INTERSECT of append-only inputs
+//! is append-only. With ALL, each row's occurrences are counted on both sides, and the row is repeated accordingly.
 
 use std::sync::Arc;
 
@@ -22,11 +22,11 @@ use crate::error::{invalid, start, unsupported};
 use crate::relations::join::join;
 use crate::relations::{Call, Column, Correlate, Kind, OnEmpty, Rel, Role, column, internal};
 
-/// Most relations side by side: each is a branch of the dataflow, and views that are united with themselves double them.
+/// The maximum number of dataflow branches in a union. Each union of a view with itself doubles the count.
 pub(crate) const BRANCHES_MAX: usize = 1_000;
 
-/// How many branches of the dataflow a relation is, on top of those that were counted. Stops counting where there are too many,
-/// as nobody would live to see the end.
+/// Returns `counted` plus the number of dataflow branches of `rel`. Stops above `BRANCHES_MAX`, because the count can
+/// be exponential.
 fn branches(rel: &Rel, counted: usize) -> usize {
     match &rel.kind {
         _ if counted > BRANCHES_MAX => counted,
@@ -35,7 +35,7 @@ fn branches(rel: &Rel, counted: usize) -> usize {
         | Kind::StateTtl { input, .. }
         | Kind::Correlate { input, .. }
         | Kind::Window { input, .. } => branches(input, counted),
-        // Has one operator, whatever it reads.
+        // Each of these is one operator, regardless of its inputs.
         Kind::Scan(_)
         | Kind::Aggregate { .. }
         | Kind::Group { .. }
@@ -92,7 +92,7 @@ impl Binder<'_> {
     }
 }
 
-/// The columns that two relations have in common, by their places.
+/// Returns the result columns of a set operation, unifying the types of both sides by position.
 fn common(left: &[Column], right: &[Column], what: &str, (time_zone, at): (&str, Location)) -> Result<Vec<Column>> {
     if left.len() != right.len() {
         let message = format!("{what} cannot combine {} columns and {} columns", left.len(), right.len());
@@ -104,7 +104,7 @@ fn common(left: &[Column], right: &[Column], what: &str, (time_zone, at): (&str,
             return Err(invalid(at, format!("{what} cannot combine {} and {}", typed(a), typed(b)))
                 .with_hint("CAST them to a common type."));
         };
-        // Instants as local time move by hours, and watermarks do not.
+        // Converting between instants and local time shifts values but not watermarks, so the time attribute is lost.
         let moves = time_zone != "UTC" && is_instant(a) != is_instant(b);
         let role = match (a.role.without_window(), b.role.without_window()) {
             (a, b) if a == b && !moves => a,
@@ -123,7 +123,7 @@ fn is_instant(column: &Column) -> bool {
     matches!(column.data_type, DataType::Timestamp(_, Some(_)))
 }
 
-/// All rows of both.
+/// Builds the UNION ALL of `sides`, flattening nested unions.
 fn union(sides: impl IntoIterator<Item = Arc<Rel>>, columns: Vec<Column>) -> Arc<Rel> {
     let mut inputs = Vec::new();
     for side in sides {
@@ -135,7 +135,7 @@ fn union(sides: impl IntoIterator<Item = Arc<Rel>>, columns: Vec<Column>) -> Arc
     Arc::new(Rel { kind: Kind::Union(inputs), columns })
 }
 
-/// The distinct rows of the left relation that the right one has, or has not.
+/// Returns the distinct left rows that occur (semi join) or do not occur (anti join) on the right.
 fn filtered(kind: JoinKind, left: Arc<Rel>, right: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
     let width = left.columns.len();
     let equal = |index: usize| {
@@ -144,11 +144,11 @@ fn filtered(kind: JoinKind, left: Arc<Rel>, right: Arc<Rel>, at: Location) -> Re
         Expr::BinaryExpr(BinaryExpr::new(Box::new(column(index)), op, Box::new(column(width + index))))
     };
     let on = (0..width).map(equal).collect();
-    // An equal row may come at any time.
+    // An equal row may arrive at any time, so the join must not be time-bounded.
     distinct(join(kind, left.timeless(), right.timeless(), on, None)?, None, at)
 }
 
-/// Each distinct row so many times as `copies` makes of how often it is in each relation.
+/// Repeats each distinct row. `copies` computes how often, from the row's counts on both sides.
 fn repeated(
     sides: [Arc<Rel>; 2],
     columns: Vec<Column>,

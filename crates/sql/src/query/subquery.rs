@@ -1,5 +1,4 @@
-//! `x IN (SELECT …)`, `EXISTS (SELECT …)` and `x > ALL (SELECT …)` as conditions of WHERE: joins that give rows of the left
-//! relation only.
+//! Binds `x IN (SELECT …)`, `EXISTS (SELECT …)` and `x > ALL (SELECT …)` in WHERE as semi and anti joins.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -24,18 +23,18 @@ use crate::relations::join::{filtered, join, with_ttls};
 use crate::relations::outer::OuterRow;
 use crate::relations::{Column, Rel, column, substitute};
 
-/// A condition that asks a subquery.
+/// An IN, EXISTS, ANY or ALL predicate.
 pub(super) struct Asks<'e> {
-    /// The value that must be among the subquery's; none: EXISTS.
+    /// The value that is compared with the subquery's rows, or `None` for EXISTS.
     pub(super) value: Option<&'e ast::Expr>,
-    /// How it compares with one that counts: equal in case of IN.
+    /// The comparison that a matching row must satisfy, which is equality for IN.
     pub(super) op: Operator,
     pub(super) subquery: &'e Query,
     pub(super) negated: bool,
 }
 
 impl Asks<'_> {
-    /// What is compared with the rows of the subquery, which have so many columns.
+    /// Binds the values to compare with the subquery's rows, and checks that there are `columns` of them.
     pub(super) fn wanted(&self, cx: Context<'_>, columns: usize) -> Result<Vec<Value>> {
         let wanted = match self.value {
             None => return Ok(Vec::new()),
@@ -51,19 +50,19 @@ impl Asks<'_> {
     }
 }
 
-/// The rows of a subquery, and what ties them to the rows around it.
+/// A bound subquery, with the conditions that correlate it with the outer rows.
 struct Asked {
     rel: Arc<Rel>,
-    /// Over the columns around it and then those of `rel`.
+    /// The join conditions, over the outer columns followed by those of `rel`.
     on: Vec<Expr>,
-    /// What it selects, over the same columns.
+    /// The SELECT list, over the same columns as `on`.
     values: Vec<Value>,
-    /// What its hints say about the join that asks it: the state's name, and how long the subquery's rows live.
+    /// The hints for the join: the state's name, and the TTL of the subquery's rows.
     hints: (Option<String>, Option<u64>),
 }
 
 impl Binder<'_> {
-    /// The rows of FROM that pass WHERE, but for its conditions with subqueries, which are returned.
+    /// Applies the WHERE conjuncts that have no subqueries, and returns the others with the filtered source.
     pub(super) fn filter<'e>(
         &self,
         source: Source,
@@ -73,14 +72,14 @@ impl Binder<'_> {
         let mut conditions = Vec::new();
         condition.into_iter().for_each(|condition| split(condition, &mut conditions));
         let (asking, plain): (Vec<_>, Vec<_>) = conditions.into_iter().partition(|condition| has_subquery(condition));
-        // As a whole, so that its nesting is measured.
+        // Bind the condition unsplit if possible, so that its full nesting depth is checked.
         let plain = if asking.is_empty() { Vec::from_iter(condition) } else { plain };
         let cx = self.context(source.scope(), at);
         let plain = plain.into_iter().map(|condition| Ok(cx.condition(condition)?.expr)).collect::<Result<_>>()?;
         Ok((Source { rel: filtered(source.rel, plain)?, relations: source.relations }, asking))
     }
 
-    /// The rows that pass conditions with subqueries; they may have further columns.
+    /// Applies conditions that contain subqueries. The result may have additional columns.
     pub(super) fn filter_by_subqueries(
         &self,
         source: &Source,
@@ -106,13 +105,13 @@ impl Binder<'_> {
         let cx = self.context(source.scope(), at);
         for (wanted, found) in asks.wanted(cx, values.len())?.into_iter().zip(values) {
             let equal = cx.compared(wanted, asks.op, found)?;
-            // Unknown is not among the rows that IN gives, nor among those of NOT IN.
+            // An unknown comparison excludes the row for both IN and NOT IN, so the anti join treats it as a match.
             on.push(if asks.negated && equal.nullable { equal.expr.is_not_false() } else { equal.expr });
         }
         Ok(with_ttls(join(kind, Arc::clone(&source.rel), rel, on, name)?, [None, ttl_ms]))
     }
 
-    /// A subquery. If it only selects, its WHERE is the condition of the join.
+    /// Binds a subquery. If it only filters and projects, its WHERE becomes the join condition.
     fn subquery(&self, outer: &Source, asks: &Asks<'_>, at: Location) -> Result<Asked> {
         let query = asks.subquery;
         let width = outer.rel.columns.len();
@@ -120,7 +119,7 @@ impl Binder<'_> {
         let joinable = |rel| Correlated { rel, row, knows_nothing: false, at }.joinable(&outer.rel, &column);
         let Some(select) = plain_select(query) else {
             let rel = binder.query(query, at)?;
-            // A row of NULL satisfies IN no more than a missing row does.
+            // For IN, a NULL row has the same effect as no row, so the row for an empty input is not needed.
             let is_needless = asks.value.is_some() && !asks.negated && is_null_without_rows(&rel)?;
             let rel = match is_needless {
                 true => self.with_known_empty_result(self.with_empty_aggregates(rel, row, Needed::ValuesIfAny), row),
@@ -158,14 +157,14 @@ impl Binder<'_> {
         if row.read_by(&inner.rel).is_empty() {
             return Ok(Asked { rel: inner.rel, on, values, hints });
         }
-        // What FROM names of the row around is asked for together with what WHERE names: apart, they would make pairs.
+        // Decorrelate the outer references in FROM and WHERE together. Doing so separately would cause a cross join.
         let within = on.iter().map(|condition| from_within(condition, row, &outer.rel.columns)).collect();
         let (rel, on) = joinable(filtered(inner.rel, within)?)?;
         Ok(Asked { rel, on, values, hints })
     }
 }
 
-/// An expression over the columns around a subquery and then its own, as the subquery sees it.
+/// Rewrites an expression over the outer columns followed by the subquery's into one that uses outer references.
 pub(super) fn from_within(expr: &Expr, row: OuterRow, around: &[Column]) -> Expr {
     substitute(expr, &mut |index| match index.checked_sub(around.len()) {
         None => row.value(index, &around[index]),
@@ -173,7 +172,7 @@ pub(super) fn from_within(expr: &Expr, row: OuterRow, around: &[Column]) -> Expr
     })
 }
 
-/// The columns around a subquery and then its own, and the relations that name them: its own first.
+/// Returns the outer columns followed by the subquery's, and the relations of both, with the subquery's first.
 pub(super) fn around(outer: Scope<'_>, inner: &Source) -> (Vec<Column>, Vec<Relation>) {
     let width = outer.columns.len();
     let columns = outer.columns.iter().chain(&inner.rel.columns).cloned().collect();
@@ -182,7 +181,7 @@ pub(super) fn around(outer: Scope<'_>, inner: &Source) -> (Vec<Column>, Vec<Rela
     (columns, within.chain(around).collect())
 }
 
-/// The conditions that AND joins.
+/// Splits a condition into its conjuncts.
 fn split<'e>(condition: &'e ast::Expr, into: &mut Vec<&'e ast::Expr>) {
     match condition {
         ast::Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
@@ -213,7 +212,7 @@ pub(super) fn asks(condition: &ast::Expr) -> Option<Asks<'_>> {
             let op = comparison(compare_op).filter(|op| compares(left, *op))?;
             Some(Asks { value: Some(left), op, subquery, negated: false })
         }
-        // It is so with all rows if there is none with which it is not.
+        // ALL holds if the negated comparison holds for no row.
         ast::Expr::AllOp { left, compare_op, right } => {
             let ast::Expr::Subquery(subquery) = right.as_ref() else { return None };
             let op = comparison(compare_op)?.negate().filter(|op| compares(left, *op))?;
@@ -223,7 +222,7 @@ pub(super) fn asks(condition: &ast::Expr) -> Option<Asks<'_>> {
     }
 }
 
-/// Whether values can be compared so one by one: several at once only for being equal.
+/// Returns whether `op` is supported for `value`. Tuples can only be compared for equality.
 fn compares(value: &ast::Expr, op: Operator) -> bool {
     op == Operator::Eq || !matches!(value, ast::Expr::Tuple(_))
 }
@@ -240,19 +239,19 @@ fn comparison(op: &BinaryOperator) -> Option<Operator> {
     })
 }
 
-/// A SELECT of which each row stands for itself, so that conditions on its rows may as well be asked outside of it.
+/// Returns the query's SELECT if it processes each row independently, so that its WHERE can be moved into the join.
 fn plain_select(query: &Query) -> Option<&Select> {
     let Query { with: None, body, order_by: None, limit_clause: None, fetch: None, .. } = query else { return None };
     let SetExpr::Select(select) = body.as_ref() else { return None };
     let ungrouped = matches!(&select.group_by, GroupByExpr::Expressions(groups, _) if groups.is_empty());
-    // A subquery of its own is asked where it stands.
+    // Nested subqueries need the general binding path.
     let asking = select.selection.iter().chain(selected(select)).any(has_subquery);
     let plain = ungrouped && select.qualify.is_none() && !asking && select.having.is_none() && !select.from.is_empty();
     (plain && !has_join_order(select) && !select.projection.iter().any(|item| looks_around(item, true)))
         .then_some(select)
 }
 
-/// The expressions that a SELECT has written out.
+/// Returns the expressions of the SELECT list, skipping wildcards.
 pub(super) fn selected(select: &Select) -> impl Iterator<Item = &ast::Expr> {
     select.projection.iter().filter_map(|item| match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
@@ -260,7 +259,7 @@ pub(super) fn selected(select: &Select) -> impl Iterator<Item = &ast::Expr> {
     })
 }
 
-/// Whether there is a subquery somewhere in an expression.
+/// Returns whether an expression contains a subquery.
 pub(super) fn has_subquery(expr: &ast::Expr) -> bool {
     let found = |expr: &ast::Expr| if is_subquery(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
     ast::visit_expressions(expr, found).is_break()

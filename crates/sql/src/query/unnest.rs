@@ -1,4 +1,4 @@
-//! `CROSS JOIN UNNEST(array) AS t (x)`: a row for every element of an array or entry of a map.
+//! Binds `CROSS JOIN UNNEST(array) AS t (x)`, which produces one row per array element or map entry.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::relations::{Column, Correlate, Kind, Rel, Role, column, column_index}
 
 const EXAMPLE: &str = "Write FROM t CROSS JOIN UNNEST(t.elements) AS e (element).";
 
-/// `UNNEST(…)` as FROM has it.
+/// An `UNNEST(…)` in the FROM clause.
 pub(crate) struct Unnested<'e> {
     array: &'e ast::Expr,
     alias: Option<&'e TableAlias>,
@@ -24,7 +24,7 @@ pub(crate) struct Unnested<'e> {
     at: Location,
 }
 
-/// The UNNEST that a relation of FROM is, if it is one.
+/// Returns the parts of a FROM relation if it is an UNNEST.
 pub(crate) fn unnested(factor: &TableFactor, at: Location) -> Result<Option<Unnested<'_>>> {
     let at = start(factor.span(), at);
     match factor {
@@ -55,7 +55,7 @@ pub(crate) fn unnested(factor: &TableFactor, at: Location) -> Result<Option<Unne
 }
 
 impl Binder<'_> {
-    /// The rows of `left`, each once for every element that fulfils the condition.
+    /// Joins each row of `left` with each of its elements that satisfies `condition`.
     pub(crate) fn unnest(
         &self,
         left: Source,
@@ -73,7 +73,7 @@ impl Binder<'_> {
             invalid(*at, format!("UNNEST takes an ARRAY or MAP, not {}", value.type_name())).with_hint(EXAMPLE)
         })?;
         let width = found.len();
-        // The place comes last, asked for or not; what nobody reads is not made.
+        // Always append the ordinality column. It is pruned later if it is unused.
         found.push(Column::plain("ORDINALITY", DataType::Int32, outer));
         if outer {
             found.iter_mut().for_each(|column| column.nullable = true);
@@ -90,7 +90,7 @@ impl Binder<'_> {
             self.context(scope, start(condition.span(), *at)).condition(condition)
         });
         let condition = condition.transpose()?.map(|condition| condition.expr);
-        // Where no row stays without elements, the condition is a filter as any other.
+        // For an inner join, the condition is an ordinary filter.
         let (of_elements, filter) = if outer { (condition, None) } else { (None, condition) };
         let each = Correlate::Unnest { array: value.expr, outer, condition: of_elements };
         let rel = Arc::new(Rel { kind: Kind::Correlate { input: left.rel, each }, columns });
@@ -98,7 +98,7 @@ impl Binder<'_> {
     }
 }
 
-/// Whether an expression gives a MULTISET, which has the type of a MAP: a column declared so, or what COLLECT has made.
+/// Returns whether an expression is a declared MULTISET column or the result of COLLECT. Its type is that of a MAP.
 fn is_multiset(rel: &Rel, expr: &Expr) -> bool {
     let Some(index) = column_index(expr) else {
         return matches!(expr, Expr::ScalarFunction(call) if call.func.name() == "$multiset");
@@ -120,7 +120,7 @@ fn is_multiset(rel: &Rel, expr: &Expr) -> bool {
     }
 }
 
-/// The columns that an element makes.
+/// Returns the columns that unnesting this type produces, or `None` if it is not an array or a map.
 fn elements(data_type: &DataType) -> Option<Vec<Column>> {
     match data_type {
         DataType::List(element) => Some(match element.data_type() {
@@ -144,7 +144,7 @@ fn elements(data_type: &DataType) -> Option<Vec<Column>> {
     }
 }
 
-/// `AS t (a, b)`; `AS x` names the only column too.
+/// Applies the alias `AS t (a, b)`. If there is only one unnamed column, `AS x` names it too.
 fn name(found: &mut [Column], alias: Option<&TableAlias>, at: Location) -> Result<()> {
     let Some(TableAlias { explicit: _, name, columns, at: other }) = alias else { return Ok(()) };
     refuse_if(other.is_some(), name.span.start, "AT in an alias", "Remove it.")?;
@@ -169,7 +169,7 @@ fn name(found: &mut [Column], alias: Option<&TableAlias>, at: Location) -> Resul
     Ok(())
 }
 
-/// An array of rows as a relation with these columns.
+/// Unnests an array of rows into a relation with the columns `found`.
 pub(crate) fn rows_of(input: Arc<Rel>, array: Expr, found: Vec<Column>) -> Arc<Rel> {
     let first = input.columns.len();
     let mut columns = passed_on(&input.columns);

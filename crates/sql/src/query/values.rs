@@ -1,4 +1,4 @@
-//! `VALUES (1, 'a'), (2, 'b')`, and queries without FROM: results that stand on a single row.
+//! Binds `VALUES (1, 'a'), (2, 'b')` and queries without FROM. Both are computed from a single-row source.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::relations::{Column, Kind, Origin, Rel, Table, internal};
 use crate::tables::Catalog;
 
 impl Catalog {
-    /// The table of one row, whose only column says nothing. All queries of a script share it.
+    /// Returns the table with one row and one dummy column, which all queries of a script share.
     pub(crate) fn single_row(&self) -> Arc<Table> {
         let table = self.single_row.get_or_init(|| {
             Arc::new(Table {
@@ -38,7 +38,7 @@ impl Catalog {
 }
 
 impl Binder<'_> {
-    /// One row without a column that could be named.
+    /// Returns a relation with one row and no column that a query can reference.
     pub(crate) fn single_row(&self) -> Arc<Rel> {
         let table = self.catalog.single_row();
         let columns = table.columns.clone();
@@ -73,7 +73,7 @@ impl Binder<'_> {
                 let message = format!("column {} of VALUES has incompatible types: {}", index + 1, types::list(&given));
                 return Err(invalid(at, message).with_hint("CAST them to a common type."));
             };
-            // A column of nulls alone takes the type of whatever it is written to.
+            // A single NULL stays untyped and takes the type of its target column. Several NULLs become STRING.
             let common = if common == DataType::Null && values.len() > 1 { DataType::Utf8 } else { common };
             let cast = std::mem::take(values).into_iter().map(|value| cx.cast(value, &common));
             *values = cast.collect::<Result<_>>()?;
@@ -95,7 +95,7 @@ impl Binder<'_> {
             row.call(values.collect())
         });
         let rows: Vec<_> = rows.collect();
-        // Elements of an array of rows may be null as far as types say.
+        // The fields of a row constructor are always typed as nullable.
         let found = named.into_iter().map(|column| Column { nullable: true, ..column }).collect();
         Ok(rows_of(input, array.call(rows), found))
     }

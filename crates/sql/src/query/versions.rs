@@ -1,4 +1,4 @@
-//! `JOIN t FOR SYSTEM_TIME AS OF a.rowtime ON …`: the rows of `t` are versions, of which each has its time.
+//! Binds event-time temporal joins: `JOIN t FOR SYSTEM_TIME AS OF a.rowtime ON …`, where `t` is a versioned table.
 
 use std::sync::Arc;
 
@@ -23,17 +23,17 @@ use crate::relations::{Column, Join, Key, Kind, Origin, Rel, column, column_inde
 
 const EXAMPLE: &str = "Write JOIN t FOR SYSTEM_TIME AS OF a.rowtime ON a.k = t.k, where k is the PRIMARY KEY of t, and both have a WATERMARK.";
 
-/// A relation whose rows are versions of what its key names.
+/// A versioned table: each row is the version of its key that is valid from its event time.
 struct Versions {
     rel: Arc<Rel>,
     key: Vec<usize>,
     time: usize,
-    /// Whether there are records that only end a version. A column behind all others is TRUE in these.
+    /// Whether the relation has tombstones, which only end a version. They have TRUE in an extra last column.
     has_ends: bool,
 }
 
 impl Binder<'_> {
-    /// `left JOIN factor`, where the factor is a table as of a time of the left rows.
+    /// Binds `left JOIN factor`, where `factor` is a table AS OF the event time of the left rows.
     pub(super) fn join_version(
         &self,
         kind: JoinKind,
@@ -88,7 +88,7 @@ impl Binder<'_> {
         self.versioned(kind, [left, right], (&versions, time_of_left), on, at)
     }
 
-    /// Joins each left row with the version that is valid at the time in this column, if they fulfil the conditions.
+    /// Joins each left row with the version that is valid at its `time_of_left` column, if the pair satisfies `on`.
     fn versioned(
         &self,
         kind: JoinKind,
@@ -119,7 +119,7 @@ impl Binder<'_> {
             }
         }
         if has_ends {
-            // It is the last version until there is another one, and joins nothing.
+            // A tombstone is the current version until the next one, and matches no row.
             rest.push(Expr::IsNull(Box::new(column(all.len() - 1))));
             self.tell_of_ends(&right.rel);
         }
@@ -149,7 +149,7 @@ impl Binder<'_> {
         Ok(Source { rel: if has_ends { without_last(rel) } else { rel }, relations })
     }
 
-    /// Tells where a deleted row goes on: what has a key alone has no event time in it.
+    /// Warns if deletes cannot end a version, because the table's tombstones have only a key and no event time.
     fn tell_of_ends(&self, versions: &Rel) {
         for table in tables(versions) {
             let time = table.watermark.as_ref().map(|watermark| &table.origins[watermark.column]);
@@ -187,7 +187,7 @@ fn in_type_of_key(cx: Context<'_>, equality: Key, versions: &Rel, key: &[usize])
     Ok(Some(Key { sides: [value, column(index)], nulls_equal }))
 }
 
-/// The same rows without their last column.
+/// Removes the last column of a relation.
 fn without_last(rel: Arc<Rel>) -> Arc<Rel> {
     let width = rel.columns.len() - 1;
     let columns = rel.columns[..width].to_vec();
@@ -195,7 +195,7 @@ fn without_last(rel: Arc<Rel>) -> Arc<Rel> {
     Arc::new(Rel { kind: Kind::Calc { input: rel, predicate: None, exprs }, columns })
 }
 
-/// The versions that a relation has the last ones of, with the same columns.
+/// Returns the version history of a relation, with the same columns, or `None` if it is not a versioned table.
 fn versions(rel: &Arc<Rel>) -> Option<Versions> {
     match &rel.kind {
         Kind::Scan(table) => {
@@ -204,7 +204,7 @@ fn versions(rel: &Arc<Rel>) -> Option<Versions> {
             (!key.is_empty()).then(|| Versions { rel: Arc::clone(rel), key, time, has_ends: false })
         }
         Kind::Calc { input, predicate: None, exprs } => projected(rel, versions(input)?, exprs),
-        // A table of upserts, of which the newest are rows: here each of them is a version.
+        // An upsert table normally keeps the latest record per key. Here, every record is a version.
         Kind::Calc { input, predicate: Some(Expr::IsNull(mark)), exprs } => {
             let Kind::Rank { input: records, ranking } = &input.kind else { return None };
             let Kind::Scan(table) = &records.kind else { return None };
@@ -216,7 +216,7 @@ fn versions(rel: &Arc<Rel>) -> Option<Versions> {
             let time = table.watermark.as_ref()?.column;
             projected(rel, Versions { rel: Arc::clone(records), key, time, has_ends: true }, exprs)
         }
-        // The last row of each key by its time.
+        // A deduplication that keeps the last row per key by event time.
         Kind::Rank { input, ranking } => {
             let is_last = ranking.function == RankFunction::RowNumber && (ranking.from, ranking.to) == (1, Some(1));
             let [order] = ranking.order.as_slice() else { return None };
@@ -239,12 +239,12 @@ fn versions(rel: &Arc<Rel>) -> Option<Versions> {
     }
 }
 
-/// The same versions with the columns of a projection.
+/// Applies a projection to a versioned table. Returns `None` if it drops the key or the event time.
 fn projected(rel: &Rel, below: Versions, exprs: &[Expr]) -> Option<Versions> {
     let place = |index: usize| exprs.iter().position(|expr| column_index(expr) == Some(index));
     let key = below.key.iter().map(|key| place(*key)).collect::<Option<Vec<_>>>()?;
     let time = place(below.time)?;
-    // Event time goes on below a rank, and so it does here.
+    // The rank has been bypassed, so restore the time attributes of its input.
     let columns = rel.columns.iter().zip(exprs).map(|(column, expr)| {
         let role = column_index(expr).map_or(column.role, |index| below.rel.columns[index].role);
         Column { role, ..column.clone() }

@@ -18,7 +18,7 @@ use crate::relations::deduplicated::timed;
 use crate::relations::{Column, Kind, Rel, Role, column_index};
 use crate::syntax::dialect::{PARTITIONED_PREFIX, TABLE_PREFIX};
 
-/// The functions, with the roles of their arguments in order.
+/// The window functions, each with its parameter names in order.
 const FUNCTIONS: [(&str, &[&str]); 4] = [
     ("TUMBLE", &["DATA", "TIMECOL", "SIZE", "OFFSET"]),
     ("HOP", &["DATA", "TIMECOL", "SLIDE", "SIZE", "OFFSET"]),
@@ -26,7 +26,7 @@ const FUNCTIONS: [(&str, &[&str]); 4] = [
     ("SESSION", &["DATA", "TIMECOL", "GAP"]),
 ];
 
-/// How a function is called.
+/// Returns a usage example of the function, for error hints.
 fn example(name: &str) -> &'static str {
     match name {
         "CUMULATE" => {
@@ -41,20 +41,20 @@ fn example(name: &str) -> &'static str {
     }
 }
 
-/// The arguments of a window function by role.
+/// The arguments of a window function, by parameter.
 #[derive(Default)]
 struct Arguments<'e> {
     data: Option<&'e ast::Expr>,
     time: Option<&'e ast::Expr>,
-    /// The size, or the gap of sessions.
+    /// The window size, or the gap of SESSION.
     size: Option<&'e ast::Expr>,
-    /// The slide, or the step.
+    /// The slide of HOP, or the step of CUMULATE.
     slide: Option<&'e ast::Expr>,
     offset: Option<&'e ast::Expr>,
 }
 
 impl Binder<'_> {
-    /// A window function, within `TABLE(…)` or by itself.
+    /// Binds a window table function, with or without an enclosing `TABLE(…)`.
     pub(crate) fn window_function(&self, expr: &ast::Expr, at: Location) -> Result<Arc<Rel>> {
         let at = start(expr.span(), at);
         let ast::Expr::Function(function) = expr else {
@@ -81,7 +81,7 @@ impl Binder<'_> {
         }
     }
 
-    /// The relation, and the columns of PARTITION BY.
+    /// Binds the DATA argument. Returns the input relation and, for SESSION, the PARTITION BY columns.
     fn window_data(
         &self,
         name: &str,
@@ -145,7 +145,8 @@ impl Binder<'_> {
     }
 }
 
-/// The rows of sessions come when these are over: event time has passed their own times by then.
+/// Makes the input's event-time columns plain. Rows are emitted when their session ends, after the watermark passed
+/// them.
 fn late_for_their_times(rel: &Arc<Rel>) -> Arc<Rel> {
     let borders = rel.columns.len() - WINDOW_COLUMNS.len();
     let role = |index: usize, role: Role| if index < borders && role.is_event_time() { Role::Plain } else { role };
@@ -154,11 +155,11 @@ fn late_for_their_times(rel: &Arc<Rel>) -> Arc<Rel> {
     Arc::new(Rel { kind: rel.kind.clone(), columns })
 }
 
-/// What a window function calls its columns.
+/// The names of the columns that a window function adds.
 const WINDOW_COLUMNS: [&str; 3] = ["window_start", "window_end", "window_time"];
 
 impl Binder<'_> {
-    /// A relation with its rows in windows, whose borders are the last columns.
+    /// Assigns windows to the rows of `input`, appending the window start, end and time columns.
     pub(crate) fn windowed(
         &self,
         input: Arc<Rel>,
@@ -186,7 +187,7 @@ impl Binder<'_> {
     }
 }
 
-/// The windows of instants that begin when those of a zone's clocks do; none if they would not all year.
+/// Adjusts the window's offset to align it with local time in `zone`. Returns `None` if no fixed offset works all year.
 fn shifted(mut window: WindowSpec, zone: &str) -> Option<WindowSpec> {
     match &mut window {
         WindowSpec::Tumble { size_ms: period_ms, offset_ms }
@@ -200,7 +201,8 @@ fn shifted(mut window: WindowSpec, zone: &str) -> Option<WindowSpec> {
     Some(window)
 }
 
-/// Start, end and time of windows over a column. Watermarks are compared with them, so that in a time zone they are instants.
+/// Returns the window start, end and time columns. With a time zone they are instants, to be comparable with
+/// watermarks.
 fn window_columns(time: &Column, names: [&str; 3], is_zoned: bool) -> [Column; 3] {
     let zone = match &time.data_type {
         DataType::Timestamp(_, zone) => zone.clone(),

@@ -1,5 +1,5 @@
-//! Columns, and expressions over them. These refer to the columns of their input by number: column `i` is `#i`, so that no rule
-//! can confuse names.
+//! Columns, and helpers for expressions over them. Expressions refer to input column `i` as `#i` rather than by name,
+//! so that no rewrite can confuse columns with the same name.
 
 use arrow::datatypes::{DataType, Field, Schema};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
@@ -8,53 +8,53 @@ use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
 use weir_types::{Error, Result};
 
-/// What a column stands for, beyond its value.
+/// The special meaning of a column that its data type does not express.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Role {
-    /// Nothing else.
+    /// An ordinary value.
     Plain,
-    /// A MULTISET, which is kept as a map: how often there is each element.
+    /// A MULTISET, which is stored as a map from each element to its count.
     Multiset,
-    /// Event time, with watermarks.
+    /// An event-time attribute, which has watermarks.
     Rowtime,
-    /// Processing time: what the clock shows when a row is looked at.
+    /// A processing-time attribute: the wall-clock time at which the row is processed.
     Proctime,
-    /// Start of the window that the row is in.
+    /// The start of the row's event-time window.
     WindowStart,
-    /// End of the window.
+    /// The end of the row's event-time window.
     WindowEnd,
-    /// Last instant of the window; event time as well.
+    /// The last instant of the row's event-time window. It is also an event-time attribute.
     WindowTime,
-    /// Start of a window of processing time.
+    /// The start of a processing-time window.
     ClockStart,
-    /// Its end.
+    /// The end of a processing-time window.
     ClockEnd,
-    /// Its last instant.
+    /// The last instant of a processing-time window.
     WindowProctime,
 }
 
 impl Role {
-    /// Whether watermarks follow the column.
+    /// Returns whether the column is an event-time attribute.
     pub(crate) fn is_event_time(self) -> bool {
         matches!(self, Role::Rowtime | Role::WindowTime)
     }
 
-    /// Whether windows over the column end by the clock.
+    /// Returns whether the column is a processing-time attribute.
     pub(crate) fn is_processing_time(self) -> bool {
         matches!(self, Role::Proctime | Role::WindowProctime)
     }
 
-    /// Whether the column tells which window a row is in.
+    /// Returns whether the column is the start, end or time of a window.
     pub(crate) fn is_of_window(self) -> bool {
         matches!(self, Role::WindowStart | Role::WindowEnd | Role::WindowTime) || self.is_of_clock_window()
     }
 
-    /// Whether the column tells which window of processing time a row is in.
+    /// Returns whether the column is the start, end or time of a processing-time window.
     pub(crate) fn is_of_clock_window(self) -> bool {
         matches!(self, Role::ClockStart | Role::ClockEnd | Role::WindowProctime)
     }
 
-    /// The role of a column whose window does not matter any more.
+    /// Returns the role that remains once the row is no longer associated with its window.
     pub(crate) fn without_window(self) -> Self {
         match self {
             Role::WindowStart | Role::WindowEnd | Role::ClockStart | Role::ClockEnd => Role::Plain,
@@ -64,7 +64,7 @@ impl Role {
         }
     }
 
-    /// The role of what an expression over such columns gives.
+    /// Returns the role of the result of `expr`, which reads `columns`.
     pub(crate) fn of(expr: &Expr, columns: &[Column]) -> Self {
         match expr {
             Expr::ScalarFunction(call) if call.func.name() == "proctime" => Role::Proctime,
@@ -80,13 +80,13 @@ pub(crate) struct Column {
     pub(crate) data_type: DataType,
     pub(crate) nullable: bool,
     pub(crate) role: Role,
-    /// Longest text or bytes, where its table says so, and whether all are so long; of a TIMESTAMP, the digits of a second.
+    /// The declared maximum length of a string or binary type, and whether it is fixed. For a TIMESTAMP, its precision.
     pub(crate) length: Option<(u32, bool)>,
-    /// An instant that people know as the TIMESTAMP which clocks show then: the border of a window in a time zone.
+    /// Whether this is a window bound in a time zone, which is stored as an instant but shown as a local TIMESTAMP.
     pub(crate) is_shown_local: bool,
-    /// Where the script computes it, for messages.
+    /// The location of the column's expression in the script, for messages.
     pub(crate) at: Option<Location>,
-    /// How large its expression is over columns of tables: what views build upon each other.
+    /// The number of terms in the column's expression after all views are inlined.
     pub(crate) weight: u32,
 }
 
@@ -109,12 +109,12 @@ impl Column {
     }
 }
 
-/// The column `#index`.
+/// Returns a reference to the column `#index`.
 pub(crate) fn column(index: usize) -> Expr {
     Expr::Column(DfColumn::new_unqualified(format!("#{index}")))
 }
 
-/// The number of a column made by [`column`].
+/// Returns the index of a column reference created by [`column`], or `None` for any other expression.
 pub(crate) fn column_index(expr: &Expr) -> Option<usize> {
     match expr {
         Expr::Column(column) => column.name.strip_prefix('#')?.parse().ok(),
@@ -122,7 +122,7 @@ pub(crate) fn column_index(expr: &Expr) -> Option<usize> {
     }
 }
 
-/// Replaces every column by an expression.
+/// Replaces each column reference in `expr` with `with(index)`.
 pub(crate) fn substitute(expr: &Expr, with: &mut dyn FnMut(usize) -> Expr) -> Expr {
     let replaced = expr.clone().transform(|expr| {
         Ok(match column_index(&expr) {
@@ -130,11 +130,11 @@ pub(crate) fn substitute(expr: &Expr, with: &mut dyn FnMut(usize) -> Expr) -> Ex
             None => Transformed::no(expr),
         })
     });
-    // The closure never fails, and neither does a traversal by itself.
+    // Neither the closure nor the traversal can fail.
     replaced.data().unwrap_or_else(|_| expr.clone())
 }
 
-/// The columns an expression reads.
+/// Calls `into` with the index of each column reference in `expr`.
 pub(crate) fn columns_of(expr: &Expr, into: &mut impl FnMut(usize)) {
     let mut visit = |expr: &Expr| {
         if let Some(index) = column_index(expr) {
@@ -146,7 +146,7 @@ pub(crate) fn columns_of(expr: &Expr, into: &mut impl FnMut(usize)) {
     let _ = expr.apply(&mut visit);
 }
 
-/// The schema in which columns are named `#0`, `#1`, …
+/// Returns a schema of `columns` in which they are named `#0`, `#1`, …
 pub(crate) fn numbered_schema(columns: &[Column]) -> Result<DFSchema> {
     let fields: Vec<Field> = columns
         .iter()
@@ -156,7 +156,7 @@ pub(crate) fn numbered_schema(columns: &[Column]) -> Result<DFSchema> {
     DFSchema::try_from(Schema::new(fields)).map_err(internal)
 }
 
-/// An error of DataFusion that only a defect of the planner can cause.
+/// Converts a DataFusion error that can only result from a planner bug to an internal error.
 pub(crate) fn internal(error: datafusion::error::DataFusionError) -> Error {
     Error::internal("the planner produced an invalid expression").with_detail(weir_functions::failure::reason(&error))
 }

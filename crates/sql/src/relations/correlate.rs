@@ -1,11 +1,12 @@
-//! Rows that are found for each row alone: in a table that is looked up, or among the row's own elements.
+//! Helpers for correlates, which join each row with the matching rows of a lookup table or the elements of its own
+//! array.
 
 use super::column::Column;
 use super::rel::{Correlate, Lookup};
 use super::text::text;
 
 impl Correlate {
-    /// What it is, for uids; `name` resolves the columns of the row.
+    /// Returns the canonical form that is used in uids. `name` resolves the input columns.
     pub(crate) fn form(&self, name: &dyn Fn(usize) -> String) -> String {
         match self {
             Correlate::Lookup(Lookup { table, keys, .. }) => {
@@ -13,13 +14,14 @@ impl Correlate {
                 let keys = keys.iter().map(|(row, found)| format!("{}={}", text(row, name), text(found, &of_table)));
                 format!("lookup {}({})", table.name, keys.collect::<Vec<_>>().join(","))
             }
-            // What a condition leaves out is a filter's affair.
+            // The condition acts as a filter, and filters are not part of uids.
             Correlate::Unnest { array, .. } => format!("unnest({})", text(array, name)),
         }
     }
 }
 
-/// The columns of the rows that something is found for: they are in no window any more, as more or fewer rows may follow.
+/// Returns a correlate's input columns as it outputs them. They lose their window roles, as rows may be added or
+/// dropped.
 pub(crate) fn passed_on(columns: &[Column]) -> Vec<Column> {
     columns.iter().map(|column| Column { role: column.role.without_window(), ..column.clone() }).collect()
 }

@@ -1,9 +1,9 @@
-//! Makes a join of a subquery that names the row around it, after Neumann and Kemper, "Unnesting Arbitrary Queries" (2015).
+//! Rewrites a correlated subquery as a join, following Neumann and Kemper, "Unnesting Arbitrary Queries" (2015).
 //!
-//! The subquery is answered once for all values that it is asked for: these become further columns of each relation in it, and
-//! further keys of whatever groups, ranks or joins. Where a relation first names them, its rows are paired with the *domain*, the
-//! distinct values of the rows around. If it says that they equal something of its own rows, that stands in for them, and the domain
-//! is not needed.
+//! The subquery is evaluated once for all values of its outer references. These values become extra columns of each
+//! relation in it, and extra keys of each aggregate, rank and join. The lowest relation that uses them is joined with
+//! the *domain*: the distinct values that they have in the outer rows. If that relation equates them with expressions
+//! over its own columns, these expressions are substituted and the domain is not needed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,19 +23,20 @@ use super::rel::{Call, Correlate, Join, Kind, OnEmpty, OverWindow, Ranking, Rel,
 use super::simplify::{conjunction, conjuncts};
 use crate::error::unsupported;
 
-/// A subquery that may name the row around it.
+/// A subquery that may reference the outer row.
 #[derive(Clone)]
 pub(crate) struct Correlated {
     pub(crate) rel: Arc<Rel>,
     pub(crate) row: OuterRow,
-    /// Whoever reads it knows what its topmost aggregate makes of no rows, and needs no row for that.
+    /// Whether the enclosing query supplies the topmost aggregate's result for an empty input, and so needs no row for
+    /// it.
     pub(crate) knows_nothing: bool,
     pub(crate) at: Location,
 }
 
 impl Correlated {
-    /// Its rows for all rows of `outer`, with further columns behind its own; and the conditions by which each finds its own, over the
-    /// columns of both. `value` gives what the subquery names, over the columns of `outer`.
+    /// Decorrelates the subquery. Returns its rows for all of `outer`, with the domain columns appended, and the join
+    /// conditions over the columns of both. `value` maps each outer reference to an expression over `outer`.
     pub(crate) fn joinable(self, outer: &Arc<Rel>, value: &dyn Fn(usize) -> Expr) -> Result<(Arc<Rel>, Vec<Expr>)> {
         let Self { rel, row, knows_nothing, at } = self;
         let read = row.read_by(&rel);
@@ -61,13 +62,13 @@ impl Correlated {
     }
 }
 
-/// A NULL is asked for as any other value.
+/// Returns the equality operator for a domain column. NULL is a domain value like any other.
 fn equality(of: &Column) -> Operator {
     if of.nullable { Operator::IsNotDistinctFrom } else { Operator::Eq }
 }
 
-/// The rows before earlier subqueries were joined to them, as far as the keys are of these: else each subquery would be joined twice
-/// for the next one.
+/// Strips the joins of earlier subqueries from `rel`, as long as `keys` do not read their columns. Otherwise those
+/// joins would be repeated to compute the domain.
 fn without_subqueries<'r>(mut rel: &'r Arc<Rel>, keys: &[(Expr, Column)]) -> &'r Arc<Rel> {
     let mut width = 0;
     keys.iter().for_each(|(key, _)| columns_of(key, &mut |index| width = width.max(index + 1)));
@@ -80,7 +81,7 @@ fn without_subqueries<'r>(mut rel: &'r Arc<Rel>, keys: &[(Expr, Column)]) -> &'r
     rel
 }
 
-/// Whether an expression over a relation comes out otherwise for each of its readers.
+/// Returns whether an expression over `rel` is volatile, so that each consumer of `rel` would see a different value.
 fn is_drawn(rel: &Rel, expr: &Expr) -> bool {
     let mut drawn = expr.is_volatile();
     columns_of(expr, &mut |index| {
@@ -94,14 +95,14 @@ fn is_drawn(rel: &Rel, expr: &Expr) -> bool {
             Kind::StateTtl { input, .. } | Kind::Correlate { input, .. } | Kind::Window { input, .. } => {
                 index < input.columns.len() && is_drawn(input, &column(index))
             }
-            // All readers share what these have computed.
+            // These operators compute their output once for all consumers.
             _ => false,
         };
     });
     drawn
 }
 
-/// The aggregate of all rows that a relation is, filters and projections aside.
+/// Returns the global aggregate at the top of `rel`, ignoring filters and projections.
 fn all_rows(rel: &Arc<Rel>) -> Option<&Arc<Rel>> {
     match &rel.kind {
         Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => all_rows(input),
@@ -112,19 +113,19 @@ fn all_rows(rel: &Arc<Rel>) -> Option<&Arc<Rel>> {
 
 struct Unnesting {
     row: OuterRow,
-    /// Which values of the row are named, in the order of the domain's columns.
+    /// The indexes of the referenced outer values, in the order of the domain's columns.
     asked: Vec<usize>,
     domain: Arc<Rel>,
-    /// See [`Correlated::knows_nothing`].
+    /// The aggregate that needs no row for an empty input. See [`Correlated::knows_nothing`].
     unpadded: Option<*const Rel>,
     at: Location,
-    /// A relation that is read twice stays one.
+    /// Memoized results, so that a shared relation stays shared.
     done: HashMap<*const Rel, Arc<Rel>>,
     reads: HashMap<*const Rel, bool>,
 }
 
 impl Unnesting {
-    /// The rows of a relation for all that it is asked for, which stands behind its own columns.
+    /// Returns the rows of `rel` for every value of the domain, with the domain columns appended.
     fn of(&mut self, rel: &Arc<Rel>) -> Result<Arc<Rel>> {
         if let Some(done) = self.done.get(&Arc::as_ptr(rel)) {
             return Ok(Arc::clone(done));
@@ -144,7 +145,8 @@ impl Unnesting {
         reads
     }
 
-    /// Whether the same rows are the answer to all. An aggregate of all rows is not: each is owed a row, even if there are none.
+    /// Returns whether `rel` is independent of the outer row. A global aggregate does not count as independent, because
+    /// it must emit a row for each domain value even if its input is empty.
     fn is_the_same_for_all(&mut self, rel: &Arc<Rel>) -> bool {
         !self.reads_row(rel) && all_rows(rel).is_none()
     }
@@ -155,7 +157,7 @@ impl Unnesting {
         }
         let width = rel.columns.len();
         let asked = self.asked.len();
-        // What is added to each row comes behind the domain's columns, and belongs before them.
+        // The operator appends its columns after the domain columns, so move the domain columns back to the end.
         let in_place = |added: Rel, first: usize| {
             let behind = (first + asked..width + asked).chain(first..first + asked);
             Arc::new(added).pick((0..first).chain(behind))
@@ -203,7 +205,8 @@ impl Unnesting {
         }
     }
 
-    /// The columns of a relation and then the domain's. Rows come whenever they are asked for, whatever their time.
+    /// Returns the columns of `rel`, then the domain's. Time attributes are lost, as a domain value can arrive at any
+    /// time.
     fn columns(&self, rel: &Rel) -> Vec<Column> {
         let own = rel.columns.iter().map(|found| Column { role: Role::Plain, ..found.clone() });
         own.chain(self.domain.columns.iter().cloned()).collect()
@@ -213,7 +216,7 @@ impl Unnesting {
         self.asked.partition_point(|asked| *asked < index)
     }
 
-    /// An expression over rows that have the domain's columns from `first` on.
+    /// Replaces the outer references in `expr` with the domain columns, which start at index `first`.
     fn read(&self, expr: &Expr, first: usize) -> Expr {
         self.row.replace(expr, &mut |index| column(first + self.place(index)))
     }
@@ -241,7 +244,7 @@ impl Unnesting {
         let read = |expr: &Expr| self.row.replace(expr, &mut |index| values[self.place(index)].clone());
         let conditions: Vec<Expr> = conditions.iter().map(read).collect();
         let exprs = exprs.iter().map(read).chain(values.iter().cloned()).collect();
-        // Conditions on the domain are those of the join with it.
+        // Push conditions on the domain into the join with the domain.
         let (input, predicate) = match input.kind {
             Kind::Join(_) => (filtered(input, conditions)?, None),
             _ => (input, conjunction(conditions)),
@@ -249,7 +252,8 @@ impl Unnesting {
         Ok(Arc::new(Rel { kind: Kind::Calc { input, predicate, exprs }, columns: self.columns(rel) }))
     }
 
-    /// What each value that is asked for equals, if the conditions say that of all; they say no more than is left to say then.
+    /// If `conditions` equate every outer reference with a local expression, returns these expressions and reduces the
+    /// equalities to null checks.
     fn equalities(&self, conditions: &mut Vec<Expr>) -> Option<Vec<Expr>> {
         let equal = |condition: &Expr, index: usize| {
             let Expr::BinaryExpr(binary) = condition else { return None };
@@ -305,8 +309,8 @@ impl Unnesting {
         }
     }
 
-    /// The row of the empty grouping set with this number, for each value of the domain that has no group. `grouped` has the
-    /// domain's columns, then so many keys, of which the last is the number of the set, and then the calls.
+    /// Returns the row of the empty grouping set `number` for each domain value that has no group. `grouped` has the
+    /// domain columns, then `keys` key columns, the last of which is the set number, and then the calls.
     fn empty_set(&self, grouped: &Arc<Rel>, (keys, calls): (usize, &[Call]), number: i64) -> Result<Arc<Rel>> {
         let domain = &self.domain.columns;
         let equal = |place: usize| binary_expr(column(place), equality(&domain[place]), column(domain.len() + place));
@@ -325,8 +329,8 @@ impl Unnesting {
         Ok(missing.project(computed))
     }
 
-    /// The results of an aggregate of all rows, behind so many of the domain's columns, and what it makes of no rows for the rest of
-    /// the domain.
+    /// Left-joins the domain with a global aggregate, so that unmatched values get its result for an empty input. The
+    /// first `keys` columns of `grouped` are domain columns.
     fn padded(&self, grouped: Arc<Rel>, calls: &[Call], keys: usize) -> Result<Arc<Rel>> {
         let domain = &self.domain.columns;
         let equal = |place: usize| binary_expr(column(place), equality(&domain[place]), column(domain.len() + place));
@@ -343,7 +347,7 @@ impl Unnesting {
     fn join(&mut self, own: &Join) -> Result<Arc<Rel>> {
         let sides = [&own.left, &own.right];
         let mut unnests = sides.map(|side| self.reads_row(side));
-        // A row that is emitted by itself is emitted for each who asks.
+        // A side whose rows can be emitted alone needs the domain, because they must be emitted once per domain value.
         unnests[0] |= own.kind.counts(0);
         unnests[1] |= own.kind.counts(1);
         unnests[0] |= !unnests[1];
@@ -358,7 +362,8 @@ impl Unnesting {
         let condition = |condition: &Expr| {
             let mut reads_left = false;
             columns_of(condition, &mut |index| reads_left |= index < width);
-            // What is said of one side stays a filter of that side.
+            // Use the domain columns of the side that the condition reads, so that a one-sided condition stays a
+            // filter.
             let first = firsts[usize::from(unnests[1] && !(unnests[0] && reads_left))];
             self.read(&substitute(condition, &mut |index| column(moved(index))), first)
         };

@@ -1,8 +1,8 @@
-//! Event time behind a deduplication.
+//! Preserves event time downstream of a deduplication.
 //!
-//! As long as the watermark has not reached the first row of a key, an earlier one may come. So a deduplication either passes rows on
-//! at once, and takes them back, or waits for the watermark: then it makes inserts only. It waits where its rows go to whom needs that;
-//! elsewhere they come early.
+//! Until the watermark reaches the first row of a key, an earlier row may still arrive. A deduplication can therefore
+//! either emit rows immediately and retract them later, or wait for the watermark and be append-only. It waits only if
+//! a downstream operator requires that.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,30 +16,30 @@ use super::over::{Passed, Time, by_time, passed, time_of};
 use super::rel::{Join, Kind, Ranking, Rel, Sort};
 use super::simplify::conjunction;
 
-/// The same rows with event time behind a deduplication. The first rows of each key are passed on once, when the watermark has reached
-/// them; the last one may still be followed by another, and is taken back then.
+/// Rewrites the deduplications in `rel` to keep their time attributes. Keep-first emits each row once, when the
+/// watermark reaches it. Keep-last still retracts a row when a newer one arrives.
 pub(crate) fn timed(rel: &Arc<Rel>) -> Arc<Rel> {
     let replace = |rank: &Rel| first_rows(rank).or_else(|| last_row(rank));
     let replaced = Replacing { replace: &replace, behind_others: false, known: HashMap::new() }.of(rel);
     replaced.unwrap_or_else(|| Arc::clone(rel))
 }
 
-/// The same rows, of which none is taken back because an earlier one has come; none if there are no such rows.
+/// Rewrites the keep-first event-time deduplications in `rel` to be append-only. Returns `None` if there are none.
 pub(crate) fn as_append_only(rel: &Arc<Rel>) -> Option<Arc<Rel>> {
     Replacing { replace: &first_rows, behind_others: true, known: HashMap::new() }.of(rel)
 }
 
-/// Replaces ranks whose rows nothing has aggregated.
+/// A rewriter for the ranks that have no aggregate between them and the root relation.
 struct Replacing<'f> {
     replace: &'f dyn Fn(&Rel) -> Option<Rel>,
-    /// Also behind joins and unions.
+    /// Whether to descend through joins, unions and correlates too.
     behind_others: bool,
-    /// What relations have become that were met before: one that is read twice stays one.
+    /// Memoized results, so that a shared relation stays shared.
     known: HashMap<*const Rel, Option<Arc<Rel>>>,
 }
 
 impl Replacing<'_> {
-    /// None: the relation stays as it is.
+    /// Returns the rewritten relation, or `None` if it is unchanged.
     fn of(&mut self, rel: &Arc<Rel>) -> Option<Arc<Rel>> {
         if let Some(known) = self.known.get(&Arc::as_ptr(rel)) {
             return known.clone();
@@ -95,7 +95,7 @@ impl Replacing<'_> {
     }
 }
 
-/// The first rows of each key by event time as those whose number is low enough: numbers are final.
+/// Rewrites a Top-N by ascending event time as a filter on an unbounded ROW_NUMBER, whose numbers never change.
 fn first_rows(rel: &Rel) -> Option<Rel> {
     let Kind::Rank { input, ranking } = &rel.kind else { return None };
     let (Some(to), RankFunction::RowNumber, Some(Time::Event)) =
@@ -106,7 +106,7 @@ fn first_rows(rel: &Rel) -> Option<Rel> {
     let time = column_index(&ranking.order.first()?.expr)?;
     let is_end = |key: &Expr| column_index(key).is_some_and(|index| input.columns[index].role == Role::WindowEnd);
     if ranking.keys.iter().any(is_end) {
-        // Those of a window are emitted when it is over.
+        // A window Top-N already emits its rows once, when the window ends.
         return None;
     }
     let width = input.columns.len();
@@ -122,7 +122,7 @@ fn first_rows(rel: &Rel) -> Option<Rel> {
     Some(Rel { kind: Kind::Calc { input: numbered, predicate, exprs }, columns })
 }
 
-/// The last row of each key by event time: a row that comes replaces one that is older.
+/// Restores the time attributes of a keep-last event-time deduplication, in which a row only replaces an older one.
 fn last_row(rel: &Rel) -> Option<Rel> {
     let Kind::Rank { input, ranking } = &rel.kind else { return None };
     let [Sort { expr, descending: true, .. }] = ranking.order.as_slice() else { return None };
@@ -136,7 +136,7 @@ fn last_row(rel: &Rel) -> Option<Rel> {
     Some(Rel { kind: rel.kind.clone(), columns })
 }
 
-/// Whether the rows of a relation replace one another, as a deduplication's do.
+/// Returns whether `rel` is a deduplication or Top-N, whose rows replace one another, ignoring filters and projections.
 pub(crate) fn is_replaced(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => is_replaced(input),

@@ -1,14 +1,15 @@
-//! Columns that were event time before a regular join, an IN or a DISTINCT passed them on.
+//! Tracks columns that were event time before they passed through a regular join, an IN or a DISTINCT.
 //!
-//! Such a column is no time attribute any more, because its rows may be emitted after the watermark has passed them. Flink's
-//! `GROUP BY TUMBLE(…)` accepts it all the same: watermarks still flow, and rows that come too late for their window are dropped.
+//! Such a column is no longer a time attribute, because its rows may be emitted after the watermark has passed them.
+//! Flink's `GROUP BY TUMBLE(…)` accepts it anyway: watermarks still flow, and rows that are late for their window are
+//! dropped.
 
 use std::sync::Arc;
 
 use super::column::{Column, Role, column, column_index};
 use super::rel::{Kind, Rel};
 
-/// Returns the same rows with a column that was event time marked as event time again; `None` if it never was, or still is.
+/// Marks a former event-time column as event time again. Returns `None` if it never was event time, or still is.
 pub(crate) fn restored(rel: &Arc<Rel>, index: usize) -> Option<Arc<Rel>> {
     if rel.columns[index].role != Role::Plain || !was_event_time(rel, index, false) {
         return None;
@@ -18,14 +19,14 @@ pub(crate) fn restored(rel: &Arc<Rel>, index: usize) -> Option<Arc<Rel>> {
     Some(Arc::clone(rel).project((0..).map(column).zip(columns)))
 }
 
-/// Whether [`restored`] made this relation for this column.
+/// Returns whether `rel` was created by [`restored`] for this column.
 pub(crate) fn is_restored(rel: &Rel, index: usize) -> bool {
     let Kind::Calc { input, exprs, .. } = &rel.kind else { return false };
     rel.columns[index].role == Role::Rowtime
         && column_index(&exprs[index]).is_some_and(|below| input.columns[below].role == Role::Plain)
 }
 
-/// Whether a column was event time, but is NULL in the rows that an outer join pads.
+/// Returns whether a column was event time but may be null-padded by an outer join.
 pub(crate) fn is_padded_time(rel: &Rel, index: usize) -> bool {
     was_event_time(rel, index, true) && !was_event_time(rel, index, false)
 }

@@ -1,8 +1,8 @@
-//! Joins of relations. Conditions go where they belong: those of one side into that side, equalities of both into the key by
-//! which rows meet, the rest to the pairs. Joins are in the order of the script here.
+//! Builds join relations, in the order of the script. Conditions on one side are pushed into that side, equalities
+//! between the sides become the join key, and the rest is evaluated on each pair of rows.
 //!
-//! What is built here does not depend on how it was written: `FROM a, b WHERE a.x = b.x` and `FROM a JOIN b ON a.x = b.x` are one
-//! relation, and so is their state.
+//! The result does not depend on the syntax: `FROM a, b WHERE a.x = b.x` and `FROM a JOIN b ON a.x = b.x` produce the
+//! same relation, and so the same state.
 
 mod bounds;
 pub(crate) mod nulls;
@@ -23,7 +23,7 @@ use super::over::narrowed;
 use super::rel::{Correlate, Join, Key, Kind, Rel, origin};
 use super::simplify::{conjunction, conjuncts};
 
-/// Which of two relations an expression reads.
+/// The sides of a join that an expression reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reads {
     Neither,
@@ -33,7 +33,7 @@ pub(crate) enum Reads {
 }
 
 impl Reads {
-    /// For an expression over the columns of both, of which the first `width` are the left one's.
+    /// Classifies an expression over the columns of both sides, of which the first `width` belong to the left side.
     pub(crate) fn of(expr: &Expr, width: usize) -> Self {
         let mut left = false;
         let mut right = false;
@@ -47,12 +47,12 @@ impl Reads {
     }
 }
 
-/// An expression over the columns of both relations that reads the right one only, over that one alone.
+/// Rewrites an expression that reads only the right side of a join to use that side's own column indexes.
 pub(crate) fn of_right(expr: &Expr, width: usize) -> Expr {
     substitute(expr, &mut |index| column(index.saturating_sub(width)))
 }
 
-/// The join of two relations on conditions over the columns of both.
+/// Joins two relations on conditions over their concatenated columns.
 pub(crate) fn join(
     kind: JoinKind,
     left: Arc<Rel>,
@@ -68,7 +68,7 @@ pub(crate) fn join(
     for condition in on.iter().flat_map(conjuncts) {
         match Reads::of(&condition, width) {
             Reads::Neither if matches!(condition, Expr::Literal(ScalarValue::Boolean(Some(true)), _)) => {}
-            // Rows that are emitted without a partner, too, are not to be filtered before.
+            // Do not push a condition into a side whose unmatched rows are emitted.
             Reads::Left if !matches!(kind, JoinKind::Left | JoinKind::Full | JoinKind::Anti) => of_left.push(condition),
             Reads::Right if !matches!(kind, JoinKind::Right | JoinKind::Full) => {
                 of_right_only.push(of_right(&condition, width));
@@ -90,13 +90,13 @@ pub(crate) fn join(
     Ok(Arc::new(Rel { kind: Kind::Join(Box::new(join)), columns }))
 }
 
-/// The rows of a relation that fulfil all conditions.
+/// Filters a relation by all `conditions`, pushing them into a join where possible.
 pub(crate) fn filtered(rel: Arc<Rel>, conditions: Vec<Expr>) -> Result<Arc<Rel>> {
     if conditions.is_empty() {
         return Ok(rel);
     }
     if let Kind::Join(join) = &rel.kind {
-        // Before the join, event time has come further.
+        // Keep CURRENT_WATERMARK conditions after the join, because an input's watermark can be ahead of the join's.
         let (behind, within): (Vec<_>, _) =
             conditions.iter().flat_map(conjuncts).partition(weir_functions::reads_watermark);
         return if behind.is_empty() { join.filtered(within) } else { calc(join.filtered(within)?, behind) };
@@ -109,7 +109,7 @@ pub(crate) fn filtered(rel: Arc<Rel>, conditions: Vec<Expr>) -> Result<Arc<Rel>>
     calc(rel, conditions)
 }
 
-/// Whether rows are found for what a join gives.
+/// Returns whether `rel` is a join, possibly under correlates.
 fn gives_pairs(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Join(_) => true,
@@ -118,7 +118,7 @@ fn gives_pairs(rel: &Rel) -> bool {
     }
 }
 
-/// What conditions say about the rows of a join alone goes to the join: `FROM a, b, UNNEST(b.x) WHERE a.k = b.k`.
+/// Pushes conditions that read only a correlate's input into the join below: `FROM a, b, UNNEST(b.x) WHERE a.k = b.k`.
 fn filtered_each(input: &Arc<Rel>, each: &Correlate, columns: &[Column], conditions: &[Expr]) -> Result<Arc<Rel>> {
     let width = input.columns.len();
     let conditions = conditions.iter().flat_map(conjuncts);
@@ -133,7 +133,7 @@ fn calc(rel: Arc<Rel>, conditions: Vec<Expr>) -> Result<Arc<Rel>> {
     narrowed(rel.filter(conditions))
 }
 
-/// The same rows, if a join gives them: its state is found again by this name.
+/// Attaches a STATE_UID name to the join at the top of `rel`. Returns `None` if there is no such join.
 pub(crate) fn with_hint(rel: &Arc<Rel>, hint: &str) -> Option<Arc<Rel>> {
     let kind = match &rel.kind {
         Kind::Join(join) => Kind::Join(Box::new(Join { hint: Some(hint.to_owned()), ..(**join).clone() })),
@@ -146,7 +146,7 @@ pub(crate) fn with_hint(rel: &Arc<Rel>, hint: &str) -> Option<Arc<Rel>> {
     Some(Arc::new(Rel { kind, columns: rel.columns.clone() }))
 }
 
-/// The same rows; those of the input of a join that has exactly these columns live so long. None if there is no such input.
+/// Sets the state TTL of the join input that has exactly these columns. Returns `None` if there is no such input.
 pub(crate) fn with_ttl(rel: &Arc<Rel>, columns: Range<usize>, ttl_ms: u64) -> Option<Arc<Rel>> {
     let kind = match &rel.kind {
         Kind::Join(join) => {
@@ -173,7 +173,7 @@ pub(crate) fn with_ttl(rel: &Arc<Rel>, columns: Range<usize>, ttl_ms: u64) -> Op
     Some(Arc::new(Rel { kind, columns: rel.columns.clone() }))
 }
 
-/// The same join; the rows of its inputs live so long.
+/// Sets the state TTLs of both inputs of a join.
 pub(crate) fn with_ttls(mut rel: Arc<Rel>, ttls_ms: [Option<u64>; 2]) -> Arc<Rel> {
     if let Kind::Join(join) = &mut Arc::make_mut(&mut rel).kind {
         join.ttls_ms = ttls_ms;
@@ -181,19 +181,19 @@ pub(crate) fn with_ttls(mut rel: Arc<Rel>, ttls_ms: [Option<u64>; 2]) -> Arc<Rel
     rel
 }
 
-/// The columns of a join. Event time goes on where no row comes behind the watermark by it: both times that an interval
-/// join compares, that by which rows ask for a version, and the last instants of windows. Rows that are joined within a
-/// window are still in it. Processing time is that of whoever looks at the row.
+/// Returns the output columns of a join. A column stays event time only if the join cannot make its rows late: both
+/// times of an interval join, the left time of a temporal join, and `window_time` in a window join. A window join also
+/// keeps the window bounds. Processing time is preserved, because it is evaluated where it is read.
 pub(crate) fn columns(kind: JoinKind, left: &Rel, right: &Rel, bounds: Option<&TimeBounds>) -> Vec<Column> {
     let side = |input: usize, rel: &Rel| {
         let padded = kind.pads(1 - input);
-        // Rows wait by one of their times: by another, they may be late when they come out.
+        // Only the time column that bounds the join stays event time. By any other, buffered rows may be emitted late.
         let waits =
             |index: usize| bounds.is_some_and(|bounds| origin(rel, bounds.columns()[input]) == origin(rel, index));
         let column = |(index, column): (usize, &Column)| {
             let role = match (bounds, column.role) {
                 _ if padded => Role::Plain,
-                // The clock goes on, however long rows have waited.
+                // Processing time is valid however long the rows were buffered.
                 (_, Role::Proctime) => Role::Proctime,
                 (Some(TimeBounds::Window { .. }), role @ (Role::WindowStart | Role::WindowEnd | Role::WindowTime)) => {
                     role
@@ -216,7 +216,7 @@ pub(crate) fn columns(kind: JoinKind, left: &Rel, right: &Rel, bounds: Option<&T
 }
 
 impl Key {
-    /// `left = right`, either way round, if each side reads one relation.
+    /// Returns the join key for an equality whose operands each read one side, in either order.
     pub(crate) fn of(condition: &Expr, width: usize) -> Option<Self> {
         let Expr::BinaryExpr(BinaryExpr { left, op, right }) = condition else { return None };
         let nulls_equal = match op {
@@ -232,7 +232,7 @@ impl Key {
         Some(Self { sides, nulls_equal })
     }
 
-    /// The condition that it stands for.
+    /// Returns the key as an equality over the columns of both sides.
     pub(crate) fn condition(&self, width: usize) -> Expr {
         let [left, right] = self.sides.clone();
         let right = substitute(&right, &mut |index| column(width + index));
@@ -242,13 +242,13 @@ impl Key {
 }
 
 impl Join {
-    /// What rows must fulfil to match, filters of one side aside.
+    /// Returns the join's keys and condition as predicates. Filters that were pushed into a side are not included.
     pub(crate) fn on(&self) -> Vec<Expr> {
         let width = self.left.columns.len();
         self.keys.iter().map(|key| key.condition(width)).chain(self.condition.clone()).collect()
     }
 
-    /// The rows of the join that fulfil further conditions.
+    /// Applies additional filters to the join's output, pushing them down where possible.
     fn filtered(&self, conditions: Vec<Expr>) -> Result<Arc<Rel>> {
         let width = self.left.columns.len();
         let kind = nulls::without_padding(self.kind, &conditions, width, false);
@@ -274,7 +274,8 @@ impl Join {
         Ok(with_ttls(join(kind, left, right, on, self.hint.clone())?, self.ttls_ms).filter(above))
     }
 
-    /// Rows of a join with versions that fulfil further conditions. None of them may leave out a version.
+    /// Applies additional filters to a temporal join. They are never pushed to the right side, which must keep all
+    /// versions.
     pub(super) fn filtered_versions(&self, kind: JoinKind, of_left: Vec<Expr>, above: Vec<Expr>) -> Result<Arc<Rel>> {
         let left = filtered(Arc::clone(&self.left), of_left)?;
         let columns = columns(kind, &left, &self.right, self.bounds.as_ref());

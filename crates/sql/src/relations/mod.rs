@@ -1,4 +1,4 @@
-//! Relational algebra between binding and the job graph, and what holds for it however a script was written.
+//! The relational algebra between binding and the job graph, and the normalisations that make it independent of syntax.
 
 pub(crate) mod column;
 pub(crate) mod correlate;

@@ -1,5 +1,5 @@
-//! What a subquery names of the row around it. To the subquery such a value is a constant, until [`super::decorrelate`] makes it a
-//! column.
+//! References from a subquery to the outer row. The subquery treats them as constants until [`super::decorrelate`]
+//! turns them into columns.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -12,18 +12,18 @@ use datafusion::prelude::Expr;
 use super::column::Column;
 use super::rel::Rel;
 
-/// A row around a subquery. Subqueries within subqueries have several.
+/// The id of a subquery's outer row. A nested subquery can reference several outer rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OuterRow(pub(crate) usize);
 
 impl OuterRow {
-    /// The value of this number, which is as the column says.
+    /// Returns a reference to value `index` of this row, with the type of `like`.
     pub(crate) fn value(self, index: usize, like: &Column) -> Expr {
         let name = DfColumn::new_unqualified(format!("^{}.{index}", self.0));
         Expr::OuterReferenceColumn(Arc::new(like.field()), name)
     }
 
-    /// Which of its values an expression is, if it is one.
+    /// Returns the value's index if `expr` is a reference to this row.
     pub(crate) fn index(self, expr: &Expr) -> Option<usize> {
         self.found(expr).map(|(index, _)| index)
     }
@@ -34,12 +34,12 @@ impl OuterRow {
         Some((index.parse().ok()?, field.as_ref())).filter(|_| row.parse() == Ok(self.0))
     }
 
-    /// Whether an expression reads it.
+    /// Returns whether `expr` contains a reference to this row.
     pub(crate) fn is_read_by(self, expr: &Expr) -> bool {
         expr.exists(|part| Ok(self.index(part).is_some())).unwrap_or(true)
     }
 
-    /// The values that a relation reads, or what is below it, as columns that would hold them.
+    /// Returns the values of this row that `rel` or its inputs reference, as columns by index.
     pub(crate) fn read_by(self, rel: &Arc<Rel>) -> BTreeMap<usize, Column> {
         let mut read = BTreeMap::new();
         let mut seen = HashSet::new();
@@ -62,7 +62,7 @@ impl OuterRow {
         read
     }
 
-    /// Replaces each of its values by an expression.
+    /// Replaces each reference to this row in `expr` with `with(index)`.
     pub(crate) fn replace(self, expr: &Expr, with: &mut dyn FnMut(usize) -> Expr) -> Expr {
         let replaced = expr.clone().transform(|part| {
             Ok(match self.index(&part) {
@@ -70,7 +70,7 @@ impl OuterRow {
                 None => Transformed::no(part),
             })
         });
-        // The closure never fails, and neither does a traversal by itself.
+        // Neither the closure nor the traversal can fail.
         replaced.data().unwrap_or_else(|_| expr.clone())
     }
 }

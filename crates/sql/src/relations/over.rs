@@ -1,7 +1,7 @@
-//! Calls with OVER: ranks and aggregates over the rows around each row, and ORDER BY with LIMIT, which is a rank over all rows.
+//! Builds the relations for ranks and OVER aggregates. ORDER BY with LIMIT is a rank over all rows.
 //!
-//! A rank is planned without bounds, and [`narrowed`] by whatever filters it afterwards. So a Top-N is one whether its filter
-//! stands right around it, behind a view, or beside other conditions.
+//! A rank is first planned without bounds and then [`narrowed`] by the filters on its result. A Top-N is therefore
+//! recognised whether its filter is applied directly, through a view, or together with other conditions.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::rel::{Call, Kind, OverWindow, Ranking, Rel, Sort, ValueOrigin, origin
 use super::simplify::{conjunction, conjuncts, simplify};
 use super::table::Origin;
 
-/// Aggregates over one window.
+/// Builds an OVER aggregate for calls that share one window.
 pub(crate) fn aggregated(input: Arc<Rel>, window: OverWindow, calls: Vec<Call>, at: Location) -> Rel {
     let time = emitted_by(&window, &calls, &input);
     let when = match (time, window.order.first().and_then(|sort| column_index(&sort.expr))) {
@@ -35,7 +35,7 @@ pub(crate) fn aggregated(input: Arc<Rel>, window: OverWindow, calls: Vec<Call>, 
     Rel { kind: Kind::Over { input, window, calls }, columns }
 }
 
-/// A relation with the ranks of its rows.
+/// Builds a rank, which appends the rank column to `input`.
 pub(crate) fn ranked(input: Arc<Rel>, ranking: Ranking, at: Location) -> Rel {
     let by_arrival = ranking.order.is_empty() || by_time(&ranking.order, &input) == Some(Time::Processing);
     let mut columns = passed(&input, if by_arrival { Passed::AtOnce } else { Passed::AnyTime });
@@ -43,21 +43,21 @@ pub(crate) fn ranked(input: Arc<Rel>, ranking: Ranking, at: Location) -> Rel {
     Rel { kind: Kind::Rank { input, ranking }, columns }
 }
 
-/// The time that rows are ordered by, if it is only that.
+/// The kind of time attribute that rows are ordered by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Time {
     Event,
     Processing,
 }
 
-/// Whether rows are ordered by a time attribute alone, ascending.
+/// Returns the kind of time if `order` is a single ascending time attribute.
 pub(crate) fn by_time(order: &[Sort], input: &Rel) -> Option<Time> {
     let [Sort { expr, descending: false, .. }] = order else { return None };
     time_of(expr, input)
 }
 
-/// The time in whose order an aggregate's rows are emitted for good. Where nothing is aggregated, rows are only put in order: those
-/// of one instant may be sorted further.
+/// Returns the kind of time in whose order an OVER aggregate emits final rows, or `None` if it emits updates. Without
+/// calls the operator only sorts, so further sort keys may break ties.
 pub(crate) fn emitted_by(window: &OverWindow, calls: &[Call], input: &Rel) -> Option<Time> {
     match window.order.as_slice() {
         _ if matches!(window.frame, Frame::Between { .. }) => None,
@@ -66,7 +66,7 @@ pub(crate) fn emitted_by(window: &OverWindow, calls: &[Call], input: &Rel) -> Op
     }
 }
 
-/// Whether an expression is a time attribute.
+/// Returns the kind of time if `expr` is a time attribute.
 pub(crate) fn time_of(expr: &Expr, input: &Rel) -> Option<Time> {
     match column_index(expr) {
         Some(index) if input.columns[index].role.is_event_time() => Some(Time::Event),
@@ -74,7 +74,7 @@ pub(crate) fn time_of(expr: &Expr, input: &Rel) -> Option<Time> {
     }
 }
 
-/// Whether an expression is `PROCTIME()`, or a column that was computed so.
+/// Returns whether an expression is `PROCTIME()` or a column defined as such.
 fn is_clock(expr: &Expr, input: &Rel) -> bool {
     let Some(index) = column_index(expr) else {
         return matches!(expr, Expr::ScalarFunction(call) if call.func.name() == "proctime");
@@ -91,19 +91,20 @@ fn is_clock(expr: &Expr, input: &Rel) -> bool {
     }
 }
 
-/// When a row is passed on.
+/// When an operator emits a row.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Passed {
-    /// When it comes.
+    /// On arrival.
     AtOnce,
-    /// When the watermark has reached what the row has in this column.
+    /// When the watermark reaches the row's value in this column.
     Reached(usize),
-    /// At any time, and maybe again.
+    /// At any time, and possibly more than once.
     AnyTime,
 }
 
-/// The columns of the input; event time goes on only where every row is emitted once, and before the watermark passes
-/// it. Windows of the clock are those of the operator that a row comes to next.
+/// Returns the input columns with their roles in the output. A column stays event time only if each row is emitted
+/// once, before the watermark passes it. Processing-time window roles apply only to the first operator, so they are
+/// dropped.
 pub(super) fn passed(input: &Rel, when: Passed) -> Vec<Column> {
     let role = |(index, column): (usize, &Column)| match (when, column.role) {
         (Passed::AnyTime, _) => Role::Plain,
@@ -118,14 +119,14 @@ fn is_bound_to_event_time(role: Role) -> bool {
     role.is_event_time() || role.is_of_window()
 }
 
-/// Whether event time has not passed a column yet when it reaches `time`: both are one value, or the column is a border of the
-/// window that `time` lies in.
+/// Returns whether `column` cannot be late when the watermark reaches `time`: either both have the same value, or
+/// `column` is a bound of the window that contains `time`.
 fn is_reached(input: &Rel, time: usize, column: usize) -> bool {
     let in_window = || input.columns[time].role == Role::WindowTime || windowed_by(input) == Some(origin(input, time));
     origin(input, column) == origin(input, time) || (input.columns[column].role.is_of_window() && in_window())
 }
 
-/// The time that a window function has put the rows of a relation in windows by.
+/// Returns the origin of the time column by which a window function assigned the windows of `rel`.
 fn windowed_by(rel: &Rel) -> Option<ValueOrigin> {
     match &rel.kind {
         Kind::Window { input, time, .. } => Some(origin(input, *time)),
@@ -138,7 +139,7 @@ fn windowed_by(rel: &Rel) -> Option<ValueOrigin> {
     }
 }
 
-/// Bounds the ranks below a filter by what the filter says of them. Whatever else it says is left to it.
+/// Moves a filter's conditions on rank columns into the bounds of those ranks. Other conditions stay in the filter.
 pub(crate) fn narrowed(rel: Arc<Rel>) -> Result<Arc<Rel>> {
     let Kind::Calc { input, predicate: Some(predicate), exprs } = &rel.kind else { return Ok(rel) };
     let simple = simplify(predicate.clone(), &input.columns)?;
@@ -150,7 +151,7 @@ pub(crate) fn narrowed(rel: Arc<Rel>) -> Result<Arc<Rel>> {
         match bound {
             Some((narrower, bound)) => {
                 changed = true;
-                // Ranks begin with 1: what asks for others keeps no row.
+                // Ranks start at 1, so an empty range cannot be a bound. Keep it as a filter that drops every row.
                 if bound.from > bound.to {
                     left.push(conjunct);
                 }
@@ -166,7 +167,7 @@ pub(crate) fn narrowed(rel: Arc<Rel>) -> Result<Arc<Rel>> {
     Ok(Arc::new(Rel { kind, columns: rel.columns.clone() }))
 }
 
-/// What a condition says about a column of integers.
+/// The inclusive range to which a condition restricts an integer column.
 #[derive(Clone, Copy, Debug)]
 struct Bound {
     column: usize,
@@ -193,8 +194,8 @@ impl Bound {
         Some(Self { column, from: from.max(1), to })
     }
 
-    /// The relation with the bound on the rank that its column `index` is; none if it is no rank. What lies between passes
-    /// columns on and filters rows: it does not matter to the ranks whether that is done before or after.
+    /// Applies the bound to the rank that produces column `index` of `rel`. Returns `None` if that column is not a
+    /// rank. The bound commutes with the projections and filters in between.
     fn apply(&self, rel: &Arc<Rel>, index: usize) -> Option<Arc<Rel>> {
         let kind = match &rel.kind {
             Kind::Calc { input, predicate, exprs } => {

@@ -1,4 +1,4 @@
-//! MATCH_RECOGNIZE as a relation: what it asks for, before operators are chosen.
+//! The logical form of MATCH_RECOGNIZE, before operators are chosen.
 
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
@@ -8,14 +8,14 @@ use super::column::Column;
 use super::over::Time;
 use super::rel::{Call, Sort};
 
-/// Rows that match a pattern. Its relation has the columns of the key, then one for each of the values.
+/// A MATCH_RECOGNIZE clause. Its relation has the key columns, followed by one column per entry of `values`.
 #[derive(Clone, Debug)]
 pub(crate) struct Pattern {
-    /// Over the columns of the relation below, as everything that is not said to be otherwise.
+    /// The PARTITION BY keys. Unless stated otherwise, all expressions here are over the input columns.
     pub(crate) keys: Vec<Expr>,
-    /// By which time rows are ordered …
+    /// The kind of time by which rows are ordered.
     pub(crate) time: Time,
-    /// … which is the first of these.
+    /// The sort keys, the first of which is the time attribute.
     pub(crate) order: Vec<Sort>,
     pub(crate) variables: Vec<Variable>,
     pub(crate) skip: SkipTo,
@@ -24,35 +24,35 @@ pub(crate) struct Pattern {
     pub(crate) at: Location,
 }
 
-/// A variable, and which rows it takes.
+/// A pattern variable with its quantifier and conditions.
 #[derive(Clone, Debug)]
 pub(crate) struct Variable {
     pub(crate) name: String,
     pub(crate) rows_min: u32,
     pub(crate) rows_max: Option<u32>,
     pub(crate) greedy: bool,
-    /// What a row must be by itself.
+    /// The part of the DEFINE condition that reads only the current row.
     pub(crate) row: Option<Expr>,
-    /// What else must hold, over what is read of the rows so far.
+    /// The rest of the condition, with the values that it reads from the rows matched so far.
     pub(crate) condition: Option<(Expr, Vec<Reading>)>,
 }
 
-/// A value out of the rows that a variable has taken.
+/// A value that is read from the rows matched to a variable.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Reading {
-    /// None: all rows so far.
+    /// The variable's index, or `None` for all rows matched so far.
     pub(crate) variable: Option<usize>,
     pub(crate) of: ReadOf,
-    /// What it gives.
+    /// The name and type of the value.
     pub(crate) column: Column,
 }
 
-/// See [`Reading`].
+/// The row or aggregate that a [`Reading`] refers to.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ReadOf {
-    /// A column of the row so far behind the first.
+    /// `FIRST`: the row's offset after the first row, and the column index.
     First(u64, usize),
-    /// A column of the row so far before the last.
+    /// `LAST`: the row's offset before the last row, and the column index.
     Last(u64, usize),
     All(Box<Call>),
 }

@@ -1,4 +1,4 @@
-//! Relations: what a query asks for, before operators are chosen.
+//! Relations: the logical plan of a query, before operators are chosen.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::column::{Column, column_index};
 use super::pattern::Pattern;
 use super::table::Table;
 
-/// An aggregate call over the columns of the relation below.
+/// An aggregate call over the input columns.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Call {
     pub(crate) function: AggregateFunction,
@@ -30,7 +30,7 @@ pub(crate) struct Sort {
     pub(crate) nulls_first: bool,
 }
 
-/// How rows are ranked, and which ranks pass.
+/// A ranking, and the range of ranks that is kept.
 #[derive(Clone, Debug)]
 pub(crate) struct Ranking {
     pub(crate) function: RankFunction,
@@ -58,7 +58,7 @@ pub(crate) struct Rel {
     pub(crate) columns: Vec<Column>,
 }
 
-/// How a relation comes about.
+/// The relational operator that produces a relation.
 #[derive(Clone, Debug)]
 pub(crate) enum Kind {
     /// All columns of a table, computed ones included.
@@ -70,9 +70,10 @@ pub(crate) enum Kind {
         input: Arc<Rel>,
         window: WindowSpec,
         time: usize,
-        /// The time zone by whose clocks windows are cut, if they are not all as long as they say: a day may have 23 hours.
+        /// The time zone in which windows are assigned, if their lengths vary with it. For example, a day may have 23
+        /// hours.
         zone: Option<String>,
-        /// For sessions: the columns whose values have sessions of their own; none: the keys of whoever aggregates.
+        /// The PARTITION BY columns of session windows, or `None` to use the keys of the aggregate.
         partition: Option<Vec<usize>>,
         at: Location,
     },
@@ -80,14 +81,15 @@ pub(crate) enum Kind {
     Aggregate {
         input: Arc<Rel>,
         keys: Vec<Expr>,
-        /// Grouping sets: for each which of the keys it has. The last key, which is not counted there, is the number of the
-        /// set. None: rows are grouped by all keys.
+        /// The grouping sets, each as a mask over the keys. The last key is the set number and is not in the masks. If
+        /// empty, rows are grouped by all keys.
         sets: Vec<Vec<bool>>,
         calls: Vec<Call>,
-        /// Tells it apart from equal ones: `SELECT /*+ STATE_UID('hint') */`.
+        /// The name from `SELECT /*+ STATE_UID('hint') */`, which distinguishes otherwise equal aggregates.
         hint: Option<String>,
     },
-    /// Groups by keys alone; results change as rows come. Columns: keys, calls. Without calls: the distinct keys.
+    /// A group aggregate, whose results are updated as rows arrive. Columns: keys, calls. Without calls, it is a
+    /// DISTINCT.
     Group {
         input: Arc<Rel>,
         keys: Vec<Expr>,
@@ -96,28 +98,28 @@ pub(crate) enum Kind {
         calls: Vec<Call>,
         /// As in `Aggregate`.
         hint: Option<String>,
-        /// Which key is the end of the window that a group is of, if each is to be emitted once when that is over.
+        /// The index of the key that holds the window end, if each group is emitted only once, when its window ends.
         window_end: Option<usize>,
         on_empty: OnEmpty,
     },
-    /// Keeps the rows of some ranks. Columns: those of the input, then the rank.
+    /// Keeps the rows whose rank is in a range. Columns: those of the input, then the rank.
     Rank { input: Arc<Rel>, ranking: Ranking },
-    /// Aggregates over the rows before each row. Columns: those of the input, then the calls.
+    /// An OVER aggregate. Columns: those of the input, then the calls.
     Over { input: Arc<Rel>, window: OverWindow, calls: Vec<Call> },
     /// A row for each match of a pattern.
     Pattern { input: Arc<Rel>, pattern: Box<Pattern> },
-    /// The same rows; the state that its last operator keeps lives so long after it was written.
+    /// Passes rows through unchanged, and sets the state TTL of the last stateful operator in `input`.
     StateTtl { input: Arc<Rel>, ttl_ms: u64, at: Location },
-    /// Joins each row with rows that are found for it alone. Columns: those of the input, then those of what is found.
+    /// A lookup join or UNNEST. Columns: those of the input, then those of the matched row or element.
     Correlate { input: Arc<Rel>, each: Correlate },
-    /// All rows of all inputs.
+    /// The UNION ALL of the inputs.
     Union(Vec<Arc<Rel>>),
-    /// Rows of two relations that match. Columns: those of the left one, then those of the right one, unless it only filters.
+    /// A join. Columns: those of the left input, then those of the right input, except in semi and anti joins.
     Join(Box<Join>),
 }
 
 impl Rel {
-    /// How many aggregate calls it computes itself.
+    /// Returns the number of aggregate calls if this is a window or group aggregate, and 0 otherwise.
     pub(crate) fn calls(&self) -> usize {
         match &self.kind {
             Kind::Aggregate { calls, .. } | Kind::Group { calls, .. } => calls.len(),
@@ -135,10 +137,10 @@ impl Rel {
     }
 }
 
-/// Where the values of a column begin: a relation, and which of its columns.
+/// The relation and column index at which a value is first computed.
 pub(crate) type ValueOrigin = (*const Rel, usize);
 
-/// The origin of a column. Those of one relation that have the same one have the same value in every row.
+/// Traces a column to its origin. Columns of one relation with the same origin are equal in every row.
 pub(crate) fn origin(rel: &Rel, index: usize) -> ValueOrigin {
     match &rel.kind {
         Kind::Calc { input, exprs, .. } => match column_index(&exprs[index]) {
@@ -158,43 +160,43 @@ pub(crate) fn origin(rel: &Rel, index: usize) -> ValueOrigin {
     }
 }
 
-/// Rows of two relations that match.
+/// A join of two relations.
 #[derive(Clone, Debug)]
 pub(crate) struct Join {
     pub(crate) kind: JoinKind,
     pub(crate) left: Arc<Rel>,
     pub(crate) right: Arc<Rel>,
     pub(crate) keys: Vec<Key>,
-    /// What rows of equal keys must fulfil, over the columns of both relations, those of the left one first.
+    /// The non-key condition, over the left columns followed by the right columns.
     pub(crate) condition: Option<Expr>,
-    /// How event time bounds which rows match, by columns of each relation.
+    /// The event-time bounds on matching rows. Their column indexes are relative to each input.
     pub(crate) bounds: Option<TimeBounds>,
-    /// As in aggregates.
+    /// The name from a STATE_UID hint.
     pub(crate) hint: Option<String>,
-    /// By input: how long its rows live, if a hint says so, in ms.
+    /// The hinted state TTL of each input, in milliseconds.
     pub(crate) ttls_ms: [Option<u64>; 2],
-    /// None: it is where the script has it, and no order has been chosen.
+    /// The join's position in a chosen join order, or `None` if no order has been chosen and it is as written.
     pub(crate) placement: Option<Placement>,
 }
 
-/// The place of a join among those of several relations.
+/// The position of a join in the order of a multi-way join.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Placement {
-    /// Which relations it joins, unless all are joined in the order of the script. Snapshots show it: see [`crate::lower`].
+    /// Identifies the joined relations, or `None` in the written order. It is part of the uid: see [`crate::lower`].
     pub(crate) name: Option<String>,
-    /// For people.
+    /// The explanation that `EXPLAIN` shows.
     pub(crate) why: String,
 }
 
-/// Expressions over the left relation and over the right one that must be equal.
+/// A join key: an expression over the left input and one over the right input that must be equal.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Key {
     pub(crate) sides: [Expr; 2],
-    /// Two nulls are equal, too.
+    /// Whether NULL matches NULL, as in IS NOT DISTINCT FROM.
     pub(crate) nulls_equal: bool,
 }
 
-/// `PARTITION BY … ORDER BY … ROWS …`
+/// The window of an OVER call: `PARTITION BY … ORDER BY … ROWS …`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct OverWindow {
     pub(crate) keys: Vec<Expr>,
@@ -202,28 +204,28 @@ pub(crate) struct OverWindow {
     pub(crate) frame: Frame,
 }
 
-/// What is found for each row.
+/// The source of the rows that a correlate joins to each input row.
 #[derive(Clone, Debug)]
 pub(crate) enum Correlate {
-    /// Rows that a table has when the row comes. Columns: all of the table's.
+    /// The matching rows of a table at the time the input row arrives. Columns: all columns of the table.
     Lookup(Lookup),
-    /// Elements of an array, or entries of a map. Columns: the fields of a ROW, key and value of a map, or the element; then
-    /// the element's place. The condition is over all columns: a row of whose elements none fulfils it is one without elements.
+    /// The elements of an array or the entries of a map. Columns: the element, its ROW fields, or key and value; then
+    /// the ordinality. `condition` is over all output columns. If no element satisfies it, the array counts as empty.
     Unnest { array: Expr, outer: bool, condition: Option<Expr> },
 }
 
-/// See [`Correlate::Lookup`].
+/// The parameters of a lookup join. See [`Correlate::Lookup`].
 #[derive(Clone, Debug)]
 pub(crate) struct Lookup {
     pub(crate) table: Arc<Table>,
-    /// Pairs that must be equal: over the columns of the row, and over those of the table.
+    /// The lookup keys, each as an expression over the input row and one over the table that must be equal.
     pub(crate) keys: Vec<(Expr, Expr)>,
-    /// Over the table's columns: which of its rows count.
+    /// The filter on the table's rows, over the table's columns.
     pub(crate) filter: Option<Expr>,
     pub(crate) outer: bool,
 }
 
-/// The tables that a relation reads before any aggregate.
+/// Returns the tables that a relation scans with no stateful operator in between.
 pub(crate) fn tables(rel: &Rel) -> Vec<Arc<Table>> {
     match &rel.kind {
         Kind::Scan(table) => vec![Arc::clone(table)],

@@ -1,4 +1,4 @@
-//! Expressions of the plain shapes that a source may know something about.
+//! Matches the simple expression shapes that sources understand, for pushdown and statistics.
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
@@ -7,7 +7,7 @@ use datafusion::prelude::Expr;
 
 use super::column_index;
 
-/// `column = literal`, either way round.
+/// Matches `column = integer literal`, in either order.
 pub(crate) fn equality(expr: &Expr) -> Option<(usize, i64)> {
     let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = expr else { return None };
     match (column_index(left), &**right, column_index(right), &**left) {
@@ -18,7 +18,7 @@ pub(crate) fn equality(expr: &Expr) -> Option<(usize, i64)> {
     }
 }
 
-/// The column and path of `#i.a.b`, if an expression is one.
+/// Matches a column or nested field reference such as `#i.a.b`, and returns the column index and the field path.
 pub(crate) fn path_of(expr: &Expr) -> Option<(usize, Vec<String>)> {
     if let Some(index) = column_index(expr) {
         return Some((index, Vec::new()));
@@ -33,7 +33,7 @@ pub(crate) fn path_of(expr: &Expr) -> Option<(usize, Vec<String>)> {
     Some((index, path))
 }
 
-/// The value of a signed integer of any width.
+/// Returns the value of a signed integer of any width.
 pub(crate) fn integer(value: &ScalarValue) -> Option<i64> {
     if !value.data_type().is_signed_integer() {
         return None;

@@ -1,4 +1,4 @@
-//! Simplification of expressions, and after it the guards that keep Flink's order of evaluation.
+//! Simplifies expressions, and then adds the guards that preserve Flink's short-circuit evaluation.
 
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
@@ -8,13 +8,13 @@ use weir_types::Result;
 
 use super::column::{Column, internal, numbered_schema};
 
-/// Simplifies an expression over these columns. The type of the result stays.
+/// Simplifies an expression over `columns` without changing its type.
 pub(crate) fn simplify(expr: Expr, columns: &[Column]) -> Result<Expr> {
     let schema = numbered_schema(columns)?;
     weir_functions::simplify::simplify(expr, &schema).map_err(internal)
 }
 
-/// The conjuncts of a predicate.
+/// Splits a predicate into its conjuncts.
 pub(crate) fn conjuncts(predicate: &Expr) -> Vec<Expr> {
     match predicate {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => {
@@ -26,28 +26,29 @@ pub(crate) fn conjuncts(predicate: &Expr) -> Vec<Expr> {
     }
 }
 
-/// The conjunction of expressions; none if there are none.
+/// Combines expressions with AND. Returns `None` if there are none.
 pub(crate) fn conjunction(exprs: impl IntoIterator<Item = Expr>) -> Option<Expr> {
     exprs.into_iter().reduce(Expr::and)
 }
 
-/// An expression with one part in the place of another.
+/// Returns `expr` with each occurrence of `old` replaced by `new`.
 pub(crate) fn replaced(expr: &Expr, old: &Expr, new: &Expr) -> Expr {
     let replaced = expr.clone().transform_down(|part| match part == *old {
         true => Ok(Transformed::new(new.clone(), true, TreeNodeRecursion::Jump)),
         false => Ok(Transformed::no(part)),
     });
-    // The closure never fails, and neither does a traversal by itself.
+    // Neither the closure nor the traversal can fail.
     replaced.data().unwrap_or_else(|_| expr.clone())
 }
 
-/// Keeps what stands behind AND and OR from failing on rows that are decided before it, as Flink does:
-/// `b <> 0 AND a / b > 1`. DataFusion may evaluate all sides on all rows, but the branches of a CASE only on their own.
+/// Makes AND and OR short-circuit as in Flink, so that `b <> 0 AND a / b > 1` cannot fail. They are rewritten as CASE,
+/// because DataFusion may evaluate all operands for all rows, but evaluates a CASE branch only for the rows that reach
+/// it.
 pub(crate) fn guard(expr: Expr) -> Result<Expr> {
     guarded(expr).map_err(internal)
 }
 
-/// The same for a filter, where NULL is as good as FALSE.
+/// Adds the same guards as `guard` to a filter, where NULL is treated as FALSE.
 pub(crate) fn guard_predicate(predicate: Expr) -> Result<Expr> {
     let operands = conjuncts(&predicate).into_iter().map(guard).collect::<Result<Vec<_>>>()?;
     let mut segments = segments(operands, Operator::And);
@@ -76,7 +77,7 @@ fn guarded(expr: Expr) -> datafusion::common::Result<Expr> {
     if let [first, rest] = segments.as_slice()
         && first.is_volatile()
     {
-        // It is computed once, and then the rest of each row.
+        // Use the volatile operand as the CASE operand, so that it is evaluated only once.
         let decisive = lit(op == Operator::Or);
         let unknown = lit(ScalarValue::Boolean(None));
         let whens = vec![(decisive.clone(), decisive), (lit(op == Operator::And), rest.clone())];
@@ -108,7 +109,7 @@ fn flatten(expr: Expr, op: Operator, into: &mut Vec<Expr>) {
     }
 }
 
-/// Operands joined, with a new segment wherever one begins that can fail.
+/// Combines the operands with `op` into segments, starting a new segment at each operand that can fail.
 fn segments(operands: Vec<Expr>, op: Operator) -> Vec<Expr> {
     let mut segments: Vec<Expr> = Vec::new();
     for operand in operands {
@@ -121,10 +122,10 @@ fn segments(operands: Vec<Expr>, op: Operator) -> Vec<Expr> {
     segments
 }
 
-/// How deep protobuf messages nest when the expression is encoded; decoding refuses more than 100.
+/// Returns the nesting depth of the expression's protobuf encoding. The decoder rejects more than 100 levels.
 pub(crate) fn encoded_depth(expr: &Expr) -> usize {
     if let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr {
-        // A chain of one operator is encoded side by side.
+        // A chain of the same operator is encoded as a flat list.
         let mut deepest = encoded_depth(right);
         let mut rest = left.as_ref();
         while let Expr::BinaryExpr(BinaryExpr { left, op: same, right }) = rest
@@ -145,7 +146,7 @@ pub(crate) fn encoded_depth(expr: &Expr) -> usize {
     deepest + own
 }
 
-/// Whether evaluation can fail on some value.
+/// Returns whether evaluating the expression can fail for some input.
 pub(crate) fn can_fail(expr: &Expr) -> bool {
     let mut found = false;
     let visited = expr.apply(|node| {
@@ -169,7 +170,7 @@ fn call_can_fail(name: &str, args: &[Expr]) -> bool {
     }
     match weir_functions::registry().lookup(name) {
         Some(definition) => definition.can_fail(&args.iter().map(constant).collect::<Vec<_>>()),
-        // A field of a ROW, and COALESCE, have no definition: they fail if a part of them does.
+        // Field access and COALESCE are not in the registry. They fail only if an argument does.
         None => !["$field", "coalesce"].contains(&name),
     }
 }

@@ -1,4 +1,4 @@
-//! Tables as they are declared.
+//! The planner's representation of a declared table.
 
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
@@ -11,17 +11,17 @@ use super::column::Column;
 /// Where the values of a table's column come from.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Origin {
-    /// The connector's rows.
+    /// A physical column of the connector's rows.
     Physical,
     /// An expression over the table's physical and metadata columns.
     Computed(Expr),
-    /// The connector's metadata. Virtual ones are never written.
+    /// A metadata column that the connector provides.
     Metadata {
-        /// The connector's key.
+        /// The metadata key.
         key: String,
-        /// The type in which the connector gives it.
+        /// The column with the type that the connector produces.
         native: Column,
-        /// Left out when the table is written.
+        /// Whether the column is VIRTUAL, and so omitted when the table is written.
         is_virtual: bool,
     },
 }
@@ -31,7 +31,7 @@ pub(crate) enum Origin {
 pub(crate) struct Watermark {
     /// The rowtime column.
     pub(crate) column: usize,
-    /// Over all columns of the table.
+    /// The watermark expression, over all columns of the table.
     pub(crate) expr: Expr,
 }
 
@@ -46,16 +46,16 @@ pub(crate) struct Table {
     pub(crate) primary_key: Vec<usize>,
     pub(crate) connector: ConnectorSpec,
     pub(crate) late_rows_table: Option<String>,
-    /// After how long its partitions are idle, if it says so itself.
+    /// The idle timeout of the table's partitions, if the table sets its own.
     pub(crate) idle_timeout_ms: Option<u64>,
-    /// The session's where it was declared: its clocks show the instants of metadata in a TIMESTAMP.
+    /// The session time zone at the table's declaration, used to convert metadata instants to TIMESTAMP.
     pub(crate) time_zone: String,
-    /// Why no job can read or write it, if that is so. As in Flink, declaring such a table is no error.
+    /// The reason why no job can read or write the table, if any. As in Flink, declaring such a table is not an error.
     pub(crate) unusable: Option<Error>,
 }
 
 impl Table {
-    /// The connector.
+    /// Returns the table's connector kind.
     pub(crate) fn kind(&self) -> ConnectorKind {
         self.connector.kind
     }
@@ -65,17 +65,19 @@ impl Table {
         self.unusable.clone().map_or(Ok(()), Err)
     }
 
-    /// Whether it is the one row that VALUES are made of. Other tables may have more when their job is restored.
+    /// Returns whether this is the internal single-row table of VALUES. Other one-row tables may have more after a
+    /// restore.
     pub(crate) fn is_single_row(&self) -> bool {
         self.kind().descriptor().is_internal && self.kind().rows_max(&self.connector) == Some(1)
     }
 
-    /// Whether its changes must be read one split after the other: those of a row may be in several.
+    /// Returns whether the splits must be read sequentially, because the changes of one row may span several of them.
     pub(crate) fn is_read_in_order(&self) -> bool {
         self.kind().is_read_in_order(&self.connector)
     }
 
-    /// Whether all changes of a row of its PRIMARY KEY are in one place, in their order: not if other columns say where they are.
+    /// Returns whether all changes of a primary key are in one partition, in order. False if other columns affect
+    /// partitioning.
     pub(crate) fn has_rows_in_order(&self) -> bool {
         let is_key = |column: usize| self.primary_key.contains(&column);
         let is_named =
@@ -89,7 +91,7 @@ impl Table {
         partitions.all(is_key) && names.split(';').all(is_named)
     }
 
-    /// Columns that an INSERT writes, in order.
+    /// Returns the indexes of the columns that an INSERT writes, in order.
     pub(crate) fn writable(&self) -> Vec<usize> {
         let is_written = |origin: &Origin| match origin {
             Origin::Physical => true,

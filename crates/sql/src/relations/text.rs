@@ -1,5 +1,5 @@
-//! Expressions as text: for EXPLAIN and operator names, and as the canonical form that uids hash. Both want a text that
-//! does not change with the version of DataFusion.
+//! Formats expressions for EXPLAIN, operator names, and the canonical forms that uids hash. The output must not change
+//! with the version of DataFusion.
 
 use datafusion::common::ScalarValue;
 use datafusion::prelude::Expr;
@@ -7,7 +7,7 @@ use weir_functions::types;
 
 use super::column::column_index;
 
-/// The text of an expression whose columns are named by `name`.
+/// Formats an expression, using `name` for its columns.
 pub(crate) fn text(expr: &Expr, name: &dyn Fn(usize) -> String) -> String {
     if let Some(index) = column_index(expr) {
         return name(index);
@@ -72,10 +72,10 @@ fn function(function: &str, args: &[Expr], name: &dyn Fn(usize) -> String) -> St
             let cast = if function == "$cast" { "CAST" } else { "TRY_CAST" };
             format!("{cast}({} AS {})", of(value), types::name(&target.data_type()))
         }
-        // The type that is named has room for more digits, or longer texts, than are left.
+        // Omit the internal functions that only trim a value to its declared precision or length.
         ("$cut_time" | "$cut_zeros" | "$fit_parts", [value, _]) => of(value),
         ("$weekday_pattern", [pattern]) => of(pattern),
-        // State that is kept under the names of these expressions was named when they had this form.
+        // Keep the earlier form of these expressions, because the uids of existing state are derived from it.
         ("$floor_instant" | "$ceil_instant", [unit, time, zone]) => {
             let name = if function == "$floor_instant" { "FLOOR_TIME" } else { "CEIL_TIME" };
             format!("FROM_LOCAL({name}({}, {}), {})", of(unit), local(&of(time), &of(zone)), of(zone))
@@ -94,7 +94,7 @@ fn function(function: &str, args: &[Expr], name: &dyn Fn(usize) -> String) -> St
         }
         _ => {
             let args: Vec<String> = args.iter().map(of).collect();
-            // State knows these by the functions whose place they took.
+            // Use the names of the functions that these replaced, so that uids stay the same.
             let name = match function {
                 "$json_scalar" => "json_value",
                 "$json_members" => "json_object",
@@ -151,7 +151,7 @@ fn interval(value: &ScalarValue) -> String {
     format!("INTERVAL '{}'", duration(ms))
 }
 
-/// Milliseconds for people: `10 s`, `1 min`, `7 d`.
+/// Formats milliseconds for display, for example `10 s`, `1 min` or `7 d`.
 pub(crate) fn duration(ms: i64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s")];
     match units.into_iter().find(|(factor, _)| ms != 0 && ms % factor == 0) {

@@ -1,4 +1,4 @@
-//! The inputs and expressions of a relation, whatever its kind, for rules that walk over all of them.
+//! Uniform access to the inputs and expressions of any relation, and helpers that build relations.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::simplify::conjunction;
 use super::table::Table;
 
 impl Rel {
-    /// The relations that it reads.
+    /// Returns the direct inputs of this relation.
     pub(crate) fn inputs(&self) -> Vec<&Arc<Rel>> {
         match &self.kind {
             Kind::Scan(_) => Vec::new(),
@@ -31,7 +31,7 @@ impl Rel {
         }
     }
 
-    /// Whether every table that it scans, directly or through its inputs, fulfils a condition.
+    /// Returns whether every table that this relation scans, directly or indirectly, satisfies `is_wanted`.
     pub(crate) fn scans_only(&self, is_wanted: impl Fn(&Table) -> bool) -> bool {
         let mut seen = HashSet::new();
         let mut waiting = vec![self];
@@ -45,13 +45,13 @@ impl Rel {
         true
     }
 
-    /// Whether every table that it scans has an end.
+    /// Returns whether every table that this relation scans is bounded.
     pub(crate) fn is_bounded(&self) -> bool {
         self.scans_only(|table| table.kind().is_bounded(&table.connector))
     }
 
-    /// The same over other relations with the same columns. Readers share what is one relation, so that it stays the very one if its
-    /// inputs do.
+    /// Returns this relation with new inputs, which must have the same columns. If the inputs are unchanged, returns
+    /// the same `Arc`, so that a shared relation stays shared.
     pub(crate) fn over(self: &Arc<Self>, inputs: Vec<Arc<Rel>>) -> Arc<Rel> {
         if self.inputs().into_iter().zip(&inputs).all(|(old, new)| Arc::ptr_eq(old, new)) {
             return Arc::clone(self);
@@ -75,7 +75,7 @@ impl Rel {
         Arc::new(rel)
     }
 
-    /// What it computes of the rows of its inputs; of a pattern and of a table that is looked up, nothing.
+    /// Returns the expressions that this relation evaluates over its inputs, except those of patterns and lookups.
     pub(crate) fn exprs(&self) -> Vec<&Expr> {
         match &self.kind {
             Kind::Calc { predicate, exprs, .. } => predicate.iter().chain(exprs).collect(),
@@ -102,7 +102,7 @@ impl Rel {
         }
     }
 
-    /// The rows that fulfil all conditions, which are asked right here.
+    /// Adds a filter on top of this relation, without pushing it down.
     pub(crate) fn filter(self: Arc<Self>, conditions: impl IntoIterator<Item = Expr>) -> Arc<Rel> {
         let Some(predicate) = conjunction(conditions) else { return self };
         let columns = self.columns.clone();
@@ -110,26 +110,26 @@ impl Rel {
         Arc::new(Rel { kind: Kind::Calc { input: self, predicate: Some(predicate), exprs }, columns })
     }
 
-    /// These expressions of each row.
+    /// Adds a projection that computes these expressions.
     pub(crate) fn project(self: Arc<Self>, computed: impl IntoIterator<Item = (Expr, Column)>) -> Arc<Rel> {
         let (exprs, columns) = computed.into_iter().unzip();
         Arc::new(Rel { kind: Kind::Calc { input: self, predicate: None, exprs }, columns })
     }
 
-    /// These columns of each row.
+    /// Adds a projection that selects these columns.
     pub(crate) fn pick(self: Arc<Self>, columns: impl IntoIterator<Item = usize>) -> Arc<Rel> {
         let picked: Vec<_> = columns.into_iter().map(|index| (column(index), self.columns[index].clone())).collect();
         self.project(picked)
     }
 
-    /// The same rows, by whose times nothing goes any more.
+    /// Adds a projection that turns all time attributes and window columns into plain columns.
     pub(crate) fn timeless(self: Arc<Self>) -> Arc<Rel> {
         let plain = self.columns.iter().map(|found| Column { role: Role::Plain, ..found.clone() });
         let passed: Vec<_> = (0..).map(column).zip(plain).collect();
         self.project(passed)
     }
 
-    /// A row for each key that rows have, with aggregates over these rows.
+    /// Adds a group aggregate with these keys and calls.
     pub(crate) fn group(self: Arc<Self>, keys: Vec<(Expr, Column)>, calls: Vec<Call>) -> Arc<Rel> {
         let (keys, mut columns): (Vec<Expr>, Vec<Column>) = keys.into_iter().unzip();
         columns.extend(calls.iter().enumerate().map(|(index, call)| {
@@ -150,7 +150,7 @@ impl Rel {
 }
 
 impl Call {
-    /// `function(argument)` over all rows, NULL of none.
+    /// Creates a nullable call `function(argument)` without DISTINCT or FILTER.
     pub(crate) fn of(function: AggregateFunction, argument: Expr, data_type: DataType) -> Self {
         Self { function, argument: Some(argument), distinct: false, filter: None, data_type, nullable: true }
     }
@@ -159,7 +159,7 @@ impl Call {
         self.argument.iter().chain(&self.filter)
     }
 
-    /// The same call with other expressions.
+    /// Returns a copy of the call with `with` applied to its argument and filter.
     pub(crate) fn map(&self, mut with: impl FnMut(&Expr) -> Expr) -> Self {
         Self { argument: self.argument.as_ref().map(&mut with), filter: self.filter.as_ref().map(with), ..self.clone() }
     }

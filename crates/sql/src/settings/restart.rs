@@ -1,13 +1,13 @@
-//! `restart-strategy.*`: Flink's keys as one strategy.
+//! Builds a restart strategy from Flink's `restart-strategy.*` options.
 
 use weir_types::restart::{Backoff, RestartStrategy};
 use weir_types::{Error, Result};
 
 use super::{SpanKey, TextKey, positive};
 
-/// Failures that a rate may allow: their times are remembered.
+/// The maximum number of failures per interval. It is limited because the time of each failure is stored.
 const FAILURES_MAX: u32 = 10_000;
-/// Factors above this are slips.
+/// The maximum backoff multiplier, in thousandths. Larger values are assumed to be typos.
 const MULTIPLIER_PERMILLE_MAX: u32 = 1_000_000;
 const DURATION: &str = "a duration such as '1 s'";
 const STRATEGIES: &str = "'none', 'fixed-delay', 'exponential-delay' or 'failure-rate'";
@@ -15,11 +15,11 @@ const FIXED_DELAY: &str = "fixed-delay";
 const EXPONENTIAL_DELAY: &str = "exponential-delay";
 const FAILURE_RATE: &str = "failure-rate";
 
-/// What the keys have said; each strategy has its own ones.
+/// The parsed options of all restart strategies.
 #[derive(Clone, Debug)]
 pub(super) struct Restart {
     chosen: Option<&'static str>,
-    /// Strategies that a key was set of.
+    /// The strategies for which at least one option is set.
     touched: Vec<&'static str>,
     fixed_attempts: Option<u32>,
     fixed_delay_ms: u64,
@@ -45,10 +45,10 @@ impl Default for Restart {
 }
 
 impl Restart {
-    /// The strategy that is meant. Without `restart-strategy.type`, the keys of a strategy choose it.
+    /// Returns the configured strategy. Without `restart-strategy.type`, it is inferred from the options that are set.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if there are keys of several strategies, and none is chosen.
+    /// `INVALID_ARGUMENT` if options of several strategies are set and no type is chosen.
     pub(super) fn strategy(&self, warnings: &mut Vec<String>) -> Result<RestartStrategy> {
         let chosen = match (self.chosen, self.touched.as_slice()) {
             (Some(chosen), touched) => {
@@ -97,7 +97,7 @@ impl Restart {
     }
 }
 
-/// A key of a strategy: parses the value and puts it in its place.
+/// Defines an option of a strategy, with a setter that parses the value and stores it in a field.
 macro_rules! key {
     ($strategy:expr, $key:literal, $takes:expr, |$restart:ident, $value:ident| $parsed:expr => $($place:tt)+) => {
         ($key, $takes, |settings, $value| {
@@ -139,13 +139,13 @@ pub(super) const SPANS: &[SpanKey] = &[
         ms => failure_delay_ms),
 ];
 
-/// A number of attempts; Flink's documentation spells "without limit" as the largest int.
+/// Parses a number of attempts. As in Flink's documentation, `i32::MAX` means unlimited.
 fn limit(value: &str) -> Option<Option<u32>> {
     let attempts: u32 = value.parse().ok()?;
     Some((attempts < i32::MAX as u32).then_some(attempts))
 }
 
-/// A decimal number in thousandths, within these bounds.
+/// Parses a decimal number as thousandths, which must be in `least..=most`.
 fn permille(value: &str, least: u32, most: u32) -> Option<u32> {
     let number: f64 = value.parse().ok()?;
     let scaled = (number * 1_000.0).round();

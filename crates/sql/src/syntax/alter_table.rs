@@ -1,4 +1,4 @@
-//! `ALTER TABLE`: what it says, and the definition that it leads to. What was planned before keeps the table as it was.
+//! Parses `ALTER TABLE` and applies it to a table definition. Statements planned earlier keep the old definition.
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Token;
@@ -9,7 +9,7 @@ use super::statement::{Alter, Change, ColumnDefinition, ColumnPosition, CreateTa
 use crate::error::invalid;
 
 impl Reader<'_> {
-    /// Behind `ALTER TABLE`.
+    /// Parses the rest of the statement after `ALTER TABLE`.
     pub(super) fn alter_table(&mut self) -> Result<Alter> {
         let if_exists = self.words(&["IF", "EXISTS"]);
         let table = self.table_name()?;
@@ -94,7 +94,7 @@ fn position(table: &CreateTable, name: &Ident) -> Result<usize> {
     })
 }
 
-/// The definition of a table after a change; of one that was renamed, with its new name.
+/// Returns the definition of a table after `alter`, with the new name if it was renamed.
 pub(crate) fn changed(old: &CreateTable, alter: &Alter) -> Result<CreateTable> {
     let mut table = old.clone();
     let at = alter.table.span.start;

@@ -1,6 +1,6 @@
-//! Characters that editors, web pages and chat programs put into a script beside those that were typed. Invisible ones are
-//! passed over, as nobody can see them; those that look like others are refused by name, with what to type. Within quotes and
-//! comments all are what they are.
+//! Handles stray characters that editors, web pages and chat programs insert into scripts. Invisible characters are
+//! skipped. Look-alikes of ASCII characters are rejected with a hint about what to type instead. Quoted text and
+//! comments are left unchanged.
 
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, TokenizerError};
 use weir_types::Result;
@@ -9,12 +9,12 @@ use super::comments;
 use super::dialect::FlinkDialect;
 use crate::error::{invalid, lower_first};
 
-/// A script's tokens, at their places in its text.
+/// Tokenizes a script, recording the location of each token.
 pub(crate) fn tokens(script: &str) -> Result<Vec<TokenWithSpan>> {
     let mut tokens = Vec::new();
     let tokenized =
         Tokenizer::new(&FlinkDialect, &comments::with_dashes(script)).tokenize_with_location_into_buf(&mut tokens);
-    // A quote that only looks like one is why a text seems to have no end.
+    // Report stray characters first, because a typographic quote can be the cause of an unterminated string.
     let tokens = rewrite_tokens(tokens)?;
     tokenized.map_err(|TokenizerError { message, location }| invalid(location, lower_first(&message)))?;
     Ok(tokens)
@@ -51,7 +51,8 @@ fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> {
     Ok(settled)
 }
 
-/// Soft hyphens, zero-width characters, marks of direction and byte order; and the end of a file in DOS.
+/// Returns whether this is a soft hyphen, zero-width character, direction mark, byte order mark or DOS end-of-file
+/// mark.
 pub(crate) fn is_invisible(character: char) -> bool {
     matches!(
         character,
@@ -70,7 +71,7 @@ fn refuse(character: char, at: Location) -> Result<()> {
         '≠' => ("a typographic symbol", "Type <>.".to_owned()),
         '×' => ("a typographic symbol", "Type *.".to_owned()),
         '÷' => ("a typographic symbol", "Type /.".to_owned()),
-        // They are those of ASCII, in the same order.
+        // The fullwidth forms are in the same order as their ASCII equivalents.
         '！'..='～' => {
             let narrow = char::from_u32(u32::from(character) - 0xfee0).unwrap_or_default();
             ("a full-width character", format!("Type {narrow}."))

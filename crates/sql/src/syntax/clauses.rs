@@ -1,5 +1,5 @@
-//! Functions and predicates whose arguments have words of their own (`JSON_VALUE(t, '$.a' DEFAULT 0 ON EMPTY)`, `x IS JSON`,
-//! `MAP['a', 1]`), read as calls with plain arguments, whose names begin with `$`: nobody can write such a name.
+//! Parses functions and predicates with special syntax, such as `JSON_VALUE(t, '$.a' DEFAULT 0 ON EMPTY)`, `x IS JSON`
+//! and `MAP['a', 1]`. They become ordinary calls with internal names that start with `$`, which users cannot write.
 
 mod json;
 
@@ -18,7 +18,7 @@ use json::{is_json, json_array, json_arrayagg, json_exists, json_object, json_ob
 
 type Parsed<T = Expr> = Result<T, ParserError>;
 
-/// An expression that begins here, if it is one of these.
+/// Parses a prefix expression with special syntax. Returns `None` if none starts here.
 pub(crate) fn prefix(parser: &mut Parser) -> Option<Parsed> {
     let opens = |parser: &Parser, token: Token| parser.peek_nth_token_ref(1).token == token;
     let is = |parser: &Parser, word: &str| is_word(parser.peek_token_ref(), word);
@@ -69,7 +69,7 @@ pub(crate) fn prefix(parser: &mut Parser) -> Option<Parsed> {
     Some(read(parser, name))
 }
 
-/// What follows an expression, if it is one of these.
+/// Parses an infix or postfix operator with special syntax. Returns `None` if none follows `left`.
 pub(crate) fn infix(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
     let span = parser.peek_token_ref().span;
     if words(parser, &["IS", "JSON"]) {
@@ -143,7 +143,7 @@ pub(super) fn call(name: &str, span: Span, args: Vec<Expr>) -> Expr {
     })
 }
 
-/// The arguments of a call that are expressions without a name.
+/// Returns the positional expression arguments of a call.
 pub(crate) fn arguments(function: &ast::Function) -> Vec<&Expr> {
     fn plain(argument: &FunctionArg) -> Option<&Expr> {
         match argument {
@@ -157,7 +157,7 @@ pub(crate) fn arguments(function: &ast::Function) -> Vec<&Expr> {
     }
 }
 
-/// `x > ALL (1, 2)`, `x = ANY (…)` of values, if that is next: a comparison with each of them.
+/// Parses ALL or ANY over a value list, as in `x > ALL (1, 2)`, into one comparison per value.
 fn quantified(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
     let op = match parser.peek_token_ref().token {
         Token::Eq => BinaryOperator::Eq,
@@ -194,7 +194,7 @@ fn quantified(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
     Some(compared(parser))
 }
 
-/// `MAP[key, value, …]`
+/// Parses `MAP[key, value, …]`.
 fn map(parser: &mut Parser) -> Parsed {
     let span = parser.next_token().span;
     parser.advance_token();
@@ -207,12 +207,12 @@ fn map(parser: &mut Parser) -> Parsed {
     Ok(call("$map", span, entries))
 }
 
-/// `CAST(x AS type)`, also to the nested types, which sqlparser does not know.
+/// Parses `CAST(x AS type)`, including the nested types that sqlparser does not support.
 fn cast(parser: &mut Parser, kind: CastKind) -> Parsed {
     let expr = Box::new(parser.parse_expr()?);
     expect(parser, &["AS"])?;
     let begins = |word: &&str| is_word(parser.peek_token_ref(), word);
-    // `TIMESTAMP[(3)] WITH LOCAL TIME ZONE` is no type to sqlparser.
+    // sqlparser does not support `TIMESTAMP[(3)] WITH LOCAL TIME ZONE`.
     let has_zone =
         begins(&"TIMESTAMP") && [1, 4].into_iter().any(|place| is_word(parser.peek_nth_token_ref(place), "WITH"));
     let is_unknown = has_zone || ["ROW", "ARRAY", "MAP", "MULTISET", "INTERVAL"].iter().any(begins);
@@ -226,7 +226,7 @@ fn cast(parser: &mut Parser, kind: CastKind) -> Parsed {
     Ok(Expr::Cast { kind, expr, data_type, array: false, format })
 }
 
-/// All up to the closing parenthesis, as the name of a type: the binder takes it apart.
+/// Consumes the tokens up to the closing parenthesis as a custom type name, which the binder parses later.
 fn nested_type(parser: &mut Parser) -> Parsed<ast::DataType> {
     let mut name = String::new();
     let mut open = 0;
@@ -246,7 +246,7 @@ fn nested_type(parser: &mut Parser) -> Parsed<ast::DataType> {
     Ok(ast::DataType::Custom(ObjectName::from(vec![Ident::new(name)]), Vec::new()))
 }
 
-/// `TRIM(LEADING FROM x)`, which sqlparser takes only with what is trimmed.
+/// Parses `TRIM(LEADING FROM x)`. sqlparser requires the characters to trim to be given.
 fn trim(parser: &mut Parser) -> Option<Parsed> {
     let sides =
         [("LEADING", TrimWhereField::Leading), ("TRAILING", TrimWhereField::Trailing), ("BOTH", TrimWhereField::Both)];
@@ -261,7 +261,7 @@ fn trim(parser: &mut Parser) -> Option<Parsed> {
     Some(trimmed(parser))
 }
 
-/// Whether a word stands between the parentheses of the call that comes next, outside of any others.
+/// Returns whether `word` occurs in the arguments of the next call, outside any nested parentheses.
 fn has_between_arguments(parser: &Parser, word: &str) -> bool {
     let mut open = 0;
     for place in 1..DIFFERENCE_TOKENS_MAX {
@@ -280,7 +280,7 @@ fn has_between_arguments(parser: &Parser, word: &str) -> bool {
     false
 }
 
-/// `POSITION(what IN text FROM 4)`
+/// Parses `POSITION(substring IN string FROM start)`.
 fn position(parser: &mut Parser) -> Parsed {
     let span = parser.next_token().span;
     parser.advance_token();
@@ -293,7 +293,7 @@ fn position(parser: &mut Parser) -> Parsed {
     Ok(call("locate", span, vec![what, text, from]))
 }
 
-/// `CASE x WHEN 1, 2 THEN …`: a list of values is a call of `$any`.
+/// Parses CASE. A value list, as in `CASE x WHEN 1, 2 THEN …`, becomes a call of `$any`.
 fn case(parser: &mut Parser) -> Parsed {
     let case_token = AttachedToken(parser.next_token());
     let mut operand = None;
@@ -323,13 +323,13 @@ fn case(parser: &mut Parser) -> Parsed {
     Ok(Expr::Case { case_token, end_token, operand, conditions, else_result })
 }
 
-/// Units of the interval between two times.
+/// The units that may follow the difference of two times.
 const UNITS: [&str; 7] = ["YEAR", "QUARTER", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND"];
 
-/// Most tokens of a difference: each parenthesis is looked through for one.
+/// The maximum lookahead in tokens. It is limited because every opening parenthesis is checked for a time difference.
 const DIFFERENCE_TOKENS_MAX: usize = 60;
 
-/// Whether a parenthesis opens `(a - b) DAY`: a difference with a unit behind it.
+/// Returns whether the next tokens are a parenthesised difference followed by a unit, as in `(a - b) DAY`.
 fn is_difference(parser: &Parser) -> bool {
     if ["SELECT", "WITH"].iter().any(|word| is_word(parser.peek_nth_token_ref(1), word)) {
         return false;
@@ -353,7 +353,7 @@ fn is_difference(parser: &Parser) -> bool {
     false
 }
 
-/// `(a - b) DAY [TO SECOND]`: the interval between two times.
+/// Parses `(a - b) DAY [TO SECOND]`, the interval between two times.
 fn difference(parser: &mut Parser) -> Parsed {
     let span = parser.next_token().span;
     let inner = parser.parse_expr()?;
@@ -368,7 +368,7 @@ fn difference(parser: &mut Parser) -> Parsed {
     Ok(call("$difference", span, vec![*left, *right, text(&unit, span)]))
 }
 
-/// The unit of `(a - b) day` as it is written: behind a difference of numbers it is the name of a column.
+/// Returns the unit of `(a - b) day` as written. After a difference of numbers, it is really a column alias.
 pub(crate) fn unit_of_difference(call: &ast::Function) -> Option<&str> {
     let is_difference = call.name.0.first()?.as_ident()?.value == "$difference";
     let FunctionArguments::List(list) = &call.args else { return None };
@@ -381,7 +381,7 @@ pub(crate) fn unit_of_difference(call: &ast::Function) -> Option<&str> {
     }
 }
 
-/// `x BETWEEN ASYMMETRIC a AND b`, which is BETWEEN.
+/// Parses `x BETWEEN ASYMMETRIC a AND b`, which is the same as plain BETWEEN.
 fn between(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
     let precedence = GenericDialect {}.prec_value(Precedence::Between);
     let low = Box::new(parser.parse_subexpr(precedence)?);
@@ -390,7 +390,7 @@ fn between(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
     Ok(Expr::Between { expr: Box::new(left.clone()), negated, low, high })
 }
 
-/// `x ILIKE pattern`, as other databases have it: both sides in lower case.
+/// Parses `x ILIKE pattern`, known from other databases, as LIKE with both sides lowercased.
 fn like_in_any_case(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
     let pattern = parser.parse_subexpr(GenericDialect {}.prec_value(Precedence::Like))?;
     let lower = |expr: Expr| Box::new(call("lower", expr.span(), vec![expr]));
@@ -403,7 +403,7 @@ fn like_in_any_case(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
     Ok(Expr::Like { negated, any: false, expr, pattern, escape_char })
 }
 
-/// `x BETWEEN SYMMETRIC a AND b`
+/// Parses `x BETWEEN SYMMETRIC a AND b`.
 fn symmetric(parser: &mut Parser, left: &Expr, span: Span) -> Parsed {
     let precedence = GenericDialect {}.prec_value(Precedence::Between);
     let low = parser.parse_subexpr(precedence)?;
@@ -412,7 +412,7 @@ fn symmetric(parser: &mut Parser, left: &Expr, span: Span) -> Parsed {
     Ok(call("$between_symmetric", span, vec![left.clone(), low, high]))
 }
 
-/// To sqlparser, all of `b AND c` is the other side in `a IS DISTINCT FROM b AND c`.
+/// Parses IS DISTINCT FROM. In `a IS DISTINCT FROM b AND c`, sqlparser would take `b AND c` as the right operand.
 fn distinct_from(parser: &mut Parser, left: &Expr, compared: fn(Box<Expr>, Box<Expr>) -> Expr) -> Parsed {
     let right = parser.parse_subexpr(GenericDialect {}.prec_value(Precedence::Eq))?;
     Ok(compared(Box::new(left.clone()), Box::new(right)))

@@ -22,20 +22,21 @@ pub(super) fn with_dashes(script: &str) -> Cow<'_, str> {
             [b'e' | b'E', b'\'', ..] => escaped_string_length(rest),
             // A doubled quote reads as the start of another string, which ends in the same place.
             [quote @ (b'\'' | b'"' | b'`'), ..] => length_through(rest, 1, &[*quote]),
-            // A whole word, so that the last letter of `DATE'…'` is not taken for a prefix.
+            // Skip the whole word, so that the last letter of `DATE'…'` is not mistaken for the prefix of an `E'…'`
+            // string.
             _ => rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count().max(1),
         };
     }
     rewritten
 }
 
-/// The length of `text` up to and including the first `end` that starts at `from` or later; all of it if there is none.
+/// Returns the length of `text` through the first `end` at or after `from`, or its whole length if there is none.
 fn length_through(text: &[u8], from: usize, end: &[u8]) -> usize {
     let found = text[from..].windows(end.len()).position(|window| window == end);
     found.map_or(text.len(), |at| from + at + end.len())
 }
 
-/// The length of an `E'…'` string, in which a backslash escapes the next character.
+/// Returns the length of an `E'…'` string, in which a backslash escapes the next character.
 fn escaped_string_length(text: &[u8]) -> usize {
     let mut at = 2;
     loop {

@@ -1,7 +1,7 @@
-//! `CREATE FUNCTION name AS 'class'` for the classes whose functions the engine carries. Weir runs no JVM: a class is only
-//! the name under which a script knows a function.
+//! Supports `CREATE FUNCTION name AS 'class'` for classes that have a built-in equivalent. Weir runs no JVM, so the
+//! class name only selects a built-in function.
 //!
-//! Calls are given the function's own name before they are bound, in the syntax tree: their places stay.
+//! Calls are renamed to the built-in function in the syntax tree before binding, which preserves their locations.
 
 use std::collections::BTreeMap;
 
@@ -15,14 +15,14 @@ use super::reader::Reader;
 use super::statement::{CreateFunction, DropFunction, Statement, StatementKind};
 use crate::error::{invalid, unsupported};
 
-/// Classes of user-defined functions that are built in, with the function's name.
+/// The UDF classes that have a built-in equivalent, each with the name of that function.
 const CLASSES: [(&str, &str); 1] = [("com.github.nexmark.flink.udf.CountChar", "count_char")];
 
-/// Where Flink keeps the classes of its own functions: `…ArrayContainsFunction`.
+/// The package of Flink's built-in function classes, such as `ArrayContainsFunction`.
 const FLINK_FUNCTIONS: &str = "org.apache.flink.table.runtime.functions.scalar.";
 
 impl Reader<'_> {
-    /// Behind `CREATE [TEMPORARY] [SYSTEM] FUNCTION`.
+    /// Parses the rest of the statement after `CREATE [TEMPORARY] [SYSTEM] FUNCTION`.
     pub(crate) fn create_function(&mut self) -> Result<CreateFunction> {
         let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
         let name = self.function_name()?;
@@ -36,7 +36,7 @@ impl Reader<'_> {
             }
         }
         if self.word("USING") {
-            // What a JAR holds of the classes that are known here is built in; others are refused below.
+            // JARs are ignored: known classes are built in, and unknown ones are rejected later.
             loop {
                 self.expect_word("JAR")?;
                 self.text("the JAR's path in single quotes")?;
@@ -48,7 +48,7 @@ impl Reader<'_> {
         Ok(CreateFunction { name, if_not_exists, class, class_at })
     }
 
-    /// Behind `DROP [TEMPORARY] [SYSTEM] FUNCTION`.
+    /// Parses the rest of the statement after `DROP [TEMPORARY] [SYSTEM] FUNCTION`.
     pub(crate) fn drop_function(&mut self) -> Result<DropFunction> {
         let if_exists = self.words(&["IF", "EXISTS"]);
         Ok(DropFunction { name: self.function_name()?, if_exists })
@@ -65,14 +65,14 @@ impl Reader<'_> {
 }
 
 impl CreateFunction {
-    /// The statement.
+    /// Returns the statement as SQL.
     pub(crate) fn written(&self) -> String {
         format!("CREATE FUNCTION `{}` AS '{}';\n", self.name.value.replace('`', "``"), self.class.replace('\'', "''"))
     }
 }
 
 impl DropFunction {
-    /// Drops a function if it is there.
+    /// Creates a `DROP FUNCTION IF EXISTS` statement.
     pub(crate) fn if_exists(name: Ident) -> Self {
         Self { name, if_exists: true }
     }
@@ -81,7 +81,7 @@ impl DropFunction {
 const NO_CODE: &str =
     "User-defined functions (UDFs) cannot run in Weir; docs/sql/functions.md lists the built-in functions.";
 
-/// The built-in function of a class.
+/// Returns the name of the built-in function that implements a class.
 fn builtin(class: &str, at: Location) -> Result<&'static str> {
     if let Some((_, name)) = CLASSES.iter().find(|(known, _)| *known == class) {
         return Ok(name);
@@ -97,7 +97,7 @@ fn builtin(class: &str, at: Location) -> Result<&'static str> {
     }
 }
 
-/// `ArrayContains` as `array_contains`.
+/// Converts a name to snake case, for example `ArrayContains` to `array_contains`.
 fn snake(name: &str) -> String {
     let mut out = String::with_capacity(name.len() + 4);
     for character in name.chars() {
@@ -109,16 +109,17 @@ fn snake(name: &str) -> String {
     out
 }
 
-/// What calls stand for from one statement on.
+/// The context for resolving calls at one point in the script.
 struct Calls {
-    /// Built-in functions by the names that the script gives them. Functions are found in any case, unlike tables.
+    /// The built-in function for each created function name. Keys are lowercase, because function names are
+    /// case-insensitive.
     created: BTreeMap<String, &'static str>,
-    /// What `CURRENT_DATABASE()` is.
+    /// The current database, for `CURRENT_DATABASE()`.
     database: String,
 }
 
-/// Gives every call of a function that the script has created the name of the built-in one, and `CURRENT_DATABASE()` its value:
-/// at first this one.
+/// Renames calls of created functions to their built-in equivalents, and replaces `CURRENT_DATABASE()` with its value.
+/// `database` is the current database at the start of the script.
 pub(crate) fn resolve(statements: &mut [Statement], database: String) -> Result<()> {
     let mut calls = Calls { created: BTreeMap::new(), database };
     for statement in statements {

@@ -1,4 +1,4 @@
-//! `CREATE TABLE`, which sqlparser does not know as Flink writes it.
+//! Parses Flink's `CREATE TABLE` syntax, which sqlparser does not support.
 
 use sqlparser::tokenizer::{Location, Token};
 use weir_types::Result;
@@ -8,12 +8,12 @@ use super::statement::{ColumnDefinition, ColumnKind, CreateTable, TableOption};
 use crate::error::{invalid, unsupported};
 
 impl Reader<'_> {
-    /// Behind `CREATE TABLE`.
+    /// Parses the rest of the statement after `CREATE TABLE`.
     pub(crate) fn create_table(&mut self) -> Result<CreateTable> {
         let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
         let name = self.table_name()?;
         let mut table = CreateTable { if_not_exists, ..CreateTable::named(name, self.here()) };
-        // Columns may come from another table or from a query.
+        // The column list is optional, because the columns may come from LIKE or from a query.
         let has_items =
             ["WITH", "LIKE", "AS", "COMMENT", "DISTRIBUTED", "PARTITIONED"].iter().all(|word| !self.peek_word(word));
         if has_items && self.names_alone() {
@@ -60,7 +60,7 @@ impl Reader<'_> {
         }
     }
 
-    /// `[BY [HASH | RANGE] (columns)] [INTO n BUCKETS]`
+    /// Parses and discards `[BY [HASH | RANGE] (columns)] [INTO n BUCKETS]`.
     fn distribution(&mut self) -> Result<()> {
         if self.word("BY") {
             let _ = self.word("HASH") || self.word("RANGE");
@@ -74,7 +74,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Whether the parentheses that open here have names in them, without types.
+    /// Returns whether the next parenthesised list contains column names without types.
     fn names_alone(&self) -> bool {
         let token = |place| &self.parser.peek_nth_token_ref(place).token;
         *token(0) == Token::LParen
@@ -82,7 +82,7 @@ impl Reader<'_> {
             && matches!(token(2), Token::Comma | Token::RParen)
     }
 
-    /// `('key' = 'value', …)`
+    /// Parses `('key' = 'value', …)`.
     pub(super) fn options(&mut self) -> Result<Vec<(TableOption, String)>> {
         let mut options = Vec::new();
         self.expect(&Token::LParen)?;

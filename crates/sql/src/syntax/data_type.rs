@@ -1,4 +1,4 @@
-//! Data types as scripts declare them.
+//! Parses SQL data types.
 
 use std::sync::Arc;
 
@@ -18,16 +18,16 @@ use crate::error::{invalid, unsupported};
 pub(crate) struct SqlType {
     pub(crate) data_type: DataType,
     pub(crate) nullable: bool,
-    /// Longest text or bytes, where `VARCHAR(n)`, `CHAR(n)` and the like say so; and whether values are padded to it.
+    /// The maximum length of a type such as `VARCHAR(n)` or `CHAR(n)`, and whether values are padded to it.
     pub(crate) length: Length,
-    /// How many digits of a second a time has: its unit may have room for more.
+    /// The declared fractional-second precision of a time type. Its Arrow time unit may be finer.
     pub(crate) digits: Option<u8>,
-    /// It is a MULTISET, whose type is that of a map.
+    /// Whether the type is a MULTISET, which is represented as a map.
     pub(crate) is_multiset: bool,
 }
 
 impl SqlType {
-    /// What a column of this type has as its [`length`](crate::relations::Column::length).
+    /// Returns the [`length`](crate::relations::Column::length) of a column of this type.
     pub(crate) fn column_length(&self) -> Length {
         match self.data_type {
             DataType::Timestamp(..) => self.digits.map(|digits| (u32::from(digits), true)),
@@ -36,12 +36,12 @@ impl SqlType {
     }
 }
 
-/// The type of a CAST, as sqlparser read it.
+/// Converts the target type of a CAST from sqlparser's representation.
 pub(crate) fn cast_type(data_type: &SqlAstType, location: Location) -> Result<SqlType> {
     parse_type(&written(data_type), location)
 }
 
-/// The text of the type of a CAST, which may have a name that other databases know: `x::text`.
+/// Returns the target type of a CAST as a string, translating the type names of other databases, as in `x::text`.
 fn written(data_type: &SqlAstType) -> String {
     let text = data_type.to_string();
     let own = match text.as_str() {
@@ -58,15 +58,15 @@ fn written(data_type: &SqlAstType) -> String {
     own.to_owned()
 }
 
-/// How long texts and bytes are within a type of a CAST: one for each, in the order in which it has them.
+/// Returns the declared length of each string and binary type within the target type of a CAST, in order.
 pub(crate) fn lengths_within(data_type: &SqlAstType, location: Location) -> Result<Vec<Length>> {
     Ok(read_type(&data_type.to_string(), location)?.1)
 }
 
-/// Longest text or bytes, and whether values are padded to it; none: as long as they like.
+/// The maximum length of a string or binary type and whether values are padded to it, or `None` if unlimited.
 pub(crate) type Length = Option<(u32, bool)>;
 
-/// A type from its text.
+/// Parses a type from a string.
 pub(crate) fn parse_type(text: &str, location: Location) -> Result<SqlType> {
     Ok(read_type(text, location)?.0)
 }
@@ -89,7 +89,7 @@ fn read_type(text: &str, location: Location) -> Result<(SqlType, Vec<Length>)> {
     Ok((sql_type, parser.lengths))
 }
 
-/// MAP<key, …>
+/// Builds the Arrow type of a MAP.
 fn map_of(key: DataType, value: Field) -> DataType {
     let fields = vec![Field::new("keys", key, false), value];
     DataType::Map(Arc::new(Field::new("entries", DataType::Struct(fields.into()), false)), false)
@@ -103,18 +103,18 @@ fn too_deep(at: Location) -> Error {
 const TYPES: &str = "Types are BOOLEAN, TINYINT, SMALLINT, INT, BIGINT, FLOAT, DOUBLE, DECIMAL(p, s), STRING, \
     VARCHAR(n), CHAR(n), BYTES, VARBINARY(n), DATE, TIME(p), TIMESTAMP(p), TIMESTAMP_LTZ(p), ROW<…>, ARRAY<…>, MAP<…>.";
 
-/// Reads a type off the tokens of a parser.
+/// A parser for one data type.
 struct TypeParser<'a> {
     parser: Parser<'a>,
-    /// `>` that a `>>` token has closed ahead of time.
+    /// The number of `>` that were consumed early, as part of a `>>` token.
     closed: u8,
-    /// Types around the one at hand.
+    /// The current nesting depth.
     depth: usize,
-    /// Where to place errors, if the tokens have no place of their own.
+    /// The location to report in errors, if the tokens have no location of their own.
     place: Option<Location>,
-    /// The precision of the time at hand.
+    /// The precision of the time type that is being parsed.
     digits: Option<u8>,
-    /// How long each text is, and each value of bytes.
+    /// The length of each string and binary type parsed so far.
     lengths: Vec<Length>,
 }
 
@@ -161,7 +161,7 @@ impl TypeParser<'_> {
                 plain(DataType::Float64)
             }
             "DECIMAL" | "DEC" | "NUMERIC" => plain(self.decimal(here)?),
-            // A VARIANT is kept as its JSON.
+            // A VARIANT is stored as a JSON string.
             "STRING" | "VARIANT" => plain(DataType::Utf8),
             "VARCHAR" => SqlType { length: self.length(None)?.map(|n| (n, false)), ..plain(DataType::Utf8) },
             "CHAR" | "CHARACTER" => {
@@ -178,7 +178,7 @@ impl TypeParser<'_> {
             "ARRAY" => plain(DataType::List(Arc::new(self.element("element")?))),
             "MAP" => plain(self.map()?),
             "INTERVAL" => plain(self.interval()?),
-            // How often there is each element.
+            // A MULTISET is stored as a map from each element to its count.
             "MULTISET" => {
                 let element = self.element("keys")?;
                 let counts = map_of(element.data_type().clone(), Field::new("values", DataType::Int32, true));
@@ -252,7 +252,7 @@ impl TypeParser<'_> {
         let here = self.here();
         match self.numbers()?.as_slice() {
             [] => Ok(default),
-            // 2147483647 is how Flink spells a STRING.
+            // Flink writes STRING as VARCHAR(2147483647), so that length means unlimited.
             [n] if *n >= 1 => Ok((*n < i32::MAX as u32).then_some(*n)),
             _ => Err(invalid(here, "a length must be a single number, at least 1")),
         }
@@ -296,7 +296,7 @@ impl TypeParser<'_> {
         Ok(if self.zone(here)? { types::ltz(unit) } else { DataType::Timestamp(unit, None) })
     }
 
-    /// `WITHOUT TIME ZONE`, or `WITH LOCAL TIME ZONE` (true).
+    /// Parses an optional `WITHOUT TIME ZONE` or `WITH LOCAL TIME ZONE`. Returns true for the latter.
     fn zone(&mut self, here: Location) -> Result<bool> {
         let local = if self.word("WITHOUT") {
             false
@@ -340,7 +340,7 @@ impl TypeParser<'_> {
 
     fn row(&mut self) -> Result<DataType> {
         let mut fields: Vec<Field> = Vec::new();
-        // `ROW<>` ends with one token, the operator.
+        // The `<>` in `ROW<>` is tokenized as the not-equal operator.
         if self.parser.consume_token(&Token::Neq) {
             return Ok(DataType::Struct(fields.into()));
         }
@@ -405,16 +405,16 @@ impl TypeParser<'_> {
     }
 }
 
-/// Deepest nesting of a type: whoever reads, compares or sends one walks it recursively.
+/// The maximum nesting depth of a type. Decoding, comparing and sending values all recurse over the type.
 pub(crate) const NESTED_MAX: usize = 20;
 
-/// How deep a type nests.
+/// Returns the nesting depth of a type.
 pub(crate) fn nesting(data_type: &DataType) -> usize {
     let of = |field: &Field| nesting(field.data_type()) + 1;
     match data_type {
         DataType::Struct(fields) => fields.iter().map(|field| of(field)).max().unwrap_or(1),
         DataType::List(element) => of(element),
-        // Its entries are a level of their own.
+        // The entries struct already counts as the map's level.
         DataType::Map(entries, _) => nesting(entries.data_type()),
         _ => 0,
     }
@@ -422,7 +422,7 @@ pub(crate) fn nesting(data_type: &DataType) -> usize {
 
 impl Reader<'_> {
     pub(super) fn sql_type(&mut self) -> Result<SqlType> {
-        // The type parser takes the parser over and gives it back, so that both read the same tokens.
+        // Temporarily move the parser into the type parser, so that both share one position in the tokens.
         let parser = std::mem::replace(&mut self.parser, Parser::new(&FlinkDialect));
         let mut types = TypeParser { parser, closed: 0, depth: 0, place: None, digits: None, lengths: Vec::new() };
         let result = types.parse();

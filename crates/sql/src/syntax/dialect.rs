@@ -1,6 +1,6 @@
 //! Flink's dialect for sqlparser: backticks quote identifiers, and `TABLE t` is an expression that names a table.
 //!
-//! It identifies itself as the generic dialect, since sqlparser decides many things by asking which dialect it has.
+//! It identifies itself as the generic dialect, because sqlparser enables many features by checking the dialect's type.
 
 use std::any::TypeId;
 
@@ -14,10 +14,10 @@ use super::clauses;
 
 /// The prefix under which [`FlinkDialect`] wraps the table of `TABLE t`.
 pub(crate) const TABLE_PREFIX: &str = "TABLE";
-/// The same for `TABLE t PARTITION BY …`: of a tuple of the table and the columns.
+/// The prefix for `TABLE t PARTITION BY …`, which wraps a tuple of the table and the partition columns.
 pub(crate) const PARTITIONED_PREFIX: &str = "PARTITIONED TABLE";
 
-/// See the module's documentation.
+/// The sqlparser dialect for Flink SQL.
 #[derive(Debug)]
 pub(crate) struct FlinkDialect;
 
@@ -114,7 +114,7 @@ impl Dialect for FlinkDialect {
     }
 }
 
-/// `user`, `user.name`: a column, where sqlparser sees a function without parentheses.
+/// Parses `user` and `user.name` as column references. sqlparser would treat `user` as a function without parentheses.
 fn user(parser: &mut Parser) -> Result<Expr, ParserError> {
     let name = parser.parse_identifier()?;
     parser.parse_compound_expr(Expr::Identifier(name), Vec::new())

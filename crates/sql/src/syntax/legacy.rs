@@ -1,4 +1,5 @@
-//! `table.legacy-types`: marks the expressions whose types were narrower than Flink's when earlier releases saved state.
+//! Implements `table.legacy-types` by marking the expressions that had narrower types than Flink's in earlier releases,
+//! and so in the state that those saved.
 
 use sqlparser::ast::{BinaryOperator, CeilFloorKind, DateTimeField, Expr, Spanned, Value};
 
@@ -6,7 +7,7 @@ use super::clauses::{arguments, call};
 use super::statement::{Statement, StatementKind};
 use crate::settings::LEGACY_TYPES;
 
-/// An expression that may have had a narrower type.
+/// An expression that may have had a narrower type in earlier releases.
 pub(crate) enum Narrower<'e> {
     /// `0.5`
     Literal,
@@ -41,8 +42,8 @@ impl<'e> Narrower<'e> {
     }
 }
 
-/// Marks them in all statements for which the option is set. It is `forced` from outside of the script, or else has a value
-/// `at_first` and `by_default`.
+/// Wraps such expressions in `$legacy` in every statement for which the option is enabled. `forced` overrides the
+/// script's `SET`, `at_first` is the session's initial value, and `by_default` applies while the option is unset.
 pub(crate) fn mark(statements: &mut [Statement], [forced, at_first, by_default]: [Option<&String>; 3]) {
     let mut set = at_first.cloned();
     for statement in statements {

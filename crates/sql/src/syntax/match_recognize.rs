@@ -1,7 +1,8 @@
-//! What sqlparser lacks of MATCH_RECOGNIZE, put into words that it knows. Tokens keep their places.
+//! Rewrites the MATCH_RECOGNIZE syntax that sqlparser lacks into tokens that it can parse, preserving their locations.
 //!
-//! `WITHIN interval` becomes the first definition, a subquery before MATCH_RECOGNIZE the argument of a function; their names are none that
-//! a script can write. FINAL and RUNNING go, as a match gives one row: both mean the same there.
+//! `WITHIN interval` becomes the first DEFINE entry, and a subquery before MATCH_RECOGNIZE becomes a function argument.
+//! Both use internal names that a script cannot write. FINAL and RUNNING are removed, because they are equivalent with
+//! one row per match.
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 use weir_types::Result;
@@ -9,22 +10,22 @@ use weir_types::Result;
 use super::reader::is_word;
 use crate::error::unsupported;
 
-/// The function whose argument is the relation before MATCH_RECOGNIZE.
+/// The internal function that wraps the input relation of MATCH_RECOGNIZE.
 pub(crate) const ROWS: &str = "$rows";
 
-/// The variable that is defined as the greatest length of a match.
+/// The internal pattern variable whose definition holds the WITHIN interval.
 pub(crate) const WITHIN: &str = "$within";
 
-/// Puts the tokens of a script in order.
+/// Rewrites the MATCH_RECOGNIZE clauses in a script's tokens.
 ///
 /// # Errors
-/// `UNSUPPORTED` for clauses that cannot be said otherwise.
+/// `UNSUPPORTED` for clauses that cannot be rewritten.
 pub(super) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> {
     if !tokens.iter().any(|token| is_word(token, "MATCH_RECOGNIZE")) {
         return Ok(tokens);
     }
     let mut settled: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len() + 8);
-    // How deep the parentheses are, and how deep those of the clause.
+    // The current parenthesis depth, and the depth of the enclosing MATCH_RECOGNIZE clause, if any.
     let mut depth = 0_usize;
     let mut clause = None;
     let mut interval = None;
@@ -72,7 +73,7 @@ pub(super) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWith
     Ok(settled)
 }
 
-/// `WITHIN interval DEFINE` becomes `DEFINE $within AS interval,`.
+/// Rewrites `WITHIN interval DEFINE` as `DEFINE $within AS interval,`.
 fn define_within(settled: &mut Vec<TokenWithSpan>, first: usize, define: &TokenWithSpan) {
     let interval = settled.split_off(first);
     let Some(within) = settled.pop() else { return };
@@ -82,7 +83,7 @@ fn define_within(settled: &mut Vec<TokenWithSpan>, first: usize, define: &TokenW
     settled.push(at(Token::Comma));
 }
 
-/// `(SELECT …)` becomes `$rows((SELECT …))`, and `TABLE(…)` becomes `$rows(…)`.
+/// Rewrites a trailing `(SELECT …)` as `$rows((SELECT …))`, and `TABLE(…)` as `$rows(…)`.
 fn wrap_relation(settled: &mut Vec<TokenWithSpan>) {
     let significant = |from: usize, settled: &[TokenWithSpan]| {
         settled[..from].iter().rposition(|token| !matches!(token.token, Token::Whitespace(_)))

@@ -1,5 +1,5 @@
-//! What a script says: its tokens, Flink's statements and types, and the syntax tree of queries and expressions, which sqlparser
-//! makes.
+//! The parser. It tokenizes a script and parses Flink's statements and types, and uses sqlparser for queries and
+//! expressions.
 
 pub(crate) mod alter_table;
 mod characters;

@@ -1,5 +1,6 @@
-//! Where tables are: in Flink's first catalog and its first database, or in others that the script creates. The planner knows a table by
-//! one name, which has its database before it unless that is the first one; a database likewise has its catalog before it.
+//! Resolves catalog and database names. The planner identifies a table by a single name, which is prefixed with its
+//! database unless that is the default database. Likewise, a database name is prefixed with its catalog unless that is
+//! the default catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,20 +10,20 @@ use weir_types::Result;
 
 use crate::error::{invalid, nearest, unsupported};
 
-/// The catalog that is always there.
+/// The default catalog, which always exists.
 pub(crate) const CATALOG: &str = "default_catalog";
 
-/// The database that is always there.
+/// The default database, which always exists.
 pub(crate) const DATABASE: &str = "default_database";
 
-/// The databases that there are, and the one in use.
+/// The existing databases and the current database.
 #[derive(Clone, Debug)]
 pub(crate) struct Places {
     databases: BTreeSet<String>,
-    /// Those that were there before the script, which may create its own all the same.
+    /// The inherited databases, which the script may create again without an error.
     lent: BTreeSet<String>,
     current: String,
-    /// By catalog: the database that `USE CATALOG` leads to.
+    /// The default database of each catalog, which `USE CATALOG` selects.
     firsts: BTreeMap<String, String>,
 }
 
@@ -38,26 +39,26 @@ impl Default for Places {
 }
 
 impl Places {
-    /// These databases beside the first one.
+    /// Creates a set of the given databases plus the default database.
     pub(crate) fn of(databases: impl Iterator<Item = String>) -> Self {
         let mut places = Self::default();
         places.databases.extend(databases);
         places
     }
 
-    /// The same, for a script that may create any of them anew.
+    /// Marks the existing databases as inherited, so that a script may create them again.
     pub(crate) fn lent(self) -> Self {
         let lent = self.databases.iter().filter(|name| *name != DATABASE).cloned().collect();
         Self { lent, ..self }
     }
 
-    /// The same with another database in use: the first one, if there is none of this name.
+    /// Returns a copy with `database` as the current database, or the default database if it does not exist.
     pub(crate) fn within(&self, database: &str) -> Self {
         let current = if self.databases.contains(database) { database } else { DATABASE };
         Self { current: current.to_owned(), ..self.clone() }
     }
 
-    /// The table that a name of one, two or three parts means, by the planner's name.
+    /// Resolves `[[catalog.]database.]table` to the planner's name for the table.
     pub(crate) fn table(&self, names: &[Ident], at: Location) -> Result<Ident> {
         let (database, table) = match names {
             [] => return Err(invalid(at, "expected a table name")),
@@ -68,7 +69,7 @@ impl Places {
         Ok(Ident { value: format!("{}{}", prefix(&database), table.value), ..table.clone() })
     }
 
-    /// The database that a name of one or two parts means, by the planner's name.
+    /// Resolves `[catalog.]database` to the planner's name for the database.
     pub(super) fn database(&self, names: &[Ident], at: Location) -> Result<Ident> {
         let (catalog, database) = match names {
             [database] => (self.catalog(), database),
@@ -86,12 +87,12 @@ impl Places {
         Ok(Ident { value, ..database.clone() })
     }
 
-    /// The catalog in use.
+    /// Returns the current catalog.
     pub(super) fn catalog(&self) -> &str {
         apart(&self.current).0
     }
 
-    /// There is a catalog for as long as it has a database.
+    /// Returns all catalogs. A catalog exists as long as it has a database.
     pub(super) fn catalogs(&self) -> BTreeSet<&str> {
         self.databases.iter().map(|database| apart(database).0).collect()
     }
@@ -134,7 +135,7 @@ impl Places {
         Ok(())
     }
 
-    /// Whether it was there.
+    /// Drops a catalog and returns whether it existed.
     pub(super) fn remove_catalog(&mut self, catalog: &Ident, if_exists: bool) -> Result<bool> {
         let name = catalog.value.as_str();
         let at = catalog.span.start;
@@ -153,7 +154,7 @@ impl Places {
         if if_exists { Ok(found.is_ok()) } else { found.map(|_| true) }
     }
 
-    /// The database in use.
+    /// Returns the current database.
     pub(crate) fn current(&self) -> &str {
         &self.current
     }
@@ -196,7 +197,7 @@ impl Places {
         Ok(())
     }
 
-    /// Whether it was there.
+    /// Drops a database and returns whether it existed.
     pub(super) fn remove(&mut self, database: &Ident, if_exists: bool) -> Result<bool> {
         let name = &database.value;
         let at = database.span.start;
@@ -217,12 +218,12 @@ impl Places {
     }
 }
 
-/// The catalog of a database, and what it is called there.
+/// Splits the planner's name for a database into its catalog and its unqualified name.
 pub(super) fn apart(database: &str) -> (&str, &str) {
     database.split_once('.').unwrap_or((CATALOG, database))
 }
 
-/// What the planner's names of a database's tables begin with.
+/// Returns the prefix of the planner's names for the tables in a database.
 pub(crate) fn prefix(database: &str) -> String {
     if database == DATABASE { String::new() } else { format!("{database}.") }
 }

@@ -1,4 +1,4 @@
-//! Reads what statements are made of off the tokens.
+//! Parsing primitives for statements: keywords, identifiers, strings, expressions and queries.
 
 use sqlparser::ast::{Expr, Ident, Query};
 use sqlparser::parser::{Parser, ParserError};
@@ -8,17 +8,17 @@ use weir_types::Result;
 use super::places::Places;
 use crate::error::{invalid, syntax};
 
-/// Reads statements off the tokens.
+/// The statement parser, which wraps sqlparser's token stream.
 pub(crate) struct Reader<'a> {
     pub(crate) parser: Parser<'a>,
     pub(super) script: &'a str,
     pub(super) last: Location,
-    /// Where tables are that the next statement names.
+    /// The databases against which the next statement's table names are resolved.
     pub(super) places: Places,
 }
 
 impl Reader<'_> {
-    /// Where the next token starts; at the end, where the last one did.
+    /// Returns the location of the next token or, at the end of the script, the last location that was returned.
     pub(crate) fn here(&mut self) -> Location {
         let token = self.parser.peek_token_ref();
         if token.token != Token::EOF && token.span.start.line > 0 {
@@ -31,13 +31,13 @@ impl Reader<'_> {
         self.parser.peek_token_ref().token == Token::EOF
     }
 
-    /// Turns sqlparser's error into ours.
+    /// Converts a sqlparser error to a planner error.
     pub(crate) fn ok<T>(&mut self, result: Result<T, ParserError>) -> Result<T> {
         let here = self.here();
         result.map_err(|error| syntax(error, here))
     }
 
-    /// Whether the next token is this word, unquoted.
+    /// Returns whether the next token is this unquoted word.
     pub(crate) fn peek_word(&self, word: &str) -> bool {
         is_word(self.parser.peek_token_ref(), word)
     }
@@ -60,17 +60,17 @@ impl Reader<'_> {
         found
     }
 
-    /// Consumes the word, or says that it was expected.
+    /// Consumes the word, or fails with a syntax error.
     pub(crate) fn expect_word(&mut self, word: &str) -> Result<()> {
         if self.word(word) { Ok(()) } else { self.expected(word) }
     }
 
-    /// Consumes the token, or says that it was expected.
+    /// Consumes the token, or fails with a syntax error.
     pub(crate) fn expect(&mut self, token: &Token) -> Result<()> {
         if self.parser.consume_token(token) { Ok(()) } else { self.expected(&token.to_string()) }
     }
 
-    /// An error that says what was expected here.
+    /// Returns a syntax error stating that `what` was expected at the next token.
     pub(crate) fn expected<T>(&mut self, what: &str) -> Result<T> {
         let here = self.here();
         let found = match &self.parser.peek_token_ref().token {
@@ -80,7 +80,7 @@ impl Reader<'_> {
         Err(invalid(here, format!("expected {what}, found {found}")))
     }
 
-    /// An identifier.
+    /// Parses an identifier.
     pub(crate) fn identifier(&mut self) -> Result<Ident> {
         let here = self.here();
         if let Token::SingleQuotedString(text) = &self.parser.peek_token_ref().token {
@@ -92,7 +92,7 @@ impl Reader<'_> {
         self.ok(result)
     }
 
-    /// A text in single quotes.
+    /// Parses a string literal. `what` describes it in the error.
     pub(crate) fn text(&mut self, what: &str) -> Result<String> {
         match self.optional_text() {
             Some(text) => Ok(text),
@@ -107,18 +107,18 @@ impl Reader<'_> {
         Some(text)
     }
 
-    /// The script's text from a place up to what was read last.
+    /// Returns the script's text from `from` through the last consumed token.
     pub(super) fn written_since(&self, from: Location) -> String {
         slice(self.script, from, self.parser.get_current_token().span.end).trim().to_owned()
     }
 
-    /// An expression.
+    /// Parses an expression.
     pub(crate) fn expr(&mut self) -> Result<Expr> {
         let result = self.parser.parse_expr();
         self.ok(result)
     }
 
-    /// Identifiers in parentheses.
+    /// Parses a parenthesised list of identifiers.
     pub(crate) fn identifiers(&mut self) -> Result<Vec<Ident>> {
         self.expect(&Token::LParen)?;
         let mut names = vec![self.identifier()?];
@@ -147,7 +147,7 @@ impl Reader<'_> {
     }
 }
 
-/// The value of a string literal: `'…'`, `U&'…'` or `E'…'`.
+/// Returns the value of a string literal: `'…'`, `U&'…'` or `E'…'`.
 pub(super) fn string_literal(token: &Token) -> Option<&str> {
     match token {
         Token::SingleQuotedString(text) | Token::UnicodeStringLiteral(text) | Token::EscapedStringLiteral(text) => {
@@ -157,12 +157,12 @@ pub(super) fn string_literal(token: &Token) -> Option<&str> {
     }
 }
 
-/// Whether a token is this word, unquoted, in any case.
+/// Returns whether a token is this unquoted word, ignoring case.
 pub(crate) fn is_word(token: &TokenWithSpan, word: &str) -> bool {
     matches!(&token.token, Token::Word(found) if found.quote_style.is_none() && found.value.eq_ignore_ascii_case(word))
 }
 
-/// The script's text between two places.
+/// Returns the script's text between two locations.
 pub(super) fn slice(script: &str, from: Location, to: Location) -> &str {
     let offset = |location: Location| {
         let line_start = match location.line {

@@ -1,4 +1,4 @@
-//! A script as statements. Parsing works on the script's own tokens: nothing is rewritten, so positions are the user's.
+//! Parses a script into statements. Tokens keep their original locations, so errors point into the user's text.
 
 use sqlparser::ast::{Expr, Ident};
 use sqlparser::parser::Parser;
@@ -12,15 +12,15 @@ use super::statement::{CreateTable, CreateView, Insert, Statement, StatementKind
 use super::{characters, match_recognize, table_hints, whole_table};
 use crate::error::{invalid, unsupported};
 
-/// Longest statement, blanks counted: it bounds how deep a chain of operators can get.
+/// The maximum number of tokens in a statement, including whitespace. It bounds the depth of a chain of operators.
 const STATEMENT_TOKENS_MAX: usize = 20_000;
 
-/// Most statements of a script: it bounds how deep views can stand on views.
+/// The maximum number of statements in a script. It bounds the nesting depth of views.
 const STATEMENTS_MAX: usize = 1000;
 
-/// Parses a whole script, for which there are these databases.
+/// Parses a whole script, starting with the databases in `places`.
 pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
-    // Where lines end with CR alone, a comment would take in all that follows it.
+    // Convert CR-only line endings, or a line comment would extend to the end of the script.
     let with_breaks = (!script.contains('\n')).then(|| script.replace('\r', "\n"));
     let script = with_breaks.as_deref().unwrap_or(script);
     let start = Location { line: 1, column: 1 };
@@ -76,7 +76,7 @@ pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
     }
 }
 
-/// Whether a statement is about something that only its session has.
+/// Returns whether a statement creates or drops a TEMPORARY object.
 pub(crate) fn is_temporary(statement: &str) -> bool {
     let tokens = characters::tokens(statement).unwrap_or_default();
     let mut tokens = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_)));
@@ -200,12 +200,12 @@ impl Reader<'_> {
         ))
     }
 
-    /// A table whose name is next.
+    /// Parses the rest of a CREATE TABLE or REPLACE TABLE statement, after `TABLE`.
     fn table(&mut self, is_temporary: bool, replaces: bool) -> Result<StatementKind> {
         Ok(StatementKind::CreateTable(Box::new(CreateTable { is_temporary, replaces, ..self.create_table()? })))
     }
 
-    /// A view whose query is next.
+    /// Parses the query of a view, after `AS`.
     fn view(&mut self, name: Ident, (replace, if_not_exists): (bool, bool), columns: Vec<Ident>) -> Result<CreateView> {
         let from = self.here();
         let query = self.query()?;
@@ -213,7 +213,7 @@ impl Reader<'_> {
         Ok(CreateView { name, is_temporary: false, replace, altered: false, written, if_not_exists, columns, query })
     }
 
-    /// Behind `ALTER`.
+    /// Parses the rest of the statement after `ALTER`.
     fn alter(&mut self, location: Location) -> Result<StatementKind> {
         if self.word("TABLE") {
             return Ok(StatementKind::AlterTable(self.alter_table()?));
@@ -266,7 +266,7 @@ impl Reader<'_> {
         Ok(StatementKind::Set { key, value })
     }
 
-    /// A quoted text, or everything up to a token, as it stands in the script.
+    /// Parses an option key or value: a string literal, or the raw text up to the first token that `stop` accepts.
     fn option_text(&mut self, stop: impl Fn(&Token) -> bool) -> Result<String> {
         if let Some(text) = self.optional_text() {
             return Ok(text);
@@ -300,7 +300,7 @@ impl Reader<'_> {
         Ok(Insert { location, table, partition, columns, query: self.query()?, statement_set: None })
     }
 
-    /// `(column = value, …)`
+    /// Parses the `(column = value, …)` list after `PARTITION`.
     fn partition(&mut self) -> Result<Vec<(Ident, Expr)>> {
         self.expect(&Token::LParen)?;
         let mut values = Vec::new();
@@ -316,7 +316,7 @@ impl Reader<'_> {
     }
 
     fn explain(&mut self, location: Location) -> Result<StatementKind> {
-        // There is one form of a plan, whatever details are asked for.
+        // Explain details are accepted but ignored, because there is only one plan format.
         while ["ESTIMATED_COST", "CHANGELOG_MODE", "JSON_EXECUTION_PLAN", "PLAN_ADVICE"]
             .iter()
             .any(|detail| self.word(detail))

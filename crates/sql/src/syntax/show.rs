@@ -1,4 +1,4 @@
-//! `SHOW …`
+//! Parses `SHOW` statements.
 
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
@@ -12,7 +12,7 @@ const KNOWN: &str =
     "SHOW supports TABLES, VIEWS, COLUMNS, CREATE TABLE, CREATE VIEW, DATABASES, CATALOGS, MODULES and FUNCTIONS.";
 
 impl Reader<'_> {
-    /// Behind `SHOW`.
+    /// Parses the rest of the statement after `SHOW`.
     pub(super) fn show(&mut self, location: Location) -> Result<StatementKind> {
         let what = if self.word("TABLES") {
             self.tables(true)?
@@ -58,7 +58,7 @@ impl Reader<'_> {
         Ok(StatementKind::Show(Show { what, like: self.name_pattern()? }))
     }
 
-    /// `CATALOG name`, behind `DESCRIBE`.
+    /// Parses `CATALOG name` after `DESCRIBE`.
     pub(super) fn describe_catalog(&mut self) -> Result<StatementKind> {
         self.expect_word("CATALOG")?;
         self.word("EXTENDED");
@@ -80,7 +80,7 @@ impl Reader<'_> {
         Ok(Shown::Tables { database: prefix(&self.database_asked()?), with_tables })
     }
 
-    /// `FROM database`, or the one in use.
+    /// Parses an optional `FROM database` or `IN database`. Defaults to the current database.
     fn database_asked(&mut self) -> Result<String> {
         if !self.word("FROM") && !self.word("IN") {
             return Ok(self.places.current().to_owned());

@@ -1,4 +1,4 @@
-//! Statements as data.
+//! The syntax tree of statements.
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -9,16 +9,16 @@ use sqlparser::tokenizer::Location;
 use super::data_type::SqlType;
 use super::places::Places;
 
-/// One statement with its place.
+/// A statement with its location in the script.
 #[derive(Debug)]
 pub(crate) struct Statement {
     pub(crate) location: Location,
     pub(crate) kind: StatementKind,
-    /// Those behind the names of tables.
+    /// The hints that follow table names in the statement.
     pub(crate) hints: Vec<TableHint>,
 }
 
-/// What a statement asks for.
+/// The kind of a statement, with its parsed content.
 #[derive(Debug)]
 pub(crate) enum StatementKind {
     CreateTable(Box<CreateTable>),
@@ -43,9 +43,9 @@ pub(crate) enum StatementKind {
         from: Ident,
         to: Ident,
     },
-    /// What a name stands for changes places with what a temporary table or view hides under it; either may be nothing.
+    /// Swaps the visible object of this name with the one shadowed by a temporary table or view. Either may be absent.
     Swap(String),
-    /// `CREATE DATABASE`, `DROP DATABASE` or `USE`: where tables are from here on.
+    /// The databases and the current database after a statement such as `CREATE DATABASE` or `USE`.
     Places(Places),
     /// `DROP DATABASE name [CASCADE]`
     DropDatabase {
@@ -54,18 +54,18 @@ pub(crate) enum StatementKind {
         places: Places,
     },
     Show(Show),
-    /// What there is to be done has no effect here.
+    /// A statement that has no effect in Weir.
     Nothing,
     Describe(Ident),
     Insert(Insert),
-    /// Its rows are shown.
+    /// A standalone query, whose rows are displayed.
     Query(Box<Query>),
     Explain(Vec<Insert>),
     ExplainQuery(Box<Query>),
 }
 
 impl StatementKind {
-    /// Visits all its expressions, each behind its parts.
+    /// Visits all expressions in the statement in post-order.
     pub(crate) fn each_expression(&mut self, visit: &mut dyn FnMut(&mut Expr)) {
         match self {
             Self::CreateTable(table) => table.each_expression(visit),
@@ -92,7 +92,7 @@ impl StatementKind {
 }
 
 fn each_expression(tree: &mut impl VisitMut, visit: &mut dyn FnMut(&mut Expr)) {
-    // Never breaks off.
+    // The visitor never breaks.
     let _: ControlFlow<()> = visit_expressions_mut(tree, |expr| {
         visit(expr);
         ControlFlow::Continue(())
@@ -107,7 +107,7 @@ pub(crate) struct CreateTable {
     pub(crate) is_temporary: bool,
     /// `[CREATE OR] REPLACE TABLE`
     pub(crate) replaces: bool,
-    /// Where `DISTRIBUTED …` stands.
+    /// The location of the `DISTRIBUTED` clause, if any.
     pub(crate) distributed: Option<Location>,
     pub(crate) columns: Vec<ColumnDefinition>,
     pub(crate) watermark: Option<(Ident, Expr)>,
@@ -115,20 +115,20 @@ pub(crate) struct CreateTable {
     pub(crate) partitioned_by: Vec<Ident>,
     pub(crate) options: Vec<(TableOption, String)>,
     pub(crate) end: Location,
-    /// `LIKE other (…)`, until it is written out.
+    /// The `LIKE other (…)` clause, until it has been expanded.
     pub(crate) like: Option<Like>,
     /// `AS SELECT …`
     pub(crate) query: Option<Box<Query>>,
-    /// `(b, a) … AS SELECT a, b`: names alone, in the order that the table's columns are to have.
+    /// The column order given by a list of bare names, as in `(b, a) … AS SELECT a, b`.
     pub(crate) order: Vec<Ident>,
     /// The table's comment.
     pub(crate) comment: Option<String>,
-    /// The watermark's expression as the script has it.
+    /// The source text of the watermark expression.
     pub(crate) watermark_text: String,
 }
 
 impl CreateTable {
-    /// A table of which nothing else is known yet.
+    /// Creates an empty definition with this name.
     pub(super) fn named(name: Ident, end: Location) -> Self {
         Self {
             name,
@@ -160,7 +160,7 @@ impl CreateTable {
         self.query.iter_mut().for_each(|query| each_expression(query, visit));
     }
 
-    /// Whether the watermark is left to the source: `SOURCE_WATERMARK()`.
+    /// Returns whether the watermark is `SOURCE_WATERMARK()`.
     pub(crate) fn has_source_watermark(&self) -> bool {
         let is_marker = |expr: &Expr| expr.to_string().eq_ignore_ascii_case("SOURCE_WATERMARK()");
         self.watermark.as_ref().is_some_and(|(_, expr)| is_marker(expr))
@@ -175,13 +175,13 @@ pub(crate) struct Alter {
     pub(super) change: Change,
 }
 
-/// What `ALTER TABLE` changes.
+/// The change that an `ALTER TABLE` statement makes.
 #[derive(Clone, Debug)]
 pub(super) enum Change {
     Rename(Ident),
     Set(Vec<(TableOption, String)>),
     Reset(Vec<String>),
-    /// `ADD`, or `MODIFY`, of what a definition may have, with the places of columns.
+    /// `ADD` or `MODIFY` of columns, a watermark or a primary key, with the requested column positions.
     Items {
         items: Box<CreateTable>,
         places: Vec<(String, ColumnPosition)>,
@@ -193,7 +193,7 @@ pub(super) enum Change {
     DropWatermark,
 }
 
-/// Where a column is put.
+/// The position of an added or modified column.
 #[derive(Clone, Debug)]
 pub(super) enum ColumnPosition {
     First,
@@ -215,26 +215,26 @@ pub(crate) struct NamePattern {
     pub(crate) in_any_case: bool,
 }
 
-/// What is shown.
+/// The subject of a `SHOW` statement.
 #[derive(Clone, Debug)]
 pub(crate) enum Shown {
-    /// Names that depend on no table, and what Flink calls their column.
+    /// A list of names that is known at parse time, with Flink's name for the result column.
     Names(&'static str, Vec<String>),
-    /// Those of a database, by what its tables' names begin with.
+    /// The views, and optionally the tables, of a database. `database` is the prefix of their names.
     Tables {
         database: String,
         with_tables: bool,
     },
     /// The columns of a table.
     Columns(Ident),
-    /// The statement that declares it.
+    /// The CREATE statement of a table or view.
     Definition(Ident),
     Functions {
         with_builtin: bool,
     },
 }
 
-/// A key of `WITH (…)`.
+/// The key of an option in `WITH (…)`, with the locations of the key and the value.
 #[derive(Clone, Debug)]
 pub(crate) struct TableOption {
     pub(crate) key: String,
@@ -247,7 +247,7 @@ pub(crate) struct TableOption {
 pub(crate) struct ColumnDefinition {
     pub(crate) name: Ident,
     pub(crate) kind: ColumnKind,
-    /// What stands behind the name in the script.
+    /// The source text of the definition after the column name.
     pub(crate) written: String,
 }
 
@@ -266,9 +266,9 @@ pub(crate) struct CreateView {
     pub(crate) is_temporary: bool,
     /// `CREATE OR REPLACE VIEW`
     pub(crate) replace: bool,
-    /// `ALTER VIEW`: there must be one.
+    /// Whether this is `ALTER VIEW`, which requires the view to exist.
     pub(crate) altered: bool,
-    /// The query as the script has it.
+    /// The source text of the query.
     pub(crate) written: String,
     pub(crate) if_not_exists: bool,
     pub(crate) columns: Vec<Ident>,
@@ -284,7 +284,7 @@ pub(crate) struct Insert {
     pub(crate) partition: Vec<(Ident, Expr)>,
     pub(crate) columns: Vec<Ident>,
     pub(crate) query: Box<Query>,
-    /// Where the statement set that contains it begins, if there is one.
+    /// The start of the enclosing statement set, if any.
     pub(crate) statement_set: Option<Location>,
 }
 
@@ -308,35 +308,36 @@ pub(crate) struct DropFunction {
 #[derive(Clone, Debug)]
 pub(crate) struct Like {
     pub(super) table: Ident,
-    /// See [`PARTS`].
+    /// The merge strategy for each of [`PARTS`].
     pub(super) parts: [Merge; PARTS.len()],
 }
 
-/// What becomes of a part of the other table.
+/// How LIKE merges one part of the source table into the new table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Merge {
-    /// Taken over; an error if the new table says it too.
+    /// Copy the part, and fail if the new table also defines it.
     Including,
     Excluding,
-    /// Taken over; what the new table says counts.
+    /// Copy the part, but let the new table's definition take precedence.
     Overwriting,
 }
 
-/// Columns of metadata, computed ones, the primary key, the watermark, options, columns that rows are partitioned by.
+/// The parts that LIKE can merge: metadata columns, computed columns, primary key, watermark, options and partition
+/// columns.
 pub(super) const PARTS: [&str; 6] = ["METADATA", "GENERATED", "CONSTRAINTS", "WATERMARKS", "OPTIONS", "PARTITIONS"];
 
-/// Options that a table has at one place of the script.
+/// An OPTIONS hint, which overrides table options for one reference to a table.
 #[derive(Debug)]
 pub(crate) struct TableHint {
     pub(crate) at: Location,
     pub(crate) options: Vec<(TableOption, String)>,
-    /// Where the word before it begins.
+    /// The start of the token that precedes the hint.
     pub(super) behind: Location,
     pub(super) taken: Cell<bool>,
 }
 
 impl TableHint {
-    /// Whether it is about the table that is named here, which takes it then.
+    /// Returns whether the hint follows this occurrence of a table name, and if so marks it as used.
     pub(crate) fn taken_by(&self, name: &Ident) -> bool {
         let found = self.behind == name.span.start;
         self.taken.set(self.taken.get() || found);

@@ -1,7 +1,7 @@
-//! Hints behind the names of tables: `FROM t /*+ OPTIONS('key' = 'value') */`, and the same behind `INSERT INTO t`.
+//! Parses table hints, as in `FROM t /*+ OPTIONS('key' = 'value') */` or after `INSERT INTO t`.
 //!
-//! To sqlparser they are comments, so they are read off the tokens, and found again by the place of the name before
-//! them. One that no table takes is refused, never passed over.
+//! sqlparser treats them as comments, so they are extracted from the tokens and matched to tables by the location of
+//! the preceding name. A hint that matches no table is rejected, never ignored.
 
 use std::cell::Cell;
 
@@ -16,7 +16,7 @@ use crate::error::unsupported;
 const PLACES: &str = "OPTIONS('key' = 'value') belongs after a table name and before its alias; STATE_UID('name') and \
      STATE_TTL('t' = '1 h') belong after SELECT.";
 
-/// The hints of a script, but for those behind SELECT, which sqlparser reads.
+/// Extracts the hints of a script, except those after SELECT, which sqlparser parses.
 pub(crate) fn behind_names(tokens: &[TokenWithSpan]) -> Result<Vec<TableHint>> {
     let mut hints = Vec::new();
     let mut before = None;
@@ -37,7 +37,7 @@ pub(crate) fn behind_names(tokens: &[TokenWithSpan]) -> Result<Vec<TableHint>> {
     Ok(hints)
 }
 
-/// `OPTIONS('key' = 'value', …)`
+/// Parses `OPTIONS('key' = 'value', …)`.
 fn options(text: &str, at: Location) -> Result<Vec<(TableOption, String)>> {
     let refused = || unsupported(at, format!("the hint {} here", text.trim()), PLACES);
     let mut tokens = Tokenizer::new(&FlinkDialect, text).tokenize().map_err(|_| refused())?;
@@ -58,7 +58,7 @@ fn options(text: &str, at: Location) -> Result<Vec<(TableOption, String)>> {
     options.split(|token| *token == Token::Comma).map(option).collect()
 }
 
-/// Gives each hint to the statement that it stands in.
+/// Attaches each hint to the statement that contains it.
 pub(crate) fn attach(hints: Vec<TableHint>, mut statements: Vec<Statement>) -> Result<Vec<Statement>> {
     for hint in hints {
         let begun = statements.partition_point(|statement| statement.location < hint.at);
@@ -70,7 +70,7 @@ pub(crate) fn attach(hints: Vec<TableHint>, mut statements: Vec<Statement>) -> R
     Ok(statements)
 }
 
-/// Refuses hints that no table has taken.
+/// Rejects hints that were not applied to any table.
 pub(crate) fn all_taken(hints: &[TableHint]) -> Result<()> {
     hints.iter().find(|hint| !hint.taken.get()).map_or(Ok(()), |hint| Err(misplaced(hint)))
 }

@@ -1,4 +1,4 @@
-//! `CREATE TABLE … LIKE other (options)`: the definition of a table written out with what it takes over from another.
+//! Parses `CREATE TABLE … LIKE other (options)` and merges the source table's definition into the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ const WATERMARKS: usize = 3;
 const OPTIONS: usize = 4;
 const PARTITIONS: usize = 5;
 
-/// The tables that others are declared LIKE, or that are altered: these need not be whole.
+/// Returns the tables that are the source of a LIKE or the target of an ALTER. Their definitions may be incomplete.
 pub(crate) fn built_upon(statements: &[Statement]) -> BTreeSet<String> {
     let named = |statement: &Statement| match &statement.kind {
         StatementKind::CreateTable(table) => table.like.as_ref().map(|like| like.table.value.clone()),
@@ -27,7 +27,7 @@ pub(crate) fn built_upon(statements: &[Statement]) -> BTreeSet<String> {
 }
 
 impl Reader<'_> {
-    /// Behind `LIKE`.
+    /// Parses the rest of the clause after `LIKE`.
     pub(crate) fn like(&mut self) -> Result<Like> {
         let table = self.table_name()?;
         // Flink's defaults.
@@ -50,7 +50,7 @@ impl Reader<'_> {
                 parts = [merge; PARTS.len()];
                 continue;
             }
-            // Tables have none.
+            // Ignored, because Weir's tables have no distribution.
             if self.word("DISTRIBUTION") {
                 continue;
             }
@@ -63,7 +63,7 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the definition with its `LIKE` clause written out. `known` holds the definitions of the tables declared so far.
+/// Returns the definition with its `LIKE` clause expanded. `known` holds the definitions of the tables declared so far.
 pub(crate) fn resolved(table: &CreateTable, known: &BTreeMap<String, CreateTable>) -> Result<CreateTable> {
     let mut table = table.clone();
     let Some(like) = table.like.take() else { return Ok(table) };

@@ -1,4 +1,4 @@
-//! Names of tables, databases and catalogs in statements.
+//! Parses qualified names, and the statements that manage databases and catalogs.
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Token;
@@ -8,18 +8,18 @@ use super::reader::Reader;
 use super::statement::StatementKind;
 use crate::error::{invalid, unsupported};
 
-/// The option of a catalog that names the database which it has at first.
+/// The catalog option that names the catalog's default database.
 const FIRST_DATABASE: &str = "default-database";
 
 impl Reader<'_> {
-    /// The name of a table or view, as the planner has it.
+    /// Parses the name of a table or view and resolves it to the planner's name.
     pub(crate) fn table_name(&mut self) -> Result<Ident> {
         let here = self.here();
         let names = self.names()?;
         self.places.table(&names, here)
     }
 
-    /// Identifiers with dots between them.
+    /// Parses dot-separated identifiers.
     fn names(&mut self) -> Result<Vec<Ident>> {
         let mut names = vec![self.identifier()?];
         while self.parser.consume_token(&Token::Period) {
@@ -28,14 +28,14 @@ impl Reader<'_> {
         Ok(names)
     }
 
-    /// `[catalog.]database`
+    /// Parses and resolves `[catalog.]database`.
     pub(super) fn database_name(&mut self) -> Result<Ident> {
         let here = self.here();
         let names = self.names()?;
         self.places.database(&names, here)
     }
 
-    /// Behind `CREATE CATALOG`.
+    /// Parses the rest of the statement after `CREATE CATALOG`.
     pub(super) fn create_catalog(&mut self) -> Result<StatementKind> {
         let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
         let catalog = self.identifier()?;
@@ -57,7 +57,7 @@ impl Reader<'_> {
         Ok(StatementKind::Places(self.places.clone()))
     }
 
-    /// Behind `DROP CATALOG`. The names of its tables begin with its own, as those of a database's do.
+    /// Parses the rest of `DROP CATALOG`. It is planned like `DROP DATABASE`, as both drop tables by name prefix.
     pub(super) fn drop_catalog(&mut self) -> Result<StatementKind> {
         let if_exists = self.words(&["IF", "EXISTS"]);
         let name = self.identifier()?;
@@ -67,7 +67,7 @@ impl Reader<'_> {
         Ok(StatementKind::DropDatabase { name, cascade: true, places: self.places.clone() })
     }
 
-    /// `USE CATALOG name`, `USE [catalog.]database`: where tables are that are named alone.
+    /// Parses the rest of `USE CATALOG name` or `USE [catalog.]database`, which set the current database.
     pub(crate) fn use_place(&mut self) -> Result<StatementKind> {
         if self.word("CATALOG") {
             let catalog = self.identifier()?;
@@ -81,7 +81,7 @@ impl Reader<'_> {
         Ok(StatementKind::Places(self.places.clone()))
     }
 
-    /// Behind `CREATE DATABASE`.
+    /// Parses the rest of the statement after `CREATE DATABASE`.
     pub(super) fn create_database(&mut self) -> Result<StatementKind> {
         let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
         let database = self.database_name()?;
@@ -95,7 +95,7 @@ impl Reader<'_> {
         Ok(StatementKind::Places(self.places.clone()))
     }
 
-    /// Behind `ALTER DATABASE`. Its options mean nothing, as those of `CREATE DATABASE`.
+    /// Parses the rest of the statement after `ALTER DATABASE`. As in `CREATE DATABASE`, the options are ignored.
     pub(super) fn alter_database(&mut self) -> Result<StatementKind> {
         let database = self.database_name()?;
         self.places.known(&database.value, database.span.start)?;
@@ -104,7 +104,7 @@ impl Reader<'_> {
         Ok(StatementKind::Nothing)
     }
 
-    /// Behind `DROP DATABASE`.
+    /// Parses the rest of the statement after `DROP DATABASE`.
     pub(super) fn drop_database(&mut self) -> Result<StatementKind> {
         let if_exists = self.words(&["IF", "EXISTS"]);
         let name = self.database_name()?;

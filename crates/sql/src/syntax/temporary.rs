@@ -1,5 +1,5 @@
-//! Two tables of one name: a temporary table or view hides one that is not until it is dropped, and `REPLACE TABLE` drops one.
-//! Both are written out as statements, so that a name means one table to all that follows.
+//! Resolves name conflicts: a temporary table or view shadows a permanent one until it is dropped, and `REPLACE TABLE`
+//! drops the old table. Both are expanded to explicit statements, so that later stages see one table per name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,19 +8,19 @@ use sqlparser::ast::Ident;
 use super::places::prefix;
 use super::statement::{Alter, Change, Statement, StatementKind};
 
-/// What the script has declared so far.
+/// The names that the script has declared so far.
 #[derive(Default)]
 struct Names {
-    /// Whether what a name stands for is temporary.
+    /// For each name, whether the visible object is temporary.
     visible: BTreeMap<String, bool>,
-    /// Those under which something is hidden.
+    /// The names that have a shadowed permanent object.
     hidden: BTreeSet<String>,
 }
 
-/// What is done before a statement, and after it.
+/// The implicit statements to run before and after a statement.
 type Around = (Option<StatementKind>, Option<StatementKind>);
 
-/// The statements with what they imply.
+/// Returns the statements with the implicit swaps and drops inserted.
 pub(crate) fn resolve(statements: Vec<Statement>) -> Vec<Statement> {
     let mut names = Names::default();
     let mut all = Vec::with_capacity(statements.len());
@@ -44,7 +44,7 @@ impl Names {
     fn note(&mut self, statement: &StatementKind) -> Around {
         match statement {
             StatementKind::CreateTable(table) => self.create(&table.name, table.is_temporary),
-            // `OR REPLACE` is about the view that can be seen.
+            // `OR REPLACE` applies to the visible view.
             StatementKind::CreateView(view) if view.replace && self.visible.contains_key(&view.name.value) => {
                 (None, None)
             }
@@ -88,7 +88,7 @@ impl Names {
     }
 }
 
-/// Exchanges what two maps have under a name.
+/// Swaps the entries for `name` between two maps.
 pub(crate) fn swap<T>(name: &str, visible: &mut BTreeMap<String, T>, hidden: &mut BTreeMap<String, T>) {
     let was_visible = visible.remove_entry(name);
     let was_hidden = hidden.remove_entry(name);

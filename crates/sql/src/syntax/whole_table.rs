@@ -1,16 +1,16 @@
-//! `TABLE t` as a query, which is `SELECT * FROM t`. It is written so among the tokens: sqlparser passes over two of them behind
-//! the name, whatever they are.
+//! Rewrites the query `TABLE t` as `SELECT * FROM t`. This is done on the tokens, because sqlparser would discard the
+//! two tokens after the table name.
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::reader::is_word;
 
-/// Words that a query may follow.
+/// The keywords that may precede a query.
 const BEFORE: [&str; 8] = ["AS", "UNION", "INTERSECT", "EXCEPT", "ALL", "DISTINCT", "EXPLAIN", "FOR"];
-/// Words that a query in parentheses may follow, beside those: behind others `TABLE t` is a function's argument.
+/// Further keywords that may precede a parenthesised query. After any other word, `(TABLE t` is a function argument.
 const BEFORE_PARENTHESES: [&str; 4] = ["FROM", "JOIN", "IN", "EXISTS"];
 
-/// The tokens with every such query written out.
+/// Returns the tokens with every `TABLE t` query expanded.
 pub(super) fn written_out(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let mut written: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
     for token in tokens {
@@ -24,7 +24,7 @@ pub(super) fn written_out(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     written
 }
 
-/// Whether `TABLE` behind these tokens begins a query.
+/// Returns whether a `TABLE` that follows these tokens starts a query.
 fn expects_query(before: &[TokenWithSpan]) -> bool {
     let statement = before.iter().rev().take_while(|token| token.token != Token::SemiColon);
     let mut before = statement.filter(|token| !matches!(token.token, Token::Whitespace(_))).peekable();
@@ -34,9 +34,9 @@ fn expects_query(before: &[TokenWithSpan]) -> bool {
         None => true,
         Some(last) if is_one_of(last, &BEFORE) => true,
         Some(last) if is_within => is_one_of(last, &BEFORE_PARENTHESES),
-        // The end of WITH, or of the columns of an INSERT.
+        // The end of a WITH clause, or of an INSERT's column list.
         Some(last) if last.token == Token::RParen => true,
-        // The name of the table that an INSERT writes.
+        // Check for the possibly qualified target table of an INSERT.
         Some(_) => {
             while before.next_if(|token| token.token == Token::Period).is_some() {
                 before.next();

@@ -14,26 +14,26 @@ use crate::relations::{Kind, Rel, Table};
 use crate::syntax::places::Places;
 use crate::syntax::{CreateTable, TableHint};
 
-/// What a name stands for.
+/// The table or view that a name refers to.
 #[derive(Clone, Debug)]
 pub(crate) enum Entry {
-    /// With its rows as they are read: all readers share them.
+    /// A table and the relation that reads it, which all queries share.
     Table(Arc<Table>, Arc<Rel>),
     View(Arc<Rel>),
 }
 
-/// What was declared before the script, by a statement that is none any more: a view whose table is gone.
+/// An inherited declaration that is no longer valid, such as a view whose table has been dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Broken {
     pub(crate) kind: ObjectKind,
     pub(crate) error: Error,
 }
 
-/// A statement that declares a table or view.
+/// The CREATE statement of a table or view.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeclarationText {
     pub(crate) text: String,
-    /// The same without secrets, for people.
+    /// The statement with secrets masked, for display.
     pub(crate) shown: String,
 }
 
@@ -49,32 +49,33 @@ impl Entry {
     }
 }
 
-/// Everything declared, by name; names are case-sensitive.
+/// All declared objects, by case-sensitive name.
 #[derive(Debug, Default)]
 pub(crate) struct Catalog {
     pub(crate) entries: BTreeMap<String, Entry>,
     pub(crate) broken: BTreeMap<String, Broken>,
-    /// Tables without a connector, which others are declared LIKE; with what whoever reads or writes one is told.
+    /// The tables without a connector that serve as LIKE templates, each with the error to report if it is read or
+    /// written.
     pub(crate) templates: BTreeMap<String, Error>,
     /// The definitions of all tables, with the columns that `LIKE` and `AS SELECT` gave them. `ALTER TABLE` and `LIKE` start from these.
     pub(crate) definitions: BTreeMap<String, CreateTable>,
-    /// Those of the statement at hand.
+    /// The table hints of the current statement.
     pub(crate) hints: Vec<TableHint>,
-    /// Which database a name is in that names none.
+    /// The databases, including the current one for unqualified names.
     pub(crate) places: Places,
-    /// The statements that declare tables and views; those of dropped ones too.
+    /// The CREATE statements of tables and views, including dropped ones.
     pub(crate) written: BTreeMap<String, DeclarationText>,
-    /// Functions that were created, with their statements.
+    /// The CREATE statement of each created function.
     pub(crate) functions: BTreeMap<String, String>,
-    /// What the user is to be told about queries.
+    /// Warnings for the user.
     pub(crate) remarks: RefCell<Vec<String>>,
-    /// Tables with the options that hints give them.
+    /// The variants of tables that OPTIONS hints have produced.
     hinted: RefCell<Vec<Entry>>,
-    /// Queries keep the state that they kept before the planner chose: see [`crate::Joins::AsWritten`].
+    /// Whether queries keep the state layout of releases without the optimiser. See [`crate::Joins::AsWritten`].
     pub(crate) as_written: bool,
-    /// How many numbers have been given out.
+    /// The counter for `number`.
     numbers: Cell<usize>,
-    /// See [`crate::query::values`].
+    /// The shared single-row table. See [`crate::query::values`].
     pub(crate) single_row: OnceLock<Arc<Table>>,
 }
 
@@ -83,12 +84,12 @@ impl Catalog {
         Self { as_written, ..Self::default() }
     }
 
-    /// A number that nothing else of the script has.
+    /// Returns a new number that is unique within the script.
     pub(crate) fn number(&self) -> usize {
         self.numbers.replace(self.numbers.get() + 1)
     }
 
-    /// Tells the user something, once.
+    /// Adds a warning, unless it is a duplicate.
     pub(crate) fn remark(&self, text: String) {
         let mut remarks = self.remarks.borrow_mut();
         if !remarks.contains(&text) {
@@ -96,7 +97,7 @@ impl Catalog {
         }
     }
 
-    /// What a name stands for where it is written: a table has the options of the hint behind it. Equal tables are one.
+    /// Looks up a name, applying the OPTIONS hint that follows this occurrence. Equal hinted tables share one entry.
     pub(crate) fn find(&self, name: &Ident) -> Result<Option<Entry>> {
         let found = self.entries.get(&name.value).cloned();
         if let Some(Broken { kind, error }) = self.broken.get(&name.value).filter(|_| found.is_none()) {

@@ -1,4 +1,4 @@
-//! `CREATE TABLE`: columns bound, options checked against the connector's descriptor.
+//! Binds the columns of `CREATE TABLE` and validates its options against the connector's descriptor.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ use crate::relations::{Column, Origin, Role, Table, Watermark, substitute};
 use crate::syntax::data_type::SqlType;
 use crate::syntax::{ColumnKind, CreateTable, TableOption};
 
-/// The table that a `CREATE TABLE` declares.
+/// Builds the table that a `CREATE TABLE` statement declares.
 pub(crate) fn create(definition: &CreateTable, at: Location, time_zone: &str) -> Result<Table> {
     let table = connector(&definition.options, definition.end)
         .and_then(|connector| with_connector(definition, connector, at, time_zone));
@@ -57,7 +57,7 @@ fn with_connector(definition: &CreateTable, connector: ConnectorSpec, at: Locati
     stored_columns(definition, &mut table)?;
     computed_columns(definition, &mut table, time_zone)?;
     match &definition.watermark {
-        // No connector has any: there is no event time, and all else works.
+        // No connector provides source watermarks, so the table has no event time but is otherwise usable.
         Some((name, _)) if definition.has_source_watermark() => drop(position(&table, &name.value, name.span.start)?),
         Some((name, expr)) => set_watermark(&mut table, name, expr, time_zone)?,
         None => {}
@@ -83,7 +83,7 @@ fn with_connector(definition: &CreateTable, connector: ConnectorSpec, at: Locati
 }
 
 impl Table {
-    /// The value of a column as the connector takes it: metadata is cast from the declared type to the connector's own.
+    /// Converts a column's value for writing. Metadata is cast from its declared type to the connector's type.
     pub(crate) fn written(&self, index: usize, value: Value) -> Result<(Expr, Column)> {
         let column = Column { role: Role::Plain, ..self.columns[index].clone() };
         match &self.origins[index] {
@@ -98,14 +98,14 @@ impl Table {
     }
 }
 
-/// The table with options that count more than its own.
+/// Returns a copy of the table in which the `given` options override the declared ones.
 pub(crate) fn with_options(table: &Table, given: &[(TableOption, String)], at: Location) -> Result<Table> {
     let kind = table.kind();
     if kind == unavailable::KIND {
         return Ok(table.clone());
     }
     let option = |key: &str| TableOption { key: key.to_owned(), location: at, value_location: at };
-    // The connector has stored `value.format` and its like without their prefix.
+    // The connector stores options such as `value.format` without their prefix.
     let is_given = |key: &str| {
         given
             .iter()
@@ -128,7 +128,7 @@ pub(crate) fn with_options(table: &Table, given: &[(TableOption, String)], at: L
 }
 
 fn check_upserts(table: &Table, at: Location) -> Result<()> {
-    // A connector that has nothing else checks that itself.
+    // An upsert-only connector does these checks itself.
     if !table.connector.is_upsert() || table.kind().descriptor().is_upsert {
         return Ok(());
     }
@@ -145,7 +145,7 @@ fn check_upserts(table: &Table, at: Location) -> Result<()> {
     Ok(())
 }
 
-/// `PARTITIONED BY`: such columns are in the names of directories, and so known to the connector as metadata.
+/// Applies `PARTITIONED BY`. Partition values are stored in directory names, so the columns become connector metadata.
 fn partition_columns(definition: &CreateTable, table: &mut Table) -> Result<()> {
     let Some(first) = definition.partitioned_by.first() else { return Ok(()) };
     match table.kind().descriptor().partitions {
@@ -198,7 +198,7 @@ fn position(table: &Table, name: &str, at: Location) -> Result<usize> {
     })
 }
 
-/// Physical and metadata columns; computed ones get a place, to be filled.
+/// Adds the physical and metadata columns, and placeholders for the computed columns.
 fn stored_columns(definition: &CreateTable, table: &mut Table) -> Result<()> {
     for column in &definition.columns {
         let name = column.name.value.clone();
@@ -237,7 +237,7 @@ fn stored_columns(definition: &CreateTable, table: &mut Table) -> Result<()> {
 }
 
 fn computed_columns(definition: &CreateTable, table: &mut Table, time_zone: &str) -> Result<()> {
-    // A computed column sees what is stored: its own number, and those of other computed columns, cannot occur.
+    // A computed column may reference only physical and metadata columns, not itself or other computed columns.
     let visible: Vec<usize> =
         (0..table.columns.len()).filter(|index| !matches!(table.origins[*index], Origin::Computed(_))).collect();
     let stored: Vec<Column> = visible.iter().map(|index| table.columns[*index].clone()).collect();
@@ -286,7 +286,7 @@ fn set_watermark(
     let value = cx.cast(value, &data_type)?;
     table.watermark = Some(Watermark { column, expr: value.expr });
     table.columns[column].role = Role::Rowtime;
-    // As in Flink, event time has milliseconds, however few digits are declared.
+    // As in Flink, event time keeps milliseconds even if a lower precision is declared.
     table.columns[column].length = None;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What a connector checks of a table beyond the values of single options, with the places in the script that its refusals are about.
+//! Runs a connector's whole-table validation, and maps its errors to locations in the script.
 
 use arrow::datatypes::Field;
 use sqlparser::tokenizer::Location;
@@ -10,7 +10,7 @@ use crate::relations::{Origin, Table};
 use crate::syntax::data_type::SqlType;
 use crate::syntax::{ColumnKind, CreateTable};
 
-/// Lets the connector check a table that a `CREATE TABLE` declares.
+/// Runs the connector's validation on a table from `CREATE TABLE`.
 pub(crate) fn check(definition: &CreateTable, table: &mut Table) -> Result<()> {
     let column = |name: &str| definition.columns.iter().find(|column| column.name.value == name);
     let length = |name: &str| match &column(name)?.kind {
@@ -26,7 +26,7 @@ pub(crate) fn check(definition: &CreateTable, table: &mut Table) -> Result<()> {
     })
 }
 
-/// Lets it check a table whose options a hint has changed.
+/// Runs the connector's validation on a table whose options a hint has changed.
 pub(crate) fn check_hint(table: &mut Table, at: Location) -> Result<()> {
     ask(table, |_| None, |refusal| placed(at, *refusal.error))
 }

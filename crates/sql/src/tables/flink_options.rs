@@ -1,4 +1,4 @@
-//! Options of Flink's tables that are no connector's affair here.
+//! Flink table options that the planner handles itself instead of passing them to a connector.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::syntax::TableOption;
 
 const IDLE_TIMEOUT: &str = "scan.watermark.idle-timeout";
 
-/// Options that say how Flink goes about its work: results are the same without.
+/// Options that only tune Flink's implementation and do not affect results.
 const IGNORED: [&str; 18] = [
     "scan.watermark.emit.strategy",
     "scan.watermark.alignment.group",
@@ -47,24 +47,25 @@ pub(super) fn check_needs_no_class(option: &TableOption) -> Result<()> {
     refuse_if(OF_CLASSES.contains(&option.key.as_str()), option.location, &format!("option '{}'", option.key), hint)
 }
 
-/// Whether an option has no effect.
+/// Returns whether an option is ignored.
 pub(crate) fn is_ignored(key: &str) -> bool {
     IGNORED.contains(&key)
 }
 
-/// Whether an option is one of these.
+/// Returns whether this module accepts an option.
 pub(super) fn is_known(key: &str) -> bool {
     key == IDLE_TIMEOUT || is_ignored(key)
 }
 
-/// After how long a partition is idle, if options say so.
+/// Returns the idle timeout that the options set, if any.
 pub(super) fn idle_timeout_ms(options: &[(TableOption, String)]) -> Result<Option<u64>> {
     let Some((option, value)) = options.iter().find(|(option, _)| option.key == IDLE_TIMEOUT) else { return Ok(None) };
     let refuse = |why| placed(option.value_location, refused(IDLE_TIMEOUT, value, why));
     units::option_duration_ms(value).map(Some).map_err(refuse)
 }
 
-/// The one timeout that a job has for all the tables that it reads, where it is `set_ms` for those that do not say.
+/// Returns the job's idle timeout, on which all tables with a watermark must agree. `set_ms` is the default for a
+/// table.
 pub(crate) fn common_idle_timeout_ms<'t>(tables: impl Iterator<Item = &'t Arc<Table>>, set_ms: u64) -> Result<u64> {
     let mut timed = tables.filter(|table| table.watermark.is_some());
     let timeout_ms = |table: &Table| table.idle_timeout_ms.unwrap_or(set_ms);

@@ -10,7 +10,7 @@ use crate::syntax::TableOption;
 
 type Options = Vec<(TableOption, String)>;
 
-/// Old keys with those of today. Only these are translated.
+/// The legacy keys that are translated automatically, with their current names.
 const KEYS: [(&str, &str); 7] = [
     ("connector.type", "connector"),
     ("connector.path", "path"),
@@ -21,7 +21,7 @@ const KEYS: [(&str, &str); 7] = [
     ("format.ignore-parse-errors", "csv.ignore-parse-errors"),
 ];
 
-/// Old keys that say what holds anyway, with the value that does.
+/// Legacy options that are dropped if they have the given value, because it is now implied.
 const IMPLIED: [(&str, &str); 4] = [
     ("connector.property-version", "1"),
     ("format.property-version", "1"),
@@ -48,7 +48,7 @@ const RENAMED: [(&str, &str); 15] = [
     ("format.type", "format"),
 ];
 
-/// Old keys, or their beginnings, that have no current counterpart.
+/// Legacy keys and key prefixes that have no current counterpart.
 const OBSOLETE: [&str; 11] = [
     "connector.version",
     "connector.property-version",
@@ -63,7 +63,7 @@ const OBSOLETE: [&str; 11] = [
     "update-mode",
 ];
 
-/// Returns the options with today's keys.
+/// Returns the options with legacy keys translated to current ones.
 pub(crate) fn modern(options: &[(TableOption, String)]) -> Result<Options> {
     let Some(connector) = value_of(options, "connector.type") else {
         let is_old = |key: &str| key.starts_with("connector.") || key == "format.type" || key == "update-mode";
@@ -91,7 +91,7 @@ fn value_of<'o>(options: &'o [(TableOption, String)], key: &str) -> Option<&'o s
     options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.as_str())
 }
 
-/// The error for an old option, whose hint has all options of the table in today's style.
+/// Creates the error for a legacy option. Its hint lists all of the table's options in the current style.
 fn rejected(old: &TableOption, options: &[(TableOption, String)]) -> Error {
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));
     let current = options.iter().filter_map(|(option, value)| {
@@ -102,9 +102,9 @@ fn rejected(old: &TableOption, options: &[(TableOption, String)]) -> Error {
         .with_hint(format!("Write WITH ({}).", current.collect::<Vec<_>>().join(", ")))
 }
 
-/// Today's key for an old one; `None` if the option is no longer needed.
+/// Returns the current key for a legacy key, or `None` if the option is no longer needed.
 fn current_key(key: &str, options: &[(TableOption, String)]) -> Option<String> {
-    // Today the name of the class is the value of the one option.
+    // The class name is now the value of `sink.partitioner` itself.
     if key == "connector.sink-partitioner" && value_of(options, "connector.sink-partitioner-class").is_some() {
         return None;
     }

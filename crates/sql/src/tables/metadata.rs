@@ -26,7 +26,7 @@ pub(super) fn column(connector: &ConnectorSpec, key: &str, at: Location) -> Resu
     Ok(Column::plain(key, declared.data_type, declared.nullable))
 }
 
-/// The error for a metadata column that is declared with a type to which its value cannot be cast.
+/// Creates the error for a metadata column whose value cannot be cast to its declared type.
 pub(super) fn not_castable(native: &Column, declared: &DataType, at: Location) -> Error {
     let Column { name: key, data_type, .. } = native;
     let native_type = types::name(data_type);
@@ -42,12 +42,12 @@ pub(super) fn not_castable(native: &Column, declared: &DataType, at: Location) -
     ))
 }
 
-/// Whether the format provides this key. Its value then differs from record to record, even within one file.
+/// Returns whether the format provides this key. Such a value differs between records, even within one file.
 pub(crate) fn is_of_format(connector: &ConnectorSpec, key: &str) -> bool {
     of_format(connector).iter().any(|(name, _)| name == key)
 }
 
-/// The keys and SQL types of the format's metadata, as a script names them.
+/// Returns the keys and SQL types of the format's metadata, as they are written in a script.
 fn of_format(connector: &ConnectorSpec) -> Vec<(String, &'static str)> {
     let descriptor = connector.kind.descriptor();
     let name = connector.text("format").or_else(|| connector.text("value.format"));

@@ -1,4 +1,4 @@
-//! What a script declares: tables with their columns and options, and views.
+//! The tables and views that a script declares, with their columns and options.
 
 mod catalog;
 pub(crate) mod create;

@@ -12,7 +12,7 @@ use super::flink_options;
 use crate::error::{invalid, nearest, placed};
 use crate::syntax::TableOption;
 
-/// Another name of `format`. If a table has both, `format` counts, as in Flink.
+/// An alias of `format`. If a table has both, `format` takes precedence, as in Flink.
 const VALUE_FORMAT: &str = "value.format";
 
 /// Returns a warning if `format` overrides a different `value.format`.
@@ -84,7 +84,7 @@ pub(super) fn connector(options: &[(TableOption, String)], end: Location) -> Res
     Ok(connector)
 }
 
-/// Leaves out each `value.x` for which `x` is given with the same value.
+/// Removes each option `value.x` for which `x` is given with the same value.
 fn without_repeated_value_options(options: &[(TableOption, String)]) -> Vec<(TableOption, String)> {
     let is_repeated = |(option, value): &(TableOption, String)| {
         let plain = option.key.strip_prefix(super::metadata::VALUE_PREFIX);

@@ -1,7 +1,8 @@
-//! Tables whose connector or format Weir does not have.
+//! Tables whose connector or format Weir does not support.
 //!
-//! Flink looks for both only when a job uses the table, so a file of shared declarations may name any. Such a table has a placeholder
-//! connector here: it can be described, altered and used in views, and a job that uses it is rejected.
+//! Flink resolves both only when a job uses the table, so a file of shared declarations may name unavailable ones. Such
+//! a table gets a placeholder connector: it can be described, altered and used in views, but a job that uses it is
+//! rejected.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ pub(super) fn placeholder() -> ConnectorSpec {
     ConnectorSpec { kind: KIND, options: BTreeMap::new() }
 }
 
-/// Whether the options name a connector that does not exist, or a format that their connector does not have.
+/// Returns whether the options name an unknown connector, or a format that their connector does not support.
 pub(super) fn is_named_in(options: &[(TableOption, String)]) -> bool {
     let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.as_str());
     let Some(name) = given("connector") else { return false };

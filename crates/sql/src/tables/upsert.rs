@@ -1,7 +1,7 @@
-//! Tables of upserts, as they are read: of the records of each key only the newest one is a row, and an empty one is none.
+//! Plans the reading of upsert tables: the latest record of each key is its row, and a tombstone deletes the row.
 //!
-//! Keeping the newest record of a key is what ROW_NUMBER() does in the order of arrival; a record that deletes its row stays
-//! there, marked by a column that nobody else sees, and does not pass.
+//! This is a keep-last deduplication, with ROW_NUMBER() in arrival order. A tombstone stays in its state, marked by a
+//! hidden column, and is filtered out afterwards.
 
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ use weir_types::graph::RankFunction;
 use crate::relations::over::ranked;
 use crate::relations::{Column, Kind, Origin, Ranking, Rel, Role, Sort, Table, column, internal};
 
-/// The rows of a table whose records are upserts.
+/// Builds the relation that reads an upsert table.
 pub(crate) fn rows(table: &Table) -> Result<Arc<Rel>> {
     let is_key = |index: usize| table.primary_key.contains(&index);
     let mut records = table.clone();
-    // A record that deletes a row has its key alone.
+    // A tombstone has only the key columns.
     for (index, column) in records.columns.iter_mut().enumerate() {
         column.nullable |= !is_key(index);
     }

@@ -1,4 +1,4 @@
-//! What the planner makes of a query so that it costs less: the order of joins, their keys, where filters are asked.
+//! Tests of the optimiser: join order, join keys and filter pushdown.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Scripts that are refused, with code, place, text and hint. One helper touches the API; the scripts start on line 3, behind
-//! the tables that they refer to.
+//! Tests of rejected scripts, which check the error's code, location, message and hint. One helper calls the planner.
+//! The scripts start on line 3, after the declarations of the tables that they use.
 
 mod datagen;
 mod formats;

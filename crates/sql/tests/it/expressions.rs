@@ -1,4 +1,5 @@
-//! What expressions give, evaluated as the runtime does it: planned, encoded, decoded, and run over a batch.
+//! Tests of expression results. As at run time, each expression is planned, encoded, decoded and evaluated over a
+//! batch.
 
 mod functions;
 mod logic;

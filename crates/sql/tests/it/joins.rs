@@ -1,4 +1,4 @@
-//! How joins are planned: where conditions go, what is kept of each side, how event time bounds it, what they emit.
+//! Tests of join plans: condition placement, the columns kept in state, event-time bounds and changelog modes.
 
 use weir_sql::{PlanContext, plan};
 use weir_types::graph::{JobGraph, JoinSpec, OperatorSpec, TimeBounds};

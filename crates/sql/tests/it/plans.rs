@@ -1,4 +1,4 @@
-//! Plans of the Nexmark queries and of each construct, as EXPLAIN shows them. One helper touches the API.
+//! Tests of the EXPLAIN output for the Nexmark queries and for each SQL construct. One helper calls the planner.
 
 mod as_flink;
 mod statements;

@@ -1,4 +1,4 @@
-//! Plans of Top-N, deduplication, LIMIT and OVER, and what is refused of them.
+//! Tests of the plans and errors of Top-N, deduplication, LIMIT and OVER.
 
 use weir_sql::{PlanContext, plan};
 use weir_types::ids::Parallelism;

@@ -1,4 +1,4 @@
-//! What a script as a whole becomes: its jobs, its warnings, and the tables that it may declare without using them.
+//! Tests of whole scripts: their division into jobs, their warnings, and tables that are declared but not used.
 
 use weir_sql::{PlanContext, Planned, Presentation, plan};
 use weir_types::graph::{OperatorSpec, SortColumn};

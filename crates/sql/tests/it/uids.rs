@@ -1,4 +1,4 @@
-//! Uids survive edits of a script that keep the state's meaning, and change with it.
+//! Tests that uids survive script edits that preserve the meaning of the state, and change otherwise.
 
 use std::collections::BTreeMap;
 

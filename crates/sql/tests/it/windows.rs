@@ -1,4 +1,4 @@
-//! Windows of every kind, grouping sets, and aggregates over them: plans as EXPLAIN shows them, and what is refused.
+//! Tests of the plans and errors of all window types, grouping sets, and aggregates over them.
 
 use weir_sql::{PlanContext, plan};
 use weir_types::graph::OperatorSpec;

@@ -15,25 +15,25 @@ use arrow_ipc::{
     MessageHeader, MetadataVersion, Precision, RecordBatch, TimeUnit, Type, root_as_message,
 };
 
-/// Before the metadata of an encapsulated message: the continuation marker, and its length.
+/// The size of an encapsulated message's prefix: the continuation marker and the metadata length.
 const PREFIX_BYTES: usize = 8;
-/// Rows of a block that are believed.
+/// The maximum number of rows that a block may declare.
 const ROWS_MAX: u64 = 1 << 24;
-/// Elements of a block's arrays that are believed: their places have 31 bits.
+/// The maximum number of array elements that a block may declare. List offsets have 31 bits.
 const ELEMENTS_MAX: u64 = i32::MAX as u64;
-/// Bytes of a block's columns that are believed.
+/// The maximum uncompressed size that the columns of a block may declare.
 const COLUMNS_BYTES_MAX: u64 = 1 << 32;
-/// LZ4 makes at most so many bytes of one.
+/// The maximum ratio of uncompressed to compressed size in LZ4.
 const EXPANSION_MAX: u64 = 255;
-/// Before a compressed buffer: how long it becomes.
+/// The size of the uncompressed length that precedes a compressed buffer.
 const LENGTH_BYTES: usize = 8;
-/// In place of that length: the buffer is not compressed.
+/// The length value that marks a buffer as uncompressed.
 const NOT_COMPRESSED: i64 = -1;
 
-/// Why something does not pass.
+/// The reason why a check failed.
 type Refusal = String;
 
-/// The schema message in a file's header, behind the file's magic.
+/// Validates the schema message of a file. `header` starts after the magic bytes.
 pub(crate) fn check_schema(header: &[u8]) -> Result<(), Refusal> {
     let message = header.get(PREFIX_BYTES..).ok_or("its schema is truncated")?;
     if !header.starts_with(&[0xff; 4]) {
@@ -59,7 +59,7 @@ fn check_field(field: &Field<'_>) -> Result<(), Refusal> {
     if known && is_known(field) == Some(true) { Ok(()) } else { Err(format!("column {name:?} has an unknown type")) }
 }
 
-/// Whether a column is of a type that state has, and Arrow knows.
+/// Returns whether a column has a valid Arrow type that state supports, or `None` if its type parameters are missing.
 fn is_known(field: &Field<'_>) -> Option<bool> {
     let parts = || field.children().into_iter().flatten();
     let known = || parts().all(|part| check_field(&part).is_ok());
@@ -101,7 +101,7 @@ fn is_known(field: &Field<'_>) -> Option<bool> {
     })
 }
 
-/// A block: the record-batch message in its first `metadata` bytes, and the body behind it.
+/// Validates a block, which is a record batch message of `metadata` bytes followed by its body.
 pub(crate) fn check_block(schema: &Schema, bytes: &[u8], metadata: usize, rows: u64) -> Result<(), Refusal> {
     let (message, body) = match (bytes.get(PREFIX_BYTES..metadata), bytes.get(metadata..)) {
         (Some(message), Some(body)) if bytes.starts_with(&[0xff; 4]) => (message, body),
@@ -139,13 +139,13 @@ fn check_columns(schema: &Schema, batch: &RecordBatch<'_>, body: &Body<'_>, rows
     if total > COLUMNS_BYTES_MAX { Err(format!("it declares an uncompressed size of {total} bytes")) } else { Ok(()) }
 }
 
-/// What the message says of columns that have not been checked yet.
+/// A cursor over the field nodes and buffers of a message that have not been checked yet.
 struct Columns<'b, N, B, M> {
     nodes: N,
     buffers: B,
     more: M,
     body: &'b Body<'b>,
-    /// Bytes that the columns so far claim to become.
+    /// The declared uncompressed size of the columns checked so far.
     total: u64,
 }
 
@@ -155,7 +155,8 @@ where
     B: Iterator<Item = &'m Buffer>,
     M: Iterator<Item = i64>,
 {
-    /// Checks the next column, and then its parts. `rows`: none for elements of arrays, of which there may be any number.
+    /// Checks the next column and its children. `rows` is `None` for array elements, whose number is not known in
+    /// advance.
     fn check(&mut self, field: &ColumnField, rows: Option<u64>) -> Result<(), Refusal> {
         let few = || "it has fewer columns than its schema".to_owned();
         let node = self.nodes.next().ok_or_else(few)?;
@@ -196,8 +197,8 @@ where
     }
 }
 
-/// Of how many bytes the second buffer of a column of a plain type is a multiple: its values, views, or offsets. The reader
-/// takes it for a slice of such units.
+/// Returns the element size of a column's second buffer (values, views or offsets). Arrow's reader casts the buffer to
+/// a slice of such elements, so its length must be a multiple of this.
 fn unit_bytes(column: &DataType) -> u64 {
     match column {
         DataType::Utf8 | DataType::Binary | DataType::List(_) | DataType::Map(..) => 4,
@@ -207,14 +208,15 @@ fn unit_bytes(column: &DataType) -> u64 {
     }
 }
 
-/// A block's columns.
+/// The body of a block, which holds its column buffers.
 struct Body<'b> {
     bytes: &'b [u8],
     compressed: bool,
 }
 
 impl Body<'_> {
-    /// How long a buffer becomes; at least `needed` bytes, which is checked by making them.
+    /// Returns a buffer's declared uncompressed length, and checks by decompressing that it yields at least `needed`
+    /// bytes.
     fn check_buffer(&self, offset: u64, length: u64, needed: u64) -> Result<u64, Refusal> {
         let place = usize::try_from(offset).ok().zip(usize::try_from(length).ok());
         let buffer = place.and_then(|(offset, length)| self.bytes.get(offset..offset.checked_add(length)?));

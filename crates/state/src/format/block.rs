@@ -23,37 +23,37 @@ use weir_types::{Error, Result};
 
 use crate::tables::values::arrow_error;
 
-/// Messages and buffers begin at multiples of this.
+/// The alignment of messages and buffers, in bytes.
 const ALIGNMENT: usize = 8;
-/// Begins an encapsulated message.
+/// The marker that starts an encapsulated message.
 const CONTINUATION: [u8; 4] = [0xff; 4];
-/// Ends a file.
+/// The magic bytes at the start and end of a file.
 const MAGIC: &[u8; 6] = b"ARROW1";
-/// In place of a buffer's length without compression, which is a number of 64 bits: it is not compressed.
+/// The 64-bit length prefix that marks a buffer as uncompressed.
 const NOT_COMPRESSED: [u8; 8] = (-1_i64).to_le_bytes();
-/// Of a longer buffer so much is compressed on trial.
+/// The size of the sample that is compressed to decide whether to compress a large buffer.
 const SAMPLE_BYTES: usize = 8 * 1024;
-/// What is compressed on trial has to become at most five eighths as long. A number of 64 bits three of whose bytes are in
-/// use shrinks to six eighths, and compressing it takes longer than writing the rest to any disk.
+/// The ratio to which a sample must shrink for compression to be worthwhile. 64-bit integers that use three bytes
+/// shrink only to 6/8, and compressing them takes longer than writing the saved bytes to any disk.
 const PAYS: (usize, usize) = (5, 8);
 
 /// The internal memory of the compressor: 64 KiB each of input and output, and its hash table.
 const COMPRESSOR_BYTES: usize = 152 << 10;
 
-/// Makes blocks; keeps its memory from one to the next.
+/// An encoder of blocks, which reuses its buffers between them.
 pub(crate) struct BlockEncoder {
     metadata: FlatBufferBuilder<'static>,
     /// The message: prefix, metadata, padding.
     head: Vec<u8>,
-    /// The body, and room behind it.
+    /// The body, followed by spare space.
     body: Vec<u8>,
-    /// Where the body ends.
+    /// The length of the body.
     end: usize,
-    /// Makes one frame after the other.
+    /// The LZ4 compressor, which is reused for every frame.
     compressor: FrameEncoder<Vec<u8>>,
     nodes: Vec<FieldNode>,
     buffers: Vec<Buffer>,
-    /// How many buffers each column of views has beside them.
+    /// The number of variadic data buffers of each view column.
     more: Vec<i64>,
 }
 
@@ -74,7 +74,7 @@ impl Default for BlockEncoder {
 }
 
 impl BlockEncoder {
-    /// Begins a block, whose columns follow.
+    /// Starts a new block. Add its columns next.
     pub(crate) fn begin(&mut self) {
         self.end = 0;
         self.nodes.clear();
@@ -82,19 +82,20 @@ impl BlockEncoder {
         self.more.clear();
     }
 
-    /// The block's message and its body, of which both are written one after the other.
+    /// Finishes the block and returns its message and its body, which must be written in that order.
     pub(crate) fn finish(&mut self, rows: usize) -> (&[u8], &[u8]) {
         self.message(rows);
         (&self.head, &self.body[..self.end])
     }
 
-    /// The bytes held once a block of `block_bytes` has been encoded; an estimate if it is the largest so far.
+    /// Returns the encoder's memory use after encoding a block of `block_bytes`. It is an estimate for the largest
+    /// block yet.
     pub(crate) fn bytes_for(&self, block_bytes: usize) -> usize {
         let body = self.body.capacity().max(block_bytes);
         self.head.capacity() + body + self.compressor.get_ref().capacity() + COMPRESSOR_BYTES
     }
 
-    /// Adds a column; behind a nested one come its parts.
+    /// Adds a column, followed by its children if it is nested.
     pub(crate) fn array(&mut self, column: &ArrayRef) -> Result<()> {
         match column.data_type() {
             DataType::Struct(_) => {
@@ -115,7 +116,7 @@ impl BlockEncoder {
         }
     }
 
-    /// Adds the elements that rows have, and where those of each end.
+    /// Adds the offsets of a list or map, rebased to zero, and then the elements that they cover.
     fn parts(&mut self, offsets: &OffsetBuffer<i32>, parts: &dyn Array) -> Result<()> {
         let first = offsets[0];
         let last = offsets[offsets.len() - 1];
@@ -164,7 +165,7 @@ impl BlockEncoder {
         }
     }
 
-    /// Values of different lengths, which begin with the first byte.
+    /// Adds the offsets and values of a variable-length column. The offsets must start at zero.
     fn lists(&mut self, offsets: &[u8], data: &ArrayData) -> Result<()> {
         self.buffer(offsets)?;
         let end = match offsets.last_chunk::<8>() {
@@ -179,12 +180,12 @@ impl BlockEncoder {
         self.fill(bytes.len(), |room| room.copy_from_slice(bytes))
     }
 
-    /// Adds rows and nulls of a column whose buffers follow.
+    /// Adds the row count and null count of a column. Add its buffers next.
     pub(crate) fn node(&mut self, rows: usize, nulls: usize) {
         self.nodes.push(FieldNode::new(rows as i64, nulls as i64));
     }
 
-    /// Adds a buffer of so many bytes, all of which `write` writes; it is compressed if that pays.
+    /// Adds a buffer of `bytes` bytes, which `write` must fill completely, and compresses it if that is worthwhile.
     pub(crate) fn fill(&mut self, bytes: usize, write: impl FnOnce(&mut [u8])) -> Result<()> {
         let start = self.end;
         if bytes > 0 {
@@ -220,7 +221,7 @@ impl BlockEncoder {
         }
     }
 
-    /// Whether compressing what the body has from here on is worth its time: a sample out of the middle tells.
+    /// Returns whether the body from offset `from` on is worth compressing, judging by a sample from its middle.
     fn pays(&mut self, from: usize) -> Result<bool> {
         let bytes = &self.body[from..self.end];
         if bytes.len() <= 2 * SAMPLE_BYTES {
@@ -262,7 +263,7 @@ impl BlockEncoder {
     }
 }
 
-/// The file's beginning: its magic, and the schema.
+/// Returns the file header: the magic bytes and the schema.
 pub(crate) fn header(schema: &Schema) -> Vec<u8> {
     let mut builder = FlatBufferBuilder::new();
     let schema = IpcSchemaEncoder::new().schema_to_fb_offset(&mut builder, schema).as_union_value();
@@ -281,7 +282,7 @@ pub(crate) fn header(schema: &Schema) -> Vec<u8> {
     header
 }
 
-/// The file's end, behind `blocks`.
+/// Returns the file footer, which follows and indexes `blocks`.
 pub(crate) fn footer(schema: &Schema, blocks: &[Block]) -> Vec<u8> {
     let mut builder = FlatBufferBuilder::new();
     let dictionaries = builder.create_vector::<Block>(&[]);
@@ -294,7 +295,7 @@ pub(crate) fn footer(schema: &Schema, blocks: &[Block]) -> Vec<u8> {
     footer.add_recordBatches(blocks);
     let footer = footer.finish();
     builder.finish(footer, None);
-    // The end of the stream of messages comes first.
+    // The end-of-stream marker comes first.
     let mut bytes = [CONTINUATION, [0; 4]].concat();
     bytes.extend_from_slice(builder.finished_data());
     bytes.extend_from_slice(&(builder.finished_data().len() as i32).to_le_bytes());
@@ -302,7 +303,7 @@ pub(crate) fn footer(schema: &Schema, blocks: &[Block]) -> Vec<u8> {
     bytes
 }
 
-/// A message with its prefix, padded so that what follows is aligned.
+/// Writes `metadata` to `message` with its prefix and alignment padding.
 fn encapsulate(metadata: &[u8], message: &mut Vec<u8>) {
     let prefix = CONTINUATION.len() + size_of::<i32>();
     let padded = (prefix + metadata.len()).next_multiple_of(ALIGNMENT);
@@ -313,7 +314,7 @@ fn encapsulate(metadata: &[u8], message: &mut Vec<u8>) {
     message.resize(padded, 0);
 }
 
-/// Has the compressor hold one frame of these bytes.
+/// Compresses `bytes` into one LZ4 frame, which replaces the contents of the compressor's output buffer.
 fn compress(compressor: &mut FrameEncoder<Vec<u8>>, bytes: &[u8]) -> Result<()> {
     let failed = |error: &dyn std::error::Error| Error::internal("LZ4 failed").with_detail(error.to_string());
     compressor.get_mut().clear();
@@ -321,7 +322,8 @@ fn compress(compressor: &mut FrameEncoder<Vec<u8>>, bytes: &[u8]) -> Result<()> 
     compressor.try_finish().map_err(|error| failed(&error))
 }
 
-/// The column as one whose buffers begin with the first row: a part of another is copied.
+/// Returns the column's data with buffers that start at its first row, copying the column if it is a slice with an
+/// offset.
 fn whole(column: &ArrayRef) -> Result<ArrayData> {
     let data = column.to_data();
     let begins = |first: Option<i64>| first.unwrap_or_default() == 0;

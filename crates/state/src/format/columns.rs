@@ -11,25 +11,25 @@ use arrow::datatypes::{DataType, Field, Schema};
 pub const ID: &str = "weir.column";
 /// Metadata key of a column's role.
 pub const ROLE: &str = "weir.role";
-/// Metadata key, on a column of instants, of the length of the stretch of time that starts there, in milliseconds.
+/// Metadata key on a timestamp column: the length, in milliseconds, of the time span that each value starts.
 pub const SPAN_MS: &str = "weir.span_ms";
-/// Metadata key, on the column of slices of processing time: the operator's `watermark_ms` is an instant of the clock, up to which
-/// windows have fired.
+/// Metadata key that marks the slice column of processing-time windows. The operator's `watermark_ms` is then the
+/// wall-clock time up to which windows have fired.
 pub const CLOCK: &str = "weir.clock";
 
-/// What a column does in its table. Key and map key together occur once per table.
+/// The role of a column in a state table. The key and the map key together identify a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Part of the key, whose hash places the row.
+    /// Part of the key, whose hash determines the subtask that owns the row.
     Key,
-    /// Tells the rows of one key apart.
+    /// Part of the map key, which distinguishes the rows of one key.
     MapKey,
-    /// What is kept.
+    /// Part of the stored value.
     Value,
 }
 
 impl Role {
-    /// As in files.
+    /// Returns the name of the role as it is stored in files.
     pub fn as_str(self) -> &'static str {
         match self {
             Role::Key => "key",
@@ -39,29 +39,29 @@ impl Role {
     }
 }
 
-/// A column of a state table.
+/// Creates a state table column with its id and role in the metadata.
 pub fn state_field(id: &str, role: Role, name: &str, data_type: DataType, nullable: bool) -> Field {
     let metadata = [(ID, id), (ROLE, role.as_str())].map(|(key, value)| (key.to_owned(), value.to_owned()));
     Field::new(name, data_type, nullable).with_metadata(metadata.into())
 }
 
-/// A column's id.
+/// Returns a column's id, or its name if it has none.
 pub fn id(field: &Field) -> &str {
     field.metadata().get(ID).unwrap_or(field.name())
 }
 
-/// A column's role; none if the file does not tell.
+/// Returns a column's role, or `None` if its metadata has no known role.
 pub fn role(field: &Field) -> Option<Role> {
     let name = field.metadata().get(ROLE)?;
     [Role::Key, Role::MapKey, Role::Value].into_iter().find(|role| role.as_str() == name)
 }
 
-/// How long the stretch of time is that starts at a column's instants, in milliseconds.
+/// Returns the length, in milliseconds, of the time span that each value of a timestamp column starts.
 pub fn span_ms(field: &Field) -> Option<i64> {
     field.metadata().get(SPAN_MS)?.parse().ok()
 }
 
-/// Whether two schemas are of the same table: equal ids and types, whatever the names.
+/// Returns whether two schemas have the same column ids and types, ignoring names.
 pub fn same(one: &Schema, other: &Schema) -> bool {
     let what = |schema: &Schema| -> Vec<(String, DataType)> {
         schema.fields().iter().map(|field| (id(field).to_owned(), field.data_type().clone())).collect()

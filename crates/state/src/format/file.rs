@@ -28,17 +28,17 @@ use crate::tables::frozen::FrozenTable;
 pub const HASH_COLUMN: &str = "key_hash";
 /// Version of the layout of state files, in the schema's metadata under `weir.format`.
 pub const FORMAT_VERSION: &str = "1";
-/// How the names of state files end: nothing else does, so that deleting a snapshot spares what others put there.
+/// The file name suffix of state files. It is distinctive, so that deleting a snapshot leaves unrelated files alone.
 pub const EXTENSION: &str = ".state.arrow";
-/// Rows per block.
+/// The maximum number of rows per block.
 pub(crate) const BLOCK_ROWS: usize = 32 * 1024;
-/// What a block takes before it is compressed, about.
+/// The approximate uncompressed size of a block.
 pub(crate) const BLOCK_BYTES: usize = 2 << 20;
-/// The file's magic with its padding; the schema message follows.
+/// The size of the file's magic bytes with their padding. The schema message follows.
 const MAGIC_BYTES: u64 = 8;
 
-/// The asynchronous part of a snapshot: writes each table that has rows to a file named `<prefix>-<table>.state.arrow`. On
-/// return all of it is durable. After an error no file of this call is left.
+/// Writes each non-empty table to `<prefix>-<table>.state.arrow`. This is the asynchronous part of a snapshot. On
+/// success all files are durable; on failure the files written by this call are deleted.
 ///
 /// # Errors
 /// `ALREADY_EXISTS` if the prefix was used before, `IO`, `RESOURCE_EXHAUSTED`.
@@ -46,11 +46,11 @@ pub fn write_tables(tables: Vec<FrozenTable>, store: &dyn SnapshotStore, prefix:
     write_tables_while(tables, store, prefix, &|| true)
 }
 
-/// The same, until `wanted` says no; it is asked before every block. The directory is made once: one that is swept
-/// meanwhile does not come back.
+/// Writes tables like [`write_tables`], but checks `wanted` before every block and stops if it returns false. The
+/// directory is created only once, so it is not recreated if it is cleaned up concurrently.
 ///
 /// # Errors
-/// As [`write_tables`], and `CANCELLED`.
+/// The errors of [`write_tables`], and `CANCELLED`.
 pub fn write_tables_while(
     tables: Vec<FrozenTable>,
     store: &dyn SnapshotStore,
@@ -62,14 +62,14 @@ pub fn write_tables_while(
     match written {
         Ok(()) => Ok(files),
         Err(error) => {
-            // Should this fail too, they are swept with the snapshot.
+            // If this fails too, the files are cleaned up later with the snapshot.
             let _swept_later = delete_files(store, &files);
             Err(error)
         }
     }
 }
 
-/// Deletes files of a snapshot that does not come about, and the directory if nothing else is in it.
+/// Deletes the files of an aborted snapshot, and its directory if that is then empty.
 ///
 /// # Errors
 /// `IO`.
@@ -105,7 +105,7 @@ pub(crate) fn check_wanted(wanted: &dyn Fn() -> bool) -> Result<()> {
     if wanted() { Ok(()) } else { Err(Error::new(Code::Cancelled, "the snapshot was aborted")) }
 }
 
-/// The schema in the file's header, after checking header and footer.
+/// Verifies the header and footer of a state file, and returns the schema from the header.
 pub(crate) fn read_schema(stored: &dyn StoredFile, name: &str, file: &StateFile) -> Result<SchemaRef> {
     let len = stored.len()?;
     if len != file.bytes {
@@ -163,7 +163,7 @@ pub(crate) fn read_block(stored: &dyn StoredFile, name: &str, block: &StateBlock
     Ok(bytes)
 }
 
-/// `schema` is that of the file, of which the decoder may make a part.
+/// Validates and decodes a block. `schema` is the file's full schema, even if `decoder` has a projection.
 pub(crate) fn decode_block(
     decoder: &FileDecoder,
     schema: &Schema,
@@ -180,8 +180,8 @@ pub(crate) fn decode_block(
     admit::check_block(schema, &bytes, bytes.len() - body, block.rows).map_err(damaged)?;
     let place = Block::new(0, metadata, body as i64);
     let bytes = Buffer::from_vec(bytes);
-    // A forged buffer can become longer or shorter than it says, which Arrow's reader notices by an assertion. Nothing of
-    // the decoder is kept after an error.
+    // A forged buffer can decompress to a length other than the declared one, which fails an assertion in Arrow's
+    // reader. No decoder state is reused after an error.
     let batch = catch_unwind(AssertUnwindSafe(|| decoder.read_record_batch(&place, &bytes)))
         .map_err(|_panic| damaged("a buffer does not decompress to its declared size".to_owned()))?
         .map_err(|error| damaged(error.to_string()))?;

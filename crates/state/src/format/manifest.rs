@@ -26,31 +26,32 @@ use crate::snapshot::verify::verify;
 pub const MANIFEST: &str = "manifest.json";
 /// Version of the manifest's layout.
 pub const FORMAT_VERSION: u32 = 1;
-/// What an abort marker takes at most: as much of what a snapshot is charged is kept for it.
+/// The maximum size of an abort marker. This much of the storage charged to a snapshot is reserved for the marker.
 pub const ABORT_MARKER_BYTES_MAX: u64 = 512;
-/// Largest manifest that is read.
+/// The maximum size of a manifest file that is accepted.
 const MANIFEST_BYTES_MAX: u64 = 1 << 30;
-/// Largest one that is read whole, into a tree that takes many times its size.
+/// The maximum size of a manifest that is parsed in one piece. Its JSON tree takes many times the file's size.
 const WHOLE_BYTES_MAX: u64 = 256 << 10;
 
-/// What a snapshot consists of. Paths are relative to its directory, which may be copied or moved as a whole.
+/// The description of a snapshot's contents. Paths are relative to its directory, which may be copied or moved as a
+/// whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// The cluster that wrote it.
+    /// The cluster that wrote the snapshot.
     pub cluster: ClusterId,
-    /// The job that it is of.
+    /// The job that the snapshot was taken from.
     pub job: JobId,
-    /// The job's name, for people.
+    /// The job's display name.
     pub job_name: String,
-    /// The snapshot.
+    /// The snapshot's id.
     pub snapshot: SnapshotId,
     /// Checkpoint or savepoint.
     pub kind: SnapshotKind,
-    /// Its place in the job's order of snapshots.
+    /// The snapshot's barrier, which orders it among the job's snapshots.
     pub barrier: BarrierId,
     /// The reservation's nonce.
     pub nonce: Nonce,
-    /// When it was complete on disk.
+    /// The time at which the snapshot was complete on disk.
     pub created_at: Millis,
     /// The job's parallelism at the time.
     pub parallelism: Parallelism,
@@ -59,13 +60,13 @@ pub struct Manifest {
     /// The job's script, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub query: Option<String>,
-    /// The sizes of tables by which the order of its joins was chosen.
+    /// The table sizes from which the job's join order was chosen.
     #[serde(default, skip_serializing_if = "TableRows::is_empty")]
     pub table_rows: TableRows,
     /// The operators of tables whose brokers or topics may be edited before a restore. Earlier releases did not record them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub table_operators: Vec<TableOperator>,
-    /// What every subtask contributed, for each operator that has state, positions or prepared output.
+    /// Each subtask's part of each operator that has state, source positions or prepared output.
     pub operators: Vec<OperatorSnapshot>,
 }
 
@@ -78,80 +79,81 @@ pub struct TableOperator {
     pub key: String,
 }
 
-/// Sums over a manifest.
+/// Totals over the state files of a manifest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
     /// Number of state files.
     pub files: u64,
-    /// Their bytes.
+    /// Total size in bytes.
     pub bytes: u64,
-    /// Their rows.
+    /// Total number of rows.
     pub rows: u64,
 }
 
 impl Manifest {
-    /// All state files.
+    /// Returns all state files.
     pub fn files(&self) -> impl Iterator<Item = &StateFile> {
         self.operators.iter().flat_map(|operator| &operator.files)
     }
 
-    /// Sums over all state files.
+    /// Returns the totals over all state files.
     pub fn totals(&self) -> Totals {
         self.files().fold(Totals::default(), |totals, file| Totals {
             files: totals.files + 1,
-            // Manifests may be anybody's, and claim anything.
+            // A manifest is untrusted input, so its values could overflow.
             bytes: totals.bytes.saturating_add(file.bytes),
             rows: totals.rows.saturating_add(file.rows),
         })
     }
 
-    /// What the subtasks of one operator contributed.
+    /// Returns the parts that the subtasks of one operator contributed.
     pub fn operator(&self, uid: &OperatorUid) -> Vec<OperatorSnapshot> {
         self.operators.iter().filter(|operator| operator.uid == *uid).cloned().collect()
     }
 }
 
-/// What stands where a manifest would: nothing with this nonce will ever be a snapshot.
+/// A marker that takes the manifest's place, so that the reservation with this nonce can never become a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbortMarker {
-    /// The snapshot that was given up.
+    /// The aborted snapshot.
     pub snapshot: SnapshotId,
     /// The reservation's nonce.
     pub nonce: Nonce,
-    /// Why, for people, in a few words.
+    /// A short human-readable reason.
     pub reason: String,
 }
 
-/// What lies under the manifest's name.
+/// The content of the manifest file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Content {
     Manifest(Box<Manifest>),
-    /// None: an empty file, as the disk had no room for the marker's words. No manifest is ever empty.
+    /// An abort marker. `None` is an empty file, written when the disk was too full for the marker. A manifest is never
+    /// empty.
     Aborted(Option<AbortMarker>),
 }
 
-/// How an attempt to abort ended.
+/// The outcome of an attempt to abort a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AbortOutcome {
-    /// The marker stands: no manifest can appear any more.
+    /// The abort marker is in place, so no manifest can be published.
     Aborted,
-    /// The manifest was there first: the snapshot is to be completed.
+    /// The manifest was published first, so the snapshot must be completed.
     Published(Box<Manifest>),
 }
 
-/// Bytes that a manifest takes in its snapshot's directory.
+/// Returns the size of the manifest's file.
 ///
 /// # Errors
-/// `INTERNAL` if it cannot be encoded.
+/// `INTERNAL` if the manifest cannot be encoded.
 pub fn encoded_bytes(manifest: &Manifest) -> Result<u64> {
     Ok(encode(&Content::Manifest(Box::new(manifest.clone())))?.len() as u64)
 }
 
-/// Creates the manifest. Returns if it is durable now, or was already under the same nonce.
+/// Durably creates the manifest. Also succeeds if a manifest with the same nonce already exists.
 ///
 /// # Errors
-/// `FAILED_PRECONDITION` if the snapshot was aborted meanwhile, `ALREADY_EXISTS` if another snapshot's manifest is there.
+/// `FAILED_PRECONDITION` if the snapshot has been aborted, `ALREADY_EXISTS` if another snapshot's manifest exists.
 pub fn publish_manifest(store: &dyn SnapshotStore, manifest: &Manifest) -> Result<()> {
     let content = Content::Manifest(Box::new(manifest.clone()));
     if store.publish(MANIFEST, &encode(&content)?)? == Created::New {
@@ -168,11 +170,11 @@ pub fn publish_manifest(store: &dyn SnapshotStore, manifest: &Manifest) -> Resul
     }
 }
 
-/// Makes sure that no manifest with this nonce will appear, unless one is there already. On a full disk that takes no room but
-/// for the directory.
+/// Writes an abort marker to prevent a manifest with this nonce, unless that manifest already exists. On a full disk
+/// the marker is an empty file, so only the directory needs space.
 ///
 /// # Errors
-/// `ALREADY_EXISTS` if another snapshot's manifest or marker is there, `RESOURCE_EXHAUSTED`, `IO`.
+/// `ALREADY_EXISTS` if another snapshot's manifest or marker exists, `RESOURCE_EXHAUSTED`, `IO`.
 pub fn abort_manifest(store: &dyn SnapshotStore, marker: &AbortMarker) -> Result<AbortOutcome> {
     let created = match store.publish(MANIFEST, &encode(&Content::Aborted(Some(marker.clone())))?) {
         Err(error) if error.code == Code::ResourceExhausted => store.publish(MANIFEST, &[]),
@@ -195,8 +197,8 @@ pub fn abort_manifest(store: &dyn SnapshotStore, marker: &AbortMarker) -> Result
 /// Reads the manifest of a snapshot.
 ///
 /// # Errors
-/// `NOT_FOUND` without one, `CORRUPT` if it is damaged, `UNSUPPORTED` if it is of a newer version, `FAILED_PRECONDITION`
-/// if the snapshot was aborted.
+/// `NOT_FOUND` if it is missing, `CORRUPT` if it is damaged, `UNSUPPORTED` if it has a newer format version,
+/// `FAILED_PRECONDITION` if the snapshot was aborted.
 pub fn read_manifest(store: &dyn SnapshotStore) -> Result<Manifest> {
     match read_content(store)? {
         Content::Manifest(manifest) => Ok(*manifest),
@@ -207,13 +209,13 @@ pub fn read_manifest(store: &dyn SnapshotStore) -> Result<Manifest> {
 /// Reads every byte of a snapshot and checks it against the manifest.
 ///
 /// # Errors
-/// `NOT_FOUND` or `CORRUPT` for the first file that is missing or damaged, by name and offset.
+/// `NOT_FOUND` or `CORRUPT` for the first missing or damaged file, with its name and the offset.
 pub fn verify_snapshot(store: &dyn SnapshotStore) -> Result<Manifest> {
     let mut report = verify(store, &mut |_bytes| {})?;
     if report.damage.is_empty() { Ok(report.manifest) } else { Err(report.damage.swap_remove(0).error) }
 }
 
-/// Deletes the manifest of a snapshot, durably: from then on it is none. May be repeated.
+/// Durably deletes the manifest, after which the directory is no longer a snapshot. Idempotent.
 ///
 /// # Errors
 /// `IO`.
@@ -225,8 +227,8 @@ pub fn delete_manifest(store: &dyn SnapshotStore) -> Result<()> {
     Ok(())
 }
 
-/// Deletes a snapshot: first the manifest, then the files, then the directory. May be repeated. Returns whether the
-/// directory is gone; it stays if files are in it that are not a snapshot's.
+/// Deletes a snapshot: first the manifest, then the files, then the directory. Idempotent. Returns whether the
+/// directory is gone; it is kept if it contains unrelated files.
 ///
 /// # Errors
 /// `IO`.
@@ -249,7 +251,8 @@ fn aborted(place: &str, marker: Option<AbortMarker>) -> Error {
         .with_hint("Use another snapshot; `weir snapshots list` shows them.")
 }
 
-/// `{"weir_snapshot": version, "crc32c": checksum of the compact content, "content": …}`.
+/// Encodes a manifest file as `{"weir_snapshot": version, "crc32c": checksum, "content": …}`. The checksum covers the
+/// compact JSON of the content.
 fn encode(content: &Content) -> Result<Vec<u8>> {
     let failed =
         |error: serde_json::Error| Error::internal("could not encode a manifest").with_detail(error.to_string());
@@ -300,7 +303,8 @@ fn read_content(store: &dyn SnapshotStore) -> Result<Content> {
     serde_json::from_value(content).map_err(unreadable)
 }
 
-/// Reads a manifest twice, piece by piece: for its bounds and its checksum, then for what it says.
+/// Reads a manifest in two streaming passes: the first checks the limits and the checksum, and the second deserializes
+/// it.
 fn read_large(file: &dyn StoredFile, len: u64, place: &str) -> Result<Content> {
     #[derive(Deserialize)]
     struct Envelope {

@@ -7,20 +7,20 @@ use std::io::{self, Read};
 
 use crate::snapshot::store::StoredFile;
 
-/// Of a manifest's content, without white space: a million blocks.
+/// The maximum size of a manifest's content without whitespace, which is enough for a million blocks.
 pub(super) const CONTENT_BYTES_MAX: u64 = 128 << 20;
 const DEPTH_MAX: usize = 32;
-/// Of what is around the content.
+/// The maximum size of the envelope around the content.
 const ENVELOPE_BYTES_MAX: usize = 1024;
-/// So much is read at a time.
+/// The number of bytes that are read at a time.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
 
-/// What has been seen of a manifest.
+/// The state of the first pass over a manifest.
 #[derive(Debug, Default)]
 pub(super) struct Outline {
-    /// Its outermost object, with 0 for the content.
+    /// The outermost JSON object, with the content replaced by `0`.
     pub(super) envelope: Vec<u8>,
-    /// Of the content without white space, which is how it was written to be summed.
+    /// The checksum of the content without whitespace, which is the form that the writer checksummed.
     pub(super) crc: u32,
     content_bytes: u64,
     depth: usize,
@@ -29,7 +29,7 @@ pub(super) struct Outline {
 }
 
 impl Outline {
-    /// Takes the next bytes; says what is wrong with them.
+    /// Processes the next chunk. Fails with the reason if a limit is exceeded.
     pub(super) fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
         let mut content = Vec::with_capacity(bytes.len());
         for &byte in bytes {
@@ -68,7 +68,7 @@ impl Outline {
     }
 }
 
-/// A stored file, from its start up to a length.
+/// A `Read` adapter over the first `len` bytes of a stored file.
 pub(super) struct Reader<'a> {
     pub(super) file: &'a dyn StoredFile,
     pub(super) at: u64,

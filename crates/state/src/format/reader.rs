@@ -15,15 +15,15 @@ use crate::format::file::{decode_block, read_block, read_schema};
 use crate::snapshot::store::{SnapshotStore, StoredFile};
 use crate::tables::values::arrow_error;
 
-/// One state file, open; nothing of it is held in memory.
+/// An open state file. No blocks are cached in memory.
 pub struct FileReader {
     stored: Box<dyn StoredFile>,
-    /// For messages.
+    /// The file's location, for messages.
     name: String,
     blocks: Vec<StateBlock>,
-    /// The columns of the file …
+    /// The full schema of the file.
     whole: SchemaRef,
-    /// … and those that are read.
+    /// The schema of the columns that are decoded.
     schema: SchemaRef,
     decoder: FileDecoder,
 }
@@ -47,35 +47,35 @@ impl FileReader {
         Ok(Self { stored, name, blocks: file.blocks.clone(), whole: Arc::clone(&schema), schema, decoder })
     }
 
-    /// The same file, of which only these columns are decoded.
+    /// Restricts decoding to these columns.
     ///
     /// # Errors
-    /// `INTERNAL` if there is no such column.
+    /// `INTERNAL` if a column does not exist.
     pub fn project(self, columns: &[usize]) -> Result<Self> {
         let schema = self.schema.project(columns);
         let schema = schema.map_err(|error| arrow_error("could not project columns of a state file", &error))?;
         Ok(Self { schema: Arc::new(schema), decoder: self.decoder.with_projection(columns.to_vec()), ..self })
     }
 
-    /// The columns that are read.
+    /// Returns the schema of the columns that are decoded.
     pub fn schema(&self) -> &SchemaRef {
         &self.schema
     }
 
-    /// Where the file is, for messages.
+    /// Returns the file's location, for messages.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Where the blocks lie, and the hashes in them.
+    /// Returns the offsets and hash ranges of the blocks.
     pub fn blocks(&self) -> &[StateBlock] {
         &self.blocks
     }
 
-    /// Reads and checks a block.
+    /// Reads, verifies and decodes a block.
     ///
     /// # Errors
-    /// `CORRUPT` by name and offset, `IO`.
+    /// `CORRUPT` with the file name and offset, `IO`.
     pub fn read(&self, block: usize) -> Result<RecordBatch> {
         let Some(block) = self.blocks.get(block) else {
             return Err(Error::internal(format!("{} has no block {block}", self.name)));

@@ -21,17 +21,17 @@ use crate::snapshot::store::SnapshotStore;
 use crate::tables::expiry::WRITTEN;
 use crate::tables::rows::RowFields;
 
-/// What the table of an aggregate's groups is called. Rows of its other tables belong to these.
+/// The name of the table that holds an aggregate's groups. The rows of its other tables belong to these groups.
 pub const GROUPS: &str = "groups";
-/// What the table of a window aggregate is called whose rows came too late for some of their windows.
+/// The name of a window aggregate's table for rows that were late for some of their windows, but not all.
 pub const LATE: &str = "late";
-/// Filters over one DISTINCT column that share a table.
+/// The maximum number of FILTER conditions on one DISTINCT column that share a table.
 const FILTERS_PER_SET: usize = 64;
 
-/// The state tables of every operator of a snapshot, from the headers of its files. `describe` names types.
+/// Returns the state tables of each operator in a snapshot, read from the file headers. `describe` formats types.
 ///
 /// # Errors
-/// `NOT_FOUND` for a missing file, `CORRUPT` for a damaged header, by name and offset.
+/// `NOT_FOUND` for a missing file, `CORRUPT` with the file name and offset for a damaged header.
 pub fn held_tables(
     store: &dyn SnapshotStore,
     operators: &[OperatorSnapshot],
@@ -39,7 +39,7 @@ pub fn held_tables(
 ) -> Result<BTreeMap<OperatorUid, Vec<StateTable>>> {
     let mut tables: BTreeMap<OperatorUid, Vec<StateTable>> = BTreeMap::new();
     for operator in operators {
-        // Tombstones have keys only.
+        // Skip tombstone files, which have only the key columns.
         for file in operator.files.iter().filter(|file| !file.deletes) {
             let known = tables.entry(operator.uid.clone()).or_default();
             if known.iter().any(|table| table.table == file.table) {
@@ -52,7 +52,7 @@ pub fn held_tables(
     Ok(tables)
 }
 
-/// The state tables that every operator of a job keeps. `describe` names types.
+/// Returns the state tables that each operator of a job keeps. `describe` formats types.
 pub fn kept_tables(graph: &JobGraph, describe: &dyn Fn(&DataType) -> String) -> BTreeMap<OperatorUid, Vec<StateTable>> {
     let mut tables = BTreeMap::new();
     for operator in &graph.operators {
@@ -83,8 +83,8 @@ pub fn kept_tables(graph: &JobGraph, describe: &dyn Fn(&DataType) -> String) -> 
     tables
 }
 
-/// The tables that a window aggregate from an input of this schema to such an output keeps. Columns are called as the
-/// query does; where it has no name for one, it has none here.
+/// Returns the state tables of a window aggregate with these input and output schemas. Columns take their names from
+/// the query, and have an empty name if the query gives none.
 pub fn window_tables(spec: &WindowAggregateSpec, input: &Schema, output: &Schema) -> Vec<(String, Schema)> {
     let instant = DataType::Timestamp(TimeUnit::Millisecond, None);
     let border = |id, name| state_field(id, Role::Value, name, instant.clone(), false);
@@ -122,13 +122,13 @@ pub fn window_tables(spec: &WindowAggregateSpec, input: &Schema, output: &Schema
     all
 }
 
-/// The column that says from which window on a row counts that came too late for those before.
+/// Returns the column that holds the end of the first window that a partly late row contributes to.
 pub fn first_end_field() -> Field {
     let instant = DataType::Timestamp(TimeUnit::Millisecond, None);
     state_field("first_end", Role::MapKey, "first_window_end", instant, false)
 }
 
-/// The tables that an updating aggregate from an input of this schema to such an output keeps, named as in
+/// Returns the state tables of a group aggregate with these input and output schemas. Columns are named as in
 /// [`window_tables`].
 pub fn group_tables(spec: &GroupAggregateSpec, input: &Schema, output: &Schema) -> Vec<(String, Schema)> {
     let GroupAggregateSpec { keys, aggregates, retracting, .. } = spec;
@@ -160,12 +160,12 @@ pub fn group_tables(spec: &GroupAggregateSpec, input: &Schema, output: &Schema) 
     tables
 }
 
-/// The table that a rank over an input of this schema keeps.
+/// Returns the state table of a rank with this input schema.
 pub fn rank_tables(spec: &RankSpec, input: &Schema) -> Vec<(String, Schema)> {
     vec![("rows".to_owned(), RowFields::new(&spec.keys, input, !spec.is_deduplicate()).schema())]
 }
 
-/// The tables that an aggregate with OVER keeps: rows, and sums so far for frames that begin with the first row.
+/// Returns the state tables of an OVER aggregate: its rows and, for UNBOUNDED PRECEDING frames, its running totals.
 pub fn over_tables(spec: &OverSpec, input: &Schema, output: &Schema) -> Vec<(String, Schema)> {
     let rows = ("rows".to_owned(), RowFields::new(&spec.keys, input, true).schema());
     let unbounded = matches!(spec.frame, Frame::Rows { preceding: None } | Frame::Range { preceding: None });
@@ -187,7 +187,7 @@ pub fn over_tables(spec: &OverSpec, input: &Schema, output: &Schema) -> Vec<(Str
     tables
 }
 
-/// The tables that a join keeps: the rows of each input that is not empty, told by their keys and numbers.
+/// Returns the state tables of a join: one per input, whose rows are identified by join key and sequence number.
 pub fn join_tables(spec: &JoinSpec, inputs: [&Schema; 2]) -> Vec<(String, Schema)> {
     let table = |(number, name): (usize, &str)| {
         let input = &spec.inputs[number];
@@ -201,25 +201,25 @@ pub fn join_tables(spec: &JoinSpec, inputs: [&Schema; 2]) -> Vec<(String, Schema
     ["left", "right"].into_iter().enumerate().map(table).collect()
 }
 
-/// The column that says of a version that there is none from its time on.
+/// Returns the column that marks a version as a deletion of its key.
 pub fn deleted_field() -> Field {
     state_field("deleted", Role::Value, "is_deleted", DataType::Boolean, false)
 }
 
-/// The id of the column that says of a late row of a join with versions which event time had passed before it.
+/// The id of the column that holds the watermark at which a late row arrived at a temporal join.
 const PASSED: &str = "passed";
 
-/// That column, which is null for rows that were in time.
+/// Returns the column for the watermark at which a late row arrived at a temporal join. It is null for rows on time.
 pub fn passed_field() -> Field {
     state_field(PASSED, Role::Value, "came_after", DataType::Timestamp(TimeUnit::Millisecond, None), true)
 }
 
-/// Whether a column may be missing, or be there and not be needed: state is the same with it and without.
+/// Returns whether a column is optional, so that state is compatible with or without it.
 pub fn is_optional(field: &Field) -> bool {
     [WRITTEN, PASSED].contains(&columns::id(field))
 }
 
-/// The column that counts how many rows of the other input a row matches.
+/// Returns the column that counts a row's matches in the other join input.
 pub fn partners_field() -> Field {
     state_field("partners", Role::Value, "partner_count", DataType::Int64, false)
 }
@@ -239,8 +239,8 @@ fn key_fields<'a>(keys: &'a [usize], input: &'a Schema) -> impl Iterator<Item = 
     })
 }
 
-/// The columns of all calls, which the query calls as `outputs` are called.
-/// `retracting`: whether rows are taken out again; none: the calls of a window.
+/// Returns the accumulator columns of all calls, named after `outputs`. `retracting` tells whether a group aggregate
+/// handles retractions, and is `None` for a window aggregate.
 fn aggregate_fields(
     calls: &[AggregateSpec],
     retracting: Option<bool>,
@@ -267,12 +267,12 @@ fn distinct_fields(value: DataType) -> [Field; 2] {
     ]
 }
 
-/// A name that comes from the query: the planner's own hold a `$`.
+/// Returns `name` if it comes from the query, and an empty string for a generated name, which contains `$`.
 fn given(name: &str) -> &str {
     if name.contains('$') { "" } else { name }
 }
 
-/// The columns that hold one call's state: what each is, what its name ends in, and its type.
+/// Returns the accumulator columns of one call, each as its id suffix, name suffix and type.
 fn call_columns(
     function: AggregateFunction,
     argument: DataType,
@@ -292,7 +292,7 @@ fn call_columns(
     match function {
         Count => vec![("count", "", DataType::Int64)],
         Avg => vec![("sum", "_sum", sum), ("count", "_count", DataType::Int64)],
-        // A sum from which values are taken has to know when none is left.
+        // A sum with retractions needs a count to detect when no values remain.
         Sum if retracting == Some(true) => vec![("sum", "_sum", sum), ("count", "_count", DataType::Int64)],
         Sum if decimal => vec![("value", "", sum), ("overflow", "_overflow", DataType::Boolean)],
         Sum => vec![("value", "", sum)],
@@ -315,18 +315,18 @@ fn call_columns(
     }
 }
 
-/// Whether all values that a call takes are kept, each a row of its own.
+/// Returns whether a call stores all its input values, one per state row.
 fn is_list(function: AggregateFunction, retracting: Option<bool>) -> bool {
     match function {
         AggregateFunction::ArrayAgg => retracting.is_some(),
-        // The next first one has to be there when the first goes.
+        // If the first or last value is retracted, the next one must be available.
         AggregateFunction::FirstValue | AggregateFunction::LastValue => retracting == Some(true),
         _ => false,
     }
 }
 
-/// The argument of each table of values, and under how many filters it tells them apart. Repeated values change neither a
-/// minimum nor a maximum, unless values are retracted.
+/// Returns the argument column and the number of filters of each table of distinct values. MIN and MAX are unaffected
+/// by duplicates, so they need such a table only with retractions.
 fn value_sets(calls: &[AggregateSpec], retracting: bool) -> Vec<(usize, usize)> {
     let mut sets: Vec<(usize, Vec<Option<usize>>)> = Vec::new();
     for call in calls {
@@ -345,13 +345,13 @@ fn value_sets(calls: &[AggregateSpec], retracting: bool) -> Vec<(usize, usize)> 
     sets.into_iter().map(|(argument, filters)| (argument, filters.len())).collect()
 }
 
-/// The columns of a table but for the hash of its key.
+/// Returns the columns of a table, except the key hash and optional columns.
 fn state_columns(schema: &Schema, describe: &dyn Fn(&DataType) -> String) -> Vec<StateColumn> {
     let mut keys = 0;
     let fields = schema.fields().iter().filter(|field| columns::id(field) != HASH_COLUMN && !is_optional(field));
     fields
         .map(|field| {
-            // Snapshots without column ids call key columns `key.<name>`, and the others by their ids.
+            // Snapshots without column ids name key columns `key.<name>`, and use the id as the name of other columns.
             let old_key = field.name().strip_prefix("key.").filter(|_| columns::role(field).is_none());
             let (id, name) = match old_key {
                 Some(name) => (format!("key{keys}"), name),
@@ -363,7 +363,7 @@ fn state_columns(schema: &Schema, describe: &dyn Fn(&DataType) -> String) -> Vec
         .collect()
 }
 
-/// The type without a dictionary.
+/// Returns the value type of a dictionary, and any other type unchanged.
 fn plain(data_type: &DataType) -> DataType {
     match data_type {
         DataType::Dictionary(_, values) => values.as_ref().clone(),

@@ -23,18 +23,18 @@ pub(crate) struct TableWriter {
     encoder: BlockEncoder,
     schema: SchemaRef,
     path: String,
-    /// For messages.
+    /// The file's location, for messages.
     name: String,
     table: String,
     blocks: Vec<StateBlock>,
-    /// The same as the footer has them.
+    /// The same blocks in the form that the Arrow footer needs.
     places: Vec<Block>,
     segment_column: Option<usize>,
     segments: Option<Segments>,
 }
 
 impl TableWriter {
-    /// Begins a file of a table; the first of `fields` is the key hash.
+    /// Creates a state file for a table. The first of `fields` must be the key hash.
     pub(crate) fn create(store: &dyn SnapshotStore, path: String, table: &str, fields: Vec<Field>) -> Result<Self> {
         let metadata = [("weir.table", table), ("weir.format", FORMAT_VERSION)];
         let metadata = metadata.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
@@ -51,17 +51,17 @@ impl TableWriter {
         Ok(Self { file, encoder, schema, path, name, table, blocks, places, segment_column, segments: None })
     }
 
-    /// Makes the next block.
+    /// Returns the encoder for the next block.
     pub(crate) fn encoder(&mut self) -> &mut BlockEncoder {
         &mut self.encoder
     }
 
-    /// The column of segments, if there is one; the key hash is the first column.
+    /// Returns the index of the segment column, if any. The key hash has index 0.
     pub(crate) fn segment_column(&self) -> Option<usize> {
         self.segment_column
     }
 
-    /// Writes a block: the columns of rows that are sorted by hash and follow those that were written before.
+    /// Writes a block. Its rows must be sorted by hash and must follow all rows written so far.
     pub(crate) fn write(&mut self, columns: &[ArrayRef]) -> Result<()> {
         let types = self.schema.fields().iter().map(|field| field.data_type());
         let rows = columns.first().map_or(0, |column| column.len());
@@ -78,7 +78,7 @@ impl TableWriter {
         self.write_encoded(rows, (first, last), segments.flatten())
     }
 
-    /// Writes the block that the encoder was given the columns of; `hashes` are its first and its last.
+    /// Writes the block whose columns have been added to the encoder. `hashes` are its first and last key hashes.
     pub(crate) fn write_encoded(&mut self, rows: usize, hashes: (u64, u64), segments: Option<Segments>) -> Result<()> {
         let hashes = KeyRange::new(hashes.0, hashes.1)?;
         if let Some(segments) = segments {
@@ -96,7 +96,7 @@ impl TableWriter {
         Ok(())
     }
 
-    /// Makes the file durable, but for its name.
+    /// Writes the footer and syncs the file. The directory entry is not synced.
     pub(crate) fn finish(mut self) -> Result<StateFile> {
         let footer = footer(&self.schema, &self.places);
         self.file.write_all(&footer).map_err(|error| write_error(&self.name, &error))?;
@@ -110,7 +110,7 @@ impl TableWriter {
     }
 }
 
-/// The least and the greatest value in a column of segments.
+/// Returns the minimum and maximum of a segment column.
 fn segments_in(column: &ArrayRef) -> Result<Option<Segments>> {
     let Data::Words(words) = Values::new(column)?.data else {
         return Err(Error::internal("the segment column of a state table is not of an integer type"));
@@ -118,7 +118,7 @@ fn segments_in(column: &ArrayRef) -> Result<Option<Segments>> {
     Ok(segments_of(words.iter().copied()))
 }
 
-/// The least and the greatest of these; none if there are none.
+/// Returns the minimum and maximum of `words`, or `None` if it is empty.
 pub(crate) fn segments_of(words: impl Iterator<Item = i64>) -> Option<Segments> {
     words.fold(None, |seen: Option<Segments>, word| {
         let Segments { first, last } = seen.unwrap_or(Segments { first: word, last: word });
@@ -126,7 +126,7 @@ pub(crate) fn segments_of(words: impl Iterator<Item = i64>) -> Option<Segments> 
     })
 }
 
-/// Counts and checksums what passes through to a file, as a whole and in parts.
+/// A writer that tracks the length and checksum of the whole file and of its current part.
 struct Checked {
     file: Box<dyn NewFile>,
     written: u64,
@@ -140,7 +140,7 @@ impl Checked {
         Self { file, written: 0, file_crc: 0, part_start: 0, part_crc: 0 }
     }
 
-    /// Offset, length and checksum of what was written since the last call.
+    /// Returns the offset, length and checksum of the bytes written since the last call.
     fn take_part(&mut self) -> (u64, u64, u32) {
         let part = (self.part_start, self.written - self.part_start, self.part_crc);
         self.file_crc = crc32c_combine(self.file_crc, self.part_crc, part.1 as usize);
@@ -164,7 +164,7 @@ impl Write for Checked {
 }
 
 fn write_error(name: &str, error: &io::Error) -> Error {
-    // A budget's refusal is what it is, not a failure of the disk.
+    // Pass an error from the write budget through unchanged, instead of reporting a disk failure.
     let refused = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
     refused.cloned().unwrap_or_else(|| disk_error(format!("could not write state file {name}"), error))
 }

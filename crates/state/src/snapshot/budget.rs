@@ -10,16 +10,16 @@ use weir_types::Result;
 
 use crate::snapshot::store::{Created, NewFile, SnapshotStore, StoredFile};
 
-/// Who says how much may be written.
+/// A limit on the number of bytes that a snapshot may write.
 pub trait WriteBudget: Send + Sync {
-    /// Takes `bytes` out of what was granted; waits for more where that does not suffice.
+    /// Deducts `bytes` from the granted budget, blocking until more is granted if necessary.
     ///
     /// # Errors
-    /// If no more is granted; then nothing more may be written.
+    /// Fails if no more is granted. The caller must then stop writing.
     fn draw(&self, bytes: u64) -> Result<()>;
 }
 
-/// A budget without a limit, for snapshots that nobody accounts for.
+/// An unlimited budget, for snapshots whose size is not accounted for.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Unlimited;
 
@@ -29,14 +29,14 @@ impl WriteBudget for Unlimited {
     }
 }
 
-/// A store whose writes are drawn from a budget.
+/// A store that charges its writes to a budget.
 pub struct Budgeted {
     store: Box<dyn SnapshotStore>,
     budget: Arc<dyn WriteBudget>,
 }
 
 impl Budgeted {
-    /// Everything written to `store` through this is drawn from `budget`.
+    /// Wraps `store` so that all writes are charged to `budget`.
     pub fn new(store: Box<dyn SnapshotStore>, budget: Arc<dyn WriteBudget>) -> Self {
         Self { store, budget }
     }
@@ -85,7 +85,7 @@ impl SnapshotStore for Budgeted {
 struct BudgetedFile {
     file: Box<dyn NewFile>,
     budget: Arc<dyn WriteBudget>,
-    /// Bytes drawn that the file did not take at once.
+    /// Bytes that have been charged but not yet written, after a short write.
     ahead: u64,
 }
 

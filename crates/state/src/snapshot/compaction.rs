@@ -32,7 +32,7 @@ const HEADROOM_BYTES: usize = BLOCK_BYTES;
 /// One merge of runs of one table.
 pub(super) struct Compaction<'a> {
     pub(super) store: &'a dyn SnapshotStore,
-    /// The beginning of the names of new files.
+    /// The name prefix of new files.
     pub(super) prefix: &'a str,
     pub(super) table: &'a str,
     pub(super) memory: &'a Memory,
@@ -115,7 +115,7 @@ impl Compaction<'_> {
             check_wanted(self.wanted)?;
             let batch = batch?;
             let pending = batch_bytes(block.batches.iter().chain([&batch]));
-            // The peak is kept, because the reader reaches it again before this loop can count it.
+            // Keep the peak reserved, because the reader can reach it again before this loop accounts for it.
             let bytes =
                 held_bytes.max(reader.bytes() + pending + block.bytes + writer.encoder().bytes_for(block.bytes));
             self.check_available(bytes, held_bytes)?;
@@ -127,7 +127,7 @@ impl Compaction<'_> {
         writer.finish().map(Some)
     }
 
-    /// Checks that the merge may hold `needed` bytes, of which `held` are counted already.
+    /// Checks that the merge may hold `needed` bytes, of which `held` are already reserved.
     fn check_available(&self, needed: usize, held: usize) -> Result<()> {
         let available = self.memory.available().saturating_add(held as u64);
         if (needed + HEADROOM_BYTES) as u64 <= available {
@@ -160,7 +160,7 @@ fn group_lengths(inputs: &[usize], allowance: usize) -> Vec<usize> {
     lengths
 }
 
-/// Batches that become one block.
+/// The batches that have been collected for the next block.
 #[derive(Default)]
 struct PendingBlock {
     batches: Vec<RecordBatch>,

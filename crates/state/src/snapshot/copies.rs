@@ -31,13 +31,13 @@ use crate::snapshot::store::{
 };
 
 const LOCK: &str = "lock";
-/// Copies of a job of which nothing has run here for so long are deleted: it has ended, or runs elsewhere.
+/// How long a job's copies are kept after it last ran in this process. By then it has ended or moved elsewhere.
 const IDLE_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The copies of one process; see the module's documentation.
+/// The local copies of checkpoint files that one process owns.
 #[derive(Debug, Default)]
 pub struct LocalCopies {
-    /// None: nothing is copied.
+    /// The directory for copies, or `None` if copying is disabled.
     root: Option<Root>,
     jobs: Mutex<BTreeMap<String, Job>>,
     read: Read,
@@ -48,55 +48,55 @@ pub struct LocalCopies {
 struct Root {
     directory: PathBuf,
     bytes_max: u64,
-    /// As long as it is open, nobody else takes the directory.
+    /// The lock file, which keeps other processes from claiming the directory while it is open.
     _lock: File,
 }
 
-/// What is kept of one job. Files are known by their paths below the job's directory.
+/// The copies of one job. Files are identified by their paths relative to the job's directory.
 #[derive(Debug, Default)]
 struct Job {
     files: BTreeMap<PathBuf, Copied>,
-    /// What the checkpoints consist of that subtasks here have acknowledged.
+    /// The files of each checkpoint that local subtasks have acknowledged.
     needed: BTreeMap<BarrierId, BTreeSet<PathBuf>>,
-    /// Since when nothing of it runs here.
+    /// When the job stopped running in this process, or `None` while it runs.
     idle_since: Option<Instant>,
 }
 
-/// Whether a copy of a job may go.
+/// A predicate that returns whether a copy can be deleted.
 type IsNeedless = Box<dyn Fn(&PathBuf, &Copied) -> bool>;
 
 #[derive(Clone, Copy, Debug)]
 struct Copied {
-    /// For which checkpoint it was written.
+    /// The checkpoint that the file was written for.
     at: BarrierId,
     bytes: u64,
 }
 
-/// Bytes of state that were read.
+/// The bytes of state that were read from local copies and from snapshot storage.
 #[derive(Debug, Default)]
 struct Read {
     here: AtomicU64,
     store: AtomicU64,
 }
 
-/// What has become of copies since the process began.
+/// Statistics of the local copies since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CopyCounts {
-    /// Bytes that are kept.
+    /// The current total size of the copies.
     pub kept_bytes: u64,
-    /// Bytes of state that were read from copies …
+    /// The bytes of state that were read from local copies.
     pub read_here_bytes: u64,
-    /// … and from snapshots' own files.
+    /// The bytes of state that were read from snapshot storage.
     pub read_store_bytes: u64,
-    /// How often state was read from a snapshot because a copy was damaged.
+    /// The number of reads that fell back to snapshot storage because a copy was damaged.
     pub damaged: u64,
 }
 
-/// Where copies of a snapshot's files lie.
+/// The location of the local copies of one snapshot.
 #[derive(Clone, Debug)]
 struct CopyLocation {
     job: String,
-    /// The job's directory here.
+    /// The job's local directory.
     directory: PathBuf,
     snapshot: String,
 }
@@ -107,7 +107,7 @@ impl CopyLocation {
     }
 }
 
-/// A file's path below the job's directory.
+/// Returns a file's path relative to the job's directory.
 fn below(snapshot: &str, file: &str) -> PathBuf {
     match file.strip_prefix(SHARED_PREFIX) {
         Some(shared) => Path::new(SHARED_DIRECTORY).join(shared),
@@ -116,13 +116,13 @@ fn below(snapshot: &str, file: &str) -> PathBuf {
 }
 
 impl LocalCopies {
-    /// Copies nothing.
+    /// Returns an instance with copying disabled.
     pub fn none() -> Arc<Self> {
         Arc::default()
     }
 
-    /// Keeps copies below `root`, which several processes may share; whatever those have left that are gone is deleted. No file
-    /// is copied while there are `bytes_max` or more.
+    /// Keeps copies under `root`, which several processes may share, and deletes the copies of processes that have
+    /// exited. No new file is copied while the copies take `bytes_max` or more.
     ///
     /// # Errors
     /// `IO`.
@@ -132,12 +132,12 @@ impl LocalCopies {
         Ok(Arc::new(Self { root: Some(Root { directory, bytes_max, _lock: lock }), ..Self::default() }))
     }
 
-    /// Whether anything is copied.
+    /// Returns whether copying is enabled.
     pub fn is_on(&self) -> bool {
         self.root.is_some()
     }
 
-    /// The store of a checkpoint's directory; what is written through it is kept here as well.
+    /// Wraps the store of a checkpoint directory so that the files written to it are also copied locally.
     pub fn keeping(
         self: &Arc<Self>,
         directory: &str,
@@ -149,10 +149,11 @@ impl LocalCopies {
         Box::new(Beside { store, place, role })
     }
 
-    /// Reads of a snapshot, whose directory this is, from copies as far as there are any.
+    /// Calls `read` on the snapshot in `directory`, using local copies where they exist. If that fails after a copy was
+    /// read, retries without copies.
     ///
     /// # Errors
-    /// What `read` answers about the snapshot's own files.
+    /// The error that `read` returns for the snapshot's own files.
     pub fn read<T>(&self, directory: &str, mut read: impl FnMut(&dyn SnapshotStore) -> Result<T>) -> Result<T> {
         let Some(place) = self.place(directory) else { return read(open_store(directory)?.as_ref()) };
         let job = place.job.clone();
@@ -160,7 +161,7 @@ impl LocalCopies {
         let prefers = Role::Prefers { bytes: Arc::clone(&bytes) };
         let mut found = read(&Beside { store: open_store(directory)?, place: place.clone(), role: prefers });
         if found.is_err() && bytes.here.load(Ordering::Relaxed) > 0 {
-            // Whatever was wrong with a copy is nothing to the snapshot.
+            // A damaged copy says nothing about the snapshot itself, so discard the copies and retry.
             self.damaged.fetch_add(1, Ordering::Relaxed);
             self.forget(&job);
             found = read(&Beside {
@@ -174,20 +175,21 @@ impl LocalCopies {
         found
     }
 
-    /// A subtask's part of a snapshot is durable: if that completes, these files are needed.
+    /// Records that a subtask's part of a snapshot is durable. Its files are needed if the snapshot completes.
     pub fn acknowledged(&self, part: &SubtaskSnapshot) {
         let mut jobs = self.lock();
         let Some(job) = jobs.get_mut(part.subtask.job.as_str()) else { return };
         let files = part.operators.iter().flat_map(|operator| &operator.files);
         let here: Vec<PathBuf> = files.map(|file| below(part.snapshot.as_str(), &file.path)).collect();
         let here = here.into_iter().filter(|path| job.files.contains_key(path));
-        // Of a savepoint, nothing is here. A checkpoint of which that is true needs no older files either.
+        // Savepoints are never copied. A checkpoint is recorded even if it has no copies, so that older ones get
+        // deleted.
         if part.snapshot.as_str().starts_with(SnapshotKind::Checkpoint.prefix()) {
             job.needed.entry(part.barrier).or_default().extend(here);
         }
     }
 
-    /// A snapshot has ended: copies go that nobody needs any more. Blocks.
+    /// Deletes the copies that are no longer needed after a snapshot has completed or aborted. Performs blocking I/O.
     pub fn ended(&self, job: &JobId, barrier: BarrierId, completed: bool) {
         let mut jobs = self.lock();
         let Some(of_job) = jobs.get_mut(job.as_str()) else { return };
@@ -205,7 +207,7 @@ impl LocalCopies {
         self.remove(job.as_str(), &needless);
     }
 
-    /// Says which jobs run here; whether there are copies of others that [`LocalCopies::remove_idle`] would delete.
+    /// Records which jobs run in this process. Returns whether [`LocalCopies::remove_idle`] has copies to delete.
     pub fn note_running(&self, runs: impl Fn(&str) -> bool) -> bool {
         let mut jobs = self.lock();
         for (id, job) in jobs.iter_mut() {
@@ -214,13 +216,13 @@ impl LocalCopies {
         jobs.values().any(Job::is_idle)
     }
 
-    /// Deletes copies of jobs of which nothing has run here for long. Blocks.
+    /// Deletes the copies of jobs that have not run in this process for `IDLE_MAX`. Performs blocking I/O.
     pub fn remove_idle(&self) {
         let idle: Vec<String> = self.lock().iter().filter(|(_, job)| job.is_idle()).map(|(id, _)| id.clone()).collect();
         idle.iter().for_each(|job| self.forget(job));
     }
 
-    /// What has become of copies.
+    /// Returns the statistics of the local copies.
     pub fn counts(&self) -> CopyCounts {
         CopyCounts {
             kept_bytes: kept_bytes(&self.lock()),
@@ -234,7 +236,7 @@ impl LocalCopies {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A snapshot's directory is called after it, and lies in its job's.
+    /// Returns the local location for a snapshot directory, whose path ends in `JOB/SNAPSHOT`.
     fn place(&self, directory: &str) -> Option<CopyLocation> {
         let root = self.root.as_ref()?;
         let path = Path::new(plain(directory));
@@ -243,14 +245,14 @@ impl LocalCopies {
         Some(CopyLocation { job: job.to_owned(), directory: root.directory.join(job), snapshot: snapshot.to_owned() })
     }
 
-    /// Begins the copy of a file; none if there is no room, or the disk does not want it.
+    /// Starts copying a file. Returns `None` if the size limit is reached or the copy cannot be created.
     fn begin(self: &Arc<Self>, place: &CopyLocation, file: &str, at: BarrierId, from: &str) -> Option<Twin> {
         let path = place.path(file);
         let to = place.directory.join(&path);
         if kept_bytes(&self.lock()) >= self.root.as_ref()?.bytes_max {
             return None;
         }
-        // Without the lock, for which heartbeats would wait: a disk may take its time.
+        // Do not hold the lock during disk I/O, which can be slow and would delay heartbeats.
         let from = Path::new(from).join(file);
         let parent = to.parent()?;
         fs::create_dir_all(parent).ok()?;
@@ -273,7 +275,7 @@ impl LocalCopies {
         let Some(root) = &self.root else { return };
         let directory = root.directory.join(job);
         for file in files {
-            // One that stays is deleted at the next start, and directories go when they are empty.
+            // Ignore errors: a leftover file is deleted at the next startup, and only empty directories can be removed.
             let _gone = fs::remove_file(directory.join(file));
             let _not_empty = file.parent().map(|parent| fs::remove_dir(directory.join(parent)));
         }
@@ -295,7 +297,7 @@ fn plain(directory: &str) -> &str {
     directory.strip_prefix("file://").unwrap_or(directory)
 }
 
-/// Takes a directory that no process has, and clears it and all others of which that is true.
+/// Locks the first unclaimed subdirectory of `root`, and clears it and all other unclaimed ones.
 fn claim(root: &Path) -> io::Result<(PathBuf, File)> {
     let mut claimed = None;
     for number in 0_u32.. {
@@ -321,7 +323,7 @@ fn claim(root: &Path) -> io::Result<(PathBuf, File)> {
     claimed.ok_or_else(|| io::Error::other("too many processes"))
 }
 
-/// The copy of a file that is being written. Dropped before it is whole, it is deleted.
+/// The local copy of a file that is being written. It is deleted if it is dropped before it is complete.
 struct Twin {
     copies: Arc<LocalCopies>,
     job: String,
@@ -333,7 +335,7 @@ struct Twin {
 }
 
 enum How {
-    /// On the same file system, a second name does.
+    /// The original is on the same file system, so a hard link is enough.
     Link(PathBuf),
     Bytes(File),
 }
@@ -347,7 +349,7 @@ impl Twin {
         }
     }
 
-    /// The file is whole. Its copy need not outlive the machine: nothing waits for the disk.
+    /// Completes the copy. It is not synced, because it does not have to survive a crash of the machine.
     fn finish(mut self) {
         let linked = match &self.how {
             How::Link(from) => fs::hard_link(from, &self.to),
@@ -373,7 +375,7 @@ impl Drop for Twin {
     }
 }
 
-/// A snapshot's store, with copies beside it.
+/// A snapshot store combined with its local copies.
 struct Beside {
     store: Box<dyn SnapshotStore>,
     place: CopyLocation,
@@ -381,11 +383,11 @@ struct Beside {
 }
 
 enum Role {
-    /// What is written is copied; `from` is the path of the store's directory.
+    /// Copy every written file. `from` is the path of the store's directory.
     Keeps { copies: Arc<LocalCopies>, at: BarrierId, from: String },
-    /// Copies are read where there are any.
+    /// Read from local copies where they exist.
     Prefers { bytes: Arc<Read> },
-    /// The store itself is read.
+    /// Read only from the store, and count the bytes.
     Counts { bytes: Arc<Read> },
 }
 
@@ -440,7 +442,7 @@ impl SnapshotStore for Beside {
     }
 }
 
-/// A file that is written, and copied as long as that works.
+/// A file that is written together with its local copy. The copy is abandoned at its first error.
 struct Doubled {
     file: Box<dyn NewFile>,
     copy: Option<Twin>,

@@ -14,66 +14,66 @@ use crate::tables::keys::{FrozenKeyColumn, FrozenKeys};
 use crate::tables::pages::{Cell, FrozenPages, place_of};
 use crate::tables::values::Form;
 
-/// Where the values of a column are.
+/// A source of the values of one column.
 pub(crate) trait Find: Send {
-    /// Puts the value of each row in its place.
+    /// Writes the value of each row to that row's position in `into`.
     fn find<'t>(&'t self, placed: Placed<'_>, into: &mut Gathered<'t>);
 }
 
-/// Values by place. The memory is used again for the next rows.
+/// The values of a column, indexed by output position. The buffers are reused for the next rows.
 #[derive(Debug, Default)]
 pub(crate) struct Gathered<'t> {
-    /// See [`Form::Word`]; floating point as bits.
+    /// The values of [`Form::Word`] columns, and the bits of floating-point values.
     pub(crate) words: Vec<i64>,
-    /// See [`Form::Wide`].
+    /// The values of [`Form::Wide`] columns.
     pub(crate) wides: Vec<i128>,
-    /// See [`Form::Bytes`]: where they are in memory; none: null.
+    /// References to the values of [`Form::Bytes`] columns, with `None` for null.
     pub(crate) bytes: Vec<Option<&'t [u8]>>,
-    /// Which places of words and wides are null, a bit for each; empty: none is.
+    /// The null bitmap of `words` and `wides`. It is empty if there are no nulls.
     nulls: Vec<u64>,
 }
 
 impl Gathered<'_> {
-    /// What it holds for each place.
+    /// Returns the bytes needed per row for a column of this type.
     pub(crate) fn width(data_type: &DataType) -> usize {
         let width = match Form::of(data_type) {
             Ok(Form::Wide) => size_of::<i128>(),
             Ok(Form::Bytes) => size_of::<Option<&[u8]>>(),
             _ => size_of::<i64>(),
         };
-        // Nulls have a bit.
+        // Round the null bit up to a byte.
         width + 1
     }
 
-    /// The values of other rows follow.
+    /// Clears the null bitmap before the next rows are gathered.
     pub(crate) fn begin(&mut self) {
         self.nulls.clear();
     }
 
-    /// Whether words or wides are null anywhere.
+    /// Returns whether `words` or `wides` contains a null.
     pub(crate) fn has_nulls(&self) -> bool {
         !self.nulls.is_empty()
     }
 
-    /// Whether a word or a wide is null.
+    /// Returns whether the value at this position of `words` or `wides` is null.
     #[inline]
     pub(crate) fn is_null(&self, place: usize) -> bool {
         self.nulls.get(place / 64).is_some_and(|nulls| nulls >> (place % 64) & 1 == 1)
     }
 
-    /// Puts words in their places.
+    /// Writes each row's 64-bit value to its position.
     pub(crate) fn put_words(&mut self, placed: Placed<'_>, value: impl FnMut(RowRef) -> Option<i64>) {
         put(&mut self.words, &mut self.nulls, placed, value);
     }
 
-    /// Puts decimals in their places.
+    /// Writes each row's decimal value to its position.
     pub(crate) fn put_wides(&mut self, placed: Placed<'_>, value: impl FnMut(RowRef) -> Option<i128>) {
         put(&mut self.wides, &mut self.nulls, placed, value);
     }
 }
 
 impl<'t> Gathered<'t> {
-    /// Notes where strings or binary values are.
+    /// Writes a reference to each row's string or binary value to its position.
     pub(crate) fn put_bytes(&mut self, placed: Placed<'_>, mut value: impl FnMut(RowRef) -> Option<&'t [u8]>) {
         let values = room(&mut self.bytes, placed.rows.len());
         for (&row, &place) in placed.rows.iter().zip(placed.places) {
@@ -82,7 +82,7 @@ impl<'t> Gathered<'t> {
     }
 }
 
-/// Puts values in their places, and notes which are null.
+/// Writes each row's value to its position, and records the nulls.
 fn put<T: Copy + Default>(
     values: &mut Vec<T>,
     nulls: &mut Vec<u64>,
@@ -105,7 +105,7 @@ fn note_null(nulls: &mut Vec<u64>, place: u32, places: usize) {
     nulls[place as usize / 64] |= 1 << (place % 64);
 }
 
-/// Room for so many values, with whatever is in it.
+/// Grows `values` if necessary and returns its first `places` elements, without clearing them.
 fn room<T: Clone + Default>(values: &mut Vec<T>, places: usize) -> &mut [T] {
     if values.len() < places {
         values.reserve_exact(places - values.len());
@@ -114,7 +114,7 @@ fn room<T: Clone + Default>(values: &mut Vec<T>, places: usize) -> &mut [T] {
     &mut values[..places]
 }
 
-/// Finds cells of several segments; neighbours mostly lie in one page, which is looked up once.
+/// A cell lookup across segments. It caches the last page, because consecutive rows are usually in the same one.
 struct Cells<'a, 't, T: Cell> {
     segments: &'a [Option<&'t FrozenPages<T>>],
     /// The segment and the page that were looked up last.
@@ -123,7 +123,7 @@ struct Cells<'a, 't, T: Cell> {
 }
 
 impl<'a, 't, T: Cell> Cells<'a, 't, T> {
-    /// Of these segments; those that are missing have none.
+    /// Creates a lookup over `segments`. A `None` segment has no cells.
     fn new(segments: &'a [Option<&'t FrozenPages<T>>]) -> Self {
         Self { segments, at: (u32::MAX, usize::MAX), page: &[] }
     }
@@ -140,7 +140,7 @@ impl<'a, 't, T: Cell> Cells<'a, 't, T> {
     }
 }
 
-/// A column of the keys of `segments`; `locate` says where a row's key is.
+/// One key column of `segments`. `locate` maps a row to the location of its key.
 pub(crate) struct KeyColumn<L> {
     pub(crate) form: Form,
     pub(crate) segments: Arc<Vec<FrozenKeys>>,
@@ -180,7 +180,7 @@ impl<L: Fn(RowRef) -> RowRef + Send> Find for KeyColumn<L> {
     }
 }
 
-/// Words that follow from the row alone.
+/// A column of 64-bit values that are computed from the row reference alone.
 pub(crate) struct WordColumn<F>(pub(crate) F);
 
 impl<F: Fn(RowRef) -> Option<i64> + Send> Find for WordColumn<F> {
@@ -189,7 +189,7 @@ impl<F: Fn(RowRef) -> Option<i64> + Send> Find for WordColumn<F> {
     }
 }
 
-/// Words out of cells.
+/// A column of 64-bit values that are extracted from cells.
 pub(crate) struct WordCells<T: Cell, F> {
     pub(crate) segments: Arc<Vec<FrozenPages<T>>>,
     pub(crate) value: F,
@@ -203,7 +203,7 @@ impl<T: Cell + Send + Sync, F: Fn(&T) -> Option<i64> + Send> Find for WordCells<
     }
 }
 
-/// Decimals out of cells.
+/// A column of decimals that are extracted from cells.
 pub(crate) struct WideCells<T: Cell, F> {
     pub(crate) segments: Arc<Vec<FrozenPages<T>>>,
     pub(crate) value: F,
@@ -217,7 +217,7 @@ impl<T: Cell + Send + Sync, F: Fn(&T) -> Option<i128> + Send> Find for WideCells
     }
 }
 
-/// Strings or binary values out of cells.
+/// A column of strings or binary values that are extracted from cells.
 pub(crate) struct BytesCells<T: Cell, F> {
     pub(crate) segments: Arc<Vec<FrozenPages<T>>>,
     pub(crate) value: F,

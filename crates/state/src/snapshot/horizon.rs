@@ -11,26 +11,26 @@
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{OperatorSnapshot, Released};
 
-/// See the module's documentation. Times are in ms, `i64::MIN` before the first; what was due at them is released.
+/// The inclusive time up to which results have been emitted, per key range. In milliseconds, and initially `i64::MIN`.
 #[derive(Clone, Debug)]
 pub struct Horizon {
     keys: KeyRange,
-    /// For all keys …
+    /// The horizon that all keys have reached.
     least_ms: i64,
-    /// … and for those that are further: the greatest counts.
+    /// The key ranges that have a later horizon. Where they overlap, the latest applies.
     ahead: Vec<Released>,
     /// See [`Horizon::ended`].
     ended: bool,
 }
 
 impl Horizon {
-    /// That of an operator which has released nothing for its keys.
+    /// Creates the horizon of an operator that has emitted no results for `keys`.
     pub fn new(keys: KeyRange) -> Self {
         Self { keys, least_ms: i64::MIN, ahead: Vec::new(), ended: false }
     }
 
-    /// What the subtasks of a snapshot had released for these keys. A job that goes on behind the end of event time
-    /// begins it anew: at the end, all was released.
+    /// Returns the horizon of `keys` in a snapshot. If event time had reached its end, all results have been emitted,
+    /// and the restored job starts event time from the beginning.
     pub fn restored(subtasks: &[OperatorSnapshot], keys: KeyRange) -> Self {
         let ours = |released: Released| released.hashes.common(keys).map(|hashes| Released { hashes, ..released });
         let mut ahead: Vec<Released> = subtasks.iter().flat_map(released).filter_map(ours).collect();
@@ -43,48 +43,49 @@ impl Horizon {
         Self { keys, least_ms, ahead, ended: false }
     }
 
-    /// Whether event time had come to its end before a restore: all that waited for it was released.
+    /// Returns whether event time had reached its end before the restore, so that all pending results were emitted.
     pub fn ended(&self) -> bool {
         self.ended
     }
 
-    /// The same for rows that were taken in after a restore, whatever had ended before it.
+    /// Returns the horizon for rows that arrived after the restore, to which an earlier end of event time does not
+    /// apply.
     #[must_use]
     pub fn going_on(self) -> Self {
         Self { ended: false, ..self }
     }
 
-    /// For all keys.
+    /// Returns the horizon that all keys have reached.
     pub fn least_ms(&self) -> i64 {
         self.least_ms
     }
 
-    /// For the keys that are furthest.
+    /// Returns the latest horizon of any key.
     pub fn greatest_ms(&self) -> i64 {
         self.ahead.iter().map(|released| released.until_ms).fold(self.least_ms, i64::max)
     }
 
-    /// For the key with this hash.
+    /// Returns the horizon of the key with this hash.
     #[inline]
     pub fn of(&self, hash: u64) -> i64 {
         let ahead = self.ahead.iter().filter(|released| released.hashes.contains(hash));
         ahead.map(|released| released.until_ms).fold(self.least_ms, i64::max)
     }
 
-    /// Results are released up to here for all keys.
+    /// Records that the results of all keys have been emitted up to `until_ms`.
     pub fn advance(&mut self, until_ms: i64) {
         self.least_ms = self.least_ms.max(until_ms);
         self.ahead.retain(|released| released.until_ms > self.least_ms);
     }
 
-    /// What snapshots say of it.
+    /// Returns the horizon in the form that snapshots store.
     pub fn released(&self) -> Vec<Released> {
         let all = Released { hashes: self.keys, until_ms: self.least_ms };
         std::iter::once(all).chain(self.ahead.iter().copied()).collect()
     }
 }
 
-/// What a subtask had released. Earlier versions do not say for which keys: for those from its first row to its last.
+/// Returns a subtask's horizons. Earlier versions stored no key range, so the hash range of its rows is used instead.
 fn released(subtask: &OperatorSnapshot) -> Vec<Released> {
     if !subtask.released.is_empty() {
         return subtask.released.clone();

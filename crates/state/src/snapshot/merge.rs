@@ -28,15 +28,15 @@ use crate::format::reader::FileReader;
 use crate::snapshot::store::SnapshotStore;
 use crate::tables::values::{BytesArray, Data, Values, arrow_error, bytes_of};
 
-/// Metadata key of the column that holds a row's segment: rows go by segments, the lowest first.
+/// Metadata key that marks the column with a row's segment. Rows are dropped by whole segments, the lowest first.
 pub const SEGMENT: &str = "weir.segment";
 
-/// The names of the tables that an operator has in a snapshot.
+/// Returns the names of an operator's tables in a snapshot.
 pub fn table_names(subtasks: &[OperatorSnapshot]) -> BTreeSet<&str> {
     subtasks.iter().flat_map(|subtask| &subtask.files).map(|file| file.table.as_str()).collect()
 }
 
-/// The columns that tell the rows of a table apart: keys and map keys.
+/// Returns the indexes of the columns that identify a row: the keys and the map keys.
 fn identity_columns(schema: &Schema) -> Vec<usize> {
     let identifies = |column: &usize| matches!(columns::role(schema.field(*column)), Some(Role::Key | Role::MapKey));
     (0..schema.fields().len()).filter(identifies).collect()
@@ -46,30 +46,30 @@ pub(crate) fn segment_column(schema: &Schema) -> Option<usize> {
     schema.fields().iter().position(|field| field.metadata().contains_key(SEGMENT))
 }
 
-/// See the module's documentation. An iterator of batches, none of which is empty; after an error it has ended.
+/// An iterator over the merged rows of one table, in key-hash order. Batches are never empty. It ends after an error.
 pub struct TableReader {
     schema: SchemaRef,
-    /// Which columns of the batches read to pass on; none: all.
+    /// The indexes of the decoded columns to return, or `None` for all.
     wanted: Option<Vec<usize>>,
     identity: Identity,
-    /// Files with rows left. Before the first batch nothing of a file but its ends has been read.
+    /// The files that have rows left. Before the first batch, only their headers and footers have been read.
     cursors: Vec<Cursor>,
-    /// The other files.
+    /// The exhausted files.
     spent: Vec<Cursor>,
-    /// Rows that come next, …
+    /// The rows that are returned next.
     picked: Picked,
-    /// … and then the rest of these.
+    /// The partly merged rows of one hash, which follow `picked`.
     group: Option<Group>,
-    /// The bytes held just before the last batch was gathered, with the blocks that were released then.
+    /// The memory use just before the last batch was gathered, including the blocks that were released then.
     gather_bytes: usize,
 }
 
 impl TableReader {
-    /// The rows of `table` whose key hashes lie in `range`; none if no file has any. `subtasks` is what each of the
-    /// operator's subtasks contributed, `directory` the snapshot's.
+    /// Opens the rows of `table` whose key hashes are in `range`. Returns `None` if no file has any. `subtasks` holds
+    /// the operator's parts of the snapshot in `directory`.
     ///
     /// # Errors
-    /// `NOT_FOUND` for a missing file, `CORRUPT` for a damaged one, by name and offset.
+    /// `NOT_FOUND` for a missing file, `CORRUPT` with the file name and offset for a damaged one.
     pub fn open(
         directory: &dyn SnapshotStore,
         subtasks: &[OperatorSnapshot],
@@ -85,7 +85,7 @@ impl TableReader {
                 }
             }
         }
-        // Tombstones alone take nothing out.
+        // If there are only tombstone files, the table has no rows.
         let Some(first) = cursors.iter().find(|cursor| !cursor.deletes) else { return Ok(None) };
         let schema = Arc::clone(first.file.schema());
         let identity = Identity::new(&schema)?;
@@ -111,11 +111,11 @@ impl TableReader {
         }))
     }
 
-    /// The same rows with these columns only; others are read only where they are needed to merge. To be called before the
-    /// first batch.
+    /// Restricts the output to `columns`. Other columns are decoded only if merging needs them. Must be called before
+    /// the first batch is read.
     ///
     /// # Errors
-    /// `INTERNAL` if there is no such column.
+    /// `INTERNAL` if a column does not exist.
     pub fn project(mut self, columns: &[usize]) -> Result<Self> {
         let failed = |error| arrow_error("could not project columns of a state table", &error);
         let whole = Arc::clone(&self.schema);
@@ -134,7 +134,7 @@ impl TableReader {
         Ok(self)
     }
 
-    /// Reads the rows of one hash from now on, whatever was read before.
+    /// Repositions the reader to return only the rows with this hash, regardless of its current position.
     pub fn seek(&mut self, hash: u64) {
         self.cursors.append(&mut self.spent);
         (self.picked, self.group) = (Picked::default(), None);
@@ -145,7 +145,7 @@ impl TableReader {
         }
     }
 
-    /// No row that is left has a lower hash; none: no row is left.
+    /// Returns a lower bound on the hashes of the remaining rows, or `None` if no rows remain.
     pub(crate) fn least_hash(&self) -> Option<u64> {
         let picked = self.picked.blocks.front().and_then(|block| block.first());
         let hash = |&(slot, row): &(usize, usize)| {
@@ -154,12 +154,12 @@ impl TableReader {
         picked.map(hash).or_else(|| self.lowest().map(|(lowest, _)| lowest))
     }
 
-    /// The columns: the key hash, then what the operator wrote.
+    /// Returns the schema: the key hash, followed by the operator's columns.
     pub fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }
 
-    /// The bytes that reading takes at present: up to two blocks of each file, and the identities of the rows of one hash.
+    /// Returns the current memory use: up to two blocks per file, and the identities of the rows of one hash.
     pub fn bytes(&self) -> usize {
         self.held_bytes().max(self.gather_bytes)
     }
@@ -221,7 +221,7 @@ impl TableReader {
                 }
                 self.cursors[lone].take_until(bound, &mut picked);
             } else {
-                // The files of one subtask, its newest first.
+                // Order the files by subtask, and newest first within a subtask.
                 holders.sort_by_key(|&cursor| {
                     let (part, age) = self.cursors[cursor].place;
                     (part, std::cmp::Reverse(age))
@@ -233,8 +233,8 @@ impl TableReader {
         Ok(None)
     }
 
-    /// The lowest hash that is left, and the lowest of the other files, which is the same if two have it; none: no other
-    /// file has rows left.
+    /// Returns the lowest remaining hash, and the lowest hash of all other files. The latter is equal if two files
+    /// share the hash, and `None` if no other file has rows left.
     fn lowest(&self) -> Option<(u64, Option<u64>)> {
         let mut heads = self.cursors.iter().filter_map(Cursor::head);
         let mut lowest = heads.next()?;
@@ -249,7 +249,7 @@ impl TableReader {
         Some((lowest, second))
     }
 
-    /// Takes the next rows of a hash that several files have, and answers what is left of them when there is a whole block.
+    /// Merges the rows of a hash that occurs in several files. Returns the unfinished group if `picked` fills up first.
     fn take_group(&mut self, mut group: Group, picked: &mut Picked) -> Result<Option<Group>> {
         let Group { hash, holders, place, part, seen, own, is_erased, identity_bytes: bytes } = &mut group;
         let hash = *hash;
@@ -273,10 +273,11 @@ impl TableReader {
                     (*is_erased, loaded.position) = (true, end);
                     continue;
                 }
-                // Tombstones have other columns, and give no rows.
+                // Tombstone files have a different schema and contribute no rows, so they need no slot.
                 let slot = if cursor.deletes { 0 } else { picked.slot(loaded) };
                 if cursor.identity.is_empty() && older_follow {
-                    // Nothing tells rows of a hash apart, as with such tombstones while they are merged.
+                    // Without identity columns, as when hash-only tombstones are merged, these rows replace all older
+                    // ones of the hash.
                     (loaded.position..end).for_each(|row| picked.push(slot, row));
                     *is_erased = true;
                 } else if older_follow || !seen.is_empty() {
@@ -303,20 +304,20 @@ impl TableReader {
     }
 }
 
-/// Rows of one hash in several files, as far as they have been taken.
+/// The progress of merging the rows of one hash from several files.
 #[derive(Default)]
 struct Group {
     hash: u64,
-    /// The files, those of one subtask together, its newest first.
+    /// The cursors that have the hash, ordered by subtask and then newest first.
     holders: Vec<usize>,
-    /// The file that is being read, and whose it is.
+    /// The index in `holders` of the file that is being read. `part` is that file's subtask.
     place: usize,
     part: Option<usize>,
-    /// The rows that newer files of the same subtask have something to say about …
+    /// The identities of the rows that newer files of the same subtask replace or delete.
     seen: HashSet<Box<[u8]>>,
-    /// … and those of the file that is being read.
+    /// The identities in the file that is being read.
     own: Vec<Box<[u8]>>,
-    /// Newer files have something to say about all rows.
+    /// Whether a newer file replaces or deletes all rows of the hash.
     is_erased: bool,
     /// The total length of the identities in `seen` and `own`.
     identity_bytes: usize,
@@ -346,7 +347,7 @@ impl Iterator for TableReader {
     }
 }
 
-/// What tells the rows of a table apart, in bytes that can be compared.
+/// An encoder of a row's key and map key as comparable bytes.
 struct Identity {
     /// Ids and types of the columns.
     columns: Vec<(String, DataType)>,
@@ -366,35 +367,35 @@ impl Identity {
         fields.map(|field| (columns::id(field).to_owned(), field.data_type().clone())).collect()
     }
 
-    /// Whether a file's tombstones are of the same columns, or of whole hashes.
+    /// Returns whether a tombstone file has the same identity columns, or has only hashes.
     fn is_of(&self, schema: &Schema) -> bool {
         schema.fields().len() == 1 || Self::columns(schema) == self.columns
     }
 }
 
-/// One file, as far as it has been read.
+/// A read position in one file.
 struct Cursor {
     file: FileReader,
     /// The first block that has not been read.
     block: usize,
-    /// Which subtask's, and its place among that subtask's files of the table: a greater one is newer.
+    /// The subtask's index, and the file's index among that subtask's files of the table. A higher file index is newer.
     place: (usize, usize),
     range: KeyRange,
     deletes: bool,
-    /// The column of segments, and the lowest that still lives.
+    /// The index of the segment column, and the lowest segment that has not been dropped.
     live_from: Option<(usize, i64)>,
     identity: Vec<usize>,
     loaded: Option<Loaded>,
 }
 
-/// A block of a file whose rows are not all taken; those that do not count any more are left out.
+/// The current block of a cursor, without the rows that are out of range or in dropped segments.
 struct Loaded {
     batch: RecordBatch,
     hashes: ScalarBuffer<u64>,
     position: usize,
     identity: Vec<usize>,
     identities: OnceLock<Rows>,
-    /// Its place among the batches that the rows picked come from.
+    /// The block's index in `Picked::sources`, once it has been added there.
     slot: Option<usize>,
 }
 
@@ -420,7 +421,7 @@ impl Cursor {
         Ok(Self { file, live_from, identity, ..self })
     }
 
-    /// The hash of the next row or, as long as its block has not been read, one that it cannot lie below.
+    /// Returns the hash of the next row, or a lower bound on it if its block has not been loaded.
     fn head(&self) -> Option<u64> {
         match self.loaded.as_ref().and_then(Loaded::next_hash) {
             Some(hash) => Some(hash),
@@ -434,8 +435,8 @@ impl Cursor {
         blocks.find(|(_, block)| block.hashes.overlaps(self.range))
     }
 
-    /// Reads the next block if all rows of the last one are taken. Answers whether it was read before: else the next hash
-    /// may be another one now.
+    /// Loads the next block if the current one is exhausted. Returns `true` if no load was needed; otherwise `head` may
+    /// have changed.
     fn load(&mut self) -> Result<bool> {
         if self.loaded.as_ref().is_some_and(|loaded| loaded.next_hash().is_some()) {
             return Ok(true);
@@ -458,7 +459,7 @@ impl Cursor {
         Ok(false)
     }
 
-    /// The rows in the range, but for those of segments that have gone.
+    /// Returns the rows of `batch` that are in the key range and not in a dropped segment.
     fn unexpired(&self, batch: RecordBatch) -> Result<RecordBatch> {
         let hashes = batch.column(0).as_primitive::<UInt64Type>().values();
         let first = hashes.first().copied().unwrap_or(0);
@@ -483,7 +484,7 @@ impl Cursor {
             .map_err(|error| arrow_error("could not filter state rows", &error))
     }
 
-    /// All that is left of the block, if all of it lies below `bound`.
+    /// Takes the rest of the current block if all its hashes are below `bound`.
     fn take_block(&mut self, bound: Option<u64>) -> Option<RecordBatch> {
         let last = *self.loaded.as_ref()?.hashes.last()?;
         if self.deletes || bound.is_some_and(|bound| last >= bound) {
@@ -493,7 +494,7 @@ impl Cursor {
         Some(loaded.batch.slice(loaded.position, loaded.hashes.len() - loaded.position))
     }
 
-    /// Takes the rows of the block that lie below `bound`, which no other file has anything to say about.
+    /// Picks the rows of the current block with hashes below `bound`, which occur in no other file.
     fn take_until(&mut self, bound: Option<u64>, picked: &mut Picked) {
         let Some(loaded) = &mut self.loaded else { return };
         let rest = &loaded.hashes[loaded.position..];
@@ -511,7 +512,7 @@ impl Loaded {
         self.hashes.get(self.position).copied()
     }
 
-    /// Where the rows of a hash end that the next row has.
+    /// Returns the index after the last row with `hash`, which must be the hash of the next row.
     fn end_of(&self, hash: u64) -> usize {
         self.position + self.hashes[self.position..].partition_point(|&other| other <= hash)
     }
@@ -527,20 +528,21 @@ impl Loaded {
     }
 }
 
-/// Rows picked out of several batches. However long they are, and however many share a hash, their blocks are of bounded size.
+/// Rows selected from several batches, in output blocks of bounded size, even if rows are long or share a hash.
 #[derive(Default)]
 struct Picked {
     sources: Vec<Source>,
-    /// Picking ends with so many sources. Where most rows are replaced, filling a block would keep any number of them in memory.
+    /// The number of sources at which picking stops. If most rows are replaced, filling a block could pin unboundedly
+    /// many.
     sources_max: usize,
-    /// By block, of which the last one grows: the source of each row, and its place there.
+    /// The (source, row) indexes of each output block. Rows are appended to the last block.
     blocks: VecDeque<Vec<(usize, usize)>>,
-    /// What the last block takes.
+    /// The size of the last block in bytes.
     bytes: usize,
 }
 
 impl Picked {
-    /// The place of a block among the batches that the rows come from.
+    /// Returns the index of a loaded block in `sources`, adding it if necessary.
     fn slot(&mut self, loaded: &mut Loaded) -> usize {
         *loaded.slot.get_or_insert_with(|| {
             self.sources.push(Source::new(loaded.batch.clone()));
@@ -563,12 +565,12 @@ impl Picked {
         self.bytes >= BLOCK_BYTES || self.blocks.back().is_some_and(|block| block.len() == BLOCK_ROWS)
     }
 
-    /// Whether there is a whole block, or no further source may be added.
+    /// Returns whether a block is complete or the limit on sources is reached.
     fn is_full(&self) -> bool {
         self.blocks.len() > 1 || self.is_last_full() || self.sources.len() >= self.sources_max
     }
 
-    /// The next block; none if there is none left.
+    /// Builds the next output block, or returns `None` if none is left.
     fn gather(&mut self) -> Result<Option<RecordBatch>> {
         let Some(rows) = self.blocks.pop_front() else { return Ok(None) };
         let batches: Vec<&RecordBatch> = self.sources.iter().map(|source| &source.batch).collect();
@@ -580,12 +582,12 @@ impl Picked {
     }
 }
 
-/// A batch that knows what its rows take in a block.
+/// A batch, with the information needed to compute the encoded size of each row.
 pub(crate) struct Source {
     pub(crate) batch: RecordBatch,
-    /// What each takes at least.
+    /// The fixed-width bytes per row.
     fixed: usize,
-    /// The columns whose values differ in length.
+    /// The variable-length columns.
     long: Vec<BytesArray>,
 }
 
@@ -599,7 +601,7 @@ impl Source {
 
     fn add_to(&self, footprint: &mut Footprint) {
         footprint.add_batch(&self.batch);
-        // Nested columns are measured by an encoded copy.
+        // Nested columns are measured through an encoded copy, which takes additional memory.
         for values in &self.long {
             if let BytesArray::LargeBinary(values) = values {
                 footprint.add_array(values);
@@ -611,7 +613,7 @@ impl Source {
         self.fixed + self.long.iter().map(|values| values.value(row).len()).sum::<usize>()
     }
 
-    /// What all rows take.
+    /// Returns the total encoded size of all rows.
     pub(crate) fn bytes(&self) -> usize {
         (0..self.batch.num_rows()).map(|row| self.row_bytes(row)).sum()
     }

@@ -29,18 +29,19 @@ use crate::snapshot::store::SnapshotStore;
 use crate::tables::memory::{Memory, MemoryReservation};
 use crate::tables::values::arrow_error;
 
-/// Some rows of an operator's state.
+/// A batch of restored rows from one state table.
 #[derive(Debug)]
 pub struct RestoredRows {
-    /// Up to where the results of the subtask's keys were released.
+    /// The time up to which the results of the subtask's keys had been emitted.
     pub horizon: Horizon,
-    /// The table that they are of.
+    /// The name of the state table.
     pub table: String,
-    /// Columns: the key hash, then what the operator wrote. Never empty.
+    /// The rows, with the key hash followed by the operator's columns. Never empty.
     pub rows: RecordBatch,
-    /// With these, all rows up to this hash have come, and no other; none: that is not so, or not known.
+    /// If set, exactly the rows of all tables up to this hash have been delivered, including this batch. `None` if that
+    /// is not the case or is unknown.
     pub completes: Option<u64>,
-    /// Counts the batch that `rows` is a slice of, until its last slice is dropped.
+    /// The memory reservation for the batch that `rows` is a slice of. It is released with the last slice.
     _held: Option<Arc<MemoryReservation>>,
 }
 
@@ -49,12 +50,12 @@ impl RestoredRows {
         Self { horizon, table, rows, completes: None, _held: None }
     }
 
-    /// The hash of each row's key.
+    /// Returns the key hash of each row.
     pub fn hashes(&self) -> &[u64] {
         hashes(&self.rows)
     }
 
-    /// Those of the rows whose hashes are wanted, if there are any.
+    /// Keeps only the rows whose hashes satisfy `wanted`. Returns `None` if there are none.
     ///
     /// # Errors
     /// `INTERNAL`.
@@ -70,33 +71,33 @@ fn hashes(rows: &RecordBatch) -> &[u64] {
     rows.column(0).as_primitive::<UInt64Type>().values()
 }
 
-/// One operator's state, cut to the subtask's key range: an iterator that reads as it goes on. Of each hash, the rows of [`GROUPS`]
-/// come first; after an error it has ended.
+/// An iterator that lazily reads one operator's state in a subtask's key range. For each hash, the rows of [`GROUPS`]
+/// come first. It ends after an error.
 pub struct StateReader {
     horizon: Horizon,
     tables: Vec<Table>,
-    /// The last hash of the stretch that is being read, and the table whose turn it is.
+    /// The last hash of the range that is being read, and the index of the table to read next.
     stretch: Option<(u64, usize)>,
-    /// What the tables' readers hold.
+    /// The memory reservation for the table readers.
     held: MemoryReservation,
 }
 
 struct Table {
     name: String,
     reader: TableReader,
-    /// What is left of the batch that was read last.
+    /// The remaining rows of the last batch read.
     rows: Option<Slice>,
     memory: Memory,
 }
 
-/// Rows of a batch, which is counted once for all of its slices.
+/// A slice of a batch. All slices of the batch share one memory reservation.
 struct Slice {
     rows: RecordBatch,
     held: Arc<MemoryReservation>,
 }
 
 impl Table {
-    /// The next rows, which stay here.
+    /// Returns the next rows without consuming them.
     fn peek(&mut self) -> Result<Option<&RecordBatch>> {
         if self.rows.is_none() {
             self.rows = self.reader.next().transpose()?.map(|rows| {
@@ -107,13 +108,13 @@ impl Table {
         Ok(self.rows.as_ref().map(|slice| &slice.rows))
     }
 
-    /// Whether rows up to a hash may be left; nothing is read.
+    /// Returns whether rows with hashes up to `last` may remain. Performs no I/O.
     fn may_have(&self, last: u64) -> bool {
         let next = self.rows.as_ref().and_then(|slice| hashes(&slice.rows).first().copied());
         next.or_else(|| self.reader.least_hash()).is_some_and(|next| next <= last)
     }
 
-    /// Some of the rows up to a hash, if any are left.
+    /// Takes the rows of the current batch with hashes up to `last`. Returns `None` if no such rows remain.
     fn take_until(&mut self, last: u64) -> Result<Option<Slice>> {
         self.peek()?;
         let Some(Slice { rows, held }) = self.rows.take() else { return Ok(None) };
@@ -125,11 +126,11 @@ impl Table {
 }
 
 impl StateReader {
-    /// Opens the state of one operator: `subtasks` is what each of its former subtasks contributed, `directory` the
-    /// snapshot's. What lies in memory is counted in `memory`.
+    /// Opens the state of one operator. `subtasks` holds the parts that its former subtasks wrote to the snapshot in
+    /// `directory`. Buffers are charged to `memory`.
     ///
     /// # Errors
-    /// Those of [`TableReader::open`].
+    /// The errors of [`TableReader::open`].
     pub fn open(
         directory: &dyn SnapshotStore,
         subtasks: &[OperatorSnapshot],
@@ -149,7 +150,7 @@ impl StateReader {
         Ok(Self { horizon, tables, stretch: None, held })
     }
 
-    /// Reads the rows of one hash from now on, whatever was read before.
+    /// Repositions the reader to return only the rows with this hash, regardless of its current position.
     pub fn seek(&mut self, hash: u64) {
         self.stretch = None;
         for table in &mut self.tables {
@@ -163,7 +164,7 @@ impl StateReader {
             let (last, turn) = match self.stretch.filter(|(_, turn)| *turn < self.tables.len()) {
                 Some(stretch) => stretch,
                 None => {
-                    // No table has to be read further than it is.
+                    // End the range where the first buffered batch ends, so that no table has to read ahead.
                     let mut ends = Vec::new();
                     for table in &mut self.tables {
                         ends.extend(table.peek()?.and_then(|rows| hashes(rows).last().copied()));
@@ -199,11 +200,12 @@ impl Iterator for StateReader {
     }
 }
 
-/// Reads one operator's state as [`StateReader`] does, from copies as far as there are any, and gives it to `take` a
-/// batch at a time, until that answers that no more is wanted.
+/// Reads one operator's state like [`StateReader`], preferring local copies, and passes each batch to `take`. Stops if
+/// `take` returns false.
 ///
 /// # Errors
-/// `NOT_FOUND` for a missing file, `CORRUPT` for a damaged one, by name and offset: of the snapshot's own files.
+/// `NOT_FOUND` if one of the snapshot's own files is missing, `CORRUPT` with the file name and offset if one is
+/// damaged.
 pub fn read_state(
     copies: &LocalCopies,
     directory: &str,
@@ -216,7 +218,8 @@ pub fn read_state(
     copies.read(directory, |store| {
         for (number, rows) in StateReader::open(store, subtasks, range, memory)?.enumerate() {
             let rows = rows?;
-            // What came before a copy turned out to be damaged is read again, as it was, and not given again.
+            // After a damaged copy, reading restarts and yields the same batches. Skip those that were already
+            // delivered.
             if number == taken {
                 taken += 1;
                 if !take(rows) {

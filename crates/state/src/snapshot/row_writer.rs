@@ -21,7 +21,7 @@ use crate::tables::frozen::{Gather, Show};
 use crate::tables::memory::{Memory, MemoryReservation};
 use crate::tables::values::Values;
 
-/// Sorts the rows of a table that `list` shows, of which `all` says how they are, by their hashes and writes them to a file.
+/// Sorts the rows that `list` yields by key hash and writes them to a file. `all` is their count and hash range.
 pub(crate) fn write_rows(
     store: &dyn SnapshotStore,
     path: String,
@@ -64,9 +64,9 @@ struct Rows<'t> {
     columns: Vec<Column<'t>>,
     wanted: &'t dyn Fn() -> bool,
     memory: &'t Memory,
-    /// What the columns hold for each row of a stretch.
+    /// The bytes per row that the gathered columns take.
     width: usize,
-    /// The rows of the longest stretch so far.
+    /// The number of rows in the longest stretch so far.
     places: usize,
     sorting: MemoryReservation,
     gathered: MemoryReservation,
@@ -92,7 +92,7 @@ impl Takes for Rows<'_> {
     }
 
     fn part(&mut self, part: SortedBlock<'_>) -> Result<()> {
-        // A part that is longer than a block becomes several of about equal length.
+        // Split a part that is larger than a block into several blocks of about equal size.
         let bytes: usize = self.lengths(part).sum();
         let most = bytes.div_ceil(bytes.div_ceil(BLOCK_BYTES).max(1));
         let mut start = 0;
@@ -107,7 +107,7 @@ impl Takes for Rows<'_> {
                 has_room
             };
             let rows = self.lengths(part).skip(start).take_while(fits).count();
-            // The last row may be longer than any block.
+            // Reserve memory for the actual size, because the last row alone may exceed the block size.
             self.block.set(self.writer.encoder().bytes_for(bytes))?;
             self.write(part, start..start + rows)?;
             self.block.count(self.writer.encoder().bytes_for(0));
@@ -118,7 +118,7 @@ impl Takes for Rows<'_> {
 }
 
 impl Rows<'_> {
-    /// What each row of a part takes in a block.
+    /// Returns the encoded size of each row of a part.
     fn lengths<'a>(&'a self, part: SortedBlock<'a>) -> impl Iterator<Item = usize> + 'a {
         let fixed = |column: &Column<'_>| column.gather.data_type().primitive_width().unwrap_or(size_of::<i32>());
         let fixed = size_of::<u64>() + self.columns.iter().map(fixed).sum::<usize>();
@@ -143,7 +143,7 @@ impl Rows<'_> {
         for Column { gather, values } in &self.columns {
             Picked { values, from: part.from, order }.encode(gather.data_type(), encoder)?;
         }
-        // The hash comes before the columns.
+        // The file's first column is the key hash, which is not in `self.columns`.
         let segments = self.writer.segment_column().and_then(|column| self.columns.get(column.checked_sub(1)?));
         let segments = segments.and_then(|column| {
             let values = column.values.words.get(part.from..)?;
@@ -153,10 +153,10 @@ impl Rows<'_> {
     }
 }
 
-/// Values of a column in the order in which a block has them.
+/// A view of a column's values in the row order of a block.
 struct Picked<'a, 't> {
     values: &'a Gathered<'t>,
-    /// The place that the others are counted from.
+    /// The position in `values` that the entries of `order` are relative to.
     from: usize,
     order: &'a [u32],
 }
@@ -192,7 +192,7 @@ impl Picked<'_, '_> {
         Ok(())
     }
 
-    /// Numbers of equal width.
+    /// Encodes a fixed-width column.
     fn fixed<T: Copy, const WIDTH: usize>(
         &self,
         encoder: &mut BlockEncoder,
@@ -214,7 +214,7 @@ impl Picked<'_, '_> {
         encoder.fill(self.order.len().div_ceil(8), |room| bits(room, self.order, |place| values[place] != 0))
     }
 
-    /// Strings or binary values: where each ends, and their bytes.
+    /// Encodes a string or binary column: its offsets, then its bytes.
     fn lists<const WIDTH: usize>(
         &self,
         encoder: &mut BlockEncoder,
@@ -246,7 +246,7 @@ impl Picked<'_, '_> {
         })
     }
 
-    /// Which of the rows have a value, unless all have.
+    /// Encodes the field node and the validity bitmap, which is empty if there are no nulls.
     fn nulls(&self, encoder: &mut BlockEncoder, null: impl Fn(usize) -> bool) -> Result<()> {
         let nulls = if self.values.has_nulls() || !self.values.bytes.is_empty() {
             self.order.iter().filter(|&&place| null(self.from + place as usize)).count()
@@ -259,7 +259,7 @@ impl Picked<'_, '_> {
     }
 }
 
-/// A bit for each of the places, the lowest first.
+/// Packs one bit per entry of `order` into `room`, least significant bit first.
 fn bits(room: &mut [u8], order: &[u32], bit: impl Fn(usize) -> bool) {
     for (room, places) in room.iter_mut().zip(order.chunks(8)) {
         *room = (0..).zip(places).fold(0, |byte, (at, &place)| byte | u8::from(bit(place as usize)) << at);

@@ -39,26 +39,26 @@ use crate::spill::{Destination, FrozenSpill, write_spilled};
 use crate::tables::frozen::{FrozenTable, Gather, Show, TableChanges};
 use crate::tables::memory::Memory;
 
-/// Runs of one level that are merged. The more, the less is written again and the more is read at a restore.
+/// The number of runs of one level that triggers a merge. A higher value rewrites less, but makes a restore read more.
 pub const FAN_OUT: usize = 16;
-/// The most runs of level 0 that a table has while its merges fail.
+/// The maximum number of level-0 runs that a table accumulates while its merges fail.
 pub const UNMERGED_MAX: usize = 2 * FAN_OUT;
-/// The level of a run that is no result of merging: the table as it once was.
+/// The level of a run that is a full write of the table.
 const WHOLE: u32 = u32::MAX;
 
-/// The runs that the tables of one operator in one subtask consist of, as of a checkpoint.
+/// The runs of all tables of one operator in one subtask, as of a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Runs(Tables);
 
 /// Runs by the name of their table.
 type Tables = BTreeMap<String, Vec<Run>>;
 
-/// What has changed between two checkpoints.
+/// The changes to one table between two checkpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
-    /// How often it was merged; never higher than an older one's.
+    /// The merge level, which is never higher than that of an older run.
     pub(super) level: u32,
-    /// Tombstones; rows of the same run come after them.
+    /// The tombstones, which are applied before the rows of the same run.
     pub(super) gone: Option<StateFile>,
     pub(super) rows: Option<StateFile>,
 }
@@ -78,39 +78,42 @@ impl Run {
 }
 
 impl Runs {
-    /// The files, those of a table in the order in which a snapshot lists them: a later one replaces rows of those before.
+    /// Returns all files. Those of a table are in snapshot order, in which later files replace the rows of earlier
+    /// ones.
     pub fn files(&self) -> Vec<StateFile> {
         self.0.values().flatten().flat_map(Run::files).cloned().collect()
     }
 
-    /// How many runs a table has.
+    /// Returns the number of runs of a table.
     pub fn of_table(&self, table: &str) -> usize {
         self.0.get(table).map_or(0, Vec::len)
     }
 }
 
-/// What a checkpoint has of the tables of one operator in one subtask.
+/// The result of an incremental checkpoint of one operator in one subtask.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Increment {
-    /// All runs that it consists of.
+    /// All runs that the checkpoint consists of.
     pub runs: Runs,
-    /// The files among them that were written for it.
+    /// The files that were newly written for this checkpoint.
     pub written: Vec<StateFile>,
     /// The errors of the merges that failed. The checkpoint is complete without them.
     pub merge_failures: Vec<Error>,
 }
 
 impl AsRef<[StateFile]> for Increment {
-    /// The files that were written.
+    /// Returns the newly written files.
     fn as_ref(&self) -> &[StateFile] {
         &self.written
     }
 }
 
-/// The asynchronous part of an incremental checkpoint: adds a run of what has changed to those of `base`, the checkpoint
-/// that the changes were told since, merges what is due, or writes a table whole. Files are named
-/// `<prefix>-<table>.state.arrow`, with `.gone`, `.merged` or `.merged-gone` after the prefix for tombstones and merged
-/// runs. On return all of it is durable. After an error no file of this call is left. `wanted` is asked before every block.
+/// Performs the asynchronous part of an incremental checkpoint. For each table, it either merges the runs that are due
+/// and adds a run with the changes since checkpoint `base`, or writes the table in full.
+///
+/// Files are named `<prefix>-<table>.state.arrow`, with `.gone`, `.merged` or `.merged-gone` after the prefix for
+/// tombstones and merged runs. On success all files are durable; on failure the files written by this call are deleted.
+/// `wanted` is checked before every block.
 ///
 /// # Errors
 /// `ALREADY_EXISTS` if the prefix was used before, `IO`, `RESOURCE_EXHAUSTED`, `CANCELLED`.
@@ -124,10 +127,10 @@ pub fn write_increment(
     Writer::new(store, prefix, wanted).increment(|writer| writer.write(tables, base))
 }
 
-/// The same for tables that are spilled.
+/// Writes an incremental checkpoint of spilled tables, like [`write_increment`].
 ///
 /// # Errors
-/// As [`write_increment`].
+/// The errors of [`write_increment`].
 pub fn write_spilled_increment(
     spilled: &[FrozenSpill],
     base: &Runs,
@@ -152,7 +155,7 @@ struct Writer<'a> {
     merge_failures: Vec<Error>,
 }
 
-/// How a table is written after its runs were merged, or could not be.
+/// How to write a table after the attempt to merge its runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plan {
     AddRun,
@@ -164,7 +167,7 @@ impl<'a> Writer<'a> {
         Self { store, prefix, wanted, written: Vec::new(), merge_failures: Vec::new() }
     }
 
-    /// What `write` writes, durable; or nothing.
+    /// Runs `write` and makes its files durable, or deletes them on failure.
     fn increment(mut self, write: impl FnOnce(&mut Self) -> Result<Tables>) -> Result<Increment> {
         if !self.prefix.starts_with(SHARED_PREFIX) {
             self.store.prepare()?;
@@ -179,7 +182,7 @@ impl<'a> Writer<'a> {
         match written {
             Ok(runs) => Ok(Increment { runs, written: self.written, merge_failures: self.merge_failures }),
             Err(error) => {
-                // Should this fail too, they are swept with the snapshot.
+                // If this fails too, the files are cleaned up later with the snapshot.
                 let _swept_later = delete_files(self.store, &self.written);
                 Err(error)
             }
@@ -197,7 +200,7 @@ impl<'a> Writer<'a> {
         Ok(all)
     }
 
-    /// Whether they are written whole was decided when they were frozen.
+    /// Writes spilled tables. The choice between an incremental and a full write was made when they were frozen.
     fn write_spilled(&mut self, spilled: &FrozenSpill, base: &Runs) -> Result<Tables> {
         let mut all = Tables::new();
         let before_merges = self.written.len();
@@ -221,8 +224,8 @@ impl<'a> Writer<'a> {
         Ok(all)
     }
 
-    /// Writes all tables of `spilled` whole, as they can only be read together. The files from index `obsolete` of `written` on are
-    /// merged runs of these tables, and are deleted.
+    /// Writes all tables of `spilled` in full, because they can only be read together. First deletes
+    /// `written[obsolete..]`, which are newly merged runs of these tables.
     fn rewrite_spilled(&mut self, spilled: &FrozenSpill, obsolete: usize) -> Result<Tables> {
         self.written[obsolete..].iter().try_for_each(|file| self.store.delete(&file.path))?;
         self.written.truncate(obsolete);
@@ -279,7 +282,7 @@ impl<'a> Writer<'a> {
         format!("{}{kind}-{table}{EXTENSION}", self.prefix)
     }
 
-    /// The file that was written last is one of tombstones.
+    /// Marks `file`, which must be the last one written, as a tombstone file.
     fn tombstones(&mut self, file: StateFile) -> StateFile {
         let file = StateFile { deletes: true, ..file };
         self.written.pop();
@@ -311,7 +314,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// The runs without those of which everything has gone, if rows of lower segments than `live_from` have.
+/// Drops the files whose segments are all below `live_from`, and records that bound on files that are partly below it.
 fn unexpired(runs: Vec<Run>, live_from: Option<i64>) -> Vec<Run> {
     let Some(live_from) = live_from else { return runs };
     let cut = |mut file: StateFile| {
@@ -329,7 +332,8 @@ fn unexpired(runs: Vec<Run>, live_from: Option<i64>) -> Vec<Run> {
     cut.filter(|run| !run.is_empty()).collect()
 }
 
-/// The first of the runs that are to be merged, all younger ones included, and the level of the result.
+/// Returns the index from which all runs are due for merging, and the level of the result. Returns `None` if none are
+/// due.
 fn due(runs: &[Run]) -> Option<(usize, u32)> {
     let mut found = None;
     let mut level = 0;

@@ -17,23 +17,25 @@ use weir_types::Result;
 use crate::format::file::BLOCK_ROWS;
 use crate::tables::frozen::{HashedRow, RowRef, Show};
 
-/// Rows of a bucket on average, at least: rows are counted by equally long ranges of hashes, some of which make a part.
+/// The minimum average number of rows per bucket. Rows are counted in equal-width hash buckets, which are combined into
+/// parts.
 const BUCKET_ROWS: usize = 1024;
-/// Buckets, at least and at most, as powers of two.
+/// The base-2 logarithms of the minimum and maximum number of buckets.
 const BUCKETS_BITS: (u32, u32) = (8, 20);
-/// The same where a bucket is cut again: one hash has most of its rows, and should have one to itself.
+/// The base-2 logarithm of the bucket count for splitting an oversized bucket. It is high, to isolate the dominant
+/// hash.
 const AGAIN_BITS: u32 = 16;
-/// What the rows of a stretch may take, with their values, …
+/// The memory target for the rows of one stretch, including their values.
 const STRETCH_BYTES: usize = 64 << 20;
-/// … unless there would be more stretches than this: so often a large table is listed.
+/// The maximum number of stretches, and so of scans, for a large table. It takes precedence over `STRETCH_BYTES`.
 const STRETCHES_MAX: usize = 16;
-/// What sorting holds for each row of a stretch: the row, its hash, and its place.
+/// The memory that sorting needs per row of a stretch: the row reference, its hash and its position.
 const ROW_BYTES: usize = size_of::<RowRef>() + size_of::<u64>() + size_of::<u32>();
 
-/// Shows all rows, the same ones in the same order as often as it is called.
+/// A scan of all rows. Every call must yield the same rows in the same order.
 type List<'a> = &'a dyn Fn(Show<'_>);
 
-/// Rows whose hashes lie between two, both included.
+/// An inclusive range of hashes, with the number of rows in it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stretch {
     first: u64,
@@ -42,7 +44,7 @@ pub(crate) struct Stretch {
 }
 
 impl Stretch {
-    /// No rows yet.
+    /// The empty stretch.
     const EMPTY: Self = Self { first: u64::MAX, last: 0, rows: 0 };
 
     #[inline]
@@ -50,7 +52,7 @@ impl Stretch {
         hash.wrapping_sub(self.first) <= self.last - self.first
     }
 
-    /// One more row, which it begins or ends with if need be.
+    /// Counts a row, and extends the range to include its hash.
     #[inline]
     fn add(&mut self, hash: u64) {
         self.first = self.first.min(hash);
@@ -59,52 +61,52 @@ impl Stretch {
     }
 }
 
-/// Rows with the places that they take in a column.
+/// Rows with their target positions in a gathered column.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Placed<'a> {
-    /// In the order in which they lie in memory.
+    /// The rows, in memory order.
     pub(crate) rows: &'a [RowRef],
-    /// Where each of them goes: every place up to their number once.
+    /// The target position of each row, as a permutation of `0..rows.len()`.
     pub(crate) places: &'a [u32],
 }
 
-/// Some of the places of a stretch, one block at most.
+/// A sorted part of a stretch, with at most one block's worth of rows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SortedBlock<'a> {
-    /// The place that others are counted from.
+    /// The position in the stretch that the entries of `order` are relative to.
     pub(crate) from: usize,
-    /// Hashes in ascending order, …
+    /// The hashes, in ascending order.
     pub(crate) hashes: &'a [u64],
-    /// … and the place of each.
+    /// The position of the row for each entry of `hashes`.
     pub(crate) order: &'a [u32],
 }
 
-/// Who is given rows in the order of their hashes. What is answered with an error ends it.
+/// A consumer of rows in hash order. An error from any method aborts the sort.
 pub(crate) trait Takes {
-    /// The bytes that a stretch should stay within. With less memory, the table is listed more often.
+    /// Returns the memory target for a stretch, in bytes. With less memory, the table is scanned more often.
     fn allowance(&self) -> u64 {
         u64::MAX
     }
 
-    /// So many bytes are held for sorting from now on.
+    /// Reports that the sort uses `bytes` of memory from now on.
     fn hold(&mut self, bytes: usize) -> Result<()>;
 
-    /// The rows of which the next parts are.
+    /// Receives the rows of a stretch, which the following calls of `part` refer to.
     fn stretch(&mut self, rows: Placed<'_>) -> Result<()>;
 
-    /// The next rows.
+    /// Receives the next rows in hash order.
     fn part(&mut self, part: SortedBlock<'_>) -> Result<()>;
 }
 
-/// The range that the hashes of all rows lie in, and how many there are.
+/// Scans all rows and returns their hash range and count.
 pub(crate) fn survey(list: List<'_>) -> Stretch {
     let mut all = Stretch::EMPTY;
     list(&mut |shown| shown.iter().for_each(|row| all.add(row.hash)));
     all
 }
 
-/// Hands out all rows in the order of their hashes, a block at most at a time. `all` is what [`survey`] said, `width` what
-/// whoever is given a stretch holds for each of its rows.
+/// Passes all rows to `takes` in hash order, at most one block at a time. `all` is the result of [`survey`], and
+/// `width` is the memory that `takes` needs per row of a stretch.
 pub(crate) fn sort(list: List<'_>, (all, width): (Stretch, usize), takes: &mut dyn Takes) -> Result<()> {
     let stretch_bytes = takes.allowance().min(STRETCH_BYTES as u64) as usize;
     let stretch_rows = (stretch_bytes / (ROW_BYTES + width)).max(all.rows / STRETCHES_MAX);
@@ -118,18 +120,18 @@ pub(crate) fn sort(list: List<'_>, (all, width): (Stretch, usize), takes: &mut d
 struct Sorting<'a> {
     list: List<'a>,
     takes: &'a mut dyn Takes,
-    /// Rows that are kept at once.
+    /// The maximum number of rows that are buffered at once.
     stretch_rows: usize,
     rows: Vec<RowRef>,
-    /// The places of these rows, part after part …
+    /// The position of each of `rows`. The positions of one part are contiguous.
     places: Vec<u32>,
-    /// … and the hashes in their places.
+    /// The hashes, indexed by position.
     hashes: Vec<u64>,
     sorter: Sorter,
 }
 
 impl Sorting<'_> {
-    /// Hands out a stretch of any length, cut into so many buckets, as a power of two.
+    /// Sorts and emits a stretch of any length, using up to `2^bits` buckets.
     fn stretch(&mut self, stretch: Stretch, bits: u32) -> Result<()> {
         if stretch.rows == 0 {
             return Ok(());
@@ -140,7 +142,7 @@ impl Sorting<'_> {
         let buckets = Buckets::count(self.list, stretch, bits);
         for (stretch, parts) in buckets.stretches(self.stretch_rows) {
             if parts.is_empty() {
-                // One range of hashes with more rows than are kept at once: it is cut again.
+                // This bucket has more rows than can be buffered, so split it again.
                 self.stretch(stretch, AGAIN_BITS)?;
             } else {
                 self.deal(stretch, &buckets, &parts)?;
@@ -149,12 +151,12 @@ impl Sorting<'_> {
         Ok(())
     }
 
-    /// Bytes held for so many rows at once.
+    /// Returns the memory needed to buffer `rows` rows.
     fn bytes(&self, rows: usize) -> usize {
         rows.max(self.rows.capacity()) * ROW_BYTES + self.sorter.bytes()
     }
 
-    /// Rows of equal hashes need no order.
+    /// Emits a stretch whose rows all have the same hash, and so need no sorting.
     fn alike(&mut self, stretch: Stretch) -> Result<()> {
         let block = BLOCK_ROWS.min(stretch.rows);
         self.takes.hold(self.bytes(block) + block * ROW_BYTES)?;
@@ -185,7 +187,7 @@ impl Sorting<'_> {
         if rows.is_empty() { Ok(()) } else { hand_out(&mut rows) }
     }
 
-    /// Lists the rows of a stretch into parts, and hands these out.
+    /// Scans the rows of a stretch into its parts, then sorts and emits each part.
     fn deal(&mut self, stretch: Stretch, buckets: &Buckets, parts: &[Stretch]) -> Result<()> {
         let sorting = parts.iter().map(|part| Sorter::needs(part.rows)).max().unwrap_or_default();
         self.takes.hold(self.bytes(stretch.rows) + buckets.bytes() + sorting)?;
@@ -210,7 +212,7 @@ impl Sorting<'_> {
         let hashes = &mut self.hashes;
         let mut kept = Vec::new();
         (self.list)(&mut |shown| {
-            // Without a branch per row: a stretch has some of the rows only, and which ones nobody can predict.
+            // Filter without a branch per row, because membership in the stretch is unpredictable.
             kept.resize(shown.len().max(kept.len()), HashedRow { hash: 0, row: RowRef { segment: 0, slot: 0 } });
             let mut count = 0;
             for row in shown {
@@ -241,8 +243,8 @@ impl Sorting<'_> {
     }
 }
 
-/// Hands out the rows of one bucket, block by block: there are so many since most of them have the same hash, and such are sorted
-/// in no time.
+/// Sorts and emits a bucket that is larger than a block, one block at a time. Most of its rows share one hash, so a
+/// comparison sort is fast.
 fn hand_out_long(takes: &mut dyn Takes, from: usize, hashes: &[u64]) -> Result<()> {
     let mut order: Vec<u32> = (0..hashes.len() as u32).collect();
     order.sort_by_key(|&row| hashes[row as usize]);
@@ -255,12 +257,12 @@ fn hand_out_long(takes: &mut dyn Takes, from: usize, hashes: &[u64]) -> Result<(
     Ok(())
 }
 
-/// Which rows fall into each of equally long ranges of hashes.
+/// A histogram of rows over equal-width hash ranges.
 struct Buckets {
     first: u64,
     last: u64,
     shift: u32,
-    /// From the least hash that there is in the range to the greatest.
+    /// The row count of each bucket, with the lowest and highest hash that occur in it.
     list: Vec<Stretch>,
 }
 
@@ -281,7 +283,7 @@ impl Buckets {
         buckets
     }
 
-    /// Bytes that these, and what parts they make, take.
+    /// Returns the memory that the buckets and the parts derived from them take.
     fn bytes(&self) -> usize {
         self.list.capacity() * (2 * size_of::<Stretch>() + size_of::<u32>())
     }
@@ -291,15 +293,15 @@ impl Buckets {
         ((hash - self.first) >> self.shift) as usize
     }
 
-    /// The buckets `from..to` as one stretch.
+    /// Combines the buckets `from..to` into one stretch.
     fn join(&self, from: usize, to: usize, rows: usize) -> Stretch {
         let first = self.first.saturating_add((from as u64) << self.shift);
         let last = self.first.saturating_add(((to as u64) << self.shift).saturating_sub(1));
         Stretch { first, last: if to >= self.list.len() { self.last } else { last }, rows }
     }
 
-    /// Stretches of at most so many rows, with the parts of each. Of these none has more rows than a block, unless one bucket has.
-    /// One that has more than a stretch is a stretch without parts.
+    /// Groups the buckets into stretches of at most `stretch_rows` rows, each with its parts. A part exceeds a block
+    /// only if a single bucket does. A bucket that also exceeds `stretch_rows` becomes a stretch without parts.
     fn stretches(&self, stretch_rows: usize) -> Vec<(Stretch, Vec<Stretch>)> {
         let mut stretches: Vec<(Stretch, Vec<Stretch>)> = Vec::new();
         let mut add = |part: Stretch, whole: bool| match stretches.last_mut() {
@@ -328,43 +330,43 @@ impl Buckets {
     }
 }
 
-/// Puts a part in order; keeps its memory from one to the next.
+/// A radix sorter for one part, which reuses its buffers between parts.
 #[derive(Debug, Default)]
 struct Sorter {
-    /// Upper bits of a hash and, below, the row's number.
+    /// The sort keys: the high bits of a hash, with the row's index in the low bits.
     keys: Vec<u64>,
     dealt: Vec<u64>,
     hashes: Vec<u64>,
     order: Vec<u32>,
 }
 
-/// Rows of a part have numbers of so many bits.
+/// The number of bits in the index of a row within a part.
 const NUMBER_BITS: u32 = BLOCK_ROWS.trailing_zeros();
-/// Rows are dealt out twice by so many bits of their hashes: hardly two of a part have all of them in common.
+/// The bits per radix digit. Two passes suffice, because two hashes of a part rarely share both digits.
 const DIGIT_BITS: u32 = 11;
 const DIGITS: usize = 1 << DIGIT_BITS;
 
 impl Sorter {
-    /// What it holds for each row of a part.
+    /// The sorter's memory per row of a part.
     const ROW_BYTES: usize = 3 * size_of::<u64>() + size_of::<u32>();
 
-    /// What sorting a part of so many rows takes.
+    /// Returns the memory needed to sort a part with `rows` rows.
     fn needs(rows: usize) -> usize {
         if rows > BLOCK_ROWS {
-            // The order, as much again to sort it, and the hashes of a block.
+            // The permutation, scratch space of the same size to sort it, and the hashes of one block.
             return 2 * rows * size_of::<u32>() + BLOCK_ROWS * size_of::<u64>();
         }
         rows * Self::ROW_BYTES
     }
 
-    /// Bytes held.
+    /// Returns the sorter's current memory use.
     fn bytes(&self) -> usize {
         self.keys.capacity() * Self::ROW_BYTES
     }
 
-    /// The hashes in ascending order, and the row in each place; rows of equal hashes keep their order.
+    /// Returns the hashes in ascending order, and the original index of each. The sort is stable.
     fn sort(&mut self, hashes: &[u64], part: Stretch) -> (&[u64], &[u32]) {
-        // The hashes of a part have their first bits in common.
+        // Shift out the leading bits that all hashes of the part share.
         let shift = (part.last - part.first).leading_zeros().min(u64::BITS - 1);
         let number_of = |key: u64| (key & ((1 << NUMBER_BITS) - 1)) as u32;
         let key_of =
@@ -379,7 +381,7 @@ impl Sorter {
         self.hashes.clear();
         self.hashes.extend(self.order.iter().map(|&row| hashes[row as usize]));
         if !self.hashes.is_sorted() {
-            // The lowest bits, which the numbers are in the place of, decide.
+            // Some hashes differ only in the low bits that the row index replaced, so fall back to a comparison sort.
             self.order.sort_by_key(|&row| hashes[row as usize]);
             self.hashes.clear();
             self.hashes.extend(self.order.iter().map(|&row| hashes[row as usize]));
@@ -387,7 +389,7 @@ impl Sorter {
         (&self.hashes, &self.order)
     }
 
-    /// Orders the keys by the digit that begins at a bit; those that are equal in it keep their order.
+    /// Performs one stable radix pass on the digit that starts at `bit`.
     fn deal(&mut self, bit: u32) {
         let digit = |key: u64| (key >> bit) as usize % DIGITS;
         let mut next = [0_u32; DIGITS];
@@ -406,7 +408,7 @@ impl Sorter {
     }
 }
 
-/// Sorts keys that are in the order of their two first digits already.
+/// Finishes sorting keys that are already ordered by their two most significant digits.
 fn sort_alike(keys: &mut [u64]) {
     let digits = |key: u64| key >> (u64::BITS - 2 * DIGIT_BITS);
     let mut sorted = 1;

@@ -27,47 +27,48 @@ use weir_types::{Code, Error, Result, location};
 
 pub use directory::{Kind, SnapshotDirectory, Usage, open_directory};
 
-/// What the directory of files that several snapshots refer to is called; it lies beside theirs.
+/// The name of the directory for files that several snapshots refer to. It is a sibling of the snapshot directories.
 pub const SHARED_DIRECTORY: &str = "shared";
-/// How often a directory that vanishes before a file is in it is made again.
+/// How many times the shared directory is recreated if it is deleted before the new file has been created in it.
 const CREATE_TRIES: u32 = 8;
-/// So much is left to the kernel's own time before it is told to write it out.
+/// The number of written bytes after which the kernel is asked to start writeback.
 const WRITE_OUT_BYTES: u64 = 4 << 20;
 
-/// Whether a conditional create found the name free.
+/// The outcome of a conditional create.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Created {
-    /// It is ours.
+    /// This call created the file.
     New,
-    /// Somebody was there before; nothing was changed.
+    /// The file already existed and was not changed.
     Exists,
 }
 
-/// A directory of one snapshot.
+/// The storage directory of one snapshot.
 pub trait SnapshotStore: Send + Sync {
-    /// For messages: where this is, with a file's name.
+    /// Returns the full location of a file, for messages.
     fn describe(&self, file: &str) -> String;
 
-    /// Makes the directory if it is not there.
+    /// Creates the directory if it does not exist.
     ///
     /// # Errors
     /// `IO`, `RESOURCE_EXHAUSTED`.
     fn prepare(&self) -> Result<()>;
 
-    /// Starts a file that must not exist, in a directory that must: one that was swept meanwhile does not come back.
-    /// Readers may see the file before it is finished.
+    /// Creates a new file for writing. The snapshot's directory must exist; it is not recreated if it has been cleaned
+    /// up. Readers may see the file before it is finished.
     ///
     /// # Errors
     /// `ALREADY_EXISTS`, `IO`, `RESOURCE_EXHAUSTED`.
     fn create(&self, file: &str) -> Result<Box<dyn NewFile>>;
 
-    /// Creates a whole file at once if the name is free; nobody ever sees a part of it.
+    /// Atomically creates a file with these contents, unless it already exists. Readers never see a partial file.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED`: there is no room, and the name is as free as it was. `IO`: the file may be there.
+    /// `RESOURCE_EXHAUSTED` if the disk is full, in which case this call created no file. After `IO`, the file may
+    /// exist.
     fn publish(&self, file: &str, bytes: &[u8]) -> Result<Created>;
 
-    /// Makes the names of finished files durable.
+    /// Makes the directory entries of finished files durable.
     ///
     /// # Errors
     /// `IO`.
@@ -79,28 +80,28 @@ pub trait SnapshotStore: Send + Sync {
     /// `NOT_FOUND`, `IO`.
     fn open(&self, file: &str) -> Result<Box<dyn StoredFile>>;
 
-    /// The names of all files.
+    /// Returns the names of all files, or an empty list if the directory does not exist.
     ///
     /// # Errors
-    /// `IO`. A directory that does not exist has no files.
+    /// `IO`.
     fn list(&self) -> Result<Vec<String>>;
 
-    /// Deletes a file; one that is gone already is no error.
+    /// Deletes a file. Succeeds if the file does not exist.
     ///
     /// # Errors
     /// `IO`.
     fn delete(&self, file: &str) -> Result<()>;
 
-    /// Deletes the directory itself; says whether it is gone. Not gone: something else is in it.
+    /// Deletes the directory if it is empty, and returns whether it is gone.
     ///
     /// # Errors
     /// `IO`.
     fn delete_directory(&self) -> Result<bool>;
 }
 
-/// A file being written. Dropped without [`NewFile::finish`], it is deleted.
+/// A file that is being written. It is deleted if it is dropped without [`NewFile::finish`].
 pub trait NewFile: Write {
-    /// Makes the contents durable; the name is after [`SnapshotStore::sync`].
+    /// Makes the contents durable. The directory entry is durable only after [`SnapshotStore::sync`].
     ///
     /// # Errors
     /// `IO`, `RESOURCE_EXHAUSTED`.
@@ -109,13 +110,13 @@ pub trait NewFile: Write {
 
 /// A file open for reading.
 pub trait StoredFile: Send {
-    /// Its length in bytes.
+    /// Returns the file's length in bytes.
     ///
     /// # Errors
     /// `IO`.
     fn len(&self) -> Result<u64>;
 
-    /// Whether it has no bytes.
+    /// Returns whether the file is empty.
     ///
     /// # Errors
     /// `IO`.
@@ -123,41 +124,42 @@ pub trait StoredFile: Send {
         Ok(self.len()? == 0)
     }
 
-    /// Reads `bytes` bytes from `offset`.
+    /// Reads `bytes` bytes at `offset`.
     ///
     /// # Errors
-    /// `CORRUPT` if the file ends before, `IO`.
+    /// `CORRUPT` if the file is too short, `IO`.
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>>;
 }
 
-/// The store at `location`: a path, or a `file://` URL.
+/// Opens the store at `location`, which is a path or a `file://` URL.
 ///
 /// # Errors
-/// `UNSUPPORTED` for other kinds of URLs.
+/// `UNSUPPORTED` for other URL schemes.
 pub fn open_store(location: &str) -> Result<Box<dyn SnapshotStore>> {
     Ok(Box::new(LocalDirectory::new(location::path(location)?)))
 }
 
-/// Holds the directory at `location` against the roots of its job's namespace, as this process sees both.
+/// Checks that `location` is under the permitted roots of its job's namespace, as this process resolves both.
 ///
 /// # Errors
-/// `PERMISSION_DENIED` if a link leads out of them; as [`open_store`].
+/// `PERMISSION_DENIED` if a symbolic link leads outside the roots, and the errors of [`open_store`].
 pub fn check_roots(location: &str, roots: &[String]) -> Result<()> {
     let bounds = Bounds::new(roots.iter().map(PathBuf::from));
     let path = Path::new(location::path(location)?);
     bounds.check_snapshot(path)?;
-    // A manifest may name files there too.
+    // A manifest may also refer to files in the shared directory.
     path.parent().map_or(Ok(()), |parent| bounds.check_snapshot(&parent.join(SHARED_DIRECTORY)))
 }
 
-/// A directory of this machine, or of a file system shared by all.
+/// A snapshot directory on a local or shared file system.
 #[derive(Debug)]
 pub struct LocalDirectory {
     path: PathBuf,
 }
 
 impl LocalDirectory {
-    /// The directory at `path`; it is created by [`SnapshotStore::prepare`] or with a published file.
+    /// Returns a store for `path`. The directory is created later, by [`SnapshotStore::prepare`] or by publishing a
+    /// file.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into() }
     }
@@ -171,12 +173,12 @@ impl LocalDirectory {
         if plain {
             return Ok(directory.join(plain_name));
         }
-        // Names come out of manifests, which may be anybody's: they must not lead out of the directory.
+        // Names come from untrusted manifests, so they must not escape the directory.
         Err(Error::new(Code::Corrupt, format!("{name:?} is not a valid snapshot file name")))
     }
 
-    /// A new file under a name that nobody has: processes in containers often have the same id, and what a crash has left
-    /// under such a name may be the published file itself.
+    /// Creates a temporary file with an unused name. An existing file is never reused: containers often have the same
+    /// process id, and a file left by a crash may be a hard link to the published file.
     fn temporary(&self, file: &str) -> io::Result<(File, PathBuf)> {
         let mut number = std::process::id();
         loop {
@@ -188,7 +190,7 @@ impl LocalDirectory {
         }
     }
 
-    /// The directory of files that several snapshots refer to.
+    /// Returns the directory for files that several snapshots refer to.
     fn shared(&self) -> PathBuf {
         self.path.parent().map_or_else(|| self.path.join(SHARED_PREFIX), |parent| parent.join(SHARED_DIRECTORY))
     }
@@ -208,7 +210,7 @@ impl SnapshotStore for LocalDirectory {
         let open = || OpenOptions::new().write(true).create_new(true).open(&path);
         let mut opened = open();
         for _ in 0..CREATE_TRIES {
-            // It is not there yet, or somebody has just deleted the last file in it.
+            // The shared directory may not exist yet, or may just have been deleted along with its last file.
             let missing = opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
             if !missing || !file.starts_with(SHARED_PREFIX) {
                 break;
@@ -239,10 +241,10 @@ impl SnapshotStore for LocalDirectory {
             }
         };
         let created = write();
-        // Whether or not it worked, the temporary name has served; one that stays is swept with the snapshot.
+        // Remove the temporary name in any case. If this fails, it is cleaned up with the snapshot.
         let _ = fs::remove_file(&name);
         let created = created.map_err(|error| io_error("publish", &target, &error))?;
-        // Whatever the disk says now, the name is taken: no room would mean that it is not.
+        // The file now exists, so report any error as `IO`. `RESOURCE_EXHAUSTED` would mean that it was not created.
         sync_directory(&self.path).map_err(|error| Error { code: Code::Io, ..error })?;
         Ok(created)
     }
@@ -309,18 +311,18 @@ struct LocalFile {
     file: File,
     path: PathBuf,
     written: u64,
-    /// As many of these bytes are on their way to the disk, or there.
+    /// The number of bytes for which writeback has been requested.
     started: u64,
     finished: bool,
 }
 
 impl LocalFile {
-    /// Has the kernel begin to write out what it has got, so that the disk works while the rest is made, and syncing waits
-    /// for little. Pages that are not needed any more are written first, which is what it is told.
+    /// Starts writeback of the data written so far, so that disk I/O overlaps with encoding and the final sync is
+    /// short. The `DontNeed` advice makes the kernel start flushing those pages.
     fn write_out(&mut self) {
         if let Some(bytes) = NonZeroU64::new(self.written - self.started).filter(|bytes| bytes.get() >= WRITE_OUT_BYTES)
         {
-            // Only an advice: without it, all is written when the file is synced.
+            // This is only advice. If it fails, the data is written when the file is synced.
             let _advised = fadvise(&self.file, self.started, Some(bytes), Advice::DontNeed);
             self.started = self.written;
         }
@@ -351,7 +353,7 @@ impl NewFile for LocalFile {
 impl Drop for LocalFile {
     fn drop(&mut self) {
         if !self.finished {
-            // Nothing refers to it; should this fail, the snapshot's directory is swept when it is aborted.
+            // Nothing refers to the file. If this fails, the directory is cleaned up when the snapshot is aborted.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -368,7 +370,7 @@ impl StoredFile for LocalStored {
     }
 
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>> {
-        // The length comes out of a manifest: check it against the file before memory is taken.
+        // The length comes from a manifest, so check it against the file before allocating.
         let len = self.len()?;
         if offset.checked_add(bytes as u64).is_none_or(|end| end > len) {
             return Err(Error::new(Code::Corrupt, format!("file {} is too short", self.path.display())).with_detail(
@@ -381,7 +383,7 @@ impl StoredFile for LocalStored {
     }
 }
 
-/// Creates a directory; every directory entry made on the way is synced.
+/// Creates a directory and its missing parents, and syncs every new directory entry.
 fn ensure(path: &Path) -> Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -397,7 +399,7 @@ fn io_error(what: &str, path: &Path, error: &io::Error) -> Error {
     disk_error(format!("could not {what} {}", path.display()), error)
 }
 
-/// What the operating system says about a file of a snapshot; where there is no room, with what may go.
+/// Converts an I/O error on a snapshot file. If the disk is full, adds a hint on how to free space.
 pub fn disk_error(message: String, error: &io::Error) -> Error {
     let failure = Error::io(message, error);
     if failure.code != Code::ResourceExhausted {

@@ -14,36 +14,36 @@ use crate::format::manifest::{MANIFEST, Manifest, read_manifest};
 use crate::format::reader::FileReader;
 use crate::snapshot::store::SnapshotStore;
 
-/// Most findings that a report lists; the rest is counted.
+/// The maximum number of findings that a report lists. Further ones are only counted.
 const LISTED_MAX: usize = 1_000;
 
-/// What was found wrong with one file of a snapshot.
+/// A problem that was found in one file of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Damage {
     /// The file's name in the manifest.
     pub file: String,
-    /// What is wrong: `NOT_FOUND`, `CORRUPT`, `UNSUPPORTED`, `IO`.
+    /// The problem: `NOT_FOUND`, `CORRUPT`, `UNSUPPORTED` or `IO`.
     pub error: Error,
 }
 
 /// The outcome of reading every byte of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// What the snapshot is said to consist of.
+    /// The manifest that the files were checked against.
     pub manifest: Manifest,
-    /// Files that are whole.
+    /// The number of intact files.
     pub files_whole: u64,
-    /// Blocks that are whole.
+    /// The number of intact blocks.
     pub blocks_whole: u64,
-    /// Rows in them.
+    /// The number of rows in the intact blocks.
     pub rows: u64,
     /// Bytes that were read.
     pub bytes_read: u64,
-    /// Everything that is wrong, in the manifest's order; at most a thousand findings.
+    /// The first 1,000 findings, in manifest order.
     pub damage: Vec<Damage>,
-    /// How many further findings there are.
+    /// The number of findings that are not in `damage`.
     pub damage_unlisted: u64,
-    /// Files in the directory that the manifest does not name. They do no harm.
+    /// The files in the directory that the manifest does not list. They are harmless.
     pub foreign: Vec<String>,
 }
 
@@ -61,12 +61,12 @@ impl Report {
         }
     }
 
-    /// The first damage; none: the snapshot is whole.
+    /// Returns the first finding, or `None` if the snapshot is intact.
     pub fn first_damage(&self) -> Option<&Error> {
         self.damage.first().map(|damage| &damage.error)
     }
 
-    /// How many findings there are.
+    /// Returns the total number of findings.
     pub fn findings(&self) -> u64 {
         self.damage.len() as u64 + self.damage_unlisted
     }
@@ -80,18 +80,18 @@ impl Report {
     }
 }
 
-/// Reads every byte of a snapshot. `progress` hears, after every block, how many bytes have been read.
+/// Verifies every byte of a snapshot. Calls `progress` after each block with the number of bytes read so far.
 ///
 /// # Errors
-/// As [`read_manifest`]: without a manifest there is nothing to compare with. Damage of files is in the report.
+/// The errors of [`read_manifest`]. Damaged files are not errors, but are listed in the report.
 pub fn verify(store: &dyn SnapshotStore, progress: &mut dyn FnMut(u64)) -> Result<Report> {
     verify_against(store, read_manifest(store)?, progress)
 }
 
-/// The same with a manifest that was read before.
+/// Verifies a snapshot against a manifest that has already been read.
 ///
 /// # Errors
-/// `IO` if the directory cannot be listed. Damage of files is in the report.
+/// `IO` if the directory cannot be listed. Damaged files are listed in the report.
 pub fn verify_against(store: &dyn SnapshotStore, manifest: Manifest, progress: &mut dyn FnMut(u64)) -> Result<Report> {
     let foreign = foreign(store, &manifest)?;
     let mut report = Report::new(manifest, foreign);
@@ -104,7 +104,7 @@ pub fn verify_against(store: &dyn SnapshotStore, manifest: Manifest, progress: &
     Ok(report)
 }
 
-/// The first damage in the files of one operator, all of whose bytes are read until then; none: they are whole.
+/// Verifies the files of one operator until one is damaged, and returns its error. Returns `None` if all are intact.
 pub fn first_damage(store: &dyn SnapshotStore, manifest: Manifest, operator: &OperatorUid) -> Option<Error> {
     let files = manifest.operators.iter().filter(|of| of.uid == *operator).flat_map(|of| of.files.clone());
     let files: Vec<StateFile> = files.collect();
@@ -127,7 +127,7 @@ fn verify_file(store: &dyn SnapshotStore, file: &StateFile, report: &mut Report,
     let reader = match FileReader::open(store, file) {
         Ok(reader) => reader,
         Err(error) => {
-            // Header or footer are damaged, or the length is wrong: whatever blocks can be read are still compared.
+            // The header, the footer or the length is wrong. Still check the blocks that can be read.
             report.add(file, error);
             verify_blocks_alone(store, file, report, progress);
             return;
@@ -154,7 +154,7 @@ fn verify_file(store: &dyn SnapshotStore, file: &StateFile, report: &mut Report,
     report.bytes_read = report.bytes_read.saturating_add(file.bytes.saturating_sub(blocks));
 }
 
-/// Compares the blocks of a file that cannot be opened as a whole.
+/// Verifies the block checksums of a file whose header, footer or length is invalid.
 fn verify_blocks_alone(
     store: &dyn SnapshotStore,
     file: &StateFile,
@@ -173,7 +173,7 @@ fn verify_blocks_alone(
     }
 }
 
-/// Restoring relies on hashes being sorted and in the block's range.
+/// Checks that a block's hashes are sorted and within its range, which a restore relies on.
 fn check_hashes(column: &arrow::array::ArrayRef, name: &str, block: &StateBlock) -> Result<()> {
     if *column.data_type() != DataType::UInt64 {
         return Err(Error::internal("a state file without key hashes was opened"));

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use rustix::fs::{Advice, fadvise};
 use weir_types::{Code, Error, Result};
 
-/// A directory, and how much may lie there; all operators of a TaskManager share it.
+/// The spill directory and its size limit, which all operators of a TaskManager share.
 #[derive(Debug)]
 pub struct SpillDisk {
     directory: PathBuf,
@@ -24,22 +24,22 @@ pub struct SpillDisk {
 }
 
 impl SpillDisk {
-    /// No more than `limit` bytes in `directory`, which is made when it is needed.
+    /// Creates a spill disk that stores at most `limit` bytes in `directory`. The directory is created on first use.
     pub fn new(directory: impl Into<PathBuf>, limit: u64) -> Arc<Self> {
         Arc::new(Self { directory: directory.into(), limit, used: AtomicU64::new(0), written: AtomicU64::new(0) })
     }
 
-    /// Bytes that lie there.
+    /// Returns the number of bytes currently stored.
     pub fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Bytes that were ever written there.
+    /// Returns the total number of bytes written so far.
     pub fn written(&self) -> u64 {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// Finds out whether files can be made there.
+    /// Checks that files can be created in the directory.
     ///
     /// # Errors
     /// `IO`, `RESOURCE_EXHAUSTED`.
@@ -50,7 +50,8 @@ impl SpillDisk {
     pub(super) fn create(self: &Arc<Self>) -> Result<SpillFile> {
         let file = std::fs::create_dir_all(&self.directory).and_then(|()| tempfile::tempfile_in(&self.directory));
         let file = file.map_err(|error| self.failed("keep", &error))?;
-        // Only an advice: reading ahead of a key would push others out of the cache.
+        // Disable readahead, which would evict other keys from the page cache. This is only advice, so errors are
+        // ignored.
         let _advised = fadvise(&file, 0, None, Advice::Random);
         Ok(SpillFile { file, disk: Arc::clone(self), bytes: 0, is_damaged: AtomicBool::new(false) })
     }
@@ -61,7 +62,7 @@ impl SpillDisk {
     }
 
     pub(super) fn damaged(&self) -> Error {
-        // Not `CORRUPT`, which would be held against a snapshot.
+        // Not `CORRUPT`, which would be taken to mean that a snapshot is damaged.
         Error::new(
             Code::Io,
             format!("spilled state in {} differs from the data that was written", self.directory.display()),
@@ -70,7 +71,7 @@ impl SpillDisk {
     }
 }
 
-/// A file that is written from its start to its end, and read anywhere.
+/// An append-only file with random-access reads.
 #[derive(Debug)]
 pub(super) struct SpillFile {
     file: File,
@@ -119,8 +120,8 @@ impl SpillFile {
         self.file.read_exact_at(into, offset).map_err(|error| self.mark_damaged(self.disk.failed("read", &error)))
     }
 
-    /// Reads what the kernel has at hand, and answers whether that was all. If not, the disk is asked for it meanwhile: so many reads
-    /// are under way at once.
+    /// Reads from the page cache without blocking, and returns whether all bytes were there. If not, starts a prefetch,
+    /// so that many reads can be in flight at once.
     #[cfg(target_os = "linux")]
     pub(super) fn read_at_hand(&self, offset: u64, into: &mut [u8]) -> bool {
         use rustix::io::{ReadWriteFlags, preadv2};
@@ -137,7 +138,7 @@ impl SpillFile {
         false
     }
 
-    /// Changes a byte, as a failing disk would.
+    /// Corrupts one byte to simulate a failing disk.
     #[cfg(test)]
     pub(super) fn flip(&self, offset: u64) {
         let mut byte = [0];

@@ -20,49 +20,50 @@ use crate::snapshot::gather::Gathered;
 use crate::snapshot::sort::{Placed, survey};
 use crate::tables::frozen::{FrozenTable, HashedRow, RowRef};
 
-/// Rows that are put in order at once, …
+/// The target number of rows that are sorted at once.
 const STRETCH_ROWS: usize = 256 << 10;
-/// … unless all would be listed more often than this.
+/// The maximum number of hash ranges, each of which needs a full scan. It takes precedence over `STRETCH_ROWS`.
 const STRETCHES_MAX: usize = 8;
-/// Rows whose values are read together: they stay in the core's cache from their first column to their last.
+/// The number of rows that are gathered together. They must stay in the CPU cache until all their columns are read.
 const CHUNK_ROWS: usize = 128;
 /// An entry ends with the row that brings it to this size.
 const ENTRY_BYTES_MAX: usize = 64 << 10;
-/// The id of the column that tells the rows of a key apart.
+/// The id of the sequence number column, which distinguishes the rows of one key.
 const NUMBER: &str = "number";
 
-/// All that an operator had in memory.
+/// The entire in-memory state of an operator, handed over for spilling.
 #[derive(Debug)]
 pub struct Evicted {
-    /// Its state.
+    /// The operator's state tables.
     pub tables: Vec<FrozenTable>,
-    /// When it has to look at which key again, in any order; the earliest of a hash counts.
+    /// The times at which keys must be reloaded, in any order. Only the earliest timer of each hash is kept.
     pub timers: Vec<Timer>,
-    /// What the clock shows.
+    /// The current wall-clock time.
     pub now_ms: i64,
 }
 
-/// The rows of one table in a stretch.
+/// The rows of one table in one hash range, called a stretch.
 struct EvictedRows<'t> {
     frozen: &'t FrozenTable,
-    /// The table, and its number.
+    /// The table and its index among the spilled tables.
     table: (&'t Table, usize),
     stretch: KeyRange,
-    /// Ascending.
+    /// The rows of the current pass, in hash order.
     rows: Vec<HashedRow>,
-    /// A stretch with more than twice this many rows, as one with a frequent key has, is listed in several passes.
+    /// The number of rows per pass. A stretch with more than twice as many, due to a hot key, is scanned in several
+    /// passes.
     rows_per_pass: usize,
     /// Whether the stretch has more rows after `rows`.
     is_truncated: bool,
-    /// So many are written.
+    /// The number of `rows` that have been written.
     written: usize,
-    /// Those whose values are in `columns`.
+    /// The range of `rows` whose values are in `columns`.
     gathered: Range<usize>,
     columns: Vec<Gathered<'t>>,
 }
 
 impl EvictedRows<'_> {
-    /// Lists the first rows of `stretch` that follow the row `after`.
+    /// Scans the table for the next rows of `stretch` that follow the row `after`, and sorts them.
     fn list(&mut self, stretch: KeyRange, after: Option<HashedRow>) {
         self.rows.clear();
         let is_within = |row: &&HashedRow| row.hash.wrapping_sub(stretch.start()) <= stretch.end() - stretch.start();
@@ -81,7 +82,7 @@ impl EvictedRows<'_> {
         (self.written, self.gathered) = (0, 0..0);
     }
 
-    /// Reads the values of the next rows, which get numbers from `next_number` on if there is one.
+    /// Gathers the values of the next chunk of rows. If `next_number` is given, renumbers the rows starting from it.
     fn gather(&mut self, next_number: &mut Option<&mut i64>) {
         self.gathered = self.written..self.rows.len().min(self.written + CHUNK_ROWS);
         let rows: Vec<RowRef> = self.rows[self.gathered.clone()].iter().map(|row| row.row).collect();
@@ -120,23 +121,23 @@ impl EvictedRows<'_> {
 /// Writes the entries of a run.
 pub(super) struct Eviction<'t> {
     parts: Vec<EvictedRows<'t>>,
-    /// Of all tables.
+    /// The total number of rows in all tables.
     pub(super) rows: usize,
 }
 
-/// What is said of entries beside their rows.
+/// The metadata of the entries of an eviction.
 pub(super) struct Marks<'a> {
     pub(super) stamp: Stamp,
-    /// The hashes that older runs have entries of, ascending.
+    /// The hashes whose entries in older runs are replaced, in ascending order.
     pub(super) replaced: Peekable<vec::IntoIter<u64>>,
-    /// One for each hash that has any, by hash.
+    /// The timers, at most one per hash, in hash order.
     pub(super) timers: &'a [Timer],
-    /// Where rows are added to those of older runs, their numbers have to differ from all before.
+    /// The next sequence number. Rows that are appended to those of older runs need numbers that have not been used.
     pub(super) next_number: Option<&'a mut i64>,
 }
 
 impl<'t> Eviction<'t> {
-    /// Of tables with their numbers among those that are `known`.
+    /// Creates an eviction of `tables`, each of which is paired with its index in `known`.
     pub(super) fn new(tables: &[(&'t FrozenTable, usize)], known: &'t [Table]) -> Self {
         let rows: usize = tables.iter().map(|(frozen, _)| survey(&frozen.rows).rows).sum();
         let part = |&(frozen, number): &(&'t FrozenTable, usize)| EvictedRows {
@@ -151,12 +152,12 @@ impl<'t> Eviction<'t> {
             columns: frozen.columns.iter().map(|_| Gathered::default()).collect(),
         };
         let mut parts: Vec<EvictedRows<'t>> = tables.iter().map(part).collect();
-        // A large key is restored entry by entry.
+        // A large key is restored one entry at a time, so its tables must be written in restore order.
         parts.sort_by_key(|part| restore_order(&part.frozen.name));
         Self { parts, rows }
     }
 
-    /// Answers the bytes of all entries, and of those without rows.
+    /// Writes all entries to `run`. Returns their total size, and the size of those that have no rows.
     pub(super) fn write(mut self, range: KeyRange, mut marks: Marks<'_>, run: &mut RunWriter) -> Result<(u64, u64)> {
         let mut rows = Vec::new();
         let mut bytes = 0;
@@ -187,7 +188,7 @@ impl<'t> Eviction<'t> {
     }
 }
 
-/// A range in so many pieces of about equal length.
+/// Splits a range into up to `count` pieces of about equal length.
 fn stretches(range: KeyRange, count: usize) -> impl Iterator<Item = KeyRange> {
     let length = u128::from(range.end() - range.start()) + 1;
     let start = move |piece: usize| u128::from(range.start()) + (length * piece as u128).div_ceil(count as u128);

@@ -7,28 +7,28 @@
 
 use weir_types::key_range::KeyRange;
 
-/// About one absent hash in a hundred is taken for present with so many.
+/// The target number of bits per key, which gives a false positive rate of about 1%.
 const BITS_PER_KEY: usize = 12;
-/// With fewer, most are.
+/// The minimum useful number of bits per key. With fewer, most absent hashes would pass the filter.
 const BITS_PER_KEY_MIN: usize = 2;
-/// Bits that a hash sets.
+/// The number of bits that each hash sets.
 const PROBES: i32 = 4;
 
-/// See the module's documentation.
+/// A blocked Bloom filter over key hashes, which can be halved in size.
 #[derive(Debug)]
 pub(super) struct Filter {
-    /// None: any hash may be there.
+    /// The filter's bits. If empty, every hash passes.
     words: Vec<u64>,
     first: u64,
-    /// Stretches the subtask's hashes over all 64 bits.
+    /// The factor that scales the subtask's hash range to the full 64 bits.
     stretch: u64,
-    /// How many words there were at first, and how often they were halved.
+    /// The original number of words. `halved` counts how often the filter has been halved since.
     made: u64,
     halved: u32,
 }
 
 impl Filter {
-    /// For so many hashes of a range at most.
+    /// Creates a filter for at most `keys` hashes in `range`, using at most `bytes_max` bytes.
     pub(super) fn new(range: KeyRange, keys: usize, bytes_max: usize) -> Self {
         let words = (keys * BITS_PER_KEY / u64::BITS as usize).min(bytes_max / size_of::<u64>()).max(1);
         let stretch = u64::MAX / (range.end() - range.start()).max(1);
@@ -54,14 +54,14 @@ impl Filter {
         self.words.get(word).is_none_or(|word| word & bits == bits)
     }
 
-    /// Gives up what so few hashes, which are all that came, do not need.
+    /// Shrinks the filter to fit `keys`, the number of hashes that were actually inserted.
     pub(super) fn fit(&mut self, keys: usize) {
         while self.words.len() > 1 && self.bytes() * 8 >= 2 * keys * BITS_PER_KEY {
             self.halve(keys);
         }
     }
 
-    /// Takes half of the memory from now on; none, if so many hashes would fill that.
+    /// Halves the filter's memory, or discards the filter if `keys` hashes would saturate the result.
     pub(super) fn halve(&mut self, keys: usize) {
         let is_of_use = self.bytes_if_halved(keys) > 0;
         let pairs = self.words.chunks(2).filter(|_| is_of_use);
@@ -79,7 +79,7 @@ impl Filter {
     }
 }
 
-/// The share of absent hashes that pass a filter of so many bytes, about.
+/// Estimates the false positive rate of a filter with `bytes` bytes and `keys` hashes.
 pub(super) fn false_positives(bytes: usize, keys: usize) -> f64 {
     let probes_per_bit = f64::from(PROBES) * keys as f64 / (8 * bytes) as f64;
     (1.0 - (-probes_per_bit).exp()).powi(PROBES)

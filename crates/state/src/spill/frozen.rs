@@ -19,29 +19,29 @@ use crate::format::writer::TableWriter;
 use crate::snapshot::store::SnapshotStore;
 use crate::tables::memory::{Memory, MemoryReservation};
 
-/// Runs that stay on the disk as long as this does.
+/// Spilled tables as of a barrier. It keeps their runs on disk until it is dropped.
 #[derive(Debug)]
 pub struct FrozenSpill {
     pub(super) runs: Vec<Arc<RunFile>>,
     pub(super) tables: Vec<Table>,
-    /// The checkpoint that this one builds on has the entries up to here; none: all is to be written.
+    /// The stamp up to which the base checkpoint contains the entries, or `None` if everything must be written.
     pub(super) base: Option<Stamp>,
     pub(super) memory: Memory,
 }
 
-/// Where files go.
+/// The destination of snapshot files.
 pub(crate) struct Destination<'a> {
     pub(crate) store: &'a dyn SnapshotStore,
     pub(crate) prefix: &'a str,
     pub(crate) wanted: &'a dyn Fn() -> bool,
-    /// Gets every file that is finished.
+    /// The list to which each finished file is appended.
     pub(crate) written: &'a mut Vec<StateFile>,
 }
 
-/// Writes spilled tables whole, as [`crate::write_tables_while`] does those in memory.
+/// Writes spilled tables in full, as [`crate::write_tables_while`] does for in-memory tables.
 ///
 /// # Errors
-/// As that.
+/// The errors of [`crate::write_tables_while`].
 pub fn write_spilled(
     spilled: &[FrozenSpill],
     store: &dyn SnapshotStore,
@@ -55,7 +55,7 @@ pub fn write_spilled(
     let mut to = Destination { store, prefix, wanted, written: &mut files };
     let written = spilled.iter().try_for_each(|spilled| spilled.write(None, &|_| false, &mut to));
     if let Err(error) = written.and_then(|()| store.sync()) {
-        // Should this fail too, they are swept with the snapshot.
+        // If this fails too, the files are cleaned up later with the snapshot.
         let _swept_later = delete_files(store, &files);
         return Err(error);
     }
@@ -63,7 +63,7 @@ pub fn write_spilled(
 }
 
 impl FrozenSpill {
-    /// Whether reading one of the runs has failed. Only a restore brings that state back.
+    /// Returns whether reading one of the runs has failed. That state can only be recovered from a snapshot.
     pub fn is_damaged(&self) -> bool {
         self.runs.iter().any(|run| run.file.is_damaged())
     }
@@ -72,7 +72,7 @@ impl FrozenSpill {
         self.tables.iter().map(|table| table.name.as_str())
     }
 
-    /// Whether it is known what has changed.
+    /// Returns whether the changes since the base checkpoint are known, so that an incremental write is possible.
     pub(crate) fn knows_changes(&self) -> bool {
         self.base.is_some()
     }
@@ -81,13 +81,14 @@ impl FrozenSpill {
         &self.memory
     }
 
-    /// Writes what has changed, or all if that is not known; tombstones only for the tables of which `has_rows` is true.
+    /// Writes the changes, or everything if they are unknown. Tombstones are written only for tables that satisfy
+    /// `has_rows`.
     pub(crate) fn write_changes(&self, has_rows: &dyn Fn(&str) -> bool, to: &mut Destination<'_>) -> Result<()> {
         self.write(self.base, has_rows, to)
     }
 
     fn write(&self, base: Option<Stamp>, has_rows: &dyn Fn(&str) -> bool, to: &mut Destination<'_>) -> Result<()> {
-        // A block of each table as it grows, and as it is encoded.
+        // Reserve two blocks per table: one that is being built, and its encoding.
         let _held = MemoryReservation::new(&self.memory, 2 * self.tables.len() * batch_bytes(self.tables.len()));
         let is_new = |stamp: Stamp| base.is_none_or(|base| stamp > base);
         let runs: Vec<_> = self.runs.iter().filter(|run| is_new(run.newest)).cloned().collect();
@@ -132,7 +133,7 @@ impl FrozenSpill {
     }
 }
 
-/// A file that is made when it gets its first rows.
+/// A state file that is created lazily, on its first write.
 pub(super) struct File<'a> {
     pub(super) store: &'a dyn SnapshotStore,
     pub(super) path: String,

@@ -14,10 +14,11 @@ use super::run::{Entry, Expected, Run, RunFile, RunWriter, Scan, Stamp};
 use super::timers::{LiveTimers, Timer, Timers};
 use crate::format::file::check_wanted;
 
-/// After so many entries it is asked whether more are wanted.
+/// The number of entries between checks for cancellation.
 const ASKED_EVERY: u32 = 4096;
 
-/// Shows the entries of runs, the oldest of which comes first, that no newer one replaces: by hash, the newest of each first.
+/// Calls `show` for each entry that no newer one replaces, in hash order and then newest first. `runs` must be oldest
+/// first.
 pub(super) fn visit(
     runs: &[Arc<RunFile>],
     wanted: &dyn Fn() -> bool,
@@ -49,44 +50,44 @@ pub(super) fn visit(
     Ok(())
 }
 
-/// Runs that follow one another and are to become one, while all of them are read on.
+/// A pending merge of consecutive runs into one. The input runs remain readable while it runs.
 #[derive(Debug)]
 pub struct Merge {
     pub(super) disk: Arc<SpillDisk>,
     pub(super) range: KeyRange,
-    /// Which of the runs.
+    /// The indexes of the runs to merge.
     pub(super) places: Range<usize>,
     pub(super) files: Vec<Arc<RunFile>>,
     pub(super) timers: Vec<Timers>,
     pub(super) expected: Expected,
     pub(super) level: u32,
-    /// What may be left out, as there are no older runs; none: there are.
+    /// The thresholds for dropping entries if the merge includes the oldest run, and `None` otherwise.
     pub(super) purge: Option<Purge>,
-    /// Bytes of entries that were replaced, if all runs are merged.
+    /// The size of the replaced entries, if all runs are merged.
     pub(super) garbage: Option<u64>,
 }
 
-/// What is not needed in the oldest run.
+/// The thresholds for the entries that can be dropped from the oldest run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Purge {
-    /// That keys have gone until then, no checkpoint has to be told.
+    /// The stamp up to which no future checkpoint needs tombstones.
     pub(super) told_until: Stamp,
-    /// Older rows have outlived their time.
+    /// The stamp before which rows have expired.
     pub(super) lives_from: Stamp,
 }
 
-/// What has become of a [`Merge`].
+/// The result of a [`Merge`].
 #[derive(Debug)]
 pub struct Merged {
     pub(super) places: Range<usize>,
     pub(super) run: Option<Run>,
-    /// Rows have been left out for their age, which checkpoints still have.
+    /// Whether the merge dropped expired rows, which earlier checkpoints still contain.
     pub(super) has_expired: bool,
     pub(super) garbage: Option<u64>,
 }
 
 impl Merge {
-    /// Writes the new run, as long as it is wanted. Blocks.
+    /// Writes the merged run, and stops if `wanted` returns false. Performs blocking I/O.
     ///
     /// # Errors
     /// `IO`, `RESOURCE_EXHAUSTED`, `CANCELLED`.
@@ -112,7 +113,7 @@ impl Merge {
     }
 }
 
-/// Takes timers up to the earliest one whose entry is kept.
+/// Removes and returns the earliest timer that may belong to a retained entry, discarding those before it.
 fn earliest_live(all: &mut [Timers], live: &LiveTimers) -> Result<Option<Timer>> {
     while let Some(timer) = earliest(all)? {
         if live.may_contain(timer) {
@@ -122,7 +123,7 @@ fn earliest_live(all: &mut [Timers], live: &LiveTimers) -> Result<Option<Timer>>
     Ok(None)
 }
 
-/// Takes the earliest timer from all that have it.
+/// Removes the earliest timer from every run that has it, and returns it.
 fn earliest(all: &mut [Timers]) -> Result<Option<Timer>> {
     let earliest = all.iter().filter_map(Timers::peek).min();
     for timers in all.iter_mut().filter(|timers| earliest.is_some() && timers.peek() == earliest) {

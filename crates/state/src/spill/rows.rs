@@ -26,9 +26,9 @@ use crate::tables::varint::{Reader, put, put_signed};
 #[derive(Clone, Debug)]
 pub(super) struct Table {
     pub(super) name: String,
-    /// As in snapshots: the hash, then what the operator keeps.
+    /// The same schema as in snapshots: the key hash, followed by the operator's columns.
     pub(super) schema: SchemaRef,
-    /// Of the columns behind the hash.
+    /// The storage form of each column after the hash.
     forms: Vec<Form>,
 }
 
@@ -38,7 +38,8 @@ impl Table {
         Ok(Self { name: table.name.clone(), schema: table.schema(), forms })
     }
 
-    /// The number of rows from the start of `places` whose strings first add up to `bytes`, or all of them.
+    /// Returns how many rows from the start of `places` it takes for their strings to reach `bytes`, or all if they
+    /// never do.
     pub(super) fn rows_to_fill(&self, columns: &[Gathered<'_>], places: Range<usize>, bytes: usize) -> usize {
         let strings = || columns.iter().zip(&self.forms).filter(|(_, form)| matches!(form, Form::Bytes));
         let mut total = 0;
@@ -50,7 +51,7 @@ impl Table {
         full.map_or(places.len(), |last| last + 1)
     }
 
-    /// Appends rows whose values are in these places; the table has this number.
+    /// Encodes the rows at positions `places` of `columns` and appends them to `into`. `number` is the table's index.
     pub(super) fn encode(&self, number: usize, columns: &[Gathered<'_>], places: Range<usize>, into: &mut Vec<u8>) {
         put(into, number as u64);
         put(into, places.len() as u64);
@@ -61,7 +62,7 @@ impl Table {
                 match (form, values.is_null(place)) {
                     (Form::Word | Form::Float, false) => put_signed(into, values.words[place]),
                     (Form::Wide, false) => {
-                        // Most decimals fit into the lower half, and then the other is zero.
+                        // Most decimals fit in the low word, and the high word is then encoded as zero.
                         let wide = values.wides[place];
                         let low = values.wides[place] as i64;
                         put_signed(into, low);
@@ -83,25 +84,25 @@ pub(super) fn hash_field() -> Field {
     Field::new(HASH_COLUMN, DataType::UInt64, false)
 }
 
-/// Sorts tables into the order in which an operator expects the rows of a key.
+/// Returns the sort key that puts tables in the order in which an operator expects the rows of a key.
 pub(super) fn restore_order(table: &str) -> (bool, &str) {
     (table != GROUPS, table)
 }
 
-/// Takes a batch of the table with a number.
+/// A callback that receives a table's index and a decoded batch.
 pub(super) type Emit<'a> = &'a mut dyn FnMut(usize, RecordBatch) -> Result<()>;
 
-/// Makes batches of entries' rows, none longer than a block of a snapshot.
+/// A decoder from the rows of entries to batches, each no larger than a snapshot block.
 pub(super) struct Decoder<'t> {
     tables: Vec<Growing<'t>>,
 }
 
-/// The size of a batch of each of `tables` tables. They grow side by side, so many tables get smaller batches.
+/// Returns the batch size per table. All tables' batches are built at once, so more tables get smaller batches.
 pub(super) fn batch_bytes(tables: usize) -> usize {
     (4 * BLOCK_BYTES / tables.max(1)).clamp(64 << 10, BLOCK_BYTES)
 }
 
-/// The next batch of a table.
+/// The batch that is being built for one table.
 struct Growing<'t> {
     table: &'t Table,
     bytes_max: usize,
@@ -110,7 +111,7 @@ struct Growing<'t> {
     bytes: usize,
 }
 
-/// Values so far, in the one list that their form has.
+/// The decoded values of one column. Only the buffers for its `form` are used.
 struct Column {
     form: Form,
     nulls: NullBufferBuilder,

@@ -21,32 +21,32 @@ use super::filter::{Filter, false_positives};
 use super::timers::{Timer, Timers};
 use crate::tables::varint::{Reader, put, put_signed};
 
-/// A block ends once it has so many bytes.
+/// The size at which a block is closed.
 const BLOCK_BYTES: usize = 512;
 const HEAD_BYTES: usize = 8;
-/// What an entry takes beside its rows, about.
+/// The approximate size of an entry, excluding its rows.
 pub(super) const ENTRY_BYTES: usize = 12;
-/// Written at once, and read at once where all is read.
+/// The size of each write, and of each read during a sequential scan.
 const TRANSFER_BYTES: usize = 128 << 10;
-/// Blocks that lie no further apart are read together.
+/// The largest gap between blocks that are still fetched with one read.
 const GAP_BYTES: u64 = 2048;
-/// A page: the disk gives no less.
+/// The number of bytes that cost as much as one extra read: a page, which is the smallest unit of disk I/O.
 const BYTES_AS_DEAR_AS_A_READ: f64 = 4096.0;
 
-/// When rows were given up: milliseconds since some start, and greater for each run than for those before it.
+/// The time of an eviction, in milliseconds since an arbitrary origin. It increases strictly from run to run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stamp(pub(super) u64);
 
-/// What the keys of a hash had at one time.
+/// The state of the keys with one hash, as of one eviction.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry<'a> {
     pub(super) hash: u64,
     pub(super) stamp: Stamp,
-    /// There are older entries, which this one takes the place of.
+    /// Whether this entry replaces older entries of the hash.
     pub(super) replaces: bool,
-    /// When the operator has to look at the key again.
+    /// The time at which the operator must process the key again, if any.
     pub(super) due_ms: Option<i64>,
-    /// See [`super::rows`]; none: the key has gone.
+    /// The encoded rows; see [`super::rows`]. Empty if the key has been deleted.
     pub(super) rows: &'a [u8],
 }
 
@@ -59,42 +59,42 @@ impl<'a> Entry<'a> {
         Some(Self { hash, stamp: Stamp(flags >> 2), replaces: flags & 2 == 2, due_ms, rows: bytes.counted()? })
     }
 
-    /// What it takes in a run, about.
+    /// Returns the approximate size of the entry in a run.
     pub(super) fn bytes(&self) -> u64 {
         (ENTRY_BYTES + self.rows.len()) as u64
     }
 }
 
-/// What merges and snapshots share of a run. It does not change.
+/// The immutable part of a run, which is shared with merges and snapshots.
 #[derive(Debug)]
 pub(super) struct RunFile {
     pub(super) file: SpillFile,
-    /// Where the entries end, and the timers begin.
+    /// The offset at which the entries end and the timers begin.
     pub(super) entries_end: u64,
-    /// No entry is newer.
+    /// The stamp of the newest entry.
     pub(super) newest: Stamp,
 }
 
-/// A run, and what finds keys in it.
+/// A run with its in-memory Bloom filter and index.
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) file: Arc<RunFile>,
     pub(super) filter: Filter,
-    /// The first hash of some blocks that no entry of it stands before, and where they begin.
+    /// A sparse index of (first hash, offset), for blocks that start with the first entry of a hash.
     index: Vec<(u64, u64)>,
     pub(super) timers: Timers,
-    /// How many hashes it has.
+    /// The number of distinct hashes.
     pub(super) keys: usize,
-    /// Bytes of the rows of the hash that has the most.
+    /// The total row size of the largest hash, in bytes.
     pub(super) largest_key_bytes: u64,
-    /// Of the oldest entry that waits for nothing.
+    /// The stamp of the oldest entry that has rows and no timer.
     pub(super) oldest: Option<Stamp>,
-    /// How often it was merged; never higher than an older one's.
+    /// The merge level, which is never higher than that of an older run.
     pub(super) level: u32,
 }
 
 impl Run {
-    /// Shows the entries of these hashes, which ascend, until `show` answers that it is enough. Answers the bytes that were read.
+    /// Calls `show` for the entries of the ascending `hashes` until it returns false. Returns the number of bytes read.
     pub(super) fn find(&self, hashes: &[u64], show: &mut dyn FnMut(Entry<'_>) -> bool) -> Result<u64> {
         let mut scan = Scan::new(&self.file, 0..0);
         let mut later = Vec::new();
@@ -115,13 +115,13 @@ impl Run {
         Ok(scan.blocks.read_bytes)
     }
 
-    /// A scan of the part of the run in which `hash` can have entries.
+    /// Returns a scan of the part of the run that can contain entries of `hash`.
     pub(super) fn scan_around(&self, hash: u64) -> Option<Scan> {
         let (span, _) = self.spans(&[hash]).pop()?;
         Some(Scan::new(&self.file, span))
     }
 
-    /// Where to read for which of the hashes.
+    /// Returns the byte ranges to read, each with the hashes that it can contain. Nearby ranges are coalesced.
     fn spans<'h>(&self, hashes: &'h [u64]) -> Vec<(Range<u64>, &'h [u64])> {
         let (mut spans, mut first): (Vec<(Range<u64>, &[u64])>, _) = (Vec::new(), 0);
         for (place, &hash) in hashes.iter().enumerate() {
@@ -144,18 +144,18 @@ impl Run {
         spans
     }
 
-    /// Bytes of memory.
+    /// Returns the memory that the filter and the index use, in bytes.
     pub(super) fn memory(&self) -> usize {
         self.filter.bytes() + size_of_val(self.index.as_slice())
     }
 
-    /// The share of absent keys that the disk is read for.
+    /// Returns the fraction of lookups of absent keys that cause a disk read.
     pub(super) fn false_positives(&self) -> f64 {
         false_positives(self.filter.bytes(), self.keys)
     }
 
-    /// The ways to take less memory, each with the reads that a key costs more for each byte saved. So many of the keys that are looked
-    /// for are `found` here.
+    /// Returns the ways to save memory, each with its cost in extra reads per lookup and byte saved. `found` is the
+    /// fraction of lookups whose key is in this run.
     pub(super) fn savings(&self, found: f64) -> impl Iterator<Item = (Saving, f64)> {
         let span = self.file.entries_end as f64 / self.index.len().max(1) as f64 / BYTES_AS_DEAR_AS_A_READ;
         let halved = self.filter.bytes_if_halved(self.keys);
@@ -167,7 +167,7 @@ impl Run {
         possible.map(|(saving, reads, bytes)| (saving, reads / bytes as f64))
     }
 
-    /// Takes less memory from now on, and more reading.
+    /// Reduces the run's memory use at the cost of more disk reads.
     pub(super) fn save(&mut self, saving: Saving) {
         match saving {
             Saving::Filter => self.filter.halve(self.keys),
@@ -176,23 +176,23 @@ impl Run {
     }
 }
 
-/// What a run gives up half of.
+/// The in-memory structure of a run that is halved to save memory.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Saving {
     Filter,
     Index,
 }
 
-/// The blocks of a part of a file, one after the other.
+/// A sequential reader of the blocks in a byte range of a run file.
 #[derive(Debug)]
 pub(super) struct Blocks {
     file: Arc<RunFile>,
-    /// What is not read yet.
+    /// The byte range that has not been read yet.
     left: Range<u64>,
-    /// So much is read at once, at least.
+    /// The minimum size of a read.
     ahead: usize,
     buffer: Vec<u8>,
-    /// What of that was read and is not handed out.
+    /// The range of `buffer` that has been read but not yet returned.
     unseen: Range<usize>,
     read_bytes: u64,
 }
@@ -202,7 +202,7 @@ impl Blocks {
         Self { file: Arc::clone(file), left: span, ahead, buffer: Vec::new(), unseen: 0..0, read_bytes: 0 }
     }
 
-    /// What is not handed out yet.
+    /// Returns the file and the byte range that has not been returned yet.
     pub(super) fn rest(&self) -> (&Arc<RunFile>, Range<u64>) {
         (&self.file, self.left.start - self.unseen.len() as u64..self.left.end)
     }
@@ -215,7 +215,7 @@ impl Blocks {
         self.file.file.mark_damaged(self.file.file.disk.damaged())
     }
 
-    /// Where in the buffer the next read goes, for so many bytes at least if the file has them.
+    /// Prepares the buffer for reading at least `wanted` bytes, or all that remain, and returns the range to fill.
     fn room(&mut self, wanted: usize) -> Range<usize> {
         let kept = self.unseen.len();
         self.buffer.copy_within(self.unseen.clone(), 0);
@@ -231,7 +231,7 @@ impl Blocks {
         self.unseen.end = room.end;
     }
 
-    /// Reads ahead if that takes no waiting, and answers whether it did.
+    /// Reads ahead if that is possible without blocking, and returns whether it was.
     fn fill_at_hand(&mut self) -> bool {
         let room = self.room(0);
         let is_read = self.file.file.read_at_hand(self.left.start, &mut self.buffer[room.clone()]);
@@ -253,7 +253,7 @@ impl Blocks {
         Ok(())
     }
 
-    /// Where the next block is in [`Blocks::bytes`], until this is called again.
+    /// Reads and verifies the next block. The returned range is valid for [`Blocks::bytes`] until the next call.
     pub(super) fn next(&mut self) -> Result<Option<Range<usize>>> {
         if self.unseen.is_empty() && self.left.is_empty() {
             return Ok(None);
@@ -272,11 +272,11 @@ impl Blocks {
     }
 }
 
-/// The entries of a part of a run, one after the other.
+/// A sequential reader of the entries in a part of a run.
 #[derive(Debug)]
 pub(super) struct Scan {
     blocks: Blocks,
-    /// What is left of the block.
+    /// The unread part of the current block.
     block: Range<usize>,
 }
 
@@ -289,7 +289,7 @@ impl Scan {
         (self.blocks.left, self.blocks.unseen, self.block) = (span, 0..0, 0..0);
     }
 
-    /// The hash of the entry that [`Scan::take`] gives; none: there is no more.
+    /// Returns the hash of the entry that [`Scan::take`] returns next, or `None` at the end.
     #[inline]
     pub(super) fn peek(&mut self) -> Result<Option<u64>> {
         if self.block.is_empty() {
@@ -307,7 +307,7 @@ impl Scan {
         Ok(entry)
     }
 
-    /// As [`Run::find`]; answers whether more is wanted.
+    /// Calls `show` for the entries of `hashes`, like [`Run::find`]. Returns false if `show` stopped the scan.
     fn pick(&mut self, hashes: &[u64], show: &mut dyn FnMut(Entry<'_>) -> bool) -> Result<bool> {
         for &wanted in hashes {
             while self.peek()?.is_some_and(|hash| hash <= wanted) {
@@ -321,31 +321,31 @@ impl Scan {
     }
 }
 
-/// What is known of a run before it is written: there will be no more of either.
+/// Upper bounds on the keys and bytes of a run, known before it is written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
     pub(super) keys: usize,
     pub(super) bytes: u64,
-    /// What filter and index may take.
+    /// The memory limit for the filter and the index.
     pub(super) memory: usize,
 }
 
 /// Writes a run: entries, then timers.
 pub(super) struct RunWriter {
     file: SpillFile,
-    /// Whole blocks, and the one that grows.
+    /// The completed blocks that have not been written yet, followed by the open block.
     buffer: Vec<u8>,
-    /// Where that begins.
+    /// The offset of the open block in `buffer`, if there is one.
     block: Option<usize>,
-    /// It begins amid the entries of a hash.
+    /// Whether the open block starts in the middle of a hash's entries.
     continues: bool,
     filter: Filter,
     index: Vec<(u64, u64)>,
-    /// Bytes from one block in the index to the next, at least.
+    /// The minimum distance between indexed blocks, in bytes.
     stride: u64,
     last: Option<u64>,
     keys: usize,
-    /// Bytes of the rows of the last hash so far.
+    /// The total size of the current hash's rows so far.
     key_bytes: u64,
     largest_key_bytes: u64,
     oldest: Option<Stamp>,
@@ -381,7 +381,7 @@ impl RunWriter {
             self.filter.insert(entry.hash);
             self.keys += 1;
             self.key_bytes = 0;
-            // Nobody is to read a long key on the way to a short one.
+            // Give large keys their own blocks, so that looking up a small key does not read a large one.
             if self.continues || entry.rows.len() > BLOCK_BYTES {
                 self.end_block()?;
             }
@@ -436,7 +436,7 @@ impl RunWriter {
         Ok(())
     }
 
-    /// Ends the run with its timers, which ascend; none if it has no entry.
+    /// Appends the timers, which must be in ascending order, and finishes the run. Returns `None` if it has no entries.
     pub(super) fn finish(
         mut self,
         level: u32,

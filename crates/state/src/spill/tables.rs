@@ -25,78 +25,79 @@ use crate::tables::memory::Memory;
 use load::KeyReader;
 pub use load::{Loaded, key_too_large};
 
-/// Runs of one level that are merged. The more, the less is written again, and the more filters are asked for a key.
+/// The number of runs of one level that triggers a merge. A higher value rewrites less, but a lookup checks more
+/// filters.
 const FAN_OUT: usize = 8;
-/// A filter that more of the absent keys pass is as good as none.
+/// The false positive rate above which a filter is considered useless.
 const FALSE_POSITIVES_MAX: f64 = 0.25;
 
 /// Which tables of an operator are spilled together, and how they are used.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Layout {
-    /// The one table; none: all.
+    /// The name of the only table, or `None` for all tables.
     pub table: Option<&'static str>,
-    /// The operator adds rows to keys without asking for those that they have.
+    /// Whether the operator appends rows to a key without loading its existing rows.
     pub appends: bool,
-    /// Rows are of no use so long after they were given up, unless they wait for a time.
+    /// The time after eviction at which rows expire, unless their key has a timer.
     pub lifetime_ms: Option<u64>,
 }
 
-/// Bytes of memory that there are for …
+/// The memory limits of spilled tables, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// … filters and indexes;
+    /// The limit for Bloom filters and indexes.
     pub index: usize,
-    /// … the entries that come back at once;
+    /// The limit for the entries that are loaded at once.
     pub load: usize,
-    /// … those of one key, which come in several steps if they exceed `load`.
+    /// The limit for the entries of one key, which are loaded in several steps if they exceed `load`.
     pub key: usize,
 }
 
-/// See the module's documentation.
+/// The on-disk runs of a group of tables, and the set of keys that are resident in memory.
 #[derive(Debug)]
 pub struct SpilledTables {
     disk: Arc<SpillDisk>,
     range: KeyRange,
     layout: Layout,
-    /// By their numbers in entries.
+    /// The tables, indexed by the table numbers used in entries.
     tables: Vec<Table>,
-    /// The oldest first.
+    /// The runs, oldest first.
     runs: Vec<Run>,
     resident: HashSet<u64>,
-    /// Those of them that runs have entries of, and what these take.
+    /// The resident hashes that have entries in the runs. `replaced_bytes` is the size of those entries.
     replaced: Vec<u64>,
     replaced_bytes: u64,
     /// Hashes whose rows may be spread over several runs although the layout does not append.
     split: HashSet<u64>,
-    /// The large key of which the operator has only a part so far.
+    /// The large key that is partly loaded, if any.
     loading: Option<KeyReader>,
-    /// Hashes whose timers have gone off, and which are not looked at yet; the next one last.
+    /// The hashes whose timers have fired but which have not been processed yet. The next one is last.
     due: Vec<u64>,
-    /// So many keys have fitted into memory at once.
+    /// The number of keys to load at once, based on how many fitted into memory before.
     keys_at_once: usize,
-    /// What the clock showed at stamp zero.
+    /// The wall-clock time of stamp zero.
     origin_ms: Option<i64>,
     stamp: Stamp,
     next_number: i64,
-    /// Bytes of all entries that were ever made, and of those in runs that others replace.
+    /// The total size of all entries evicted so far. `garbage_bytes` is the size of the obsolete entries in the runs.
     evicted_bytes: u64,
     garbage_bytes: u64,
-    /// The checkpoint that the last one built on, and the last one.
+    /// The base of the last checkpoint. `last` is that checkpoint itself.
     base: Option<Checkpointed>,
     last: Option<Checkpointed>,
 }
 
-/// How far a checkpoint has the entries.
+/// The position up to which a checkpoint contains the evicted entries.
 #[derive(Clone, Copy, Debug)]
 struct Checkpointed {
     stamp: Stamp,
     evicted_bytes: u64,
-    /// Of the entries that its files were made of, replaced ones included.
+    /// The size of the entries that the checkpoint's files were written from, including replaced ones.
     bytes: u64,
 }
 
 impl SpilledTables {
-    /// Nothing is on the disk yet.
+    /// Creates an instance with no runs.
     pub fn new(disk: Arc<SpillDisk>, range: KeyRange, layout: Layout) -> Self {
         Self {
             disk,
@@ -121,27 +122,27 @@ impl SpilledTables {
         }
     }
 
-    /// What it was made with.
+    /// Returns the layout that was passed to `new`.
     pub fn layout(&self) -> Layout {
         self.layout
     }
 
-    /// How many runs there are.
+    /// Returns the number of runs.
     pub fn runs(&self) -> usize {
         self.runs.len()
     }
 
-    /// Bytes on the disk.
+    /// Returns the total size of the runs on disk.
     pub fn disk_bytes(&self) -> u64 {
         self.runs.iter().map(|run| run.file.file.len()).sum()
     }
 
-    /// Bytes of the largest key in any run.
+    /// Returns the size of the largest key in any run.
     pub fn largest_key_bytes(&self) -> u64 {
         self.runs.iter().map(|run| run.largest_key_bytes).max().unwrap_or(0)
     }
 
-    /// The name and the columns of every table that has been spilled.
+    /// Returns the name and schema of every table that has been spilled.
     pub fn schemas(&self) -> impl Iterator<Item = (String, SchemaRef)> {
         self.tables.iter().map(|table| (table.name.clone(), Arc::clone(&table.schema)))
     }
@@ -151,25 +152,26 @@ impl SpilledTables {
         self.split.insert(hash);
     }
 
-    /// Bytes of memory that finding keys on the disk takes.
+    /// Returns the memory that the filters and indexes use.
     pub fn index_bytes(&self) -> usize {
         self.runs.iter().map(Run::memory).sum()
     }
 
-    /// Bytes of memory that go with the operator's own.
+    /// Returns the memory used to track resident keys, which is freed when the operator's state is evicted.
     pub fn resident_bytes(&self) -> usize {
         self.resident.allocation_size() + self.replaced.capacity() * size_of::<u64>()
     }
 
-    /// Bytes of the entries that count.
+    /// Returns the size of the entries that are not obsolete.
     fn live_bytes(&self) -> u64 {
         self.runs.iter().map(|run| run.file.entries_end).sum::<u64>().saturating_sub(self.garbage_bytes)
     }
 
-    /// Takes over all that the operator had of these tables: from now on it has none of it. Blocks.
+    /// Writes the operator's evicted rows of these tables to a new run. No key is resident afterwards. Performs
+    /// blocking I/O.
     ///
     /// # Errors
-    /// `IO`, `RESOURCE_EXHAUSTED`. The state is lost then.
+    /// `IO`, `RESOURCE_EXHAUSTED`. The evicted state is lost in that case.
     pub fn evict(&mut self, evicted: &mut Evicted, limits: Limits) -> Result<()> {
         self.resident = HashSet::new();
         let mut replaced = std::mem::take(&mut self.replaced);
@@ -209,8 +211,9 @@ impl SpilledTables {
         Stamp(now_ms.saturating_sub(*self.origin_ms.get_or_insert(now_ms)).max(0).unsigned_abs())
     }
 
-    /// Has runs give up memory until all fit, first where that leads to the fewest reads. So small runs keep their filters longest
-    /// (Dayan, Athanassoulis and Idreos, "Monkey: Optimal Navigable Key-Value Store", 2017).
+    /// Shrinks filters and indexes until they fit in `bytes_max`, starting where that adds the fewest reads. Small runs
+    /// thus keep their filters longest (Dayan, Athanassoulis and Idreos, "Monkey: Optimal Navigable Key-Value Store",
+    /// 2017).
     fn shrink(&mut self, bytes_max: usize) {
         let keys = self.runs.iter().map(|run| run.keys).sum::<usize>() as f64;
         while self.index_bytes() > bytes_max {
@@ -222,18 +225,22 @@ impl SpilledTables {
         }
     }
 
-    /// The oldest runs, up to the last one that is read for most keys, if those behind the first are worth writing it again.
+    /// Returns the oldest runs, through the last one with a useless filter, if the newer ones justify rewriting the
+    /// first.
     fn unfiltered(&self) -> Option<Range<usize>> {
         let last = self.runs.iter().rposition(|run| run.false_positives() > FALSE_POSITIVES_MAX)?;
         let newer: u64 = self.runs[1..=last].iter().map(|run| run.file.entries_end).sum();
         (newer * FAN_OUT as u64 > self.runs[0].file.entries_end).then_some(0..last + 1)
     }
 
-    /// The runs that are to become one, if any are; no other merge may be under way.
+    /// Returns the merge that is due, if any. No other merge may be in progress. The first rule that applies selects
+    /// the runs:
     ///
-    /// - All, if half of them is replaced, or if rows have outlived their time twice over. So they take at most twice what they must.
-    /// - Else those that memory has no filters for. So a key costs one or two reads, however many there are.
-    /// - Else those of a level that has [`FAN_OUT`]. So a key is written a logarithmic number of times, and looked for in as few runs.
+    /// - All runs, if over half of their data is obsolete, or if some rows are older than twice their lifetime. This
+    ///   limits disk use to twice the live data.
+    /// - The runs whose filters do not fit in memory. This keeps a lookup at one or two reads, for any number of keys.
+    /// - The runs of a level that has [`FAN_OUT`] of them. This keeps the writes per key and the number of runs
+    ///   logarithmic.
     pub fn merge_due(&mut self, now_ms: i64, limits: Limits) -> Option<Merge> {
         let now = self.stamp_of(now_ms);
         let lifetime_ms = self.layout.lifetime_ms.unwrap_or(u64::MAX);
@@ -250,7 +257,7 @@ impl SpilledTables {
                 (runs.len() >= FAN_OUT).then(|| (end..end + runs.len(), runs[0].level + 1))
             })?
         };
-        // What no checkpoint will build on, none has to be told what has gone since.
+        // Forget the checkpoints that will not serve as a base, so that no tombstones are kept for them.
         (self.base, self.last) = (self.worth_building_on(self.base), self.worth_building_on(self.last));
         let told_until = self.base.or(self.last).map_or(self.stamp, |checkpointed| checkpointed.stamp);
         let purge = Purge { told_until, lives_from: Stamp(now.0.saturating_sub(lifetime_ms)) };
@@ -270,10 +277,11 @@ impl SpilledTables {
         })
     }
 
-    /// Puts a run in the place of those that it was made of. Blocks, while the disk frees them.
+    /// Replaces the inputs of a merge with its result. Blocks while the file system frees the old runs.
     pub fn adopt(&mut self, Merged { places, run, has_expired, garbage }: Merged, limits: Limits) {
         if has_expired {
-            // Their keys may come again, and nothing would say that these replace them.
+            // Force a full checkpoint. If an expired key reappeared, no tombstone would remove its rows from older
+            // checkpoint files.
             (self.base, self.last) = (None, None);
         }
         let after = run.as_ref().map_or(0, |run| run.file.entries_end);
@@ -282,17 +290,18 @@ impl SpilledTables {
         self.shrink(limits.index);
     }
 
-    /// What a checkpoint that builds on this one would be made of, in bytes of entries.
+    /// Returns the total size of the entries in a checkpoint that builds on `base`.
     fn built_on(&self, base: Checkpointed) -> u64 {
         base.bytes + (self.evicted_bytes - base.evicted_bytes)
     }
 
-    /// Not if that would be twice what counts: the rule of [`crate::runs`].
+    /// Returns `base` unless a checkpoint built on it would reach twice the live size. This is the rule of
+    /// [`crate::runs`].
     fn worth_building_on(&self, base: Option<Checkpointed>) -> Option<Checkpointed> {
         base.filter(|base| self.built_on(*base) < 2 * self.live_bytes())
     }
 
-    /// The synchronous part of a snapshot; the operator has given up all that it had.
+    /// Performs the synchronous part of a snapshot. The operator must have evicted all its state first.
     pub fn freeze(&mut self, since: Since, memory: &Memory) -> FrozenSpill {
         self.base = self.worth_building_on(match since {
             Since::Start => None,
@@ -309,18 +318,18 @@ impl SpilledTables {
         }
     }
 
-    /// Nothing is on the disk any more, and nothing is known of what was.
+    /// Drops all runs and resets the instance to its initial state.
     pub fn clear(&mut self) {
         *self = Self::new(Arc::clone(&self.disk), self.range, self.layout);
     }
 
-    /// How often a run would be read for these hashes.
+    /// Returns the number of run reads that looking up these hashes would need.
     #[cfg(test)]
     pub(super) fn reads(&self, hashes: &[u64]) -> usize {
         self.runs.iter().map(|run| hashes.iter().filter(|hash| run.filter.may_have(**hash)).count()).sum()
     }
 
-    /// Changes a byte of the oldest run.
+    /// Corrupts one byte of the oldest run.
     #[cfg(test)]
     pub(super) fn flip(&self, offset: u64) {
         self.runs[0].file.file.flip(offset);

@@ -14,18 +14,18 @@ use super::filter::Filter;
 use super::run::{Blocks, RunFile};
 use crate::tables::varint::{Reader, put_signed};
 
-/// Read at once: every run holds as much.
+/// The size of the read-ahead buffer for timers. Every run has one.
 const AHEAD_BYTES: usize = 8 << 10;
 
-/// The most that [`LiveTimers`] takes: enough for ten million timers, and still of use for fifty million.
+/// The maximum size of [`LiveTimers`]. It is sufficient for ten million timers and still useful for fifty million.
 const FILTER_BYTES_MAX: usize = 16 << 20;
 
-/// A time at which something is to be done about the keys of a hash.
+/// A time at which the operator must process the keys with a given hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timer {
-    /// Event time or the clock's, as the operator has it.
+    /// The due time, in event time or processing time, depending on the operator.
     pub due_ms: i64,
-    /// Of the key.
+    /// The key hash.
     pub hash: u64,
 }
 
@@ -38,15 +38,15 @@ impl Timer {
 
 /// The timers of the entries that a merge keeps.
 ///
-/// Entries are merged by hash and timers by time, so the two meet through a Bloom filter. A dead timer that passes it is harmless, and
-/// the next merge uses another seed.
+/// Entries are merged in hash order and timers in time order, so a Bloom filter is used to match them. A false positive
+/// keeps an obsolete timer, which is harmless, and the next merge uses a different seed.
 pub(super) struct LiveTimers {
     filter: Filter,
     seed: u64,
 }
 
 impl LiveTimers {
-    /// An empty set for up to `timers` timers.
+    /// Creates an empty set for up to `timers` timers.
     pub(super) fn new(timers: usize, seed: u64) -> Self {
         Self { filter: Filter::new(KeyRange::FULL, timers, FILTER_BYTES_MAX), seed }
     }
@@ -65,10 +65,10 @@ impl LiveTimers {
     }
 }
 
-/// The timers of a run that have not gone off.
+/// A cursor over the timers of a run that have not fired yet.
 #[derive(Debug)]
 pub(super) struct Timers {
-    /// Those of one block, the earliest last; none only if none is left.
+    /// The remaining timers of the current block, earliest last. Empty only if the run has no more timers.
     next: Vec<Timer>,
     blocks: Blocks,
 }
@@ -80,7 +80,7 @@ impl Timers {
         Ok(timers)
     }
 
-    /// The same timers, to be taken apart from these.
+    /// Returns an independent cursor over the same timers.
     pub(super) fn copy(&self) -> Self {
         let (file, rest) = self.blocks.rest();
         Self { next: self.next.clone(), blocks: Blocks::new(file, rest, AHEAD_BYTES) }
@@ -90,7 +90,7 @@ impl Timers {
         self.next.last().copied()
     }
 
-    /// The earliest one, unless it is later than this.
+    /// Removes and returns the earliest timer if it is due at or before `until_ms`.
     pub(super) fn take_until(&mut self, until_ms: i64) -> Result<Option<Timer>> {
         let timer = self.next.pop_if(|timer| timer.due_ms <= until_ms);
         if self.next.is_empty() {

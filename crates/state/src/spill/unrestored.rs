@@ -45,8 +45,9 @@ impl StoredTables {
         Ok(Self { directory: directory.to_owned(), parts: parts.into(), schemas })
     }
 
-    /// Adopts the column names that the operator now uses for `table`. Returns `false` if it has other columns than the snapshot, for
-    /// example because a time to live was added: the files of both cannot be part of one snapshot then.
+    /// Adopts the column names that the operator now uses for `table`. Returns `false` if the operator's columns differ
+    /// from the snapshot's, for example because a TTL was added. In that case one snapshot cannot contain files of both
+    /// schemas.
     pub fn adopt_schema(&mut self, table: &str, current: SchemaRef) -> bool {
         let Some(stored) = self.schemas.get_mut(table) else { return true };
         let is_same = columns::same(stored, &current);
@@ -60,19 +61,19 @@ impl StoredTables {
 /// A part of [`StoredTables`] that is to be copied into a new snapshot.
 #[derive(Debug)]
 pub struct UnrestoredKeys {
-    /// Where the keys are.
+    /// The snapshot tables that contain the keys.
     pub tables: StoredTables,
     /// The hashes that the restore has not reached.
     pub range: KeyRange,
-    /// The hashes in `range` that were restored ahead of their turn, ascending.
+    /// The hashes in `range` that were already restored out of order, ascending.
     pub restored: Vec<u64>,
-    /// Counts the blocks that are being copied.
+    /// Accounts for the memory of the blocks that are being copied.
     pub memory: Memory,
 }
 
 impl UnrestoredKeys {
-    /// Writes the keys to files named `<prefix>.unrestored-<table>.state.arrow`, as long as they are `wanted`. On return the files are
-    /// durable. After an error none of them is left. Blocks.
+    /// Writes the keys to files named `<prefix>.unrestored-<table>.state.arrow`, and aborts if `wanted` returns
+    /// `false`. On success the files are durable; on failure they are deleted. Blocks.
     ///
     /// # Errors
     /// Those of [`TableReader::open`] and [`crate::write_tables_while`].
@@ -88,7 +89,7 @@ impl UnrestoredKeys {
             Ok(())
         });
         if let Err(error) = written.and_then(|()| store.sync()) {
-            // If this fails too, the files are swept with the snapshot.
+            // If the deletion fails too, the files are cleaned up later with the snapshot.
             let _swept_later = delete_files(store, &files);
             return Err(error);
         }

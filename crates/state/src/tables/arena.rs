@@ -12,42 +12,42 @@ use weir_types::{Code, Error, Result};
 use crate::tables::memory::Memory;
 use crate::tables::pages::{Cell, FrozenPages, Handles, Page, Pages};
 
-/// A chunk that has reached this many bytes is not appended to.
+/// The size at which a chunk is full.
 pub(crate) const CHUNK_BYTES: usize = u16::MAX as usize;
 
-/// Where a value is.
+/// The location of a value in the chunks.
 #[derive(Clone, Copy, Debug, Default)]
 struct ValueLocation {
     chunk: u32,
     offset: u16,
-    /// Values of [`CHUNK_BYTES`] and more have a chunk of their own, all of it.
+    /// The value's length, capped at [`CHUNK_BYTES`]. A value of that length or more occupies a whole chunk.
     len: u16,
 }
 
 impl Cell for ValueLocation {}
 
 impl ValueLocation {
-    /// The value, in its chunk.
+    /// Returns the value's bytes in `chunk`.
     #[inline]
     fn of(self, chunk: &[u8]) -> &[u8] {
         if usize::from(self.len) == CHUNK_BYTES { chunk } else { &chunk[self.offset.into()..][..self.len.into()] }
     }
 }
 
-/// Whether a value of this length is to be put behind those that a chunk has.
+/// Returns whether a value of `len` bytes can be appended to `chunk`.
 #[inline]
 pub(crate) fn has_room(chunk: &Page<u8>, len: usize) -> bool {
     chunk.values().len() + len <= CHUNK_BYTES
 }
 
-/// Has `write` append a value of this length to a chunk, and answers where it begins. If a snapshot holds the chunk, it is copied: else
-/// one would be left behind half empty with every snapshot.
+/// Calls `write` to append a value of `len` bytes to `chunk`, and returns the value's offset. A chunk that is shared
+/// with a snapshot is copied, because starting a new one would leave a half-empty chunk after every snapshot.
 #[inline]
 pub(crate) fn extend(chunk: &mut Page<u8>, len: usize, write: impl FnOnce(&mut Vec<u8>)) -> usize {
     let bytes = chunk.own();
     let start = bytes.len();
     if bytes.capacity() - start < len {
-        // Twice as long, but no longer than a chunk becomes.
+        // Double the capacity, up to the size of a full chunk.
         bytes.reserve_exact(len.max(start.min(CHUNK_BYTES.saturating_sub(start))));
     }
     write(bytes);
@@ -55,15 +55,15 @@ pub(crate) fn extend(chunk: &mut Page<u8>, len: usize, write: impl FnOnce(&mut V
     start
 }
 
-/// See the module's documentation.
+/// Variable-length values by slot, stored in chunks that snapshots can share.
 #[derive(Debug, Default)]
 pub(crate) struct Arena {
     chunks: Vec<Page<u8>>,
-    /// By chunk: bytes that no slot points to any more.
+    /// For each chunk, the number of bytes that no slot refers to any more.
     dead_in: Vec<usize>,
-    /// Chunks without anything in them.
+    /// The indexes of empty chunks that can be reused.
     vacant: Vec<usize>,
-    /// The chunk that is appended to.
+    /// The index of the chunk that receives new values.
     open: usize,
     places: Pages<ValueLocation>,
     live: usize,
@@ -80,7 +80,7 @@ impl Arena {
         place.of(self.chunks[place.chunk as usize].values())
     }
 
-    /// How long the value in a slot is.
+    /// Returns the length of the value in `slot`.
     #[inline]
     pub(crate) fn len_of(&self, slot: u32) -> usize {
         let place = *self.places.get(slot);
@@ -94,7 +94,7 @@ impl Arena {
         self.push_with(value.len(), |chunk| chunk.extend_from_slice(value))
     }
 
-    /// Adds a slot for a value of this length, which `write` appends to what it is given.
+    /// Adds a slot for a value of `len` bytes. `write` must append the value to the buffer that it receives.
     pub(crate) fn push_with(&mut self, len: usize, write: impl FnOnce(&mut Vec<u8>)) -> Result<()> {
         let place = self.append_with(len, write)?;
         self.live += len;
@@ -102,15 +102,15 @@ impl Arena {
         Ok(())
     }
 
-    /// Replaces the value of a slot that was removed.
+    /// Stores a value in a slot whose previous value was removed.
     pub(crate) fn set(&mut self, slot: u32, value: &[u8]) -> Result<()> {
         *self.places.get_mut(slot) = self.append(value)?;
         self.live += value.len();
         Ok(())
     }
 
-    /// Replaces the value of a slot, where it lies if there is room and no snapshot holds it. The slot then goes on being as
-    /// long as it was: behind the value may be bytes of the one before.
+    /// Replaces the value in `slot`, in place if it fits and no snapshot shares the chunk. After an in-place write the
+    /// slot keeps its old length, so bytes of the old value may follow the new one.
     pub(crate) fn overwrite(&mut self, slot: u32, value: &[u8]) -> Result<()> {
         let place = *self.places.get(slot);
         if !value.is_empty()
@@ -124,7 +124,7 @@ impl Arena {
         self.set(slot, value)
     }
 
-    /// Gives up the bytes of a slot; it reads as empty until it is set again.
+    /// Frees the value in `slot`. The slot reads as empty until it is set again.
     pub(crate) fn remove(&mut self, slot: u32) -> Result<()> {
         let place = *self.places.get(slot);
         if place.len == 0 {
@@ -139,7 +139,7 @@ impl Arena {
         if chunk != self.open && self.dead_in[chunk] == self.chunks[chunk].values().len() {
             self.vacate(chunk);
         }
-        // All slots are looked through then, which pays only if as many bytes may come free.
+        // Compaction scans all slots, so it is worthwhile only if it can free at least one byte per slot.
         let bearable = CHUNK_BYTES.max(self.live / 4).max(self.places.len());
         if self.dead > bearable { self.compact() } else { Ok(()) }
     }
@@ -155,7 +155,8 @@ impl Arena {
         let fits = self.chunks.get(self.open).is_some_and(|chunk| has_room(chunk, len));
         if !fits {
             self.open = self.vacant.pop().unwrap_or(self.chunks.len());
-            // There may be very many small arenas: the first chunk grows as needed. Later ones are filled anyway.
+            // There can be many small arenas, so the first chunk grows on demand. Later chunks will fill up and are
+            // preallocated.
             let capacity = if self.chunks.is_empty() { 0 } else { len.max(CHUNK_BYTES) };
             let chunk = Page::with_capacity(capacity);
             match self.chunks.get_mut(self.open) {
@@ -168,20 +169,20 @@ impl Arena {
         }
         let too_many = |_| Error::new(Code::Unsupported, "a column of state is larger than 256 TiB");
         let chunk = u32::try_from(self.open).map_err(too_many)?;
-        // What is longer than a chunk begins one, so that its offset is small too.
+        // An oversized value starts a new chunk, so its offset also fits in 16 bits.
         let offset = extend(&mut self.chunks[self.open], len, write) as u16;
         Ok(ValueLocation { chunk, offset, len: len.min(CHUNK_BYTES) as u16 })
     }
 
-    /// Gives up a chunk that no slot points into.
+    /// Frees a chunk that no slot refers to.
     fn vacate(&mut self, chunk: usize) {
         self.dead -= std::mem::take(&mut self.dead_in[chunk]);
         self.chunks[chunk] = Page::with_capacity(0);
         self.vacant.push(chunk);
     }
 
-    /// Moves what is left in the emptiest chunks: those of which at least half as much is dead as of all together, and in which
-    /// therefore most of it lies.
+    /// Moves the live values out of the emptiest chunks and frees these chunks. A chunk qualifies if its fraction of
+    /// dead bytes is at least half that of the whole arena, so the chosen chunks contain most of the dead bytes.
     fn compact(&mut self) -> Result<()> {
         let all = self.live + self.dead;
         let sparse =
@@ -212,7 +213,7 @@ impl Arena {
         FrozenArena { chunks, places: self.places.freeze(memory) }
     }
 
-    /// Bytes of all values.
+    /// Returns the total size of the live values.
     pub(crate) fn value_bytes(&self) -> usize {
         self.live
     }

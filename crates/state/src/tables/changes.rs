@@ -7,15 +7,15 @@
 use std::mem;
 use std::sync::Arc;
 
-/// What the rows of a freeze are compared with.
+/// The baseline against which a freeze reports changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Since {
-    /// Nothing: all rows count as changed.
+    /// No baseline: all rows count as changed.
     #[default]
     Start,
-    /// The state as of the freeze before: its checkpoint has completed, and this one builds on it.
+    /// The state at the previous freeze, whose checkpoint has completed and is the base of this one.
     LastFreeze,
-    /// What the freeze before was compared with: nothing builds on that one.
+    /// The same baseline as for the previous freeze, whose snapshot is not used as a base.
     SameAsLast,
 }
 
@@ -50,7 +50,7 @@ impl Bits {
         self.0.iter_mut().zip(&other.0).for_each(|(word, other)| *word |= other);
     }
 
-    /// The slots in the set and not in the other, ascending.
+    /// Returns the slots that are in this set but not in `other`, ascending.
     pub(crate) fn without<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = u32> + 'a {
         let words = self.0.iter().enumerate().map(|(index, word)| (index, word & !other.word(index)));
         words.filter(|(_, word)| *word != 0).flat_map(|(index, mut word)| {
@@ -62,7 +62,7 @@ impl Bits {
         })
     }
 
-    /// The first `slots` slots that are not in the set, ascending.
+    /// Returns the slots in `0..slots` that are not in the set, ascending.
     pub(crate) fn absent(&self, slots: usize) -> impl Iterator<Item = u32> + '_ {
         (0..slots as u32).filter(|&slot| !self.has(slot))
     }
@@ -71,7 +71,7 @@ impl Bits {
         self.word(slot as usize / 64) & (1 << (slot % 64)) != 0
     }
 
-    /// Whether none of these slots is in the set; whole words of them.
+    /// Returns whether none of the `slots` slots starting at `first` is in the set. Checks whole 64-bit words.
     pub(crate) fn has_none_in(&self, first: usize, slots: usize) -> bool {
         let words = self.0.iter().skip(first / 64).take(slots.div_ceil(64));
         words.into_iter().all(|&word| word == 0)
@@ -86,12 +86,12 @@ impl Bits {
     }
 }
 
-/// See the module's documentation.
+/// Tracks the slots that an incremental checkpoint must write.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Since the last freeze.
+    /// The slots that have changed since the last freeze.
     fresh: Bits,
-    /// What the last freeze has handed out.
+    /// The slots that the last freeze reported as changed.
     frozen: Arc<Bits>,
 }
 
@@ -101,7 +101,7 @@ impl Changes {
         self.fresh.set(slot);
     }
 
-    /// What has changed; none: everything has. Costs nothing per slot that did not change, but for a bit.
+    /// Returns the changed slots, or `None` if all slots count as changed. An unchanged slot costs only one bit.
     pub(crate) fn freeze(&mut self, since: Since) -> Option<Arc<Bits>> {
         let room = Bits::with_room_of(&self.fresh);
         let fresh = mem::replace(&mut self.fresh, room);
@@ -116,7 +116,8 @@ impl Changes {
         Some(Arc::clone(&self.frozen))
     }
 
-    /// Bytes held, both sets taken for equally long: a freeze changes nothing about it.
+    /// Returns the memory usage in bytes. Both sets are assumed to be the same size, so a freeze does not change the
+    /// result.
     pub(crate) fn bytes(&self) -> usize {
         2 * self.fresh.bytes()
     }

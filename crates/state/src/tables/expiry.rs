@@ -11,46 +11,46 @@ use crate::format::columns::{Role, state_field};
 use crate::tables::memory::Memory;
 use crate::tables::pages::{FrozenPages, Pages};
 
-/// Slices in a time to live, of a millisecond at least.
+/// The number of slices per TTL. A slice lasts at least one millisecond.
 const SLICES: i64 = 8;
-/// Stands for a slot without a row.
+/// The marker for a slot without a row.
 const NOTHING: u32 = u32::MAX;
-/// Slots that are looked at in one go.
+/// The maximum number of slots that one scan step examines.
 const LOOKED_AT: usize = 1 << 20;
 
-/// When the rows of a state table were written, by slot.
+/// The time of the last write to each row of a state table, by slot.
 #[derive(Debug)]
 pub struct Expiry {
     slice_ms: i64,
-    /// So many whole slices have to pass after the one in which a row was written.
+    /// The number of whole slices that must pass after the slice of a row's last write before the row expires.
     slices: i64,
-    /// Slices are counted from this one.
+    /// The absolute slice number that stored slice numbers are relative to.
     origin: Option<i64>,
     written: Pages<u32>,
-    /// No row was written before this slice; none: there are no rows.
+    /// A lower bound on the slice of every row's last write, or `None` if there are no rows.
     oldest: Option<u32>,
-    /// Of a search for rows that go: the slots before this one are done, …
+    /// The next slot that the current scan for expired rows will examine.
     searched: usize,
-    /// … and what `oldest` will be after it.
+    /// The value that `oldest` will have when the current scan ends.
     oldest_left: Option<u32>,
-    /// What time it was when somebody began to take all rows that go.
+    /// The time at which the current expiry pass began.
     taken_at: Option<i64>,
 }
 
-/// The lesser of the two slices, if there are two.
+/// Returns the earlier of two slices, or `b` if `a` is `None`.
 fn older(a: Option<u32>, b: u32) -> Option<u32> {
     Some(a.map_or(b, |a| a.min(b)))
 }
 
 impl Expiry {
-    /// Rows live for so many milliseconds after they were written last.
+    /// Creates a tracker whose rows live for `ttl_ms` after their last write.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a time of nothing.
+    /// `INVALID_ARGUMENT` if the TTL is zero or exceeds `i64::MAX`.
     pub fn new(ttl_ms: u64) -> Result<Self> {
         let ttl_ms = i64::try_from(ttl_ms).ok().filter(|ttl| *ttl > 0);
         let ttl_ms = ttl_ms.ok_or_else(|| Error::invalid("state TTL must be greater than zero"))?;
-        // Rounded up, so that no row goes too early.
+        // Round up, so that no row expires early.
         let slice_ms = (ttl_ms - 1) / SLICES + 1;
         let slices = (ttl_ms - 1) / slice_ms + 1;
         let written = Pages::new();
@@ -59,26 +59,26 @@ impl Expiry {
         Ok(Self { slice_ms, slices, origin: None, written, oldest, searched: 0, oldest_left, taken_at: None })
     }
 
-    /// No row is there so long after it was written.
+    /// Returns the maximum time between a row's last write and its expiry.
     pub fn lifetime_ms(&self) -> u64 {
         self.slice_ms.saturating_mul(self.slices + 1).unsigned_abs()
     }
 
-    /// The slice that a time is in.
+    /// Returns the slice that contains `time_ms`, relative to the origin.
     fn slice_of(&mut self, time_ms: i64) -> u32 {
         let slice = time_ms.div_euclid(self.slice_ms);
-        // Room for what a snapshot may bring: it is older, by a time to live at most.
+        // Leave a margin for rows restored from a snapshot, which are up to one TTL older.
         let origin = *self.origin.get_or_insert(slice.saturating_sub(2 * SLICES));
         u32::try_from(slice.saturating_sub(origin).max(0)).unwrap_or(NOTHING - 1).min(NOTHING - 1)
     }
 
-    /// The rows in these slots have been written at this time.
+    /// Records that the rows in `slots` were written at `time_ms`.
     pub fn touch(&mut self, slots: &[u32], time_ms: i64) {
         let Some(&greatest) = slots.iter().max() else { return };
         let slice = self.slice_of(time_ms);
         self.written.grow(greatest as usize + 1, &NOTHING);
         for &slot in slots {
-            // Pages that a snapshot holds are not copied for nothing.
+            // Skip redundant writes, which would copy pages that are shared with a snapshot.
             if *self.written.get(slot) != slice {
                 *self.written.get_mut(slot) = slice;
             }
@@ -87,7 +87,7 @@ impl Expiry {
         self.oldest_left = older(self.oldest_left, slice);
     }
 
-    /// The row in a slot has been written at this time, unless it has been since.
+    /// Records that the row in `slot` was written at `time_ms`, unless a later write is already recorded.
     pub fn touch_if_later(&mut self, slot: u32, time_ms: i64) {
         let slice = self.slice_of(time_ms);
         if !self.holds(slot) || *self.written.get(slot) < slice {
@@ -95,27 +95,29 @@ impl Expiry {
         }
     }
 
-    /// Whether there is a row in a slot.
+    /// Returns whether `slot` contains a row.
     pub fn holds(&self, slot: u32) -> bool {
         (slot as usize) < self.written.len() && *self.written.get(slot) != NOTHING
     }
 
-    /// The row in a slot is gone.
+    /// Records that the row in `slot` was removed.
     pub fn forget(&mut self, slot: u32) {
         if (slot as usize) < self.written.len() {
             *self.written.get_mut(slot) = NOTHING;
         }
     }
 
-    /// When the next rows may go.
+    /// Returns the earliest time at which a row may expire.
     pub fn timer_ms(&self) -> Option<i64> {
         let last = self.origin?.saturating_add(self.oldest?.into());
         Some(last.saturating_add(self.slices + 1).saturating_mul(self.slice_ms))
     }
 
-    /// The slots of some rows that go at this time, ascending, and so many at most, or none of them if there were too many others to
-    /// look at; none at all: all have gone. They are forgotten here. Until all have gone time stands still, so that this comes to an
-    /// end although some of them may be written again meanwhile.
+    /// Returns the slots of up to `rows_max` expired rows, ascending, and stops tracking these rows. The list can be
+    /// empty if this step scanned only unexpired rows. Returns `None` when no expired rows remain.
+    ///
+    /// All calls until then use the `now_ms` of the first call, so the pass terminates even if rows are written again
+    /// in the meantime.
     pub fn take_some(&mut self, now_ms: i64, rows_max: usize) -> Option<Vec<u32>> {
         let now_ms = *self.taken_at.get_or_insert(now_ms);
         if self.timer_ms().is_none_or(|timer| timer > now_ms) {
@@ -151,27 +153,27 @@ impl Expiry {
         Some(gone)
     }
 
-    /// When each row was written, as of a snapshot.
+    /// Freezes the rows' write times for a snapshot.
     pub fn freeze(&mut self, memory: &Memory) -> FrozenExpiry {
         FrozenExpiry { written: self.written.freeze(memory), origin: self.origin.unwrap_or(0), slice_ms: self.slice_ms }
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub fn bytes(&self) -> usize {
         self.written.bytes()
     }
 }
 
-/// The id of the column that says when a row was written. It is there where state has a time to live, and may be missing where
-/// a snapshot was taken without one, and the other way round.
+/// The id of the column that stores the time of a row's last write. It exists only for state with a TTL, so a snapshot
+/// may lack it when the restoring operator has it, and vice versa.
 pub const WRITTEN: &str = "written";
 
-/// See [`WRITTEN`].
+/// Returns the field of the [`WRITTEN`] column.
 pub fn written_field() -> Field {
     state_field(WRITTEN, Role::Value, "written_at", DataType::Timestamp(TimeUnit::Millisecond, None), false)
 }
 
-/// See [`Expiry::freeze`].
+/// The rows' write times as of a snapshot, returned by [`Expiry::freeze`].
 #[derive(Clone, Debug)]
 pub struct FrozenExpiry {
     written: FrozenPages<u32>,
@@ -180,7 +182,7 @@ pub struct FrozenExpiry {
 }
 
 impl FrozenExpiry {
-    /// The start of the slice in which a row was written last, in ms.
+    /// Returns the start of the slice in which the row in `slot` was last written, in milliseconds.
     pub fn written_ms(&self, slot: u32) -> i64 {
         let slice = if (slot as usize) < self.written.len() { *self.written.get(slot) } else { 0 };
         self.origin.saturating_add(slice.into()).saturating_mul(self.slice_ms)

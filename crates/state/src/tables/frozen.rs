@@ -21,13 +21,13 @@ use crate::tables::values::Form;
 /// A row of a frozen table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowRef {
-    /// Which segment.
+    /// The index of the segment.
     pub segment: u32,
-    /// Which slot in it.
+    /// The slot within the segment.
     pub slot: u32,
 }
 
-/// A row with the hash of its key; files are sorted by this.
+/// A row with its key hash, by which state files are sorted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HashedRow {
     /// Hash of the key.
@@ -51,17 +51,17 @@ impl Gather {
         &self.data_type
     }
 
-    /// Puts the value of each row in its place.
+    /// Writes each row's value to its output position in `into`.
     pub(crate) fn gather<'t>(&'t self, placed: Placed<'_>, into: &mut Gathered<'t>) {
         into.begin();
         self.find.find(placed, into);
     }
 }
 
-/// Shows rows, some at a time.
+/// A callback that receives rows in batches.
 pub type Show<'a> = &'a mut dyn FnMut(&[HashedRow]);
 
-/// Shows all rows of a table in the order in which they lie in memory, as often as it is called.
+/// A function that passes all rows of a table to a callback, in memory order. It can be called repeatedly.
 type Listing = Box<dyn Fn(Show<'_>) + Send>;
 
 /// A state table as of a barrier; pages are shared with the running operator until it writes to them.
@@ -69,21 +69,21 @@ pub struct FrozenTable {
     pub(crate) name: String,
     pub(crate) rows: Listing,
     pub(crate) columns: Vec<(Field, Gather)>,
-    /// What has changed; none: all has.
+    /// The changes since the baseline, or `None` if all rows count as changed.
     pub(crate) changes: Option<TableChanges>,
-    /// Rows of lower segments have gone.
+    /// The first live segment. All rows of lower segments have been removed.
     pub(crate) live_from: Option<i64>,
-    /// Counts what writing it takes.
+    /// Accounts for the memory used to write the table.
     pub(crate) memory: Memory,
 }
 
-/// What has changed in a table.
+/// The changes to a table that an incremental checkpoint writes.
 pub(crate) struct TableChanges {
-    /// How many rows the table has.
+    /// The total number of rows in the table.
     pub(crate) live: u64,
-    /// Shows those that have changed or were added.
+    /// Lists the rows that were changed or added.
     pub(crate) rows: Listing,
-    /// The keys and map keys of those that have gone; some of them may have come again.
+    /// The keys and map keys of the removed rows. Some of these rows may have been inserted again.
     pub(crate) gone: Option<Box<FrozenTable>>,
 }
 
@@ -95,8 +95,8 @@ impl fmt::Debug for FrozenTable {
 }
 
 impl FrozenTable {
-    /// A table with one row per key of `segments`; the key columns are not added by themselves. Where keys were removed,
-    /// [`FrozenTable::with_gone`] has to follow.
+    /// Creates a table with one row per key of `segments`. The caller must add the key columns, and must call
+    /// [`FrozenTable::with_gone`] if keys were removed.
     pub fn of_keys(name: impl Into<String>, segments: &Arc<Vec<FrozenKeys>>) -> Self {
         let all = Arc::clone(segments);
         let table = Self::of_rows(name, move |show| list_all(&all, show));
@@ -106,8 +106,8 @@ impl FrozenTable {
         })
     }
 
-    /// A table of the rows that `rows` shows in the asynchronous part: the same ones in the same order, as often as it is
-    /// called.
+    /// Creates a table whose rows are listed by `rows` in the asynchronous part of the snapshot. Every call of `rows`
+    /// must list the same rows in the same order.
     pub fn of_rows(name: impl Into<String>, rows: impl Fn(Show<'_>) + Send + 'static) -> Self {
         Self {
             name: name.into(),
@@ -119,8 +119,8 @@ impl FrozenTable {
         }
     }
 
-    /// The same table, whose rows are those of `segments`, and of which `changed` shows what has changed, if that is known of
-    /// all of them.
+    /// Sets `changed` as the listing of changed rows, provided that the changes of all `segments` are known. The
+    /// table's rows must be those of `segments`.
     #[must_use]
     pub fn with_changes(mut self, segments: &[FrozenKeys], changed: impl Fn(Show<'_>) + Send + 'static) -> Self {
         let known = segments.iter().all(FrozenKeys::knows_changes);
@@ -129,7 +129,7 @@ impl FrozenTable {
         self
     }
 
-    /// The same table, with the keys and map keys of the rows that have gone as a table of their own.
+    /// Attaches a table with the keys and map keys of the removed rows.
     #[must_use]
     pub fn with_gone(mut self, gone: FrozenTable) -> Self {
         if let Some(changes) = &mut self.changes {
@@ -138,14 +138,15 @@ impl FrozenTable {
         self
     }
 
-    /// The same table, all of whose rows of segments below this one have gone at once (see [`crate::snapshot::merge::SEGMENT`]).
+    /// Records that all rows of segments below `segment` were removed in bulk (see
+    /// [`crate::snapshot::merge::SEGMENT`]).
     #[must_use]
     pub fn with_live_from(mut self, segment: i64) -> Self {
         self.live_from = Some(segment);
         self
     }
 
-    /// The same table; what writing it takes is counted there.
+    /// Charges the memory used to write the table to `memory`.
     #[must_use]
     pub fn with_memory(mut self, memory: &Memory) -> Self {
         self.memory = Arc::clone(memory);
@@ -155,25 +156,25 @@ impl FrozenTable {
         self
     }
 
-    /// The same table with one more column.
+    /// Adds a column.
     #[must_use]
     pub fn with_column(mut self, field: Field, gather: Gather) -> Self {
         self.columns.push((field, gather));
         self
     }
 
-    /// The same table under another name.
+    /// Renames the table.
     #[must_use]
     pub fn named(self, name: impl Into<String>) -> Self {
         Self { name: name.into(), ..self }
     }
 
-    /// The table's name, unique within its operator.
+    /// Returns the table's name, which is unique within its operator.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The columns that a state file of the table has: the key hash, then the operator's.
+    /// Returns the schema of the table's state files: the key hash, followed by the operator's columns.
     pub fn schema(&self) -> SchemaRef {
         let hash = Field::new(HASH_COLUMN, DataType::UInt64, false);
         let fields = self.columns.iter().map(|(field, _)| field.clone());
@@ -181,7 +182,8 @@ impl FrozenTable {
     }
 }
 
-/// Shows all rows of several segments whose keys are their own: page by page, so that nothing is asked for each row.
+/// Passes all rows of `segments`, which must store the rows' own keys, to `show`. Works page by page to avoid per-row
+/// lookups.
 fn list_all(segments: &[FrozenKeys], show: Show<'_>) {
     let mut shown = Vec::with_capacity(PAGE_SLOTS);
     for (segment, keys) in (0_u32..).zip(segments) {
@@ -199,7 +201,7 @@ fn list_all(segments: &[FrozenKeys], show: Show<'_>) {
     }
 }
 
-/// Shows rows of several segments: which slots of each, and the hash of a slot's key.
+/// Passes rows of `segments` to `show`. `slots` selects the slots of each segment, and `hash` returns a row's key hash.
 pub fn list<'a, I: Iterator<Item = u32>>(
     segments: &'a [FrozenKeys],
     slots: impl Fn(&'a FrozenKeys) -> I,
@@ -222,12 +224,12 @@ pub fn list<'a, I: Iterator<Item = u32>>(
     }
 }
 
-/// The keys that were removed from these tables, as tables of their own.
+/// Returns the keys that were removed from `segments`, as separate tables.
 pub fn removed(segments: &[FrozenKeys]) -> Arc<Vec<FrozenKeys>> {
     Arc::new(segments.iter().flat_map(FrozenKeys::removed).cloned().collect())
 }
 
-/// A key column; `locate` says in which segment and slot of `segments` a row's key is.
+/// Creates a key column. `locate` maps a row to the segment and slot of its key in `segments`.
 ///
 /// # Errors
 /// `UNSUPPORTED` if keys cannot have this type.
@@ -241,7 +243,7 @@ pub fn key_column(
     Ok(Gather::new(data_type.clone(), KeyColumn { form, segments, column, locate }))
 }
 
-/// A column of words (see [`Form::Word`]).
+/// Creates a column of 64-bit words (see [`Form::Word`]).
 pub fn word_column<F>(data_type: DataType, value: F) -> Gather
 where
     F: Fn(RowRef) -> Option<i64> + Send + 'static,
@@ -249,7 +251,7 @@ where
     Gather::new(data_type, WordColumn(value))
 }
 
-/// A column of words out of the cells of `segments`.
+/// Creates a column of 64-bit words from the cells of `segments`.
 pub fn word_cells<T, F>(data_type: DataType, segments: Arc<Vec<FrozenPages<T>>>, value: F) -> Gather
 where
     T: Cell + Send + Sync + 'static,
@@ -258,7 +260,7 @@ where
     Gather::new(data_type, WordCells { segments, value })
 }
 
-/// A column of `FLOAT` or `DOUBLE` out of the cells of `segments`.
+/// Creates a `FLOAT` or `DOUBLE` column from the cells of `segments`.
 pub fn float_cells<T, F>(data_type: DataType, segments: Arc<Vec<FrozenPages<T>>>, value: F) -> Gather
 where
     T: Cell + Send + Sync + 'static,
@@ -267,7 +269,7 @@ where
     word_cells(data_type, segments, move |cell| value(cell).map(|float| float.to_bits() as i64))
 }
 
-/// A column of decimals, given unscaled, out of the cells of `segments`.
+/// Creates a decimal column from the cells of `segments`. `value` returns unscaled values.
 pub fn wide_cells<T, F>(data_type: DataType, segments: Arc<Vec<FrozenPages<T>>>, value: F) -> Gather
 where
     T: Cell + Send + Sync + 'static,
@@ -276,7 +278,7 @@ where
     Gather::new(data_type, WideCells { segments, value })
 }
 
-/// A column of strings or binary values out of the cells of `segments`.
+/// Creates a string or binary column from the cells of `segments`.
 pub fn bytes_cells<T, F>(data_type: DataType, segments: Arc<Vec<FrozenPages<T>>>, value: F) -> Gather
 where
     T: Cell + Send + Sync + 'static,

@@ -10,14 +10,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::tables::values::{Data, Values};
 
-/// The hash of a key without columns: that of no bytes.
+/// The hash of a key without columns, which is the hash of the empty byte string.
 pub const EMPTY_KEY_HASH: u64 = 0x2d06_8005_38d3_94c2;
 
-/// How a null is encoded.
+/// The encoding of a null.
 const NULL: u8 = 0;
 
-/// The hash of every row's key: `columns` are the key columns, all of one length. `hashes` is overwritten; it ends up
-/// empty if there are no columns, as the number of rows is then unknown (use [`EMPTY_KEY_HASH`]).
+/// Overwrites `hashes` with the hash of each row's key. `columns` are the key columns and must have equal lengths.
+/// Without columns the row count is unknown, so `hashes` is left empty (use [`EMPTY_KEY_HASH`]).
 ///
 /// # Errors
 /// `UNSUPPORTED` if a column's type cannot be a key.
@@ -35,7 +35,7 @@ pub fn hash_keys(columns: &[ArrayRef], hashes: &mut Vec<u64>) -> Result<()> {
     Ok(())
 }
 
-/// As [`hash_keys`], over columns that are in key form already; without columns every row gets [`EMPTY_KEY_HASH`].
+/// Like [`hash_keys`], for columns that are already in key form. Without columns, every row gets [`EMPTY_KEY_HASH`].
 pub fn hash_values(columns: &[Values], rows: usize, hashes: &mut Vec<u64>) {
     match columns {
         [] => {
@@ -65,7 +65,7 @@ pub fn hash_values(columns: &[Values], rows: usize, hashes: &mut Vec<u64>) {
     }
 }
 
-/// One column is hashed where it lies, without a copy.
+/// Hashes a single column in place, without copying its values.
 fn hash_column(column: &Values, rows: usize, hashes: &mut Vec<u64>) {
     hashes.clear();
     match &column.data {

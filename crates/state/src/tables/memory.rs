@@ -12,30 +12,30 @@ use std::sync::Arc;
 
 use weir_types::Result;
 
-/// Counts what the snapshots of one operator hold.
+/// Accounts for the memory that one operator's snapshots hold.
 pub trait SnapshotMemory: fmt::Debug + Send + Sync {
-    /// So many more bytes are held.
+    /// Records an allocation of `bytes`.
     fn add(&self, bytes: u64);
 
-    /// So many bytes were freed.
+    /// Records that `bytes` were freed.
     fn sub(&self, bytes: u64);
 
-    /// Whether all of it fits.
+    /// Checks that the recorded memory fits within the budget.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED` if it does not, naming the operator.
+    /// `RESOURCE_EXHAUSTED` if it does not. The error names the operator.
     fn check(&self) -> Result<()>;
 
-    /// Bytes that can be added before [`SnapshotMemory::check`] fails.
+    /// Returns the number of bytes that can be added before [`SnapshotMemory::check`] fails.
     fn available(&self) -> u64 {
         u64::MAX
     }
 }
 
-/// Shared by an operator's tables and their snapshots.
+/// A memory account that an operator's tables share with their snapshots.
 pub type Memory = Arc<dyn SnapshotMemory>;
 
-/// Where nobody counts: anything fits.
+/// A memory account that tracks nothing and has no limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Uncounted;
 
@@ -49,12 +49,12 @@ impl SnapshotMemory for Uncounted {
     }
 }
 
-/// Memory that nobody counts.
+/// Returns a memory account that tracks nothing.
 pub fn uncounted() -> Memory {
     Arc::new(Uncounted)
 }
 
-/// Bytes that are held until this is dropped.
+/// A charge against a memory account, released on drop.
 #[derive(Debug)]
 pub(crate) struct MemoryReservation {
     memory: Memory,
@@ -67,16 +67,16 @@ impl MemoryReservation {
         Self { memory: Arc::clone(memory), bytes: bytes as u64 }
     }
 
-    /// So many bytes are held from now on.
+    /// Resizes the reservation to `bytes` and checks the budget.
     pub(crate) fn set(&mut self, bytes: usize) -> Result<()> {
         self.count(bytes);
         self.memory.check()
     }
 
-    /// The same, where that is bounded, and does not wait until all fits.
+    /// Resizes the reservation without checking the budget. Use this only for bounded amounts.
     pub(crate) fn count(&mut self, bytes: usize) {
         let bytes = bytes as u64;
-        // In one step: what is held already is not counted twice meanwhile.
+        // Apply only the difference, so that the existing reservation is never counted twice.
         if bytes > self.bytes {
             self.memory.add(bytes - self.bytes)
         } else {

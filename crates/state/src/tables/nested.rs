@@ -18,19 +18,19 @@ use weir_types::{Code, Error, Result};
 use crate::tables::values::{Data, Form, Values, arrow_error, float_key};
 use crate::tables::varint::{Reader, put, put_signed};
 
-/// Stands for a part that is null; any other byte is followed by its value.
+/// The marker byte of a null field or element. Any other marker is followed by a value.
 const NULL: u8 = 0;
 const PRESENT: u8 = 1;
 
-/// Whether values of this type have parts.
+/// Returns whether the type is a `ROW`, `ARRAY` or `MAP`.
 pub(crate) fn is_nested(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Struct(_) | DataType::List(_) | DataType::Map(..))
 }
 
-/// The bytes of each row of a nested column.
+/// Encodes each row of a nested column as bytes.
 ///
 /// # Errors
-/// `UNSUPPORTED` if state cannot hold a part.
+/// `UNSUPPORTED` if state cannot hold the type of a field or element.
 pub(crate) fn encode(array: &ArrayRef) -> Result<LargeBinaryArray> {
     let column = Column::new(array)?;
     let mut bytes = Vec::new();
@@ -46,10 +46,10 @@ pub(crate) fn encode(array: &ArrayRef) -> Result<LargeBinaryArray> {
     encoded.map_err(|error| arrow_error("nested values cannot be encoded", &error))
 }
 
-/// The column of a nested type whose rows have these bytes.
+/// Decodes encoded rows into a column of the nested type `data_type`.
 ///
 /// # Errors
-/// `CORRUPT` for bytes that are no value of the type.
+/// `CORRUPT` if a row is not a valid encoding of the type.
 pub(crate) fn decode<'a>(data_type: &DataType, rows: impl Iterator<Item = Option<&'a [u8]>>) -> Result<ArrayRef> {
     let corrupt = || Error::new(Code::Corrupt, format!("a value in state is not a valid {data_type}"));
     let mut column = Growing::new(data_type)?;
@@ -64,10 +64,10 @@ pub(crate) fn decode<'a>(data_type: &DataType, rows: impl Iterator<Item = Option
     column.finish()
 }
 
-/// The column as it comes back out of state: a row that has been passed on is taken back as it was.
+/// Normalises nested values to the form that state stores, so that a later retraction equals the row that was emitted.
 ///
 /// # Errors
-/// As [`encode`].
+/// Same as [`encode`].
 pub fn normalize_nested(array: &ArrayRef) -> Result<ArrayRef> {
     fn can_differ(data_type: &DataType) -> bool {
         match data_type {
@@ -83,7 +83,7 @@ pub fn normalize_nested(array: &ArrayRef) -> Result<ArrayRef> {
     Ok(Arc::clone(array))
 }
 
-/// A column taken apart, so that its values can be written one by one.
+/// A column that is decomposed into its children, so that its values can be encoded row by row.
 struct Column {
     nulls: Option<NullBuffer>,
     parts: Parts,
@@ -96,17 +96,17 @@ enum Parts {
     Map(Spans, [Box<Column>; 2]),
 }
 
-/// Which elements, or entries, belong to which row.
+/// The offsets that assign array elements or map entries to rows.
 struct Spans(OffsetBuffer<i32>);
 
 impl Spans {
-    /// The elements that the rows have; others may be there where a column is a part of another.
+    /// Returns the range of elements that the rows refer to. A sliced column can contain other elements too.
     fn covered(offsets: &OffsetBuffer<i32>) -> Range<usize> {
         let end = |end: Option<&i32>| end.map_or(0, |end| *end as usize);
         end(offsets.first())..end(offsets.last())
     }
 
-    /// Those of a row, counted from the first one covered.
+    /// Returns the range of a row's elements, relative to the first covered element.
     fn of(&self, row: usize) -> Range<usize> {
         let first = self.0[0];
         (self.0[row] - first) as usize..(self.0[row + 1] - first) as usize
@@ -144,7 +144,7 @@ impl Column {
         self.nulls.as_ref().is_some_and(|nulls| nulls.is_null(row))
     }
 
-    /// Writes a value that may be null.
+    /// Writes a null marker byte, followed by the value if it is not null.
     fn put_any(&self, row: usize, out: &mut Vec<u8>) {
         if self.is_null(row) {
             out.push(NULL);
@@ -154,7 +154,7 @@ impl Column {
         }
     }
 
-    /// Writes a value that is there.
+    /// Writes a non-null value.
     fn put(&self, row: usize, out: &mut Vec<u8>) {
         match &self.parts {
             Parts::None(values) => match &values.data {
@@ -186,7 +186,8 @@ impl Column {
         }
     }
 
-    /// Bytes that sort as the values do, where these are whole numbers, times or texts.
+    /// Returns a sort key for a value. For integers, decimals, times and strings, its byte order matches the order of
+    /// the values.
     fn in_order(&self, row: usize) -> Vec<u8> {
         match &self.parts {
             Parts::None(Values { data: Data::Words(words), .. }) => (words[row] ^ i64::MIN).to_be_bytes().to_vec(),
@@ -201,7 +202,7 @@ impl Column {
     }
 }
 
-/// A column that is put together from bytes.
+/// A builder that decodes encoded values into a column.
 struct Growing<'a, 't> {
     data_type: &'t DataType,
     valid: BooleanBufferBuilder,
@@ -214,9 +215,9 @@ enum GrowingParts<'a, 't> {
     Wides(Vec<i128>),
     Bytes(Vec<Option<&'a [u8]>>),
     Row(&'t Fields, Vec<Growing<'a, 't>>),
-    /// With the numbers of elements.
+    /// The element field, the length of each array, and the elements.
     Array(&'t FieldRef, Vec<usize>, Box<Growing<'a, 't>>),
-    /// Entries are rows of a key and a value.
+    /// The entry field, the size of each map, and the entries, which are rows of a key and a value.
     Map(&'t FieldRef, Vec<usize>, Box<Growing<'a, 't>>),
 }
 
@@ -253,7 +254,7 @@ impl<'a, 't> Growing<'a, 't> {
         }
     }
 
-    /// Takes a value that may be null from the front; none if there is none.
+    /// Consumes a nullable value from the front of `bytes`. Returns `None` if the input is truncated or malformed.
     fn push_any(&mut self, bytes: &mut &'a [u8]) -> Option<()> {
         match take(bytes, 1)? {
             [NULL] => self.push_null(),
@@ -262,7 +263,7 @@ impl<'a, 't> Growing<'a, 't> {
         Some(())
     }
 
-    /// Takes a value that is there from the front.
+    /// Consumes a non-null value from the front of `bytes`.
     fn push(&mut self, bytes: &mut &'a [u8]) -> Option<()> {
         self.valid.append(true);
         match &mut self.parts {

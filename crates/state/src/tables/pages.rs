@@ -18,15 +18,15 @@ const PAGE_BITS: u32 = 12;
 pub(crate) const PAGE_SLOTS: usize = 1 << PAGE_BITS;
 const PAGE_MASK: usize = PAGE_SLOTS - 1;
 
-/// The page of a slot, and the place in it.
+/// Returns the page that contains `slot`, and the slot's index in that page.
 #[inline]
 pub(crate) fn place_of(slot: u32) -> (usize, usize) {
     (slot as usize >> PAGE_BITS, slot as usize & PAGE_MASK)
 }
 
-/// What a page may hold.
+/// A type that can be stored in a page.
 pub trait Cell: Clone {
-    /// Bytes that these cells point to.
+    /// Returns the size of the heap allocations that `cells` point to.
     fn heap_bytes(cells: &[Self]) -> usize {
         let _plain = cells;
         0
@@ -41,17 +41,17 @@ plain_cells!(bool, u8, u16, u32, i32, u64, i64, i128, Option<i64>, Option<f64>, 
 
 impl Cell for Option<Arc<[u8]>> {
     fn heap_bytes(cells: &[Self]) -> usize {
-        // Each has two counts beside the bytes.
+        // Each `Arc` stores two reference counts in addition to its bytes.
         cells.iter().flatten().map(|bytes| 2 * size_of::<usize>() + bytes.len()).sum()
     }
 }
 
-/// A page's values while the operator has lent them to snapshots. They do not change.
+/// The values of a page that the operator shares with snapshots. They are immutable while they are shared.
 #[derive(Debug)]
 pub(crate) struct Lent<T: Cell> {
     values: Vec<T>,
     memory: Memory,
-    /// The operator does not hold it any more.
+    /// Whether the operator has released its reference to the page.
     left: AtomicBool,
 }
 
@@ -69,12 +69,12 @@ impl<T: Cell> Drop for Lent<T> {
     }
 }
 
-/// The operator's hold on a page that it has lent.
+/// The operator's reference to a shared page.
 #[derive(Debug)]
 struct Loan<T: Cell>(Arc<Lent<T>>);
 
 impl<T: Cell> Loan<T> {
-    /// The values; copies them if a snapshot still holds them.
+    /// Takes ownership of the values, and copies them if a snapshot still holds them.
     fn take(mut self) -> Vec<T> {
         match Arc::get_mut(&mut self.0) {
             Some(lent) => mem::take(&mut lent.values),
@@ -85,16 +85,16 @@ impl<T: Cell> Loan<T> {
 
 impl<T: Cell> Drop for Loan<T> {
     fn drop(&mut self) {
-        // Counted first: who lets go last gives it back, which may be this.
+        // Charge the page first. The last reference to be dropped, which may be this one, releases the charge.
         self.0.memory.add(self.0.bytes());
         self.0.left.store(true, Ordering::Relaxed);
     }
 }
 
-/// A run of values that is either the operator's own or lent to snapshots.
+/// A sequence of values that the operator either owns exclusively or shares with snapshots.
 #[derive(Debug)]
 pub(crate) struct Page<T: Cell> {
-    /// Empty if it is lent.
+    /// The exclusively owned values. Empty while the page is shared.
     own: Vec<T>,
     lent: Option<Loan<T>>,
 }
@@ -112,7 +112,7 @@ impl<T: Cell> Page<T> {
         }
     }
 
-    /// The values for writing; copies them if a snapshot still holds them.
+    /// Returns the values for writing, and copies them first if a snapshot still holds them.
     #[inline]
     pub(crate) fn own(&mut self) -> &mut Vec<T> {
         if self.lent.is_some() {
@@ -121,7 +121,7 @@ impl<T: Cell> Page<T> {
         &mut self.own
     }
 
-    /// The values for writing, unless a snapshot holds them.
+    /// Returns the values for writing, or `None` if a snapshot holds them.
     pub(crate) fn own_if_alone(&mut self) -> Option<&mut Vec<T>> {
         let held = self.lent.as_ref().is_some_and(|loan| Arc::strong_count(&loan.0) > 1);
         (!held).then(|| self.own())
@@ -150,7 +150,7 @@ impl<T: Cell> Page<T> {
     }
 }
 
-/// Values by slot.
+/// Values by slot, stored in copy-on-write pages.
 #[derive(Debug)]
 pub struct Pages<T: Cell> {
     pages: Vec<Page<T>>,
@@ -164,7 +164,7 @@ impl<T: Cell> Default for Pages<T> {
 }
 
 impl<T: Cell> Pages<T> {
-    /// No slots.
+    /// Creates an empty collection.
     pub fn new() -> Self {
         Self::default()
     }
@@ -191,7 +191,8 @@ impl<T: Cell> Pages<T> {
 
     #[cold]
     fn add_page(&mut self) {
-        // The first page grows as needed: there may be very many small tables. Later ones are filled anyway.
+        // There can be many small tables, so the first page grows on demand. Later pages will fill up and are
+        // preallocated.
         let capacity = if self.len == 0 { 0 } else { PAGE_SLOTS };
         self.pages.push(Page::with_capacity(capacity));
     }
@@ -223,7 +224,7 @@ impl<T: Cell> Pages<T> {
         &mut self.pages[slot >> PAGE_BITS].own()[slot & PAGE_MASK]
     }
 
-    /// The values of slots `start..end`, in order.
+    /// Returns the values of slots `start..end`, in order.
     pub fn range(&self, start: usize, end: usize) -> impl Iterator<Item = &T> {
         let pages = &self.pages;
         (start >> PAGE_BITS..end.div_ceil(PAGE_SLOTS)).flat_map(move |page| {
@@ -233,18 +234,19 @@ impl<T: Cell> Pages<T> {
         })
     }
 
-    /// Shares all pages with a snapshot, which counts what it holds alone. Costs nothing per slot.
+    /// Shares all pages with a snapshot, without any per-slot work. Pages that later belong to the snapshot alone are
+    /// charged to `memory`.
     pub fn freeze(&mut self, memory: &Memory) -> FrozenPages<T> {
         FrozenPages { pages: Arc::new(Handles::new(&mut self.pages, memory)), len: self.len }
     }
 
-    /// Bytes held, what values point to aside.
+    /// Returns the memory usage in bytes, excluding heap allocations that the values point to.
     pub fn bytes(&self) -> usize {
         self.len * size_of::<T>()
     }
 }
 
-/// Pages as a snapshot holds them.
+/// A snapshot's references to shared pages.
 #[derive(Debug)]
 pub(crate) struct Handles<T: Cell> {
     pages: Vec<Arc<Lent<T>>>,
@@ -257,7 +259,7 @@ impl<T: Cell> Handles<T> {
         Self { pages: pages.iter_mut().map(|page| page.share(memory)).collect(), _held: held }
     }
 
-    /// The values of a page; none if there is no such page.
+    /// Returns the values of a page, or an empty slice if the page does not exist.
     #[inline]
     pub(crate) fn page(&self, page: usize) -> &[T] {
         self.pages.get(page).map_or(&[], |page| page.values.as_slice())
@@ -289,12 +291,12 @@ impl<T: Cell> FrozenPages<T> {
         &self.pages.page(page)[cell]
     }
 
-    /// The values of a page, in the order of their slots; none if there is no such page.
+    /// Returns the values of a page in slot order, or an empty slice if the page does not exist.
     pub(crate) fn page(&self, page: usize) -> &[T] {
         self.pages.page(page)
     }
 
-    /// All pages.
+    /// Returns an iterator over all pages.
     pub(crate) fn pages(&self) -> impl Iterator<Item = &[T]> {
         self.pages.pages.iter().map(|page| page.values.as_slice())
     }

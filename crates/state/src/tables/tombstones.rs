@@ -14,34 +14,35 @@ use crate::tables::changes::Since;
 use crate::tables::keys::{FrozenKeys, KeyTable};
 use crate::tables::memory::Memory;
 
-/// As many keys are kept at least, however small the table is.
+/// The number of tombstones that are allowed regardless of the table's size.
 const KEYS_KEPT: usize = 4096;
-/// Freezes whose keys are kept apart, at most; so many in a row that nothing builds on are rare.
+/// The maximum number of freezes whose tombstones are retained. It is rare for this many consecutive snapshots not to
+/// become the base of a checkpoint.
 const FREEZES_KEPT: usize = 16;
 
-/// See the module's documentation.
+/// The keys that were removed from a table since the last completed checkpoint.
 #[derive(Debug)]
 pub(crate) struct Tombstones {
-    /// Since the last freeze.
+    /// The keys that were removed since the last freeze.
     fresh: KeyTable,
     fresh_complete: bool,
-    /// What the last freeze has handed out.
+    /// The keys that the last freeze reported as removed.
     frozen: Vec<Arc<FrozenKeys>>,
     frozen_complete: bool,
 }
 
 impl Tombstones {
-    /// None; `fresh` is an empty table of such keys.
+    /// Creates an empty set. `fresh` must be an empty table with the tombstones' columns.
     pub(crate) fn new(fresh: KeyTable) -> Self {
         Self { fresh, fresh_complete: true, frozen: Vec::new(), frozen_complete: true }
     }
 
-    /// Notes that a table is about to lose the key in a slot.
+    /// Records a tombstone for the key in `slot`, which is about to be removed from `table`.
     pub(crate) fn bury(&mut self, table: &KeyTable, slot: u32) -> Result<()> {
         self.add(table.len(), |fresh| fresh.insert_from(table, slot))
     }
 
-    /// Notes a key, which `add` adds, that a table of so many rows is about to lose.
+    /// Records a tombstone by calling `add`. `rows` is the size of the table, which bounds the number of tombstones.
     pub(crate) fn add(&mut self, rows: usize, add: impl FnOnce(&mut KeyTable) -> Result<()>) -> Result<()> {
         if !self.fresh_complete {
             return Ok(());
@@ -54,7 +55,7 @@ impl Tombstones {
         add(&mut self.fresh)
     }
 
-    /// The keys, and whether these are all.
+    /// Returns the removed keys, and whether that list is complete.
     pub(crate) fn freeze(&mut self, since: Since, memory: &Memory) -> (Vec<Arc<FrozenKeys>>, bool) {
         let empty = self.fresh.emptied();
         let mut fresh = mem::replace(&mut self.fresh, empty);

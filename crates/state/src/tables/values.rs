@@ -21,7 +21,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::tables::nested;
 
-/// The physical form in which values of a type are kept.
+/// The physical form in which the values of a type are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Form {
     /// 64 bits: booleans, integers, dates, times, timestamps, intervals; floating-point keys as bits.
@@ -30,12 +30,12 @@ pub enum Form {
     Float,
     /// 128 bits: decimals, unscaled.
     Wide,
-    /// Strings and binary; ROWs, ARRAYs and MAPs as bytes.
+    /// Strings, binary values, and encoded `ROW`, `ARRAY` and `MAP` values.
     Bytes,
 }
 
 impl Form {
-    /// The form of values of this type.
+    /// Returns the form in which values of `data_type` are stored.
     ///
     /// # Errors
     /// `UNSUPPORTED` if state cannot hold the type.
@@ -79,7 +79,7 @@ impl Form {
         })
     }
 
-    /// The form of keys of this type: floating point becomes bits.
+    /// Returns the form in which keys of `data_type` are stored. Floating-point keys are stored as words.
     ///
     /// # Errors
     /// `UNSUPPORTED` if state cannot hold the type.
@@ -102,7 +102,7 @@ pub enum BytesArray {
 }
 
 impl BytesArray {
-    /// The bytes of one row; whatever, for a null.
+    /// Returns the bytes of one row. The result is unspecified for a null.
     #[inline(always)]
     pub fn value(&self, row: usize) -> &[u8] {
         let BytesArray::Utf8(array) = self else { return self.value_of_any(row) };
@@ -123,7 +123,7 @@ impl BytesArray {
     }
 }
 
-/// The values of a column, nulls aside.
+/// The values of a column, without the null mask.
 #[derive(Clone, Debug)]
 pub enum Data {
     /// See [`Form::Word`].
@@ -141,12 +141,12 @@ pub enum Data {
 pub struct Values {
     /// The values; arbitrary where null.
     pub data: Data,
-    /// Which rows are null; none: no row is.
+    /// The null mask, or `None` if no row is null.
     pub nulls: Option<NullBuffer>,
 }
 
 impl Values {
-    /// The physical form of an array.
+    /// Converts an array to its physical form.
     ///
     /// # Errors
     /// `UNSUPPORTED` if state cannot hold the type.
@@ -172,8 +172,8 @@ impl Values {
         Ok(Self { data, nulls: nulls.filter(|nulls| nulls.null_count() > 0) })
     }
 
-    /// The physical form of a key column: equal keys have equal bits (−0 becomes 0, every NaN the same one, a `FLOAT` the
-    /// `DOUBLE` of equal value).
+    /// Converts a key column to its physical form, in which equal keys have equal bits: −0 becomes 0, all NaNs become
+    /// one canonical NaN, and a `FLOAT` is widened to a `DOUBLE`.
     ///
     /// # Errors
     /// `UNSUPPORTED` if state cannot hold the type.
@@ -191,7 +191,8 @@ impl Values {
         self.nulls.as_ref().is_some_and(|nulls| nulls.is_null(row))
     }
 
-    /// The bytes from those of a row on, and how many are its own; none for a null, and in a column of another form.
+    /// Returns a slice that starts with the row's value and may extend past it, and the value's length. Returns `None`
+    /// if the row is null or the column has another form.
     #[inline(always)]
     pub(crate) fn string(&self, row: usize) -> Option<(&[u8], usize)> {
         match &self.data {
@@ -212,7 +213,7 @@ impl Values {
         Some((value, value.len()))
     }
 
-    /// The values of some rows, in their order; shares nothing with the original. Strings may be longer than 2 GiB together.
+    /// Copies the values of `rows`, in that order, into new buffers. The total size of strings may exceed 2 GiB.
     ///
     /// # Errors
     /// `INTERNAL` if a row does not exist.
@@ -239,7 +240,8 @@ impl Values {
         Ok(Self { data, nulls: nulls.filter(|nulls| nulls.null_count() > 0) })
     }
 
-    /// The values behind a key column of type `data_type`: undoes what [`Values::for_key`] does to floating point.
+    /// Converts a key column of type `data_type` to value form, which reverses the float-to-word conversion of
+    /// [`Values::for_key`].
     #[must_use]
     pub fn out_of_key(self, data_type: &DataType) -> Self {
         match (&self.data, data_type) {
@@ -251,10 +253,10 @@ impl Values {
         }
     }
 
-    /// An array of the given type out of words; floating point is taken for keys (see [`Values::for_key`]).
+    /// Builds an array of `data_type` from words. Floating-point words must be in key form (see [`Values::for_key`]).
     ///
     /// # Errors
-    /// `INTERNAL` if the form does not fit the type.
+    /// `INTERNAL` if the form does not match the type.
     pub fn words_to_array(data_type: &DataType, words: Vec<i64>, nulls: Option<NullBuffer>) -> Result<ArrayRef> {
         use DataType::{Boolean, Float32, Float64, Int8, Int16, Int32, Int64, Null, UInt8, UInt16, UInt32, UInt64};
         Ok(match data_type {
@@ -280,10 +282,10 @@ impl Values {
         })
     }
 
-    /// An array of `FLOAT` or `DOUBLE`.
+    /// Builds a `FLOAT` or `DOUBLE` array.
     ///
     /// # Errors
-    /// `INTERNAL` if the form does not fit the type.
+    /// `INTERNAL` if the form does not match the type.
     pub fn floats_to_array(data_type: &DataType, floats: Vec<f64>, nulls: Option<NullBuffer>) -> Result<ArrayRef> {
         match data_type {
             DataType::Float64 => Ok(Arc::new(PrimitiveArray::<Float64Type>::new(floats.into(), nulls))),
@@ -295,10 +297,10 @@ impl Values {
         }
     }
 
-    /// An array of decimals, given unscaled.
+    /// Builds a decimal array from unscaled values.
     ///
     /// # Errors
-    /// `INTERNAL` if the form does not fit the type.
+    /// `INTERNAL` if the form does not match the type.
     pub fn wides_to_array(data_type: &DataType, wides: Vec<i128>, nulls: Option<NullBuffer>) -> Result<ArrayRef> {
         match data_type {
             DataType::Decimal128(_, _) => {
@@ -309,10 +311,11 @@ impl Values {
         }
     }
 
-    /// An array of strings, binary or nested values.
+    /// Builds an array of strings, binary values or nested values.
     ///
     /// # Errors
-    /// `CORRUPT` for strings that are not UTF-8 and for what is no nested value, `INTERNAL` if the form does not fit the type.
+    /// `CORRUPT` if a string is not UTF-8 or a nested value is malformed; `INTERNAL` if the form does not match the
+    /// type.
     pub fn bytes_to_array<'a>(
         data_type: &DataType,
         values: impl Iterator<Item = Option<&'a [u8]>>,
@@ -342,7 +345,7 @@ impl Values {
     }
 }
 
-/// Strings of the usual type, checked and copied as a whole.
+/// Builds a `Utf8` array by copying all strings into one buffer and validating it once.
 fn texts(values: &[Option<&[u8]>]) -> Result<StringArray> {
     let too_long = || Error::new(Code::Unsupported, "the strings of one batch of state are longer than 2 GiB");
     let mut offsets = Vec::with_capacity(values.len() + 1);
@@ -358,7 +361,7 @@ fn texts(values: &[Option<&[u8]>]) -> Result<StringArray> {
         .map_err(|error| Error::new(Code::Corrupt, "a string in state is not UTF-8").with_detail(error.to_string()))
 }
 
-/// The bits under which a floating-point key is kept and hashed.
+/// Returns the canonical bits that are stored and hashed for a floating-point key.
 pub(crate) fn float_key(float: f64) -> i64 {
     if float == 0.0 {
         0
@@ -370,7 +373,7 @@ pub(crate) fn float_key(float: f64) -> i64 {
     }
 }
 
-/// What an error of Arrow's means here.
+/// Wraps an Arrow error in an `INTERNAL` error.
 pub(crate) fn arrow_error(message: &str, error: &ArrowError) -> Error {
     Error::internal(message).with_detail(error.to_string())
 }
@@ -395,7 +398,7 @@ fn narrow<P: ArrowPrimitiveType>(
     Arc::new(PrimitiveArray::<P>::new(words.iter().map(|&word| convert(word)).collect(), nulls))
 }
 
-/// The same buffers under another type of the same width.
+/// Reinterprets an array's buffers as another type of the same width.
 fn relabel(array: ArrayRef, data_type: &DataType) -> Result<ArrayRef> {
     let data = array.to_data().into_builder().data_type(data_type.clone()).build();
     data.map(make_array).map_err(|error| arrow_error("could not relabel an array", &error))
@@ -422,7 +425,7 @@ fn words_of(array: &ArrayRef) -> Result<ScalarBuffer<i64>> {
     })
 }
 
-/// Strings, binary or nested values.
+/// Returns the byte representation of a string, binary or nested array.
 pub(crate) fn bytes_of(array: &ArrayRef) -> Result<BytesArray> {
     use DataType::{Binary, BinaryView, FixedSizeBinary, LargeBinary, LargeUtf8, Utf8, Utf8View};
     Ok(match array.data_type() {

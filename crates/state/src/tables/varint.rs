@@ -2,7 +2,7 @@
 //!
 //! Nested keys are hashed and stored in this encoding, so it must never change.
 
-/// Appends a number, seven bits to a byte.
+/// Appends an unsigned varint, with seven bits per byte.
 #[inline]
 pub(crate) fn put(into: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
@@ -12,13 +12,13 @@ pub(crate) fn put(into: &mut Vec<u8>, mut number: u64) {
     into.push(number as u8);
 }
 
-/// The same for one that is short if it is near zero, either way.
+/// Appends a zigzag-encoded varint, which is short for small positive and negative numbers.
 #[inline]
 pub(crate) fn put_signed(into: &mut Vec<u8>, number: i64) {
     put(into, (number << 1 ^ number >> (i64::BITS - 1)) as u64);
 }
 
-/// Bytes that are being read; whatever they end within is none.
+/// A cursor over encoded bytes. Its methods return `None` if the input is truncated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
@@ -42,7 +42,7 @@ impl<'a> Reader<'a> {
         self.number().map(|number| (number >> 1) as i64 ^ -((number & 1) as i64))
     }
 
-    /// Eight bytes, the lowest first.
+    /// Reads a little-endian 64-bit word.
     #[inline]
     pub(crate) fn word(&mut self) -> Option<u64> {
         let (word, rest) = self.0.split_first_chunk()?;
@@ -57,7 +57,7 @@ impl<'a> Reader<'a> {
         Some(taken)
     }
 
-    /// Bytes with their number before them.
+    /// Reads a length-prefixed byte string.
     #[inline]
     pub(crate) fn counted(&mut self) -> Option<&'a [u8]> {
         let bytes = usize::try_from(self.number()?).ok()?;

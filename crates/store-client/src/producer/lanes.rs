@@ -1,8 +1,10 @@
-//! A producer's blocks, by partition, from their first record to their acknowledgement: when one is finished, and when it is sent.
+//! Buffers a producer's blocks per partition until they are acknowledged, and decides when to finish and send each
+//! block.
 //!
-//! Invariant: a block that is not full goes on growing while the store has yet to answer for several others that were not. Each block
-//! costs the store a write and an fsync, and every reader a step: so the slower the store answers, as with many partitions, the larger
-//! they are. Full blocks hold up nobody, or one busy partition would keep the records of all others back.
+//! Invariant: a partial block keeps growing while several other partial blocks are unacknowledged. Each block costs the
+//! store a write and an fsync, and adds work for every reader, so blocks get larger when the store responds more
+//! slowly, as it does with many partitions. Full blocks do not count towards this limit; otherwise one busy partition
+//! would delay the records of all others.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -16,7 +18,7 @@ use weir_types::stream::{Offset, StreamCut};
 use super::ProducerOptions;
 use crate::block::{RecordBlock, RecordBlockBuilder};
 
-/// All that is buffered or under way.
+/// A producer's buffered and in-flight blocks for all partitions.
 pub(super) struct Lanes {
     linger: Duration,
     block_bytes: usize,
@@ -25,18 +27,18 @@ pub(super) struct Lanes {
     debloater: Debloater,
     max_in_flight: usize,
     lanes: Vec<Lane>,
-    /// Those that have finished blocks which are not sent.
+    /// The partitions that have finished but unsent blocks.
     ready: BTreeSet<PartitionId>,
-    /// What new blocks belong to.
+    /// The transaction that new blocks belong to.
     transaction: Option<TransactionNumber>,
     buffered_bytes: usize,
-    /// Blocks that have been finished, ever.
+    /// The total number of blocks finished so far.
     finished: u64,
-    /// Blocks that were finished for having waited, and are not acknowledged.
+    /// The number of unacknowledged partial blocks that `finish_lingering` has finished.
     lingered: usize,
 }
 
-/// A block with its number, on its way.
+/// A finished, unacknowledged block with its sequence number.
 pub(super) struct Numbered {
     pub(super) sequence: u64,
     pub(super) transaction: Option<TransactionNumber>,
@@ -48,18 +50,18 @@ pub(super) struct Numbered {
 #[derive(Default)]
 struct Lane {
     builder: RecordBlockBuilder,
-    /// When the builder got its first record.
+    /// The time at which the builder received its first record.
     since: Option<Instant>,
-    /// Finished, not sent.
+    /// The blocks that are finished but not yet sent.
     ready: VecDeque<Numbered>,
     in_flight: VecDeque<Numbered>,
     next_sequence: u64,
-    /// Behind the last block that was acknowledged since the transaction was set.
+    /// The offset after the last block that was acknowledged since the current transaction was entered.
     acknowledged: Option<Offset>,
 }
 
 impl Lane {
-    /// What the builder takes of the buffer; an empty one counts for nothing.
+    /// Returns the buffer space that the unfinished block uses, or zero if it is empty.
     fn building_bytes(&self) -> usize {
         if self.builder.is_empty() { 0 } else { self.builder.encoded_len() }
     }
@@ -82,10 +84,11 @@ impl Lanes {
         }
     }
 
-    /// Adds a record to a partition that there is. Returns whether it has begun or finished a block: whoever sends has to look.
+    /// Adds a record to `partition`, which must exist. Returns `true` if this started or finished a block, in which
+    /// case the caller must wake the sending task.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a record that is too large.
+    /// `INVALID_ARGUMENT` if the record is too large.
     pub(super) fn push(
         &mut self,
         partition: PartitionId,
@@ -114,25 +117,26 @@ impl Lanes {
         Ok(is_full || before == 0)
     }
 
-    /// Adds a whole block, behind all records so far.
+    /// Adds a complete block after the partition's earlier records.
     pub(super) fn push_block(&mut self, partition: PartitionId, block: RecordBlock) {
         self.finish(partition, false);
         self.enqueue(partition, block, false);
     }
 
-    /// Finishes all blocks, full or not; how many have been finished, ever.
+    /// Finishes all blocks, including partial ones. Returns the total number of blocks finished so far.
     pub(super) fn finish_all(&mut self) -> u64 {
         (0..self.lanes.len() as u32).for_each(|partition| self.finish(PartitionId(partition), false));
         self.finished
     }
 
-    /// Finishes blocks that have waited long enough, or for which there is no room to grow. Returns when the next one will have;
-    /// none: that takes a record or an acknowledgement.
+    /// Finishes the blocks whose linger time has elapsed, or all blocks if the buffer is full. Returns the next linger
+    /// deadline, or `None` if there is none until a record or an acknowledgement arrives.
     pub(super) fn finish_lingering(&mut self, now: Instant) -> Option<Instant> {
         if self.lingered >= self.max_in_flight {
             return None;
         }
-        // Unfinished blocks take room as well; if they took all of it, nothing would ever be sent.
+        // Unfinished blocks use buffer space too. If they filled the buffer without being finished, nothing would be
+        // sent.
         let is_full = self.is_full();
         let mut next = None::<Instant>;
         for index in 0..self.lanes.len() {
@@ -146,7 +150,7 @@ impl Lanes {
         next
     }
 
-    /// Moves the records of a partition's builder, if it has any, into a block of their own.
+    /// Finishes the partition's current block, if it has any records.
     fn finish(&mut self, partition: PartitionId, has_lingered: bool) {
         let lane = &mut self.lanes[partition.0 as usize];
         if lane.since.take().is_some() {
@@ -167,7 +171,7 @@ impl Lanes {
         self.ready.insert(partition);
     }
 
-    /// Hands out what is finished, as far as the limit of blocks under way allows; it is under way from now on.
+    /// Passes finished blocks to `send`, up to the in-flight limit of each partition, and marks them as in flight.
     pub(super) fn send_ready(&mut self, mut send: impl FnMut(PartitionId, &Numbered)) {
         self.ready.retain(|partition| {
             let lane = &mut self.lanes[partition.0 as usize];
@@ -181,7 +185,7 @@ impl Lanes {
         });
     }
 
-    /// The oldest block under way to a partition is durable there, from an offset on.
+    /// Records that the partition's oldest in-flight block was durably appended at `base_offset`.
     pub(super) fn acknowledge(&mut self, partition: PartitionId, base_offset: Offset, now: Instant) {
         let lane = &mut self.lanes[partition.0 as usize];
         if let Some(Numbered { block, has_lingered, .. }) = lane.in_flight.pop_front() {
@@ -192,7 +196,7 @@ impl Lanes {
         }
     }
 
-    /// The connection is lost: what was under way is sent again, first and in order.
+    /// Requeues all in-flight blocks after a lost connection, so that they are resent first and in order.
     pub(super) fn take_back(&mut self) {
         for (index, lane) in self.lanes.iter_mut().enumerate() {
             while let Some(block) = lane.in_flight.pop_back() {
@@ -202,19 +206,20 @@ impl Lanes {
         }
     }
 
-    /// Blocks that are finished from now on belong to this transaction, or to none.
+    /// Sets or clears the transaction for blocks that are finished from now on.
     pub(super) fn enter_transaction(&mut self, transaction: Option<TransactionNumber>) {
         self.transaction = transaction;
         self.lanes.iter_mut().for_each(|lane| lane.acknowledged = None);
     }
 
-    /// Behind the last block of each partition that was acknowledged since the transaction was entered.
+    /// Returns, for each partition, the offset after the last block that was acknowledged since the current transaction
+    /// was entered.
     pub(super) fn acknowledged(&self) -> StreamCut {
         let lanes = self.lanes.iter().enumerate();
         StreamCut(lanes.filter_map(|(index, lane)| Some((PartitionId(index as u32), lane.acknowledged?))).collect())
     }
 
-    /// Whether whoever has a record must wait.
+    /// Returns whether the buffer is full, so that callers must wait before adding records.
     pub(super) fn is_full(&self) -> bool {
         self.buffered_bytes >= self.debloater.limit(CLIENT_BYTES_MIN, self.buffer_bytes)
     }
@@ -229,12 +234,12 @@ impl Lanes {
         !self.ready.is_empty()
     }
 
-    /// Whether a partition has a block that is not finished.
+    /// Returns whether `partition` has an unfinished block.
     pub(super) fn is_building(&self, partition: PartitionId) -> bool {
         self.lanes[partition.0 as usize].since.is_some()
     }
 
-    /// How many blocks can be under way at most.
+    /// Returns the maximum number of in-flight blocks over all partitions.
     pub(super) fn in_flight_max(&self) -> usize {
         self.lanes.len() * self.max_in_flight
     }

@@ -1,8 +1,8 @@
-//! Appending many records: batching per partition, several blocks under way, retries without duplicates.
+//! An idempotent producer that batches records per partition, keeps several blocks in flight, and retries.
 //!
-//! Every block carries the producer's id, epoch and a sequence number of its partition, so that a block that is sent
-//! again after a lost connection is recognised. Blocks of one partition are appended in the order of the calls. What is
-//! buffered or under way is bounded; then calls wait.
+//! Every block carries the producer's id, its epoch and a per-partition sequence number, so the store recognises a
+//! block that is resent after a lost connection. The blocks of a partition are appended in call order. Buffered and
+//! in-flight data is bounded, and calls wait when the limit is reached.
 
 mod lanes;
 
@@ -32,28 +32,29 @@ use crate::client::{StoreClient, append_request, append_result};
 use crate::wire::REMEMBERED_BLOCKS;
 use lanes::{Lanes, Numbered};
 
-/// How a producer batches and who it is.
+/// The identity and batching settings of a producer.
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
-    /// The producer's name; `None` makes a new one. A name may be used again only with a higher epoch: sequence numbers
-    /// begin anew with every [`Producer`], and a partition takes them only in a new epoch.
+    /// The producer's name, or `None` to generate one. A name can be reused only with a higher epoch, because every
+    /// [`Producer`] restarts its sequence numbers, which a partition accepts only in a new epoch.
     pub id: Option<ProducerId>,
-    /// The incarnation. Lower epochs of the same id are refused with `FENCED` in every partition once
-    /// [`Producer::open`] has returned.
+    /// The producer's epoch. After [`Producer::open`] returns, every partition rejects lower epochs of the same id with
+    /// `FENCED`.
     pub epoch: Epoch,
-    /// What to fence when the producer is opened, if its name is not new and its epoch not 0: lower epochs of this
-    /// name and of all that begin with it and a dot, such as those of the producer's siblings. `None` is its own name.
+    /// The name to fence when the producer is opened with an explicit `id` and a non-zero epoch. The fence covers lower
+    /// epochs of this name and of all names that start with `<family>.`, such as the producer's siblings. `None` uses
+    /// the producer's own name.
     pub family: Option<ProducerId>,
-    /// A block that is not full is sent after this time, once the store has yet to answer for fewer than `max_in_flight` such blocks of
-    /// all partitions.
+    /// How long a partial block waits for more records. It is then sent once fewer than `max_in_flight` partial blocks
+    /// are unacknowledged over all partitions.
     pub linger: Duration,
-    /// A block is sent when it has grown to so many bytes.
+    /// The size in bytes at which a block is full and is sent.
     pub block_bytes: usize,
-    /// Bytes that may be buffered and under way; further calls wait.
+    /// The maximum number of buffered and in-flight bytes. Calls wait when it is reached.
     pub buffer_bytes: usize,
-    /// Blocks that may be under way per partition, 1 to 15.
+    /// The maximum number of in-flight blocks per partition, from 1 to 15.
     pub max_in_flight: usize,
-    /// How long to keep trying to reach a store before calls fail; `None` is for ever.
+    /// How long to retry an unreachable store before calls fail. `None` retries indefinitely.
     pub give_up_after: Option<Duration>,
 }
 
@@ -72,16 +73,18 @@ impl Default for ProducerOptions {
     }
 }
 
-/// The partition that records with `key` go to: XXH3-64 of the key's bytes, spread evenly over the partitions.
+/// Returns the partition for records with `key`. The range of the key's XXH3-64 hash is divided evenly among the
+/// partitions.
 pub fn partition_of(key: &[u8], partitions: Parallelism) -> PartitionId {
     PartitionId(subtask_of(xxhash_rust::xxh3::xxh3_64(key), partitions).0)
 }
 
-/// Appends to one stream. Dropping it drops what was not flushed.
+/// A producer that appends to one stream. Dropping it discards unflushed records.
 pub struct Producer {
     shared: Arc<Shared>,
     partitions: Parallelism,
-    /// Records without a key go here until their block is finished, full or not; then to the next partition.
+    /// The partition for records without a key. It advances to the next partition whenever its current block is
+    /// finished.
     sticky: u32,
     /// Whether a record has gone to `sticky` since it was chosen.
     sticky_begun: bool,
@@ -91,24 +94,24 @@ pub struct Producer {
 struct Shared {
     options: ProducerOptions,
     lanes: Mutex<Lanes>,
-    /// Something is ready to be sent, or the linger timer has to be set.
+    /// Wakes the driver when a block is ready to send or the linger timer must be set.
     wake: Notify,
     progress: watch::Sender<Progress>,
 }
 
-/// What the driver tells the callers.
+/// The progress that the driver reports to waiting callers.
 #[derive(Clone, Debug, Default)]
 struct Progress {
-    /// Grows with every acknowledged block.
+    /// The total number of acknowledged blocks.
     acknowledged: u64,
     failure: Option<Error>,
 }
 
 impl Producer {
-    /// A producer for `stream`, which must exist. Earlier incarnations are fenced off when this returns.
+    /// Opens a producer for `stream`, which must exist. Earlier epochs are fenced before this returns.
     ///
     /// # Errors
-    /// `FENCED` if there is a later incarnation already; `NOT_FOUND`, `UNAVAILABLE`, `INVALID_ARGUMENT` for impossible options.
+    /// `FENCED` if a later epoch exists; `NOT_FOUND`; `UNAVAILABLE`; `INVALID_ARGUMENT` for invalid options.
     pub async fn open(client: &StoreClient, stream: &StreamName, options: ProducerOptions) -> Result<Self> {
         if !(1..REMEMBERED_BLOCKS).contains(&options.max_in_flight) {
             return Err(Error::invalid("max_in_flight of a producer must be 1 to 15"));
@@ -148,11 +151,12 @@ impl Producer {
         self.shared.lanes.lock().debloat(target);
     }
 
-    /// Adds a record, to the partition of its key or, without one, to any. Waits only if the buffers are full.
+    /// Adds a record to its key's partition, or to an arbitrary partition if it has no key. Waits only if the buffer is
+    /// full.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a record that is too large; otherwise why an earlier block could not be appended, which
-    /// ends this producer: records that were not flushed may be lost.
+    /// `INVALID_ARGUMENT` if the record is too large. Any other error comes from an earlier block that could not be
+    /// appended. Such an error is fatal to the producer, and unflushed records may be lost.
     pub async fn send(&mut self, key: Option<&[u8]>, value: &[u8], event_time_ms: Option<i64>) -> Result<()> {
         let partition = match key {
             Some(key) => partition_of(key, self.partitions),
@@ -161,7 +165,8 @@ impl Producer {
         self.send_to(partition, key, value, event_time_ms).await
     }
 
-    /// Where a record without a key goes. Stays with a partition while its block grows, so that blocks are large.
+    /// Returns the partition for a record without a key. Sticks to one partition until its block is finished, which
+    /// produces larger blocks.
     fn next_sticky(&mut self) -> PartitionId {
         if self.sticky_begun && !self.shared.lanes.lock().is_building(PartitionId(self.sticky)) {
             self.sticky = (self.sticky + 1) % self.partitions.get();
@@ -184,17 +189,17 @@ impl Producer {
         self.check(partition)?;
         self.wait_for_room().await?;
         let pushed = self.shared.lanes.lock().push(partition, key, value, event_time_ms, Instant::now);
-        // A record that is too large has finished the block before it.
+        // Wake the driver after an error too, because an oversized record finishes the preceding block.
         if !matches!(pushed, Ok(false)) {
             self.shared.wake.notify_one();
         }
         pushed.map(drop)
     }
 
-    /// Appends a block that the caller has built: the way for Arrow rows. Follows what was sent to the partition.
+    /// Appends a prebuilt block after the records already sent to `partition`. Use this for Arrow rows.
     ///
     /// # Errors
-    /// As [`Producer::send_to`].
+    /// Same as [`Producer::send_to`].
     pub async fn send_block(&mut self, partition: PartitionId, block: RecordBlock) -> Result<()> {
         self.check(partition)?;
         self.wait_for_room().await?;
@@ -203,21 +208,22 @@ impl Producer {
         Ok(())
     }
 
-    /// Lets what is sent from now on belong to another transaction of this producer, or to none.
+    /// Flushes, and then sets the transaction for subsequent records. It must be a transaction of this producer, or
+    /// `None` for no transaction.
     ///
     /// # Errors
-    /// As [`Producer::flush`], which this does first.
+    /// Same as [`Producer::flush`].
     pub async fn enter_transaction(&mut self, transaction: Option<TransactionNumber>) -> Result<()> {
         self.flush().await?;
         self.shared.lanes.lock().enter_transaction(transaction);
         Ok(())
     }
 
-    /// Waits until everything sent so far is durable, and returns the offset after this producer's last record in
-    /// every partition that it has appended to since it entered its transaction.
+    /// Waits until all records sent so far are durable. Returns the offset after this producer's last record in each
+    /// partition that it has appended to since it entered its transaction.
     ///
     /// # Errors
-    /// Why a block could not be appended; ends the producer.
+    /// The error of a block that could not be appended, which is fatal to the producer.
     pub async fn flush(&mut self) -> Result<StreamCut> {
         let target = self.shared.lanes.lock().finish_all();
         self.shared.wake.notify_one();
@@ -225,7 +231,7 @@ impl Producer {
         Ok(self.shared.lanes.lock().acknowledged())
     }
 
-    /// How the stream is partitioned.
+    /// Returns the number of partitions of the stream.
     pub fn partitions(&self) -> Parallelism {
         self.partitions
     }
@@ -240,7 +246,7 @@ impl Producer {
 
     async fn wait_for_room(&self) -> Result<()> {
         if !self.shared.lanes.lock().is_full() {
-            // The usual case: look at the failure only.
+            // Fast path: only check whether the producer has failed.
             return self.shared.progress.borrow().failure.clone().map_or(Ok(()), Err);
         }
         self.shared.wake.notify_one();
@@ -263,13 +269,14 @@ impl Drop for Producer {
     }
 }
 
-/// The task that talks to the store.
+/// The background task that sends blocks to the store.
 struct Driver {
     client: StoreClient,
     stream: StreamName,
     id: ProducerId,
     shared: Arc<Shared>,
-    /// Partitions of the blocks under way on this connection, in the order of the replies to come.
+    /// The request number and partition of each in-flight block on this connection, in the order of the expected
+    /// replies.
     sent: VecDeque<(u64, PartitionId)>,
     number: u64,
 }
@@ -277,7 +284,7 @@ struct Driver {
 impl Driver {
     async fn run(mut self) {
         let mut backoff = Backoff::default();
-        // Since when, and why at last.
+        // The start of the current outage, and the latest error.
         let mut lost: Option<(Instant, Error)> = None;
         loop {
             let before = self.shared.progress.borrow().acknowledged;
@@ -302,11 +309,11 @@ impl Driver {
         }
     }
 
-    /// Sends and listens on one connection until it fails.
+    /// Sends blocks and receives replies on one connection until it fails.
     async fn talk(&mut self) -> Result<std::convert::Infallible> {
         self.sent.clear();
         self.shared.lanes.lock().take_back();
-        // Without anything to send there is no need for a connection.
+        // Do not connect until there is a block to send.
         let mut linger = self.stage();
         while !self.shared.lanes.lock().has_ready() {
             self.wait(linger).await;
@@ -336,12 +343,12 @@ impl Driver {
         }
     }
 
-    /// Finishes blocks that have lingered long enough; returns when the next one will have.
+    /// Finishes the blocks whose linger time has elapsed, and returns the next linger deadline.
     fn stage(&self) -> Option<Instant> {
         self.shared.lanes.lock().finish_lingering(Instant::now())
     }
 
-    /// Sends what is ready, as far as the limit of blocks under way allows.
+    /// Sends finished blocks, up to the in-flight limit.
     fn send_ready(&mut self, requests: &mpsc::Sender<pb::AppendRequest>) -> Result<()> {
         let mut is_lost = false;
         self.shared.lanes.lock().send_ready(|partition, &Numbered { sequence, transaction, ref block, .. }| {
@@ -351,7 +358,7 @@ impl Driver {
             let request = append_request(self.number, &self.stream, partition, block, Some(&stamp));
             self.sent.push_back((self.number, partition));
             self.number += 1;
-            // The channel has room for all that may be under way; if it is closed, so is the connection.
+            // The channel has capacity for all in-flight blocks, so a failure means that the connection is closed.
             is_lost = is_lost || requests.try_send(request).is_err();
         });
         if is_lost { Err(Error::unavailable("the connection to the store was lost")) } else { Ok(()) }

@@ -1,4 +1,4 @@
-//! Aggregate calls, and the aggregate whose results change as rows come.
+//! Specifications of aggregate calls and of the group aggregate, which updates its results as rows arrive.
 
 use std::num::NonZeroU64;
 
@@ -7,45 +7,45 @@ use serde::{Deserialize, Serialize};
 use super::validate::Columns;
 use crate::error::{Error, Result};
 
-/// An aggregate whose results change as rows come. Output columns: keys, then aggregates.
+/// An aggregation that updates its results as rows arrive. The output has the keys, followed by the aggregates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupAggregateSpec {
     /// Input columns that form the key; the hash exchange before the operator uses the same ones.
     pub keys: Vec<usize>,
-    /// The aggregates; none: only whether there are rows.
+    /// The aggregate calls. If empty, the operator only tracks which keys have rows.
     pub aggregates: Vec<AggregateSpec>,
-    /// Groups may lose rows: the input has updates or deletes, or windows end.
+    /// Whether groups can lose rows, because the input has updates or deletes, or because windows end.
     pub retracting: bool,
-    /// What a row was is emitted before what it has become.
+    /// Whether an update emits the old row (`-U`) before the new row.
     pub update_before: bool,
-    /// Which of the keys is the end of the window that a group is of, if groups are of windows: each is emitted once then, when
-    /// event time has come to that end, and forgotten.
+    /// The index in `keys` of the window end, if rows are grouped by window. Each group is then emitted once and
+    /// evicted when event time reaches that end.
     pub window_end: Option<usize>,
-    /// Rows are what a [`LocalAggregateSpec`] has made of others. The argument of COUNT is how many those were, that of AVG
-    /// their sum, with their number in the column behind it.
+    /// Whether the input consists of partial results from a [`LocalAggregateSpec`]. The argument of `COUNT` is then a
+    /// partial count. The argument of `AVG` is a partial sum, with its count in the next column.
     pub combined: bool,
 }
 
-/// The first phase of an aggregate: combines rows that have equal keys before they travel, batch by batch. It keeps no
-/// state. Output columns: keys, the time if there are slices, then the aggregates.
+/// The stateless first phase of an aggregation, which combines rows with equal keys in each batch before the exchange.
+/// The output has the keys, then the time if there are slices, then the aggregates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalAggregateSpec {
     /// Input columns that form the key.
     pub keys: Vec<usize>,
-    /// Before a window aggregate: only rows of one slice of time are combined.
+    /// The time slices, if a window aggregate follows. Only rows in the same slice are combined.
     pub slices: Option<Slices>,
-    /// COUNT, SUM, MIN and MAX; none: only which keys there are.
+    /// The `COUNT`, `SUM`, `MIN` and `MAX` calls. If empty, the operator only deduplicates keys.
     pub aggregates: Vec<AggregateSpec>,
 }
 
-/// Event time, cut into equal pieces.
+/// A division of event time into slices of equal length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slices {
     /// The input column with the event time.
     pub time_column: usize,
     /// Length of a slice in ms.
     pub size_ms: i64,
-    /// Shift against the epoch in ms.
+    /// The offset of the slice boundaries from the Unix epoch, in ms.
     pub offset_ms: i64,
 }
 
@@ -54,60 +54,63 @@ pub struct Slices {
 pub struct AggregateSpec {
     /// The function.
     pub function: AggregateFunction,
-    /// Its argument, a column of the input; none for `COUNT(*)`.
+    /// The input column of the argument, or `None` for `COUNT(*)`.
     pub argument: Option<usize>,
-    /// Only distinct values count.
+    /// Whether only distinct values are aggregated.
     pub distinct: bool,
-    /// A boolean column of the input; rows where it is not true are left out.
+    /// A boolean input column. Rows in which it is not true are skipped.
     pub filter: Option<usize>,
 }
 
 /// Aggregate functions with Flink's semantics and result types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum AggregateFunction {
-    /// Rows, or rows whose argument is not null. BIGINT NOT NULL.
+    /// The number of rows, or of rows whose argument is not null. `BIGINT NOT NULL`.
     Count,
-    /// Sum; null over no rows. Integer types keep their type (wrapping as in Flink), DECIMAL(p, s) gives DECIMAL(38, s).
+    /// The sum, or null if there are no rows. An integer sum keeps its type and wraps on overflow, as in Flink.
+    /// `DECIMAL(p, s)` gives `DECIMAL(38, s)`.
     Sum,
     /// Smallest value.
     Min,
     /// Greatest value.
     Max,
-    /// Mean; over integers an integer, rounded towards zero.
+    /// The mean. For integers, the result is an integer rounded towards zero.
     Avg,
     /// Square root of [`AggregateFunction::VarPop`].
     StddevPop,
     /// Square root of [`AggregateFunction::VarSamp`].
     StddevSamp,
-    /// Variance of all values, of the type that a mean has.
+    /// The population variance, with the same result type as `AVG`.
     VarPop,
-    /// Variance as estimated from a sample: null over one value.
+    /// The sample variance, which is null for a single value.
     VarSamp,
-    /// The value that came first.
+    /// The first value in arrival order.
     FirstValue,
-    /// The value that came last.
+    /// The last value in arrival order.
     LastValue,
-    /// All values as an array, nulls too; null over no rows.
+    /// An array of all values, including nulls. Null if there are no rows.
     ArrayAgg,
-    /// What goes by the places of rows: only with OVER, where results are updated.
+    /// A function of row positions. Only valid in an `OVER` aggregation with updating results.
     Positional(Positional),
 }
 
-/// Window functions that are no aggregates of values. All but the last have the whole partition as their frame.
+/// Window functions that depend on row positions instead of aggregating values. All except `NthValue` use the whole
+/// partition as their frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Positional {
-    /// The rows before those that equal this one, as a share of all rows but one. DOUBLE NOT NULL.
+    /// The relative rank, `(rank - 1) / (rows - 1)`. `DOUBLE NOT NULL`.
     PercentRank,
-    /// The rows up to the last that equals this one, as a share of all. DOUBLE NOT NULL.
+    /// The fraction of rows that precede this row or are tied with it. `DOUBLE NOT NULL`.
     CumeDist,
-    /// In which of so many parts the row is, from 1; the first parts have one row more. BIGINT NOT NULL.
+    /// The row's 1-based bucket, out of the given number of buckets. If the rows do not divide evenly, the first
+    /// buckets have one extra row. `BIGINT NOT NULL`.
     Ntile(NonZeroU64),
-    /// The argument in this row of the frame, from 1; null if there are fewer.
+    /// The argument's value in the given 1-based row of the frame, or null if the frame has fewer rows.
     NthValue(NonZeroU64),
 }
 
 impl AggregateFunction {
-    /// All that aggregate values.
+    /// All functions except the positional ones.
     pub const ALL: [Self; 12] = [
         Self::Count,
         Self::Sum,
@@ -123,7 +126,7 @@ impl AggregateFunction {
         Self::ArrayAgg,
     ];
 
-    /// As in SQL.
+    /// Returns the function's SQL name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Count => "COUNT",
@@ -147,12 +150,12 @@ impl AggregateFunction {
 }
 
 impl AggregateSpec {
-    /// The columns of the input that calls read.
+    /// Returns the input columns that `calls` read.
     pub(super) fn reads(calls: &[Self]) -> impl Iterator<Item = usize> + '_ {
         calls.iter().flat_map(|call| [call.argument, call.filter]).flatten()
     }
 
-    /// The columns that calls read besides, where rows are combined.
+    /// Returns the additional columns that `calls` read from partial results: the count column of each `AVG`.
     pub(super) fn reads_combined(calls: &[Self]) -> impl Iterator<Item = usize> + '_ {
         let means = calls.iter().filter(|call| call.function == AggregateFunction::Avg);
         means.filter_map(|call| Some(call.argument? + 1))

@@ -11,7 +11,7 @@ pub struct ScalarExpr {
     pub text: String,
 }
 
-/// Filter, then project.
+/// A filter followed by a projection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CalcSpec {
     /// Rows for which this is not true are dropped.

@@ -9,16 +9,16 @@ use crate::ids::{ChainId, OperatorId, Parallelism};
 /// An operator chain, derived from the graph: one subtask runs all of its operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
-    /// The head operator's number.
+    /// The id of the head operator.
     pub id: ChainId,
     /// Members in topological order; the first is the head.
     pub operators: Vec<OperatorId>,
-    /// How many subtasks.
+    /// The number of subtasks.
     pub parallelism: Parallelism,
 }
 
 impl JobGraph {
-    /// The operator chains, in topological order of their heads.
+    /// Returns the operator chains, in topological order of their heads.
     pub fn chains(&self) -> Vec<Chain> {
         let chained = self.edges.iter().filter(|edge| edge.exchange == Exchange::Chained);
         let above: BTreeMap<OperatorId, OperatorId> = chained.rev().map(|edge| (edge.to, edge.from)).collect();
@@ -38,15 +38,15 @@ impl JobGraph {
             .collect()
     }
 
-    /// The most subtasks that a chain of these operators may have; none: any number.
+    /// Returns the maximum parallelism of a chain of these operators, or `None` if it is unlimited.
     pub fn parallelism_max(&self, members: &[OperatorId]) -> Option<Parallelism> {
         members.iter().filter_map(|id| self.operator(*id)?.parallelism_max).min()
     }
 
-    /// The same job at another parallelism.
+    /// Returns the graph with the job's parallelism changed to `parallelism`.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if that would join subtasks one by one of which there are not equally many.
+    /// `INVALID_ARGUMENT` if the two sides of a forward exchange would have different parallelisms.
     pub fn at_parallelism(mut self, parallelism: Parallelism) -> Result<Self> {
         self.options.parallelism = parallelism;
         let chains = self.chain_of_each();
@@ -58,12 +58,12 @@ impl JobGraph {
         }
     }
 
-    /// The chain an operator belongs to; whoever wants to know that of many asks for [`JobGraph::chain_of_each`].
+    /// Returns the chain that contains an operator. To look up many operators, use [`JobGraph::chain_of_each`].
     pub fn chain_of(&self, id: OperatorId) -> Option<Chain> {
         self.chains().into_iter().find(|chain| chain.operators.contains(&id))
     }
 
-    /// The chain that each operator belongs to, with its number of subtasks.
+    /// Returns the chain and the parallelism of every operator.
     pub fn chain_of_each(&self) -> BTreeMap<OperatorId, (ChainId, Parallelism)> {
         let members = |chain: Chain| chain.operators.into_iter().map(move |id| (id, (chain.id, chain.parallelism)));
         self.chains().into_iter().flat_map(members).collect()

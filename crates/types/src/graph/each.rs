@@ -1,4 +1,5 @@
-//! Operators that join every row with rows found for it alone: those of a table that is looked up, or its own elements.
+//! Specifications of lookup joins and `UNNEST`, which join each input row with rows that are derived from that row
+//! alone.
 
 use arrow_schema::SchemaRef;
 use serde::{Deserialize, Serialize};
@@ -7,44 +8,45 @@ use super::validate::Columns;
 use super::{CalcSpec, ScalarExpr, SourceSpec};
 use crate::error::Result;
 
-/// `JOIN table FOR SYSTEM_TIME AS OF proctime`: every row with the rows that the table has when it comes. Output columns:
-/// those of the input, then those of the table.
+/// A lookup join (`JOIN table FOR SYSTEM_TIME AS OF proctime`), which joins each row with the table's contents at the
+/// time the row arrives. The output has the input's columns, followed by the table's.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct LookupJoinSpec {
-    /// How the table is read.
+    /// The scan of the lookup table.
     pub table: SourceSpec,
-    /// What that gives.
+    /// The schema of the scan's output.
     pub scanned: SchemaRef,
-    /// Which of these rows are kept in memory, and what of them.
+    /// The filter and projection that select the rows and columns to keep in memory.
     pub calc: CalcSpec,
-    /// The rows in memory.
+    /// The schema of the in-memory rows.
     pub schema: SchemaRef,
-    /// Pairs of columns, of the input and of the rows in memory, that must be equal; their types are.
+    /// The join keys, as pairs of an input column and an in-memory column of the same type.
     pub keys: Vec<(usize, usize)>,
-    /// Columns in memory by which a newer row takes the place of an older one; none: all rows stay.
+    /// The in-memory columns by which a newer row replaces an older one. If empty, all rows are kept.
     pub primary_key: Vec<usize>,
-    /// Rows for which there is nothing stay, with nulls.
+    /// Whether input rows without a match are emitted, padded with nulls.
     pub outer: bool,
-    /// Columns of the input that are passed on.
+    /// The input columns to emit.
     pub input_columns: Vec<usize>,
-    /// Columns in memory that are passed on.
+    /// The in-memory columns to emit.
     pub table_columns: Vec<usize>,
 }
 
-/// UNNEST: every row once for each element of an array, or entry of a map. Output columns: those of the input, then those
-/// of the element.
+/// `UNNEST`, which emits each input row once per array element or map entry. The output has the input's columns,
+/// followed by the element's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnnestSpec {
     /// The input's column with the array or map.
     pub column: usize,
-    /// Rows without elements stay, with nulls.
+    /// Whether rows without elements are emitted, padded with nulls.
     pub outer: bool,
-    /// Columns of the input that are passed on.
+    /// The input columns to emit.
     pub input_columns: Vec<usize>,
-    /// Columns of the element that are passed on: a ROW's fields, a map's key and value, or the element itself; behind
-    /// them stands the element's place, from 1.
+    /// The element columns to emit. The available columns are a `ROW`'s fields, a map's key and value, or the element
+    /// itself, followed by the element's 1-based position.
     pub element_columns: Vec<usize>,
-    /// What an element must fulfil, over the columns of the output. A row of whose elements none does is one without elements.
+    /// A predicate over the output columns that each element must satisfy. A row with no matching element is treated as
+    /// a row without elements.
     pub condition: Option<ScalarExpr>,
 }
 

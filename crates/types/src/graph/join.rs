@@ -9,28 +9,28 @@ use super::ScalarExpr;
 use super::validate::Columns;
 use crate::error::{Error, Result};
 
-/// Which rows a join gives.
+/// The type of a join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum JoinKind {
-    /// Pairs that match.
+    /// Matching pairs of rows.
     Inner,
-    /// And rows of the left input that match none, with nulls for the right one's columns.
+    /// Matching pairs, plus unmatched left rows padded with nulls.
     Left,
-    /// And rows of the right input that match none.
+    /// Matching pairs, plus unmatched right rows padded with nulls.
     Right,
-    /// And rows of both inputs that match none.
+    /// Matching pairs, plus the unmatched rows of both inputs padded with nulls.
     Full,
-    /// Rows of the left input that match some.
+    /// Left rows that have at least one match.
     Semi,
-    /// Rows of the left input that match none.
+    /// Left rows that have no match.
     Anti,
 }
 
 impl JoinKind {
-    /// All of them.
+    /// All join types.
     pub const ALL: [Self; 6] = [Self::Inner, Self::Left, Self::Right, Self::Full, Self::Semi, Self::Anti];
 
-    /// Whether rows of an input are emitted that match none, with nulls for what is missing.
+    /// Returns whether unmatched rows of `input` are emitted, padded with nulls.
     pub fn pads(self, input: usize) -> bool {
         match self {
             JoinKind::Left => input == 0,
@@ -40,31 +40,32 @@ impl JoinKind {
         }
     }
 
-    /// Whether it matters how many rows a row of an input matches.
+    /// Returns whether the join needs the number of matches for each row of `input`.
     pub fn counts(self, input: usize) -> bool {
         self.pads(input) || (self.is_filter() && input == 0)
     }
 
-    /// Whether only rows of the left input are emitted.
+    /// Returns whether this is a semi or anti join, which emits only rows of the left input.
     pub fn is_filter(self) -> bool {
         matches!(self, JoinKind::Semi | JoinKind::Anti)
     }
 }
 
-/// Joins two inputs. What is emitted are inserts and deletes, and inserts alone where [`JoinSpec::retracts`] says so.
+/// A join of two inputs. It emits inserts, and also deletes if [`JoinSpec::retracts`] returns `true`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinSpec {
-    /// Which rows it gives.
+    /// The join type.
     pub kind: JoinKind,
-    /// The left input and the right one.
+    /// The left and right inputs.
     pub inputs: [JoinInput; 2],
-    /// By column of the key: whether a null equals a null; else it equals nothing.
+    /// For each key column, whether two nulls match. Otherwise a null matches nothing.
     pub nulls_equal: Vec<bool>,
-    /// What rows of equal keys must fulfil to match, over the columns of [`JoinSpec::joined`].
+    /// An additional predicate for rows with equal keys, over the columns of [`JoinSpec::joined`].
     pub condition: Option<ScalarExpr>,
-    /// The columns of the output, by their numbers in [`JoinSpec::joined`].
+    /// The output columns, as indexes into [`JoinSpec::joined`].
     pub output: Vec<usize>,
-    /// How event time bounds which rows match, so that the others need not be kept; none: all are, for good.
+    /// The event-time bounds that let the join evict rows that can no longer match, or `None` to keep all rows
+    /// indefinitely.
     pub bounds: Option<TimeBounds>,
 }
 
@@ -73,49 +74,52 @@ pub struct JoinSpec {
 pub struct JoinInput {
     /// The columns of the key; the hash exchange before the operator uses the same ones.
     pub keys: Vec<usize>,
-    /// The input retracts rows: it has updates or deletes.
+    /// Whether the input has updates or deletes.
     pub retracting: bool,
-    /// By column: what it is called in state, as long as it means the same, whatever the query calls it.
+    /// The name of each column in state. It depends on the column's meaning and not on its name in the query.
     pub columns: Vec<String>,
     /// The columns in which a retraction may differ from its row. See [`super::RowChanges::RetractsVolatile`].
     pub volatile: Vec<usize>,
 }
 
-/// How event time says which rows match. Both inputs have inserts only, unless rows of the right one are versions.
+/// An event-time constraint on the rows that can match. Both inputs are append-only, except in a temporal join
+/// (`Version`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TimeBounds {
-    /// The right row's time less the left row's lies between these.
+    /// An interval join: the right row's time minus the left row's time is between the two bounds.
     Interval {
-        /// The columns with the event times, of the left input and the right one.
+        /// The event-time columns of the left and right inputs.
         times: [usize; 2],
-        /// In ms.
+        /// The lower bound, in ms.
         lower_ms: i64,
-        /// In ms.
+        /// The upper bound, in ms.
         upper_ms: i64,
     },
-    /// Both rows are of the same window.
+    /// A window join: both rows belong to the same window.
     Window {
-        /// The columns with the windows' ends, of the left input and the right one.
+        /// The window end columns of the left and right inputs.
         ends: [usize; 2],
     },
-    /// The right row is the last one of its key that is no later than the left row: rows of the right input are versions, and one
-    /// that is deleted says that there is none from its time on. Only for inner and left joins.
+    /// A temporal join: a left row matches the latest version of the right row at or before its own time. A delete on
+    /// the right means that no version exists from that time on. Only for inner and left joins.
     Version {
-        /// The columns with the event times, of the left input and the right one.
+        /// The event-time columns of the left and right inputs.
         times: [usize; 2],
     },
-    /// Rows match whatever their times, but those that come to one input are never late: event time says when a row of the other
-    /// one can match none that is still to come. Only for inner joins; event time does not go on behind them.
+    /// Bounds that only evict state and do not restrict matches. One input never has late rows, so the watermark shows
+    /// when a row of the other input can no longer match a future row. Only for inner joins. The output has no event
+    /// time.
     Until {
-        /// The columns with the times, of the left input and the right one.
+        /// The time columns of the left and right inputs.
         times: [usize; 2],
-        /// By input: how long after its time a row may still match one that comes, in ms; none: for good.
+        /// For each input, how long after its own time a row can still match an arriving row, in ms. `None` means
+        /// indefinitely.
         waits_ms: [Option<i64>; 2],
     },
 }
 
 impl TimeBounds {
-    /// The columns that it goes by, of the left input and the right one.
+    /// Returns the time columns of the left and right inputs.
     pub fn columns(&self) -> [usize; 2] {
         match *self {
             TimeBounds::Interval { times, .. } | TimeBounds::Version { times } | TimeBounds::Until { times, .. } => {
@@ -125,7 +129,7 @@ impl TimeBounds {
         }
     }
 
-    /// The same by other columns.
+    /// Returns the bounds with their time columns replaced by `columns`.
     #[must_use]
     pub fn by(self, columns: [usize; 2]) -> Self {
         match self {
@@ -140,7 +144,7 @@ impl TimeBounds {
 }
 
 impl JoinSpec {
-    /// The columns of both inputs: those of the left one, then those of the right one, with names that are unique.
+    /// Returns a schema of the left columns followed by the right columns, with names prefixed to make them unique.
     pub fn joined(left: &Schema, right: &Schema) -> SchemaRef {
         let side = |name: &'static str, schema: &Schema| {
             let renamed =
@@ -150,18 +154,18 @@ impl JoinSpec {
         Arc::new(Schema::new([side("left", left), side("right", right)].concat()))
     }
 
-    /// Whether rows are taken back.
+    /// Returns whether the join emits retractions.
     pub fn retracts(&self) -> bool {
         let appends = matches!(self.kind, JoinKind::Inner | JoinKind::Semi);
         match self.bounds {
             None => !appends || self.inputs.iter().any(|input| input.retracting),
-            // What a row was joined with stays the same, whatever becomes of the version.
+            // Later changes to the right input do not affect rows that were already joined.
             Some(TimeBounds::Version { .. }) => self.inputs[0].retracting,
             Some(_) => false,
         }
     }
 
-    /// Whether rows of the right input are versions that may end without another one.
+    /// Returns whether this is a temporal join in which a version can be deleted without being replaced.
     pub fn versions_end(&self) -> bool {
         matches!(self.bounds, Some(TimeBounds::Version { .. })) && self.inputs[1].retracting
     }

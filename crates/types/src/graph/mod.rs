@@ -1,10 +1,12 @@
-//! The job graph: what a job does, as planned once by the JobManager, replicated, and deployed in every attempt.
+//! The job graph, which describes a job's operators and the edges between them. The JobManager plans it once,
+//! replicates it, and deploys it in every attempt.
 //!
-//! Operators form a directed acyclic graph. Edges whose exchange is [`Exchange::Chained`] join operators into an operator
-//! chain, which runs in one subtask where passing a batch on is a function call; every other edge crosses subtasks.
-//! Invariant (checked by [`JobGraph::validate`]): operator ids are unique and in topological order, a chain is a tree
-//! whose head is its operator of the lowest id, and only the head has inputs from other chains. So an operator with several
-//! inputs is the head of its chain.
+//! Operators form a directed acyclic graph. Edges with [`Exchange::Chained`] connect operators into a chain, which runs
+//! in one subtask and passes batches by function calls. All other edges connect different subtasks.
+//!
+//! Invariant (checked by [`JobGraph::validate`]): operator ids are unique and in topological order. A chain is a tree
+//! whose head is the operator with the lowest id, and only the head has inputs from other chains. An operator with
+//! several inputs is therefore always the head of its chain.
 
 mod aggregate;
 mod calc;
@@ -46,13 +48,13 @@ pub use window::{WindowAggregateSpec, WindowColumn, WindowSpec};
 /// A planned job.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct JobGraph {
-    /// Name for people.
+    /// The job's display name.
     pub name: String,
-    /// What `SET` statements and flags asked for.
+    /// The options from `SET` statements and command-line flags.
     pub options: JobOptions,
-    /// In topological order.
+    /// The operators, in topological order.
     pub operators: Vec<Operator>,
-    /// Data flows along these.
+    /// The edges along which rows flow.
     pub edges: Vec<Edge>,
     /// The version of the scalar expressions' encoding, for example `datafusion-proto 55`.
     pub expression_version: String,
@@ -61,21 +63,21 @@ pub struct JobGraph {
 /// One operator.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Operator {
-    /// Unique within the graph.
+    /// The operator's id, which is unique within the graph.
     pub id: OperatorId,
-    /// Names the operator's state across plans. Sources, sinks and stateful operators have one.
+    /// The stable id that identifies the operator's state across plans. Sources, sinks and stateful operators have one.
     pub uid: Option<OperatorUid>,
-    /// For people: `TumbleWindow(ts, 10 s) by auction`.
+    /// The display name, such as `TumbleWindow(ts, 10 s) by auction`.
     pub name: String,
-    /// What it does.
+    /// The operator's kind and parameters.
     pub spec: OperatorSpec,
-    /// The schema of its main output; for a sink, that of its input.
+    /// The schema of the main output, or of the input for a sink.
     pub schema: SchemaRef,
-    /// At most this many subtasks, whatever the job's parallelism: 1 for an aggregate without keys.
+    /// An upper limit that overrides the job's parallelism, for example 1 for an aggregation without keys.
     pub parallelism_max: Option<Parallelism>,
 }
 
-/// What an operator does.
+/// The kind and parameters of an operator.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub enum OperatorSpec {
     /// Reads a table. Always the head of its chain.
@@ -84,28 +86,28 @@ pub enum OperatorSpec {
     Calc(CalcSpec),
     /// Aggregates per key and event-time window; emits once per window, when the watermark passes its end.
     WindowAggregate(WindowAggregateSpec),
-    /// Combines rows of equal keys before they go to a group aggregate.
+    /// Pre-aggregates rows with equal keys before they are sent to the final aggregation.
     LocalAggregate(LocalAggregateSpec),
-    /// Aggregates per key; emits how results change with every batch.
+    /// Aggregates per key, and emits the changed results after every batch.
     GroupAggregate(GroupAggregateSpec),
-    /// Ranks rows per key, and passes on those of some ranks.
+    /// Ranks rows per key, and emits those within a range of ranks.
     Rank(RankSpec),
-    /// Aggregates the rows before each row.
+    /// Aggregates over a window frame for each row (`OVER`).
     Over(OverSpec),
     /// Finds rows that match a pattern.
     Pattern(Box<PatternSpec>),
     /// Joins two inputs.
     Join(JoinSpec),
-    /// Joins every row with what a table holds when it comes.
+    /// Joins each row with the current contents of a lookup table.
     LookupJoin(Box<LookupJoinSpec>),
-    /// Makes a row of every element of an array.
+    /// Emits one row for each element of an array or map.
     Unnest(UnnestSpec),
     /// Writes a table.
     Sink(SinkSpec),
 }
 
 impl OperatorSpec {
-    /// How many inputs the operator has.
+    /// Returns the operator's number of inputs.
     pub fn inputs(&self) -> usize {
         match self {
             OperatorSpec::Source(_) => 0,
@@ -124,26 +126,26 @@ impl OperatorSpec {
     }
 }
 
-/// Which of an operator's outputs an edge leaves from.
+/// The operator output at which an edge starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Output {
-    /// Its results.
+    /// The operator's results.
     Main,
-    /// Rows that came behind the watermark, as they were (the operator's input schema).
+    /// Late input rows, unchanged and with the operator's input schema.
     Late,
 }
 
 /// A flow of data between two operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Edge {
-    /// From this operator …
+    /// The upstream operator.
     pub from: OperatorId,
-    /// … and this of its outputs …
+    /// The output of the upstream operator.
     pub output: Output,
-    /// … to this operator …
+    /// The downstream operator.
     pub to: OperatorId,
-    /// … and this of its inputs: 0, and 1 for the right side of a join. Several edges into one input are a UNION ALL of
-    /// equal schemas.
+    /// The input of the downstream operator: 1 for the right side of a join, and 0 otherwise. Several edges into one
+    /// input form a `UNION ALL` and have equal schemas.
     #[serde(default)]
     pub input: usize,
     /// How rows are routed.
@@ -157,24 +159,24 @@ pub enum Exchange {
     Chained,
     /// Subtask i to subtask i; both sides have the same parallelism.
     Forward,
-    /// By the hash of these columns, to the subtask that owns it. No columns: all rows to subtask 0.
+    /// To the subtask that owns the hash of the key columns. Without key columns, all rows go to subtask 0.
     Hash {
         /// Columns of the `from` operator's output.
         keys: Vec<usize>,
     },
-    /// Batches round robin.
+    /// Whole batches are distributed round-robin.
     Rebalance,
 }
 
 impl JobGraph {
     /// The operator with this id.
     pub fn operator(&self, id: OperatorId) -> Option<&Operator> {
-        // As planned, an operator's id is its place.
+        // Fast path: the planner numbers operators by their index.
         let placed = self.operators.get(id.0 as usize).filter(|operator| operator.id == id);
         placed.or_else(|| self.operators.iter().find(|operator| operator.id == id))
     }
 
-    /// Whether it brings rows to a client, and writes no table that a script can name.
+    /// Returns whether the job sends its results to a client instead of writing to a declared table.
     pub fn is_query(&self) -> bool {
         let is_client = |operator: &Operator| match &operator.spec {
             OperatorSpec::Sink(sink) => sink.connector.kind.descriptor().is_internal,
@@ -183,7 +185,7 @@ impl JobGraph {
         self.operators.iter().any(is_client)
     }
 
-    /// Whether it reads or writes streams of the store.
+    /// Returns whether the job reads or writes streams in the stream store.
     pub fn has_streams(&self) -> bool {
         self.operators.iter().any(|operator| {
             let connector = match &operator.spec {
@@ -196,24 +198,24 @@ impl JobGraph {
         })
     }
 
-    /// Edges into an operator, chained ones included.
+    /// Returns an operator's incoming edges, including chained ones.
     pub fn inputs(&self, id: OperatorId) -> impl Iterator<Item = &Edge> {
         self.edges.iter().filter(move |edge| edge.to == id)
     }
 
-    /// The same of all operators that have any, for whoever would ask about each.
+    /// Returns the incoming edges of every operator that has any, in one pass.
     pub fn inputs_of_each(&self) -> BTreeMap<OperatorId, Vec<&Edge>> {
         let mut inputs: BTreeMap<OperatorId, Vec<&Edge>> = BTreeMap::new();
         self.edges.iter().for_each(|edge| inputs.entry(edge.to).or_default().push(edge));
         inputs
     }
 
-    /// Edges out of an operator, chained ones included.
+    /// Returns an operator's outgoing edges, including chained ones.
     pub fn outputs(&self, id: OperatorId) -> impl Iterator<Item = &Edge> {
         self.edges.iter().filter(move |edge| edge.from == id)
     }
 
-    /// The schema of what flows along an edge.
+    /// Returns the schema of the rows on `edge`.
     pub fn edge_schema(&self, edge: &Edge) -> Option<&SchemaRef> {
         match edge.output {
             Output::Main => self.operator(edge.from).map(|operator| &operator.schema),
@@ -221,19 +223,19 @@ impl JobGraph {
         }
     }
 
-    /// The schema of one of an operator's inputs; none for a source.
+    /// Returns the schema of one of an operator's inputs, or `None` for a source.
     pub fn input_schema(&self, id: OperatorId, input: usize) -> Option<&SchemaRef> {
-        // Depth is bounded: every step goes to an operator further up.
+        // The recursion terminates, because every step moves upstream.
         self.inputs(id).find(|edge| edge.input == input).and_then(|edge| self.edge_schema(edge))
     }
 
-    /// The changes that flow out of an operator; for a sink, into it.
+    /// Returns the changelog mode of an operator's output, or of the input for a sink.
     pub fn changelog(&self, id: OperatorId) -> Changelog {
-        // Depth is bounded: every step goes to an operator further up.
+        // The recursion terminates, because every step moves upstream.
         self.changelog_behind(id, self.inputs(id), |from| self.changelog(from))
     }
 
-    /// The same of all operators.
+    /// Returns the changelog mode of every operator, in one pass.
     pub fn changelog_of_each(&self) -> BTreeMap<OperatorId, Changelog> {
         let inputs = self.inputs_of_each();
         let mut all = BTreeMap::new();

@@ -8,30 +8,32 @@ use crate::ids::{OperatorUid, Parallelism};
 use crate::job::JobState;
 use crate::restart::RestartStrategy;
 
-/// The most checkpoints that a job may keep: each has an entry in the replicated state, and pins in the store.
+/// The maximum number of checkpoints that a job can retain. Each needs an entry in the replicated state and pins in the
+/// store.
 pub const CHECKPOINTS_RETAINED_MAX: u32 = 1_000;
 
-/// Whether a job's checkpoints are kept when it has ended. Somebody may want to go on from them; savepoints stay anyway.
+/// Whether a job's checkpoints are kept after it has ended, so that a user can restore from them. Savepoints are always
+/// kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CheckpointRetention {
-    /// They go, whatever has ended it.
+    /// Checkpoints are always deleted.
     Never,
-    /// They are kept if it has failed.
+    /// Checkpoints are kept if the job has failed.
     #[default]
     IfFailed,
-    /// They are kept if it has failed or was cancelled.
+    /// Checkpoints are kept if the job has failed or was cancelled.
     IfFailedOrCancelled,
 }
 
 impl CheckpointRetention {
-    /// What Flink calls it.
+    /// All values, with their names in Flink.
     pub const ALL: [(&str, Self); 3] = [
         ("NO_EXTERNALIZED_CHECKPOINTS", Self::Never),
         ("DELETE_ON_CANCELLATION", Self::IfFailed),
         ("RETAIN_ON_CANCELLATION", Self::IfFailedOrCancelled),
     ];
 
-    /// Whether the checkpoints of a job that has ended so are kept.
+    /// Returns whether checkpoints are kept for a job whose final state is `ended`.
     pub fn keeps(self, ended: JobState) -> bool {
         match ended {
             JobState::Failed => self != Self::Never,
@@ -46,9 +48,10 @@ impl CheckpointRetention {
 pub struct JobOptions {
     /// `parallelism.default`.
     pub parallelism: Parallelism,
-    /// `parallelism.min`: with how few subtasks the job may run while slots are missing; none: it waits for slots.
+    /// `parallelism.min`: the lowest parallelism at which the job may run when slots are scarce. With `None`, the job
+    /// waits for slots.
     pub parallelism_min: Option<Parallelism>,
-    /// `execution.checkpointing.interval` in ms; none: no periodic checkpoints.
+    /// `execution.checkpointing.interval` in ms. `None` disables periodic checkpoints.
     pub checkpoint_interval_ms: Option<u64>,
     /// `execution.checkpointing.timeout` in ms.
     pub checkpoint_timeout_ms: u64,
@@ -59,10 +62,11 @@ pub struct JobOptions {
     /// `execution.checkpointing.externalized-checkpoint-retention`.
     #[serde(default)]
     pub checkpoint_retention: CheckpointRetention,
-    /// `execution.checkpointing.tolerable-failed-checkpoints`; none: any number (a failed checkpoint never kills a
-    /// healthy job unless its tolerance says so).
+    /// `execution.checkpointing.tolerable-failed-checkpoints`. `None` tolerates any number, so failed checkpoints never
+    /// fail a healthy job unless this is set.
     pub checkpoint_failures_tolerated: Option<u32>,
-    /// `execution.checkpointing.incremental`: a checkpoint writes what has changed and shares the rest with those before it.
+    /// `execution.checkpointing.incremental`: whether a checkpoint writes only changed state and shares the rest with
+    /// earlier checkpoints.
     pub checkpoints_incremental: bool,
     /// `execution.buffer-timeout` in ms: how long a batch may wait to be filled.
     pub buffer_timeout_ms: u64,
@@ -70,31 +74,32 @@ pub struct JobOptions {
     pub restart: RestartStrategy,
     /// `table.local-time-zone`, an IANA name.
     pub local_time_zone: String,
-    /// `table.exec.source.idle-timeout` in ms; zero: splits never count as idle.
+    /// `table.exec.source.idle-timeout` in ms. Zero means that splits never become idle.
     pub source_idle_timeout_ms: u64,
-    /// `table.exec.state.ttl` in ms: state that has not been written for so long is forgotten. Zero: it is kept for good.
+    /// `table.exec.state.ttl` in ms: state expires this long after its last write. Zero disables expiry.
     pub state_ttl_ms: u64,
-    /// The same for single operators, by uid, as their hints say; for an input of a join, by [`join_side`].
+    /// Per-operator TTLs from hints, keyed by uid, or by [`join_side`] for a join input.
     pub state_ttls: BTreeMap<OperatorUid, u64>,
-    /// Whatever else was set, for operators that know it.
+    /// All other settings, which individual operators can interpret.
     pub other: BTreeMap<String, String>,
 }
 
-/// About how many rows tables had when a job was planned, by their names.
+/// Estimated row counts at planning time, by table name.
 pub type TableRows = BTreeMap<String, u64>;
 
-/// What the keys begin with under which a job keeps them.
+/// The key prefix under which table row counts are stored in [`JobOptions::other`].
 const TABLE_ROWS: &str = "$rows.";
 
 impl JobOptions {
-    /// The sizes that have had a say in the order of the job's joins. Its snapshots keep them, so that the same plan can be made again.
+    /// Returns the table sizes that influenced the job's join order. Snapshots store them, so that the same plan can be
+    /// reproduced.
     pub fn table_rows(&self) -> TableRows {
         let size =
             |(key, rows): (&String, &String)| Some((key.strip_prefix(TABLE_ROWS)?.to_owned(), rows.parse().ok()?));
         self.other.iter().filter_map(size).collect()
     }
 
-    /// Notes them.
+    /// Records the table sizes that influenced the join order.
     pub fn set_table_rows(&mut self, sizes: &TableRows) {
         self.other.extend(sizes.iter().map(|(table, rows)| (format!("{TABLE_ROWS}{table}"), rows.to_string())));
     }
@@ -123,19 +128,19 @@ impl Default for JobOptions {
     }
 }
 
-/// What an input of a join is called in [`JobOptions::state_ttls`].
+/// Returns the key of a join input in [`JobOptions::state_ttls`].
 pub fn join_side(uid: &str, input: usize) -> OperatorUid {
     format!("{uid}.{input}")
 }
 
 impl JobOptions {
-    /// How long an operator's state lives after it was written last, in ms; none: for good.
+    /// Returns an operator's state TTL in ms, or `None` if its state never expires.
     pub fn state_ttl_ms(&self, uid: &str) -> Option<u64> {
         let ttl_ms = self.state_ttls.get(uid).copied().unwrap_or(self.state_ttl_ms);
         (ttl_ms > 0).then_some(ttl_ms)
     }
 
-    /// The same for the rows of each input of a join.
+    /// Returns the state TTL in ms for each input of a join.
     pub fn join_ttls_ms(&self, uid: &str) -> [Option<u64>; 2] {
         [0, 1].map(|input| self.state_ttl_ms(&join_side(uid, input)))
     }

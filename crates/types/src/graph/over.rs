@@ -1,4 +1,4 @@
-//! OVER: aggregates over the rows around each row.
+//! The specification of `OVER` aggregations, which aggregate a frame of rows around each row.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,59 +6,61 @@ use super::validate::Columns;
 use super::{AggregateFunction, AggregateSpec, Positional, RowChanges, SortColumn};
 use crate::error::{Error, Result};
 
-/// Which rows a result is over.
+/// A window frame: the rows that contribute to the result for one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Frame {
-    /// The row and so many before it; none: all before it.
+    /// The current row and a number of preceding rows.
     Rows {
-        /// How many.
+        /// The number of preceding rows, or `None` for unbounded.
         preceding: Option<u64>,
     },
-    /// The rows that the order leaves equal, and those up to this distance before them; none: all before them.
+    /// The current row, its peers (rows that are tied with it), and the preceding rows within a distance.
     Range {
-        /// In units of the column that rows are ordered by.
+        /// The distance in units of the ordering column, or `None` for unbounded.
         preceding: Option<u64>,
     },
-    /// Any other stretch, which may be empty: only where results are updated. Offsets are negative before the row.
+    /// Any other frame, which may be empty. Only valid with updating results. Negative offsets precede the current row.
     Between {
-        /// Offsets count rows. Else they are as in [`Frame::Range`], and 0 stands for all rows that the order leaves equal.
+        /// Whether offsets count rows. Otherwise they are distances as in [`Frame::Range`], and 0 includes all peers of
+        /// the current row.
         rows: bool,
-        /// The offset of its first row; none: it begins with the first of all.
+        /// The offset of the frame's first row, or `None` for `UNBOUNDED PRECEDING`.
         start: Option<i64>,
-        /// The offset of its last row; none: it ends with the last of all.
+        /// The offset of the frame's last row, or `None` for `UNBOUNDED FOLLOWING`.
         end: Option<i64>,
     },
 }
 
 impl Frame {
-    /// All rows of the key.
+    /// The frame that covers the whole partition.
     pub const WHOLE: Self = Self::Between { rows: true, start: None, end: None };
 }
 
-/// When results are emitted.
+/// The time at which an `OVER` aggregation emits results.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum OverMode {
-    /// Once and for good, when the watermark reaches the row's event time: the first column that rows are ordered by, ascending.
+    /// Emits each result once, when the watermark reaches the row's event time. The event time is the first ordering
+    /// column, ascending.
     EventTime,
-    /// Once and for good, as rows come; they are ordered by processing time.
+    /// Emits each result once, when its row arrives. Rows are ordered by processing time.
     ProcessingTime,
-    /// After every batch, what has become of them.
+    /// Emits the changed results after every batch.
     Updates {
-        /// What comes in.
+        /// The kinds of changes in the input.
         input: RowChanges,
-        /// What a row was is emitted before what it has become.
+        /// Whether an update emits the old row (`-U`) before the new row.
         update_before: bool,
     },
 }
 
-/// Aggregates over the rows around each row. Output columns: those of the input, then the aggregates.
+/// An aggregation over a frame of rows around each row. The output has the input's columns, followed by the aggregates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverSpec {
     /// Input columns that form the key; the hash exchange before the operator uses the same ones.
     pub keys: Vec<usize>,
     /// How the rows of a key are ordered.
     pub order: Vec<SortColumn>,
-    /// Which rows each result is over.
+    /// The window frame.
     pub frame: Frame,
     /// The aggregates.
     pub aggregates: Vec<AggregateSpec>,

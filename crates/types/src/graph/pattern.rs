@@ -1,4 +1,4 @@
-//! MATCH_RECOGNIZE: rows in an order that match a pattern.
+//! The specification of `MATCH_RECOGNIZE`, which finds sequences of rows that match a pattern.
 
 use arrow_schema::SchemaRef;
 use serde::Serialize;
@@ -7,93 +7,94 @@ use super::validate::Columns;
 use super::{AggregateSpec, ScalarExpr, SortColumn};
 use crate::error::{Error, Result};
 
-/// Finds rows of a key that match a pattern, each a row of one variable. Output columns: keys, then values, once for each match.
+/// Finds sequences of rows with the same key that match a pattern, and maps each row to one pattern variable. Emits one
+/// row per match, with the keys followed by the values.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct PatternSpec {
     /// Input columns that form the key; the hash exchange before the operator uses the same ones.
     pub keys: Vec<usize>,
-    /// How the rows of a key are ordered: by event time first. Empty: as they come.
+    /// The order of each key's rows, starting with event time. If empty, rows are in arrival order.
     pub order: Vec<SortColumn>,
-    /// The column with the time of a row. None: as rows come, and no time matters.
+    /// The time column, or `None` if rows are in arrival order and the pattern does not depend on time.
     pub time: Option<usize>,
-    /// What rows are taken for, one behind the other.
+    /// The pattern variables, in sequence.
     pub variables: Vec<PatternVariable>,
-    /// Where the search goes on behind a match.
+    /// The row at which the search resumes after a match.
     pub skip: SkipTo,
-    /// The last row of a match comes less than so many ms behind the first.
+    /// The `WITHIN` limit: the last row of a match must be less than this many ms after the first.
     pub within_ms: Option<i64>,
-    /// What is said of a match.
+    /// The values to emit for each match.
     pub values: Vec<PatternValue>,
 }
 
-/// A variable of a pattern: it takes rows that lie side by side.
+/// A pattern variable, which matches consecutive rows.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct PatternVariable {
-    /// As in SQL.
+    /// The variable's name in the query.
     pub name: String,
-    /// It takes so many rows at least …
+    /// The minimum number of rows to match.
     pub rows_min: u32,
-    /// … and at most.
+    /// The maximum number of rows to match, or `None` for unbounded.
     pub rows_max: Option<u32>,
-    /// A row that it could take is left to no variable behind it.
+    /// Whether the variable takes every row that it can match, instead of leaving the row to a later variable.
     pub greedy: bool,
-    /// A boolean column of the input, which must be true in the rows that it takes.
+    /// A boolean input column that must be true in every matched row.
     pub column: Option<usize>,
-    /// What else must hold.
+    /// An additional condition for matched rows.
     pub condition: Option<PatternCondition>,
 }
 
-/// A condition that depends on the rows which were taken before, or that is to be computed for no other rows.
+/// A condition that depends on previously matched rows, or that must be evaluated only for candidate rows.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct PatternCondition {
-    /// Over these columns …
+    /// The predicate, over the columns of `schema`.
     pub expr: ScalarExpr,
-    /// … which are called so …
+    /// The names and types of the predicate's input columns.
     pub schema: SchemaRef,
-    /// … and have these values, the row in question taken in.
+    /// The value of each column of `schema`, computed with the candidate row included in the match.
     pub values: Vec<PatternValue>,
 }
 
-/// A value out of the rows that a variable has taken.
+/// A value that is computed from the rows matched by a variable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PatternValue {
-    /// The number of the variable; none: all rows so far.
+    /// The index of the variable, or `None` for all rows matched so far.
     pub variable: Option<usize>,
-    /// What of them.
+    /// The computation to apply to these rows.
     pub of: ValueOf,
 }
 
-/// See [`PatternValue`].
+/// The computation of a [`PatternValue`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum ValueOf {
-    /// A column of the first row, or of one so many rows behind it; null if there are fewer.
+    /// A column of the row that is `offset` rows after the first, or null if there are too few rows.
     First {
-        /// How many.
+        /// The number of rows after the first row.
         offset: u64,
-        /// Of the input.
+        /// The input column.
         column: usize,
     },
-    /// The same from the last row on.
+    /// A column of the row that is `offset` rows before the last, or null if there are too few rows.
     Last {
-        /// How many.
+        /// The number of rows before the last row.
         offset: u64,
-        /// Of the input.
+        /// The input column.
         column: usize,
     },
-    /// An aggregate of all of them.
+    /// An aggregate over all the rows.
     All(AggregateSpec),
 }
 
 /// `AFTER MATCH SKIP …`
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum SkipTo {
-    /// Behind the last row of the match.
+    /// Resumes after the last row of the match.
     PastLastRow,
-    /// Behind its first row.
+    /// Resumes after the first row of the match.
     NextRow,
-    /// To the first row that this variable has taken.
+    /// Resumes at the first row that this variable matched.
     First(usize),
-    /// To the last one.
+    /// Resumes at the last row that this variable matched.
     Last(usize),
 }
 

@@ -1,8 +1,8 @@
-//! An aggregate in two phases: a local one combines rows where they are, and the aggregate itself goes on with what has become
-//! of them. Its state is the same in either way, so a snapshot fits both.
+//! Splits an aggregation into a local phase, which combines rows before the exchange, and a global phase, which merges
+//! the partial results. The state is the same with one phase or two, so a snapshot is compatible with both plans.
 //!
-//! A call can be split if its result over some rows and that over others give the result over all, whichever come first. Sums
-//! of floating-point numbers do not: they depend on the order, so every row is added for itself.
+//! A call can be split if its partial results can be merged in any order. Floating-point sums depend on the order, so
+//! they are not split and add each row individually.
 
 use arrow_schema::{DataType, Field, Schema, TimeUnit};
 
@@ -10,22 +10,23 @@ use super::{
     AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalAggregateSpec, OperatorSpec, Slices, WindowAggregateSpec,
 };
 
-/// Digits of a decimal of which a batch can be summed within 38.
+/// The maximum decimal precision for which the sum of a batch fits in 38 digits.
 const SUMMED_DIGITS: u8 = 28;
 
-/// What an aggregate becomes.
+/// The two phases of a split aggregation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Phases {
     /// The first phase.
     pub local: LocalAggregateSpec,
-    /// The columns between the two.
+    /// The schema of the partial results that pass between the phases.
     pub schema: Schema,
     /// The second phase.
     pub global: OperatorSpec,
 }
 
 impl OperatorSpec {
-    /// An aggregate in two phases, over rows of this schema; none: it is no aggregate, or needs every single row.
+    /// Splits an aggregation over `input` into two phases. Returns `None` if the operator is not an aggregation or
+    /// needs the individual rows.
     pub fn in_phases(&self, input: &Schema) -> Option<Phases> {
         match self {
             Self::GroupAggregate(group) => group.in_phases(input),
@@ -51,7 +52,7 @@ impl GroupAggregateSpec {
 
 impl WindowAggregateSpec {
     fn in_phases(&self, input: &Schema) -> Option<Phases> {
-        // Late rows leave as they came.
+        // Late rows must be emitted unchanged, so they cannot be combined.
         if self.emit_late_rows {
             return None;
         }
@@ -62,7 +63,7 @@ impl WindowAggregateSpec {
         let DataType::Timestamp(_, zone) = time.data_type() else { return None };
         let instant = DataType::Timestamp(TimeUnit::Millisecond, zone.clone());
         columns.fields.push(Field::new(time.name(), instant, false));
-        // Late rows are counted one by one.
+        // Add a row count, so that the global phase can count the original late rows.
         let rows = AggregateSpec { function: AggregateFunction::Count, argument: None, distinct: false, filter: None };
         columns.split(&[rows], input)?;
         let aggregates = columns.split(&self.aggregates, input)?;
@@ -79,10 +80,10 @@ impl WindowAggregateSpec {
     }
 }
 
-/// The columns between two phases.
+/// The columns of the partial results that pass between the phases.
 struct Columns {
     fields: Vec<Field>,
-    /// Those behind the keys are results of these.
+    /// The local calls that produce the columns after the keys.
     calls: Vec<AggregateSpec>,
 }
 
@@ -92,7 +93,7 @@ impl Columns {
         Some(Self { fields: fields.collect::<Option<_>>()?, calls: Vec::new() })
     }
 
-    /// Adds what calls need, and answers what becomes of them behind it.
+    /// Adds the partial results that `calls` need, and returns the corresponding calls of the global phase.
     fn split(&mut self, calls: &[AggregateSpec], input: &Schema) -> Option<Vec<AggregateSpec>> {
         let mut second = Vec::with_capacity(calls.len());
         let first = self.fields.len() - self.calls.len();
@@ -114,22 +115,23 @@ impl Columns {
 }
 
 impl AggregateSpec {
-    /// What has to be known of some rows for the result over all of them, each with its column; none: the rows themselves.
+    /// Returns the local calls that this call needs, each with its output column, or `None` if the call cannot be
+    /// split.
     fn parts(&self, input: &Schema) -> Option<Vec<(Self, Field)>> {
         use AggregateFunction::{Avg, Count, Max, Min, Sum};
         let argument = match self.argument {
             Some(argument) => Some(input.fields().get(argument)?),
             None => None,
         };
-        // A null stands for no rows at all.
+        // A null partial result means that no row contributed.
         let nullable = self.filter.is_some() || argument.is_some_and(|argument| argument.is_nullable());
         let part = |function, data_type| {
-            // The state of a call is named for its argument.
+            // Keep the argument's name, because a call's state is named after its argument.
             let name = argument.map_or("count$0", |argument| argument.name().as_str());
             (Self { function, distinct: false, ..self.clone() }, Field::new(name, data_type, nullable))
         };
         match (self.function, argument.map(|argument| argument.data_type())) {
-            // A value that comes twice changes neither.
+            // Duplicates do not affect `MIN` or `MAX`, so `DISTINCT` can be ignored.
             (Min | Max, Some(data_type)) => Some(vec![part(self.function, data_type.clone())]),
             _ if self.distinct => None,
             (Count, _) => Some(vec![part(Count, DataType::Int64)]),
@@ -140,8 +142,8 @@ impl AggregateSpec {
     }
 }
 
-/// The type of a sum that does not depend on the order of what is summed. It wraps where the aggregate's own state does, not where
-/// its result does.
+/// Returns the type of a partial sum, or `None` if the sum cannot be computed independently of the row order. The type
+/// wraps at the width of the aggregate's state, not at that of its result.
 fn sum_type(data_type: &DataType) -> Option<DataType> {
     match *data_type {
         DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::Int64 => Some(DataType::Int64),

@@ -10,31 +10,31 @@ use crate::error::{Error, Result};
 pub struct SortColumn {
     /// A column of the input.
     pub column: usize,
-    /// Greater values come first.
+    /// Whether greater values come first.
     pub descending: bool,
-    /// Nulls come before all values, else behind them.
+    /// Whether nulls sort before all values instead of after them.
     pub nulls_first: bool,
 }
 
-/// How rows are numbered.
+/// A ranking function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RankFunction {
-    /// One after the other; of equal rows the older one comes first.
+    /// Consecutive numbers. Among tied rows, the older one comes first.
     RowNumber,
-    /// Equal rows share a rank, and leave out as many behind it.
+    /// Tied rows share a rank, which is followed by a gap.
     Rank,
-    /// Equal rows share a rank, and leave out none.
+    /// Tied rows share a rank, without gaps.
     DenseRank,
 }
 
-/// How an operator learns which rows have gone.
+/// The way in which an operator's input removes or replaces rows.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RowChanges {
-    /// None do: there are inserts only.
+    /// The input is append-only.
     Inserts,
-    /// They are taken back as they were.
+    /// Each retraction equals the row that it removes.
     Retracts,
-    /// A row takes the place of the one that has the same values in these columns, and a delete names it by them.
+    /// A row replaces the row with the same values in these key columns, and a delete identifies its row by them.
     Upserts(Vec<usize>),
     /// As `Retracts`, but a retraction may differ from its row in these columns, such as one that holds `UUID()`. If no row equals
     /// the retraction, one that equals it in all other columns is removed.
@@ -42,7 +42,7 @@ pub enum RowChanges {
 }
 
 impl RowChanges {
-    /// The input columns that it refers to.
+    /// Returns the input columns that this mode refers to.
     pub(super) fn columns(&self) -> &[usize] {
         match self {
             Self::Inserts | Self::Retracts => &[],
@@ -51,57 +51,59 @@ impl RowChanges {
     }
 }
 
-/// Ranks the rows of each key and passes on those whose rank lies in a range. Output columns: those of the input, then the
-/// rank if it is asked for.
+/// Ranks the rows of each key and emits those whose rank is within a range. The output has the input's columns,
+/// followed by the rank if `rank_column` is set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RankSpec {
-    /// How rows are numbered.
+    /// The ranking function.
     pub function: RankFunction,
     /// Input columns that form the key; the hash exchange before the operator uses the same ones.
     pub keys: Vec<usize>,
-    /// How the rows of a key are ordered; nothing: as they come.
+    /// The order of each key's rows. If empty, rows are in arrival order.
     pub order: Vec<SortColumn>,
-    /// Of equal rows the newest comes first. Only where one row of each key passes.
+    /// Whether the newest of tied rows comes first. Only valid if one row per key is emitted.
     pub newest_first: bool,
-    /// The first rank that passes: 1 or more.
+    /// The first rank to emit, which is at least 1.
     pub from: u64,
-    /// The last one; none: there is no last.
+    /// The last rank to emit, or `None` for no limit.
     pub to: Option<u64>,
-    /// The rank is the last column of the output: BIGINT NOT NULL.
+    /// Whether the rank is appended to the output as a `BIGINT NOT NULL` column.
     pub rank_column: bool,
-    /// The key column with the end of the window that rows are in: they are emitted once, when the watermark passes it.
+    /// The key column with the window end, if rows are ranked per window. They are then emitted once, when the
+    /// watermark passes that end.
     pub window_end: Option<usize>,
-    /// What comes in.
+    /// The kinds of changes in the input.
     pub input: RowChanges,
-    /// What a row was is emitted before what it has become.
+    /// Whether an update emits the old row (`-U`) before the new row.
     pub update_before: bool,
 }
 
 impl RankSpec {
-    /// Whether one row of each key passes.
+    /// Returns whether the result has at most one row per key.
     pub fn is_single(&self) -> bool {
         self.function == RankFunction::RowNumber && self.to == Some(self.from)
     }
 
-    /// Whether the first row of each key is all that is needed.
+    /// Returns whether this is a plain deduplication, which needs only the top row of each key.
     pub fn is_deduplicate(&self) -> bool {
         let plain = !self.rank_column && self.window_end.is_none() && self.input == RowChanges::Inserts;
         plain && self.is_single() && self.from == 1
     }
 
-    /// Whether the newest version of each key's row is all that passes, of rows that are taken back. What is taken back of a key that
-    /// is not known passes too: whoever comes behind may know it.
+    /// Returns whether the operator emits only the latest version of each key's row, from an input with retractions. It
+    /// also forwards retractions of unknown keys, because a downstream consumer may have the row.
     pub fn is_newest(&self) -> bool {
         let retracts = matches!(self.input, RowChanges::Retracts | RowChanges::RetractsVolatile(_));
         self.is_single() && self.newest_first && self.order.is_empty() && retracts
     }
 
-    /// Whether a place is updated when another row comes to it; else rows come and go.
+    /// Returns whether a new row at a rank is emitted as an update of that rank. Otherwise rows are inserted and
+    /// deleted.
     pub fn updates_places(&self) -> bool {
         self.is_single() || (self.rank_column && self.function == RankFunction::RowNumber)
     }
 
-    /// Whether rows keep their ranks for good once they have them.
+    /// Returns whether an emitted row's rank never changes.
     pub fn is_final(&self) -> bool {
         let by_arrival = self.order.is_empty() && !self.newest_first && self.function == RankFunction::RowNumber;
         self.window_end.is_some() || (by_arrival && self.input == RowChanges::Inserts)

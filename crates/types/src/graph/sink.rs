@@ -1,4 +1,4 @@
-//! Tables that are written.
+//! The specification of sinks.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 pub struct SinkSpec {
     /// The table's name in the script.
     pub table: String,
-    /// Where the rows go.
+    /// The connector that receives the rows.
     pub connector: ConnectorSpec,
     /// For each column that is a metadata column: its index and the metadata key.
     pub metadata: BTreeMap<usize, String>,
@@ -23,13 +23,14 @@ pub struct SinkSpec {
 }
 
 impl SinkSpec {
-    /// The option by which the planner tells a connector in which columns, one a line, a NULL drops the row. Tables do not have it.
+    /// The internal option in which the planner lists columns for the connector, one per line. A row with a NULL in any
+    /// of them is dropped. Table definitions cannot set it.
     pub const DROPPED_NULLS: &str = "not-null-enforcer.drop";
 
-    /// The columns in which a NULL drops the row.
+    /// Returns the columns in which a NULL causes the row to be dropped.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the table has no such column.
+    /// `INVALID_ARGUMENT` if a listed column is not in `schema`.
     pub fn dropped_nulls(&self, schema: &Schema) -> Result<Vec<usize>> {
         let names = self.connector.options.get(Self::DROPPED_NULLS).map_or("", String::as_str);
         let column = |name| {

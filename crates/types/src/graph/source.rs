@@ -15,14 +15,14 @@ use crate::error::Result;
 /// A connector with its options, as validated against its descriptor.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ConnectorSpec {
-    /// Which connector.
+    /// The connector.
     pub kind: ConnectorKind,
     /// The table's options other than `connector`; every key is known to the connector's descriptor.
     pub options: BTreeMap<String, String>,
 }
 
 impl ConnectorSpec {
-    /// The options as they may be shown: without secrets, but for where they are.
+    /// Returns the options for display, with secrets masked. References to secrets remain visible.
     pub fn shown(&self) -> BTreeMap<&str, &str> {
         let descriptor = self.kind.descriptor();
         let is_secret = |key: &str| descriptor.option(key).is_some_and(|option| option.secret);
@@ -38,7 +38,7 @@ impl fmt::Debug for ConnectorSpec {
     }
 }
 
-/// For people: nothing is read back from this.
+/// Serialises the spec for display only, with secrets masked. The output is never deserialised.
 impl Serialize for ConnectorSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut spec = serializer.serialize_struct("ConnectorSpec", 2)?;
@@ -53,18 +53,19 @@ impl Serialize for ConnectorSpec {
 pub struct SourceSpec {
     /// The table's name in the script.
     pub table: String,
-    /// Where the rows come from.
+    /// The connector that produces the rows.
     pub connector: ConnectorSpec,
-    /// What the connector must produce: physical columns (pruned to those read, nested fields too) and metadata columns.
+    /// The columns that the connector must produce: the physical columns and nested fields that the query reads, and
+    /// metadata columns.
     pub scan_schema: SchemaRef,
     /// For each column of `scan_schema` that is a metadata column: its index and the metadata key.
     pub metadata: BTreeMap<usize, String>,
     /// Filters of the form `column IN (values)` that the connector applies itself (nexmark's `event_type`).
     pub pushed_filters: Vec<PushedFilter>,
-    /// Over the metadata columns alone, where all rows of a split have the same values in them: a split of which this does not hold need
-    /// not be read. Readers filter its rows all the same.
+    /// A predicate over metadata columns that are constant within a split. A split that does not satisfy it can be
+    /// skipped. The rows that are read are still filtered.
     pub split_filter: Option<ScalarExpr>,
-    /// Computed columns and projection on top of `scan_schema`; none: the scan's columns as they are.
+    /// The computed columns and projection over `scan_schema`, or `None` to emit the scanned columns unchanged.
     pub calc: Option<CalcSpec>,
     /// Watermarks, over the columns after `calc`.
     pub watermark: Option<WatermarkSpec>,
@@ -75,19 +76,19 @@ pub struct SourceSpec {
 pub struct PushedFilter {
     /// A top-level column of the table.
     pub column: String,
-    /// The values that pass.
+    /// The values that satisfy the filter.
     pub values: Vec<i64>,
 }
 
-/// How a source makes watermarks; one generator per split, the subtask emits the minimum over its splits.
+/// A source's watermark strategy. Each split has its own generator, and a subtask emits the minimum over its splits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatermarkSpec {
     /// Index of the rowtime column after the source's `calc`.
     pub column: usize,
     /// The watermark expression over the columns after `calc`: a timestamp of the rowtime column's type.
     pub expr: ScalarExpr,
-    /// If the expression is `rowtime - constant`: that constant in ms. A connector that knows the event time of rows it
-    /// does not produce (nexmark with a pushed filter) advances the watermark with it.
+    /// The constant in ms, if the expression is `rowtime - constant`. A connector that knows the event time of the rows
+    /// that it skips (nexmark with a pushed filter) uses this to advance the watermark.
     pub constant_delay_ms: Option<i64>,
 }
 

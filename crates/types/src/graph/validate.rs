@@ -1,4 +1,4 @@
-//! Checks of a graph that comes from elsewhere: what it says about operators, edges and columns holds together.
+//! Validates that the operators, edges and column references of a received job graph are consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,28 +6,28 @@ use super::{Edge, Exchange, JobGraph, OperatorSpec};
 use crate::error::{Error, Result};
 use crate::ids::OperatorId;
 
-/// How many columns an operator has.
+/// The column counts of an operator's inputs and output.
 pub(super) struct Columns {
-    /// The operator, for messages.
+    /// The operator's description in error messages.
     what: String,
-    /// By input.
+    /// The number of columns of each input.
     pub(super) inputs: Vec<usize>,
-    /// Of its output.
+    /// The number of output columns.
     pub(super) own: usize,
 }
 
 impl Columns {
-    /// An input has the columns that the operator reads of it.
+    /// Checks that all `columns` exist in `input`.
     pub(super) fn reads(&self, input: usize, columns: impl Iterator<Item = usize>) -> Result<()> {
         self.in_range(columns, self.inputs.get(input).copied().unwrap_or(0))
     }
 
-    /// There are so many columns.
+    /// Checks that all `columns` are less than `width`.
     pub(super) fn in_range(&self, columns: impl Iterator<Item = usize>, width: usize) -> Result<()> {
         in_range(&self.what, columns, width)
     }
 
-    /// The operator makes as many columns as it declares.
+    /// Checks that the operator produces as many columns as its schema declares.
     pub(super) fn produces(&self, produced: usize) -> Result<()> {
         if produced == self.own {
             return Ok(());
@@ -44,10 +44,11 @@ fn in_range(what: &str, mut columns: impl Iterator<Item = usize>, width: usize) 
 }
 
 impl JobGraph {
-    /// Checks the invariants of the module's documentation.
+    /// Checks the graph's invariants: unique operator ids in topological order, valid inputs and chains, and column
+    /// indexes within their schemas.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` naming the operator or edge that breaks one.
+    /// `INVALID_ARGUMENT`, naming the operator or edge that violates one.
     pub fn validate(&self) -> Result<()> {
         let all = self.inputs_of_each();
         let mut seen = BTreeSet::new();
@@ -79,7 +80,8 @@ impl JobGraph {
         }
     }
 
-    /// No column number lies outside of its schema, so that operators and exchanges may index without asking.
+    /// Checks that every column index is within its schema, so that operators and exchanges can index without further
+    /// checks.
     fn validate_columns(&self, inputs: &BTreeMap<OperatorId, Vec<&Edge>>) -> Result<()> {
         for operator in &self.operators {
             let width = |input| {

@@ -6,45 +6,45 @@ use super::AggregateSpec;
 use super::validate::Columns;
 use crate::error::Result;
 
-/// How time is cut into windows. All times in milliseconds; windows are `[start, start + size)`.
+/// The assignment of times to windows. All times are in milliseconds, and windows are `[start, start + size)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WindowSpec {
-    /// Side by side.
+    /// Adjacent, non-overlapping windows.
     Tumble {
-        /// Length.
+        /// The window length.
         size_ms: i64,
-        /// Shift against the epoch.
+        /// The offset of the window boundaries from the Unix epoch.
         offset_ms: i64,
     },
-    /// Overlapping: a window of `size_ms` starts every `slide_ms`.
+    /// Overlapping windows of `size_ms`, one of which starts every `slide_ms`.
     Hop {
-        /// Length.
+        /// The window length.
         size_ms: i64,
-        /// Distance of starts.
+        /// The interval between window starts.
         slide_ms: i64,
-        /// Shift against the epoch.
+        /// The offset of the window boundaries from the Unix epoch.
         offset_ms: i64,
     },
-    /// Growing: of the windows that start together every `size_ms`, each is `step_ms` longer than the one before.
+    /// Cumulative windows. Every `size_ms`, a series of windows starts, each `step_ms` longer than the previous one.
     Cumulate {
-        /// Length of the longest; a multiple of the step.
+        /// The length of the longest window, which is a multiple of the step.
         size_ms: i64,
-        /// Length of the shortest.
+        /// The length of the shortest window.
         step_ms: i64,
-        /// Shift against the epoch.
+        /// The offset of the window boundaries from the Unix epoch.
         offset_ms: i64,
     },
-    /// Of each key its own: rows that follow one another within the gap, which is included. A window ends a gap after its
-    /// last row.
+    /// Per-key session windows. Consecutive rows that are at most the gap apart share a window, which ends one gap
+    /// after its last row.
     Session {
-        /// After how long without rows a window ends.
+        /// The period of inactivity that ends a session.
         gap_ms: i64,
     },
 }
 
 impl WindowSpec {
-    /// The greatest stretches of time that no border of a window cuts: their length and their shift against the epoch, in ms.
-    /// None for sessions, which each key has of its own.
+    /// Returns the length and the epoch offset, in ms, of the longest equal time slices that no window boundary
+    /// divides. Returns `None` for session windows, whose boundaries differ per key.
     pub fn slices_ms(&self) -> Option<(i64, i64)> {
         match *self {
             Self::Tumble { size_ms, offset_ms } => Some((size_ms, offset_ms)),
@@ -63,21 +63,21 @@ fn gcd(a: i64, b: i64) -> i64 {
 /// A windowed group aggregate.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WindowAggregateSpec {
-    /// How time is cut.
+    /// The window definition.
     pub window: WindowSpec,
-    /// Input column with the event time: a timestamp of any unit, with or without time zone. A null is an error. None: rows
-    /// are in the windows of the moment at which they come, and windows end by the clock.
+    /// The event-time input column: a timestamp of any unit, with or without a time zone. A null is an error. With
+    /// `None`, windows use processing time.
     pub time_column: Option<usize>,
     /// Input columns that form the key; the hash exchange before the operator uses the same ones.
     pub keys: Vec<usize>,
     /// The aggregates.
     pub aggregates: Vec<AggregateSpec>,
-    /// Output columns: keys, aggregates, then those of these that are asked for.
+    /// The window columns to emit after the keys and aggregates.
     pub window_columns: Vec<WindowColumn>,
-    /// Late rows leave through [`Output::Late`]; they are counted in any case.
+    /// Whether late rows are emitted through [`Output::Late`]. They are counted either way.
     pub emit_late_rows: bool,
-    /// Rows are what a [`LocalAggregateSpec`] has made of others, as for a [`GroupAggregateSpec`]; the column behind the
-    /// time says of how many.
+    /// Whether the input consists of partial results from a [`LocalAggregateSpec`], as for a [`GroupAggregateSpec`].
+    /// The column after the time then has the number of original rows.
     ///
     /// [`LocalAggregateSpec`]: super::LocalAggregateSpec
     /// [`GroupAggregateSpec`]: super::GroupAggregateSpec

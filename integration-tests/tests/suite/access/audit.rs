@@ -1,4 +1,4 @@
-//! Who did what, and who was refused.
+//! Tests that the audit log records performed and rejected calls.
 
 use serde_json::Value;
 use weir_net::{Dial, Whom};

@@ -1,4 +1,4 @@
-//! Every call of every service, with every kind of login.
+//! Tests the authorisation of every call of every service with every kind of credential.
 
 use bytes::{Buf, BufMut};
 use prost::Message;

@@ -1,4 +1,4 @@
-//! The same identities by HTTP, and what a page in a browser gets.
+//! Tests authentication over HTTP, including requests from web pages in a browser.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

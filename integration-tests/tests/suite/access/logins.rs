@@ -1,4 +1,4 @@
-//! Tokens from their making to their end, and those of an issuer.
+//! Tests the lifecycle of Weir's tokens, and tokens from an OIDC issuer.
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,5 @@
-//! Logins, roles, roots, secrets and the audit, in secured clusters whose servers do not take the user of the tests for an admin.
+//! Tests logins, roles, path roots, secrets and the audit log, in secured clusters that do not treat the user who runs
+//! the tests as an admin.
 
 mod audit;
 mod calls;

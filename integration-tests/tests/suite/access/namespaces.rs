@@ -1,4 +1,4 @@
-//! A namespace is a fence, and within it things have owners.
+//! Tests the isolation between namespaces and the ownership of resources within them.
 
 use super::{DENIED, IDLE, NOT_FOUND, Site, each, text};
 

@@ -1,4 +1,4 @@
-//! Roots of paths, and secrets.
+//! Tests that paths are confined to their namespace's roots and that secrets are not exposed.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! Streams and reader groups by the same rules, and the token of a job.
+//! Tests access control for streams and reader groups, including the tokens of jobs.
 
 use serde_json::{Value, json};
 use weir_access::tokens;

@@ -1,4 +1,4 @@
-//! Cancelling a job is a promise, like everything that is answered.
+//! Tests that an acknowledged cancellation survives a JobManager crash.
 
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_in_state;

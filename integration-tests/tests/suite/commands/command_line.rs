@@ -1,4 +1,4 @@
-//! What the command line shows is what there is.
+//! Tests that the CLI reports jobs, records, warnings and errors accurately.
 
 use std::process::Command;
 

@@ -1,4 +1,5 @@
-//! Who asks, and in which namespace: from flags, the environment and the configuration file, and what follows from it.
+//! Tests how the CLI takes the owner and namespace from flags, the environment and the configuration file, and how it
+//! applies them.
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::{Cluster, Ran};

@@ -1,4 +1,4 @@
-//! `weir cluster` and `weir quickstart`, as a new user starts them.
+//! Tests `weir cluster` and `weir quickstart` as a new user would run them.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What the commands of `weir` do and say, and how the servers answer to signals.
+//! Tests the behaviour and output of `weir` commands, and the servers' signal handling.
 
 mod cancels;
 mod command_line;

@@ -1,4 +1,5 @@
-//! `weir sql`: results come to whoever asks, and nothing stays behind; what is declared stays for others.
+//! Tests `weir sql`: query results reach the client, finished queries leave no resources, and declarations persist for
+//! other sessions.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;

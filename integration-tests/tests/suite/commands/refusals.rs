@@ -1,4 +1,4 @@
-//! Bad input gets a clear error where the user looks for it.
+//! Tests that invalid input produces a clear error where the user expects it.
 
 use std::time::Instant;
 

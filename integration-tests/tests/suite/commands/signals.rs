@@ -1,4 +1,4 @@
-//! A server that is asked to end in its first moments.
+//! Tests that a server shuts down cleanly if it receives a signal during startup.
 
 use std::io::Write;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! Kills at random moments, frozen processes, orderly ends: results stay exact, and nothing stays behind.
+//! Tests that results stay exact and nothing leaks when processes are killed at random, frozen or shut down gracefully.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 

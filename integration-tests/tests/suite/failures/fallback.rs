@@ -1,4 +1,5 @@
-//! Recovery from damaged snapshots: a job goes on from the newest one that is whole, says so, and never from nothing.
+//! Tests recovery from damaged snapshots. A job falls back to the newest intact snapshot, reports the fallback, and
+//! never restarts from empty state.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! kill −9 of each role while a job runs: the folded output equals the batch computation.
+//! Kills each kind of server with SIGKILL while a job runs, and checks that the materialised output equals a batch
+//! computation.
 
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{checkpoint_after, job_until};

@@ -1,4 +1,5 @@
-//! After a failure, survivors read their state from their own disks; a damaged copy costs nothing but time.
+//! Tests local recovery: surviving TaskManagers restore state from their own disks, and a damaged local copy only slows
+//! the recovery.
 
 use std::path::Path;
 

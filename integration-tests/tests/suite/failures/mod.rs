@@ -1,4 +1,4 @@
-//! Processes that are killed, cut off or find damaged files, and jobs that go on.
+//! Tests that jobs recover from killed processes, lost connections and damaged files.
 
 mod chaos;
 mod fallback;

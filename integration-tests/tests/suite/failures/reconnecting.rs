@@ -1,4 +1,4 @@
-//! TaskManagers whose connection to the JobManager breaks, and comes back before they are given up: their jobs go on.
+//! Tests that jobs keep running if a TaskManager reconnects to the JobManager before it is declared lost.
 
 use weir_integration_tests::cluster::{Cluster, DEADLINE};
 use weir_integration_tests::proxy::Proxy;

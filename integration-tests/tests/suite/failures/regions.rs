@@ -1,4 +1,5 @@
-//! What has nothing to do with a lost TaskManager runs on, also where it writes, whoever else is lost meanwhile.
+//! Tests region failover. Subtasks that do not depend on a lost TaskManager keep running, including sinks, even if
+//! other processes fail at the same time.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! What follows when TaskManagers are killed: restarts as the strategy says, with a history that shows them.
+//! Tests that jobs restart according to their restart strategy when TaskManagers are killed, and that the failure
+//! history records this.
 
 use std::path::Path;
 use std::time::Instant;

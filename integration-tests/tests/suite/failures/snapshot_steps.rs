@@ -1,5 +1,5 @@
-//! A JobManager that is killed between any two steps of a snapshot: nothing is lost, doubled or leaked, whoever asked for the
-//! snapshot finds out what became of it, and the job runs on as if nothing had been.
+//! Kills the JobManager between each pair of steps of a snapshot. Nothing may be lost, duplicated or leaked, the
+//! requester must learn the outcome, and the job must keep running.
 
 use std::process::Child;
 

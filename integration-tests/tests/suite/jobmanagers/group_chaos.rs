@@ -1,8 +1,8 @@
-//! Any one of three JobManagers is killed or ended at any time, again and again, while clients submit jobs, take, label and
-//! delete savepoints and change quotas. Afterwards nothing that was promised is lost, nothing is there twice, nothing is left
-//! over, and what the jobs have written is exact.
+//! Repeatedly kills or stops one of three JobManagers while clients submit jobs, take, label and delete savepoints, and
+//! change quotas. No acknowledged operation may be lost or duplicated, nothing may leak, and the jobs' output must be
+//! exact.
 //!
-//! `WEIR_CHAOS_SEED` chooses another sequence, `WEIR_CHAOS_SECONDS` how long it goes on.
+//! `WEIR_CHAOS_SEED` selects the random sequence, and `WEIR_CHAOS_SECONDS` sets the duration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Clients of a group of JobManagers whose leader may go at any time. Each remembers what it was promised.
+//! Test clients for a JobManager group whose leader can fail at any time. Each client records its acknowledged
+//! operations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

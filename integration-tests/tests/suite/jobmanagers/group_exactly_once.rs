@@ -1,5 +1,6 @@
-//! Three JobManagers, any one of which is killed again and again while jobs are submitted, savepoints are taken and quotas
-//! change: committed readers see each row of each job once, and nothing that was promised is lost, doubled or left over.
+//! Repeatedly kills one of three JobManagers while clients submit jobs, take savepoints and change quotas. Readers with
+//! committed isolation must see each row exactly once, no acknowledged operation may be lost or duplicated, and nothing
+//! may leak.
 
 use serde_json::Value;
 use weir_integration_tests::api::Api;

@@ -1,4 +1,4 @@
-//! Three JobManagers: any one of them may be lost, and what was promised stays.
+//! Tests that acknowledged operations survive the loss of any one of three JobManagers.
 
 use serde_json::Value;
 use weir_integration_tests::cluster::Cluster;

@@ -1,5 +1,5 @@
-//! JobManagers come and go: a fresh one joins and another one leaves under load, one that has lost its disk catches up, and
-//! one that is asked to end hands over what is under way.
+//! Tests JobManager membership changes: joining and leaving under load, catching up after a lost disk, and handing over
+//! in-flight commands at shutdown.
 
 use std::time::{Duration, Instant};
 

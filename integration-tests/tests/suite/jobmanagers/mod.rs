@@ -1,4 +1,4 @@
-//! Groups of JobManagers, of which any one may be lost, join or leave.
+//! Tests replicated JobManager groups in which any member can fail, join or leave.
 
 mod group_chaos;
 mod group_clients;

@@ -1,4 +1,5 @@
-//! The death of a JobManager stops no job: the next one takes over the attempt that runs, and no row is read twice.
+//! Tests that a JobManager failure stops no job: the next leader takes over the running attempt, and no row is read
+//! twice.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,6 @@
-//! Output that is committed with snapshots: whoever is killed, and wherever in the protocol, committed readers see exactly
-//! what a batch program computes. Rows are compared one by one: nothing is folded, and nothing may be there twice.
+//! Tests exactly-once output. Whichever process is killed at whichever step of the protocol, readers with committed
+//! isolation must see exactly the result of a batch computation. Rows are compared individually, so duplicates are
+//! detected.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! From Kafka to Kafka through jobs whose processes die, and whose brokers do: committed readers see exactly what a batch program computes.
+//! Tests Kafka-to-Kafka jobs while Weir's processes and the brokers are killed. Readers with committed isolation must
+//! see exactly the result of a batch computation.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! What jobs write is exact: of windows, of changes, of real data, and in transactions.
+//! Tests that job output is exact, for windows, updating queries, real data and transactional sinks.
 
 mod commits;
 mod exactly_once;

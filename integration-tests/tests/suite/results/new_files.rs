@@ -1,4 +1,4 @@
-//! Files that come while a job runs are read once, and from their beginning, whoever is lost meanwhile.
+//! Tests that files that appear while a job runs are read completely and exactly once, despite process failures.
 
 use serde_json::Value;
 use weir_integration_tests::cluster::Cluster;

@@ -1,4 +1,5 @@
-//! Files of Parquet, which are of no use before their end is written, hold each row once whoever is killed.
+//! Tests that Parquet output has each row exactly once after kills, even though a Parquet file is unreadable until its
+//! footer is written.
 
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_in_state;

@@ -1,4 +1,4 @@
-//! Matches of patterns, across processes and a change of the parallelism.
+//! Tests `MATCH_RECOGNIZE` across processes and across a rescale.
 
 use std::collections::BTreeMap;
 

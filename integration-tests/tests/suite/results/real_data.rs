@@ -1,4 +1,4 @@
-//! The real, out-of-order commit history, where it is present: changed files per repository and week.
+//! Counts changed files per repository and week in a real, out-of-order commit history, if that data set is available.
 
 use std::io::Read;
 use std::path::PathBuf;

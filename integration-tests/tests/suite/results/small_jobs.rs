@@ -1,4 +1,4 @@
-//! Small jobs that simply run to their end.
+//! Tests small bounded jobs that run to completion.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Transactions of a stream through real processes: what readers are shown, across a kill of the store, and what the
-//! command line says and does about them.
+//! Tests stream transactions with real processes: their visibility to readers, their survival when the store is killed,
+//! and their CLI commands.
 
 use std::io::Write;
 use std::time::Duration;

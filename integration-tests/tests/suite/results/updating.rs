@@ -1,4 +1,4 @@
-//! Queries whose results change, across processes: what a changelog folds to equals a computation over all rows.
+//! Tests updating queries across processes. The materialised changelog must equal a batch computation over all rows.
 
 use std::collections::BTreeMap;
 

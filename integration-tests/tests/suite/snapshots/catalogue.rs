@@ -1,4 +1,4 @@
-//! The catalogue as its users work with it: listing, describing, annotating, deleting, cleaning up.
+//! Tests listing, describing, annotating, deleting and garbage-collecting the snapshots in the catalogue.
 
 use std::path::Path;
 

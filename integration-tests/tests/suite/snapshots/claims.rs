@@ -1,4 +1,4 @@
-//! Whose a snapshot is: restores that hold it, claims that take it over, and JobManagers that end in between.
+//! Tests snapshot ownership: a restore holds its snapshot, a claim transfers it, and both survive JobManager failures.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Streams that were deleted by force although snapshots go on from them, and snapshots that prove damaged while their
-//! restore is planned: what keeps them from being restored is in the catalogue from then on.
+//! Tests that the catalogue records why a snapshot is unrestorable when its source stream is deleted by force or
+//! restore planning finds damage.
 
 use std::time::Duration;
 

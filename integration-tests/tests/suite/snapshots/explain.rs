@@ -1,4 +1,5 @@
-//! `weir snapshots explain`: one timeline of what every node said, with the reason first.
+//! Tests `weir snapshots explain`, which prints the cause of a snapshot's outcome followed by a merged timeline from
+//! all nodes.
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;

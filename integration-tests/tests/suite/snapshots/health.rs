@@ -1,4 +1,4 @@
-//! A running job can be checkpointed, and one whose checkpoints keep failing shows it.
+//! Tests that running jobs can be checkpointed, and that a job whose checkpoints keep failing is reported as unhealthy.
 
 use std::os::unix::fs::FileExt;
 

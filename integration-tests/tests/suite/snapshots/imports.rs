@@ -1,4 +1,5 @@
-//! Savepoints of other clusters: looked at, copied, charged, restored, deleted, and given up half-way.
+//! Tests importing savepoints from other clusters: validation, copying, quota accounting, restore, deletion and aborted
+//! imports.
 
 use std::path::Path;
 

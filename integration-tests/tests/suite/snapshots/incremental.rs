@@ -1,5 +1,5 @@
-//! Incremental checkpoints: what they take follows what has changed, they are restored at any parallelism, read by every
-//! command, and nothing of them is left.
+//! Tests incremental checkpoints: their size is proportional to the changes, they restore at any parallelism, every
+//! command can read them, and their files do not leak.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Looking inside snapshots from the command line: what is shown is what the job had computed.
+//! Tests that the CLI's snapshot inspection shows the state that the job had computed.
 
 use std::collections::BTreeMap;
 use std::path::Path;

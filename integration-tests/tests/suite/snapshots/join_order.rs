@@ -1,7 +1,8 @@
-//! A job that is restored has the joins of its snapshot, whatever the planner would choose for its script today.
+//! Tests that a restored job keeps its snapshot's join order, even if the planner would now choose another.
 //!
-//! `testdata/joins/VERSION.tar.gz` is a savepoint of [`SCRIPT`] behind the first half of its input. The binaries of that version make
-//! it: `WEIR_BIN_DIR=… WEIR_RELEASE=VERSION cargo test -p weir-integration-tests --test suite join_order`.
+//! `testdata/joins/VERSION.tar.gz` is a savepoint of [`SCRIPT`] after the first half of its input. To generate it, use
+//! that version's binaries:
+//! `WEIR_BIN_DIR=… WEIR_RELEASE=VERSION cargo test -p weir-integration-tests --test suite join_order`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Each limit as its users meet it: what is refused, what is said about it, and that the job goes on.
+//! Tests each snapshot limit: which requests it rejects, how the rejection is reported, and that the job keeps running.
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::{Cluster, DEADLINE};

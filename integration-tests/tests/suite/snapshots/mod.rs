@@ -1,4 +1,4 @@
-//! Snapshots as their users govern them: taken, listed, limited, restored, looked into, deleted.
+//! Tests snapshot management: taking, listing, limiting, restoring, inspecting and deleting snapshots.
 
 mod backpressure;
 mod catalogue;

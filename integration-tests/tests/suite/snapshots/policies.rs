@@ -1,4 +1,4 @@
-//! Retention policies: savepoints that come and go by themselves.
+//! Tests retention policies, which take and delete savepoints automatically.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Quotas, and snapshots that are broken off: refusals are seen everywhere, and nothing is leaked.
+//! Tests quotas and aborted snapshots. Every interface must report a rejection, and nothing may leak.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Restores into scripts that changed: what is shown beforehand is what happens.
+//! Tests restores into modified scripts. The restore must do what its plan showed.
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::{Cluster, Ran};

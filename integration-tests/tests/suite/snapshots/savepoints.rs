@@ -1,4 +1,4 @@
-//! Savepoints: taken, resumed at other parallelisms, copied, damaged, disposed of.
+//! Tests taking, copying and deleting savepoints, restoring them at other parallelisms, and detecting damage.
 
 use std::path::Path;
 

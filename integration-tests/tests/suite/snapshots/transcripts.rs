@@ -1,4 +1,4 @@
-//! Exactly what the commands about snapshots print, for people and for programs: `testdata/transcripts`.
+//! Compares the text and JSON output of the snapshot commands with `testdata/transcripts`.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Verifying snapshots of the catalogue: the same report as on the files alone, and entered where everybody sees it.
+//! Tests the verification of catalogued snapshots. The report must match an offline verification of the files, and the
+//! catalogue must record the result.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Jobs whose output is committed with their snapshots, and what must hold of it.
+//! Shared jobs and assertions for tests of exactly-once output.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Groups of JobManagers: asking whoever leads, and waiting until all follow.
+//! Helpers for JobManager groups, which send requests to the current leader and wait for the followers.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! What ended jobs must not leave behind.
+//! Assertions that ended jobs have leaked no resources.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! What several tests of governed snapshots share: small clusters, jobs without checkpoints of their own, and waiting until
-//! what is charged is what lies on storage.
+//! Helpers for snapshot management tests: small clusters, jobs without periodic checkpoints, and waiting until quota
+//! usage matches the stored files.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

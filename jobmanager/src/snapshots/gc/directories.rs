@@ -1,4 +1,4 @@
-//! Directories of snapshots: finding them, looking into them, sweeping them. All of it blocks.
+//! Lists, inspects and removes snapshot directories. All functions do blocking I/O.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -12,18 +12,18 @@ use weir_types::{Code, Result};
 
 use crate::snapshots::storage::remove_if_empty;
 
-/// What a closer look at a directory shows.
+/// The result of inspecting a snapshot directory.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Look {
-    /// Bytes of the files in it.
+    /// The total size of the files.
     pub(super) bytes: u64,
-    /// For how long nothing in it has changed.
+    /// The time since the last modification in the directory.
     pub(super) unchanged: Duration,
-    /// Why it is not this cluster's to delete, whatever its name says.
+    /// The reason why this cluster must not delete the directory despite its name, if any.
     pub(super) foreign: Option<String>,
 }
 
-/// `<root>/<job>/<snapshot>`; a root that is not there has none.
+/// Lists the checkpoint directories `<root>/<job>/<snapshot>`. A missing root is treated as empty.
 pub(super) fn checkpoints_below(root: &Path) -> Vec<(JobId, SnapshotId, PathBuf)> {
     let mut found = Vec::new();
     for (job, path) in directories(root) {
@@ -37,7 +37,7 @@ pub(super) fn checkpoints_below(root: &Path) -> Vec<(JobId, SnapshotId, PathBuf)
     found
 }
 
-/// `<root>/savepoint-…`.
+/// Lists the savepoint directories `<root>/savepoint-…`.
 pub(super) fn savepoints_below(root: &Path) -> Vec<(SnapshotId, PathBuf)> {
     let named = |(name, path): (String, PathBuf)| {
         let rest = name.strip_prefix("savepoint-")?;
@@ -46,13 +46,13 @@ pub(super) fn savepoints_below(root: &Path) -> Vec<(SnapshotId, PathBuf)> {
     directories(root).into_iter().filter_map(named).collect()
 }
 
-/// The directories in another one; what cannot be read holds nothing of ours.
+/// Lists the subdirectories of `path`. An unreadable directory is treated as empty.
 pub(super) fn directories(path: &Path) -> Vec<(String, PathBuf)> {
     let names = open(path).and_then(|directory| directory.directories()).unwrap_or_default();
     names.into_iter().map(|name| (name.clone(), path.join(name))).collect()
 }
 
-/// The names of plain files.
+/// Lists the names of the regular files in `path`.
 pub(super) fn files(path: &Path) -> Vec<String> {
     open(path).and_then(|directory| directory.list()).unwrap_or_default()
 }
@@ -61,10 +61,11 @@ fn open(path: &Path) -> Result<Box<dyn SnapshotDirectory>> {
     open_directory(&path.to_string_lossy())
 }
 
-/// Looks into a directory that bears the name of `snapshot`; `known`: its name alone shows that it is this cluster's.
+/// Inspects a directory that is named after `snapshot`. `known` means that the name alone proves that it belongs to
+/// this cluster.
 ///
 /// # Errors
-/// `NOT_FOUND` if it has gone meanwhile; `IO`.
+/// `NOT_FOUND` if the directory no longer exists, or `IO`.
 pub(super) fn look(cluster: &ClusterId, snapshot: &SnapshotId, known: bool, path: &Path) -> Result<Look> {
     let directory = open(path)?;
     let Usage { bytes, changed } = directory.usage()?;
@@ -80,8 +81,8 @@ pub(super) fn look(cluster: &ClusterId, snapshot: &SnapshotId, known: bool, path
     Ok(Look { bytes, unchanged, foreign })
 }
 
-/// Removes a snapshot's files and directory, and the directory of its job if this was the last in it. False: other files are
-/// in it, and so it stays.
+/// Removes a snapshot's files and directory. For a checkpoint, also removes the job's directory if it is then empty.
+/// Returns `false` if the snapshot's directory remains because it contains unrelated files.
 pub(super) fn remove(path: &Path, checkpoint: bool) -> Result<bool> {
     let gone = delete_snapshot(open(path)?.as_ref())?;
     if checkpoint {
@@ -90,7 +91,8 @@ pub(super) fn remove(path: &Path, checkpoint: bool) -> Result<bool> {
     Ok(gone)
 }
 
-/// What a failed savepoint has left behind; false: nothing. A directory with a manifest is somebody else's.
+/// Returns whether a failed savepoint has left a directory. A directory with a valid manifest belongs to another
+/// snapshot and does not count.
 pub(super) fn has_remains(entry: &SnapshotEntry) -> Result<bool> {
     let directory = open_directory(&entry.directory)?;
     let is_there = directory.kind().is_ok_and(|kind| kind == Kind::Directory);

@@ -1,4 +1,4 @@
-//! Decides what nobody needs any more, from what is there and what the metadata names. Pure.
+//! Identifies garbage by comparing the existing resources with those that the metadata references. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,35 +14,35 @@ use weir_types::stream::StreamName;
 
 use super::shared_files::{JobDirectory, KnownShared, strays};
 
-/// What is there.
+/// The resources that exist in the stream store and in snapshot storage.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     pub(super) groups: Vec<GroupInfo>,
     pub(super) pins: Vec<(StreamName, PinHolder)>,
     /// Directories of checkpoints: `<root>/<job>/<snapshot>`.
     pub(super) checkpoints: Vec<(JobId, SnapshotId, PathBuf)>,
-    /// Directories below the savepoints' root that are named as savepoints are.
+    /// The directories under the savepoint root that are named like savepoints.
     pub(super) savepoints: Vec<(SnapshotId, PathBuf)>,
     /// Directories of jobs: `<root>/<job>`.
     pub(super) jobs: Vec<JobDirectory>,
 }
 
-/// What the metadata names.
+/// The resources that the metadata references.
 #[derive(Debug, Default)]
 pub(super) struct References {
-    /// All jobs; true: it has ended.
+    /// All jobs, each with whether it has ended.
     pub(super) jobs: BTreeMap<JobId, bool>,
-    /// Snapshots that are under way, complete, or being removed.
+    /// The snapshots that are in progress, complete, or being removed.
     pub(super) kept: BTreeSet<SnapshotId>,
-    /// The complete savepoints among them: their pins hold their cuts, and no group has to.
+    /// The completed savepoints in `kept`. Pins retain their cuts, so they need no reader group checkpoint.
     pub(super) savepoints: BTreeSet<SnapshotId>,
-    /// Where their files are, and where jobs were restored from that run.
+    /// The directories of the `kept` snapshots, and those from which running jobs were restored.
     pub(super) directories: BTreeSet<PathBuf>,
     pub(super) failed_savepoints: Vec<SnapshotEntry>,
     pub(super) shared: KnownShared,
 }
 
-/// What nobody needs.
+/// A resource that is no longer needed.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Garbage {
     Group(GroupName, JobId),
@@ -50,13 +50,14 @@ pub(super) enum Garbage {
     Pin(StreamName, PinHolder),
     /// A checkpoint's directory.
     Checkpoint(SnapshotId, PathBuf),
-    /// A savepoint's directory. Users copy and move them: it takes a closer look to tell whether it is the original.
+    /// A savepoint's directory. Users copy and move savepoints, so it must be inspected to tell whether it is the
+    /// original.
     Savepoint(SnapshotId, PathBuf),
-    /// What a failed savepoint has left behind, wherever its user wanted it.
+    /// The remains of a failed savepoint, in whichever directory the user chose.
     Failed(Box<SnapshotEntry>),
-    /// A file that the checkpoints of a job do not share: the job's directory, and its name.
+    /// A shared file that no checkpoint references, given by the job's directory and the file name.
     Shared(PathBuf, String),
-    /// The directory of an ended job's checkpoints, in which nothing is.
+    /// The empty checkpoint directory of an ended job.
     Empty(PathBuf),
 }
 
@@ -82,14 +83,14 @@ impl References {
         }
     }
 
-    /// Whether the name of a snapshot bears the id of one of this cluster's jobs.
+    /// Returns whether the snapshot's name contains the id of one of this cluster's jobs.
     pub(super) fn is_ours(&self, snapshot: &str) -> bool {
         snapshot.split('-').nth(1).is_some_and(|of| self.jobs.keys().any(|job| short(job) == of))
     }
 }
 
 impl Garbage {
-    /// What it is.
+    /// Returns the kind of resource, as reported to the user.
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Garbage::Group(..) => "group",
@@ -100,7 +101,7 @@ impl Garbage {
         }
     }
 
-    /// Why nobody needs it.
+    /// Returns the reason why the resource is no longer needed.
     pub(super) fn reason(&self) -> String {
         match self {
             Garbage::Group(_, job) => format!("its job {job} has ended"),
@@ -123,7 +124,7 @@ impl Garbage {
         }
     }
 
-    /// The directory, if it is one.
+    /// Returns the path if the resource is a snapshot's directory.
     pub(super) fn directory(&self) -> Option<PathBuf> {
         match self {
             Garbage::Checkpoint(_, path) | Garbage::Savepoint(_, path) => Some(path.clone()),
@@ -147,7 +148,7 @@ impl fmt::Display for Garbage {
     }
 }
 
-/// Decides what nobody needs.
+/// Returns the resources that are no longer needed.
 pub(super) fn garbage(found: &Inventory, known: &References) -> Vec<Garbage> {
     let is_needed = |snapshot: &SnapshotId| known.kept.contains(snapshot);
     let mut garbage = Vec::new();
@@ -168,7 +169,7 @@ pub(super) fn garbage(found: &Inventory, known: &References) -> Vec<Garbage> {
     }
     for (stream, holder) in &found.pins {
         let snapshot = SnapshotId::new(holder.as_str()).ok().filter(|_| known.is_ours(holder.as_str()));
-        // Until its first snapshot a job itself holds the pin of its start.
+        // Until its first snapshot, a job pins its start position under its own id.
         let of_ended = JobId::new(holder.as_str()).is_ok_and(|job| known.jobs.get(&job) == Some(&true));
         if of_ended || snapshot.is_some_and(|snapshot| !is_needed(&snapshot)) {
             garbage.push(Garbage::Pin(stream.clone(), holder.clone()));

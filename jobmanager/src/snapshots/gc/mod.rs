@@ -1,9 +1,9 @@
-//! Cleaning up: whatever an ended job, a failed snapshot or a JobManager that was killed has left in the store or on
-//! disk is found by looking, now and then, and when a user asks.
+//! Garbage collection of the resources that ended jobs, failed snapshots and killed JobManagers leave in the stream
+//! store or on disk. It runs periodically and on request.
 //!
-//! Invariant: everything is committed before it is made. So what is there is listed first, and the metadata is read
-//! afterwards, through the log, by whoever leads: what it does not name then is nobody's for ever. Only what bears the id
-//! of this cluster or of one of its jobs is touched.
+//! Invariant: every resource is committed to the log before it is created. The leader therefore lists the resources
+//! first, and then reads the committed metadata through the log. A resource that is unreferenced at that point will
+//! never be referenced again. Only resources tagged with the id of this cluster or of one of its jobs are touched.
 
 mod directories;
 mod judge;
@@ -29,24 +29,24 @@ use crate::cluster::metadata::Machine;
 use crate::snapshots::storage;
 use judge::{Garbage, Inventory, References};
 
-/// How often it looks without being asked.
+/// The interval between periodic collections.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// How long whoever ended something may take to clean up by itself.
+/// The delay between a notification and the collection, which lets the regular cleanup finish first.
 const SETTLE: Duration = Duration::from_millis(500);
-/// Directories that changed later than so long ago are left alone when a user asks, unless they say otherwise.
+/// The default time for which a directory must be unmodified before a user-requested collection removes it.
 const OLDER_THAN: Duration = Duration::from_secs(600);
 
-/// Why a directory is there even after its files were removed.
+/// The reason reported for a directory that remains after the snapshot's files were removed.
 const OTHER_FILES: &str = "it contains files that are not part of a snapshot";
 
-/// Looks for garbage and removes it.
+/// The garbage collector.
 pub(crate) struct Collector {
     pub(crate) cluster: ClusterId,
     pub(crate) store: StoreClient,
     pub(crate) node: Node<Machine>,
     pub(crate) checkpoint_root: String,
     pub(crate) savepoint_root: String,
-    /// Notified when something was ended.
+    /// Notified when something has ended that may have left garbage.
     pub(crate) garbage: Arc<Notify>,
 }
 
@@ -80,7 +80,8 @@ impl Collector {
         }
     }
 
-    /// Removes what is nobody's beyond doubt. Savepoints that the catalogue does not know are left for a user to decide.
+    /// Removes the resources that are certainly garbage. Savepoints that are not in the catalogue are removed only at a
+    /// user's request.
     async fn collect(&self) -> Result<()> {
         let (garbage, _) = self.look().await?;
         for garbage in garbage.into_iter().filter(|garbage| !matches!(garbage, Garbage::Savepoint(..))) {
@@ -94,7 +95,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Looks on behalf of a user; removes what is old enough, unless it is a dry run.
+    /// Runs a user-requested collection. Removes the garbage that is old enough, unless the request is a dry run.
     pub(crate) async fn asked(&self, request: pb::CollectGarbageRequest) -> Result<pb::CollectGarbageReply> {
         let older_than = request.older_than_ms.map_or(OLDER_THAN, Duration::from_millis);
         let (garbage, known) = self.look().await?;
@@ -122,7 +123,7 @@ impl Collector {
                 Ok(None) if request.dry_run => ("found".to_owned(), String::new()),
                 Ok(None) => ("removed".to_owned(), String::new()),
                 Ok(Some(kept)) => ("kept".to_owned(), kept),
-                // Somebody else was faster, or a failed savepoint has left nothing.
+                // The resource was removed concurrently, or a failed savepoint left no files.
                 Err(error) if error.code == Code::NotFound => continue,
                 Err(error) => {
                     failed.push((reply.garbage.len(), garbage));
@@ -135,7 +136,7 @@ impl Collector {
             reply.garbage.push(view);
         }
         if !failed.is_empty() {
-            // What has gone by itself meanwhile is no failure.
+            // Do not report failures for garbage that has disappeared in the meantime.
             let (left, _) = self.look().await?;
             for (index, _) in failed.into_iter().rev().filter(|(_, garbage)| !left.contains(garbage)) {
                 reply.garbage.remove(index);
@@ -144,7 +145,7 @@ impl Collector {
         Ok(reply)
     }
 
-    /// The bytes of a directory, and why it is kept all the same.
+    /// Returns the size of a garbage directory, and the reason to keep it anyway, if there is one.
     async fn kept_because(
         &self,
         garbage: &Garbage,
@@ -158,7 +159,7 @@ impl Collector {
             Garbage::Checkpoint(snapshot, _) => (snapshot.clone(), true),
             Garbage::Failed(entry) => (entry.id.clone(), true),
             Garbage::Group(..) | Garbage::GroupCheckpoint(..) | Garbage::Pin(..) => return Ok((None, None)),
-            // Whoever could write there is known to have ended.
+            // Every possible writer is known to have ended, so no age check is needed.
             Garbage::Shared(..) | Garbage::Empty(_) => return Ok((None, None)),
         };
         let failed = if let Garbage::Failed(entry) = garbage { Some(entry.clone()) } else { None };
@@ -177,7 +178,7 @@ impl Collector {
         Ok((Some(look.bytes), look.foreign.or(young)))
     }
 
-    /// What nobody needs, and what the metadata named when that was decided.
+    /// Returns the current garbage, and the metadata references that were used to identify it.
     async fn look(&self) -> Result<(Vec<Garbage>, References)> {
         let found = self.found().await?;
         let known = self.node.read_committed(|machine| References::of(&machine.0)).await?;
@@ -203,7 +204,7 @@ impl Collector {
         for stream in streams {
             match self.store.pins(&stream).await {
                 Ok(found) => pins.extend(found.into_iter().map(|pin| (stream.clone(), pin.holder))),
-                // What is pinned in a damaged one is not known, and keeps nobody from the others.
+                // The pins of a damaged stream are unknown. Skip it so that the other streams are still cleaned up.
                 Err(error) if matches!(error.code, Code::NotFound | Code::Corrupt | Code::Io) => {}
                 Err(error) => return Err(error),
             }
@@ -211,7 +212,7 @@ impl Collector {
         Ok(Inventory { groups, pins, checkpoints, savepoints, jobs })
     }
 
-    /// Whether anything was removed.
+    /// Removes one resource, and returns whether it was removed.
     async fn remove(&self, garbage: &Garbage) -> Result<bool> {
         match garbage {
             Garbage::Group(group, job) => self.store.delete_group(group, Some(job), true).await?,

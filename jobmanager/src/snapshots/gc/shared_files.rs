@@ -1,5 +1,5 @@
-//! Directories of jobs' checkpoints: which shared files are nobody's, and which directories are empty for ever. Pure, but
-//! for finding them.
+//! Finds unreferenced shared files and permanently empty directories among the jobs' checkpoint directories. Only the
+//! listing does I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,16 +19,16 @@ pub(super) struct JobDirectory {
     pub(super) path: PathBuf,
     /// The files that checkpoints share.
     pub(super) shared: Vec<String>,
-    /// Nothing else is in it.
+    /// Whether the directory contains nothing except the directory of shared files.
     pub(super) bare: bool,
 }
 
-/// What the metadata names.
+/// The shared files that the metadata references.
 #[derive(Debug, Default)]
 pub(super) struct KnownShared {
-    /// Shared files by their jobs, those that are about to be deleted included.
+    /// The shared files of each job, including those that are about to be deleted.
     pub(super) files: BTreeMap<JobId, BTreeSet<String>>,
-    /// Snapshots under way: nobody knows yet what they have written.
+    /// The queued and in-progress snapshots, whose files are not known yet.
     pub(super) in_flight: BTreeSet<SnapshotId>,
 }
 
@@ -49,7 +49,7 @@ impl KnownShared {
     }
 }
 
-/// `<root>/<job>`; a root that is not there has none.
+/// Lists the job directories `<root>/<job>`. A missing root is treated as empty.
 pub(super) fn job_directories(root: &Path) -> Vec<JobDirectory> {
     let mut found = Vec::new();
     for (job, path) in directories(root) {
@@ -60,7 +60,7 @@ pub(super) fn job_directories(root: &Path) -> Vec<JobDirectory> {
     found
 }
 
-/// What nobody needs of directories; `jobs` says of each job whether it has ended.
+/// Returns the garbage in the job directories. `jobs` maps each job to whether it has ended.
 pub(super) fn strays(found: &[JobDirectory], known: &KnownShared, jobs: &BTreeMap<JobId, bool>) -> Vec<Garbage> {
     let mut garbage = Vec::new();
     for JobDirectory { job, path, shared, bare } in found {

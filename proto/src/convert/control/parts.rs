@@ -1,6 +1,7 @@
-//! Messages of any size over a session: what is too large for one frame travels in parts, which follow each other.
+//! Splits session messages that are too large for one frame into consecutive parts, and reassembles them.
 //!
-//! A deployment names every file of the snapshot that it restores, and an acknowledgement every block of every file.
+//! Messages can be large because a deployment lists every file of the restored snapshot, and an acknowledgement lists
+//! every block of every file.
 
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -10,17 +11,17 @@ use weir_types::{Code, Error, Result};
 use crate::convert::error::to_status;
 use crate::pb::control::v1 as pb;
 
-/// Bytes in one part. Whoever sends or takes parts allows for frames that are a little larger.
+/// The maximum payload of one part. Senders and receivers must allow slightly larger frames.
 pub const PART_BYTES: usize = 4 << 20;
-/// The largest message that is put together again.
+/// The maximum size of a reassembled message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 30;
 
-/// A message of one direction of a session.
+/// The message type of one direction of a session, which can carry a part of a larger message.
 pub trait Parted: Message + Default + 'static {
-    /// The message that carries a part of another.
+    /// Wraps a part in a message.
     fn carry(part: pb::Part) -> Self;
 
-    /// The part that this message carries, if it is one that does.
+    /// Takes the part out of this message, or returns `None` for an ordinary message.
     fn carried(&mut self) -> Option<pb::Part>;
 }
 
@@ -44,7 +45,7 @@ macro_rules! parted {
 parted!(pb::JobManagerMessage, pb::job_manager_message::Message::Part);
 parted!(pb::TaskManagerMessage, pb::task_manager_message::Message::Part);
 
-/// What is sent in place of a message: itself, or its parts.
+/// Returns the frames to send for a message: the message itself if it is small enough, otherwise its parts.
 pub fn cut<M: Parted>(message: M) -> impl Iterator<Item = M> + Send {
     let is_large = message.encoded_len() > PART_BYTES;
     let mut rest = if is_large { Bytes::from(message.encode_to_vec()) } else { Bytes::new() };
@@ -56,7 +57,7 @@ pub fn cut<M: Parted>(message: M) -> impl Iterator<Item = M> + Send {
     whole.into_iter().chain(parts)
 }
 
-/// What comes over a session, put together.
+/// The incoming messages of a session, reassembled from their parts.
 #[derive(Debug)]
 pub struct Incoming<M> {
     frames: Streaming<M>,
@@ -64,15 +65,15 @@ pub struct Incoming<M> {
 }
 
 impl<M: Parted> Incoming<M> {
-    /// The messages of a session.
+    /// Wraps the incoming frames of a session.
     pub fn new(frames: Streaming<M>) -> Self {
         Self { frames, begun: Begun::default() }
     }
 
-    /// The next message; none at the end. Cancel safe.
+    /// Returns the next message, or `None` at the end of the session. Cancel safe.
     ///
     /// # Errors
-    /// If the session broke, or parts make no message.
+    /// If the session fails, or the parts do not form a valid message.
     pub async fn message(&mut self) -> Result<Option<M>, Status> {
         while let Some(message) = self.frames.message().await? {
             let whole = self.begun.take(message).map_err(|error| to_status(&error))?;
@@ -84,12 +85,12 @@ impl<M: Parted> Incoming<M> {
     }
 }
 
-/// The parts of a message that have come.
+/// The parts of the current message that have been received so far.
 #[derive(Debug, Default)]
 struct Begun(BytesMut);
 
 impl Begun {
-    /// The message that is whole with this one.
+    /// Consumes a frame, and returns the message that it completes, if any.
     fn take<M: Parted>(&mut self, mut message: M) -> Result<Option<M>> {
         let Some(pb::Part { data, left }) = message.carried() else { return Ok(Some(message)) };
         let bytes = left.saturating_add((self.0.len() + data.len()) as u64);

@@ -1,4 +1,4 @@
-//! Everything that is said between JobManager and TaskManagers survives the wire; what is incomplete is refused.
+//! Tests that all messages between the JobManager and TaskManagers round-trip, and that incomplete ones are rejected.
 
 use super::*;
 

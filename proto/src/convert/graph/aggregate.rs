@@ -1,4 +1,4 @@
-//! Aggregates, over windows and by keys alone.
+//! Converts the specs of window, group and local aggregates.
 
 use std::num::NonZeroU64;
 

@@ -1,4 +1,4 @@
-//! Operators that join every row with rows found for it alone.
+//! Converts the specs of lookup joins and `UNNEST`, which join each row with rows found for that row alone.
 
 use weir_types::graph::{LookupJoinSpec, UnnestSpec};
 use weir_types::{Error, Result};

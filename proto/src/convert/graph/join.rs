@@ -1,4 +1,4 @@
-//! Joins.
+//! Converts the specs of joins.
 
 use weir_types::graph::{JoinInput, JoinKind, JoinSpec, TimeBounds};
 use weir_types::{Error, Result};

@@ -1,4 +1,4 @@
-//! A job's options.
+//! Converts job options.
 
 use weir_types::graph::{CheckpointRetention, JobOptions};
 use weir_types::ids::Parallelism;

@@ -1,4 +1,4 @@
-//! Patterns of rows.
+//! Converts the specs of row pattern matching (`MATCH_RECOGNIZE`).
 
 use weir_types::graph::{PatternCondition, PatternSpec, PatternValue, PatternVariable, SkipTo, ValueOf};
 use weir_types::{Error, Result};

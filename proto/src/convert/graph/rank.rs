@@ -1,4 +1,4 @@
-//! Ranks and aggregates over the rows before each row.
+//! Converts the specs of ranks and `OVER` aggregates.
 
 use weir_types::graph::{Frame, OverMode, OverSpec, RankFunction, RankSpec, RowChanges, SortColumn};
 use weir_types::{Error, Result};

@@ -70,7 +70,8 @@ impl From<Restart> for RestartStrategy {
     }
 }
 
-/// What a build meant that knew a number of attempts and a first delay, which grew.
+/// Returns the strategy that corresponds to the settings of older builds: a maximum number of attempts and an initial
+/// backoff delay.
 pub(super) fn of_older_build(attempts_max: Option<u32>, delay_ms: u64) -> RestartStrategy {
     match attempts_max {
         Some(0) => RestartStrategy::None,

@@ -1,4 +1,4 @@
-//! Tables that are read and written.
+//! Converts the specs of sources, sinks and their connectors.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Job graphs survive the wire whole, and graphs that contradict themselves are refused.
+//! Tests that job graphs round-trip without loss, and that inconsistent graphs are rejected.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,13 @@
-//! The transactions of one stream, as a state machine: what may become of which, and what is remembered for how long.
+//! The ledger: the state machine of a stream's transactions, which defines their transitions and how long outcomes are
+//! kept.
 //!
-//! Open → prepared → committed, and to aborted from the first two; the last two are for good. Leases and fences end open
-//! transactions only. A committed one is remembered until that is acknowledged; of the aborted ones the latest few are,
-//! to say why. One that is not known counts as aborted, as it has never been committed.
+//! A transaction goes from open to prepared to committed, and can be aborted while open or prepared. Committed and
+//! aborted are final. Lease expiry and fencing abort only open transactions. A committed transaction is kept until it
+//! is acknowledged. The latest few aborted ones are kept to report their reason. An unknown transaction is presumed
+//! aborted.
 //!
-//! A committed one that was prepared under a mark is its producer's position, from where that goes on when it is started
-//! again. As it may never be, positions have limits of their own, in number and in time.
+//! A committed transaction that was prepared with a mark serves as its producer's position, from which the producer
+//! resumes after a restart. The producer may never restart, so positions have their own limits on count and age.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +19,13 @@ use weir_types::{Code, Error, Result};
 
 use crate::stream::producer_fences::covers;
 
-/// Transactions of one stream that may be open, prepared or not acknowledged at a time.
+/// The maximum number of open, prepared or unacknowledged transactions per stream.
 pub(crate) const TRANSACTIONS_MAX: usize = 10_000;
-/// Positions that are kept beside those, the latest of them.
+/// The maximum number of producer positions that are kept in addition. The oldest are evicted first.
 const POSITIONS_MAX: usize = 4_096;
-/// How long a position is kept. Whoever starts its producer later appends everything again, so this is long.
+/// How long a producer position is kept. This is long because a producer that restarts later appends everything again.
 const POSITION_MS_MAX: u64 = 90 * 24 * 3_600_000;
-/// Aborted ones that are remembered.
+/// The number of aborted transactions that are kept.
 const ABORTED_MAX: usize = 64;
 const LEASE_MS_MIN: u64 = 1_000;
 const LEASE_MS_MAX: u64 = 7 * 24 * 3_600_000;
@@ -34,14 +36,16 @@ pub(crate) struct Transaction {
     pub(crate) number: TransactionNumber,
     pub(crate) spec: TransactionSpec,
     pub(crate) state: TransactionState,
-    /// What it was prepared under, if its producer gave a mark.
+    /// The mark with which the producer prepared the transaction, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mark: Option<u64>,
     pub(crate) began_at_ms: u64,
-    /// When the lease runs out, while it is open. Not kept: after a restart everybody gets a full lease.
+    /// When the lease of an open transaction expires. It is not persisted, so every transaction gets a full lease after
+    /// a restart.
     #[serde(skip)]
     pub(crate) deadline: Option<Millis>,
-    /// How many calls are preparing it. Meanwhile it is open for all but appends and its lease.
+    /// The number of in-flight prepare calls. While there are any, the transaction is still open, but rejects appends
+    /// and does not expire.
     #[serde(skip)]
     pub(crate) preparing: u32,
 }
@@ -49,26 +53,27 @@ pub(crate) struct Transaction {
 /// The transactions that are known, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ledger {
-    /// The number of the next one.
+    /// The number to assign to the next transaction.
     next: TransactionNumber,
     known: Vec<Transaction>,
 }
 
-/// Whether a step changed what has to be durable.
+/// Whether an operation changed state that must be persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Changed,
     Same,
 }
 
-/// What a decision about a family has to follow.
+/// The transactions that a decision for a producer family affects.
 #[derive(Debug, Default)]
 pub(crate) struct Decided {
-    /// Committed by it.
+    /// The transactions that the decision committed.
     pub(crate) committed: Vec<TransactionNumber>,
-    /// Aborted by it.
+    /// The transactions that the decision aborted.
     pub(crate) aborted: Vec<TransactionNumber>,
-    /// Committed by it or by the same decision before: whoever decides so keeps no other record of them.
+    /// The transactions committed by this decision or an earlier try of it. The store acknowledges them itself, because
+    /// the caller does not track them.
     pub(crate) outcomes: Vec<TransactionId>,
 }
 
@@ -99,7 +104,8 @@ impl Ledger {
         found.ok_or_else(|| Error::not_found(format!("transaction number {number} is not known any more")))
     }
 
-    /// Begins a transaction, or finds the open one of that name and incarnation, which gets a full lease.
+    /// Begins a transaction. If an open one with the same id, producer and epoch exists, renews its lease and returns
+    /// it.
     pub(crate) fn begin(&mut self, spec: TransactionSpec, now: Millis) -> Result<(TransactionNumber, Step)> {
         if !(LEASE_MS_MIN..=LEASE_MS_MAX).contains(&spec.lease_ms) {
             return Err(Error::invalid(format!("a transaction cannot have a lease of {} ms", spec.lease_ms))
@@ -134,7 +140,7 @@ impl Ledger {
         Ok((number, Step::Changed))
     }
 
-    /// Gives an open transaction a full lease.
+    /// Renews the lease of an open transaction.
     pub(crate) fn renew(&mut self, id: &TransactionId, now: Millis) -> Result<()> {
         let known = self.must_know(id)?;
         match &known.state {
@@ -145,7 +151,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Ends the appends of an open transaction until it is prepared, or until [`Ledger::reopen`]; nothing, if it is already.
+    /// Makes an open transaction reject appends while it is being prepared. [`Ledger::reopen`] undoes this. Returns
+    /// `None` if it is already prepared or committed.
     pub(crate) fn close(&mut self, id: &TransactionId) -> Result<Option<&Transaction>> {
         let known = self.must_know(id)?;
         match &known.state {
@@ -158,14 +165,15 @@ impl Ledger {
         }
     }
 
-    /// What [`Ledger::close`] was for has failed; it may have been aborted meanwhile, which says more.
+    /// Undoes [`Ledger::close`] after a failed prepare. If the transaction was aborted in the meantime, returns that
+    /// more informative error.
     pub(crate) fn reopen(&mut self, number: TransactionNumber) -> Result<()> {
         let known = self.must_know_number(number)?;
         known.preparing = known.preparing.saturating_sub(1);
         if matches!(known.state, TransactionState::Aborted { .. }) { Err(not_open(known)) } else { Ok(()) }
     }
 
-    /// Prepares a transaction, whose lease ends with that.
+    /// Marks a transaction as prepared, after which it no longer expires.
     pub(crate) fn prepare(&mut self, number: TransactionNumber, mark: Option<u64>) -> Result<Step> {
         let known = self.must_know_number(number)?;
         match &known.state {
@@ -180,7 +188,7 @@ impl Ledger {
         }
     }
 
-    /// Decides for a prepared transaction.
+    /// Marks a prepared transaction as committed.
     pub(crate) fn commit(&mut self, id: &TransactionId) -> Result<(TransactionNumber, Step)> {
         let known = self.must_know(id)?;
         match &known.state {
@@ -197,7 +205,7 @@ impl Ledger {
         }
     }
 
-    /// Decides against a transaction; one that is not known is aborted already.
+    /// Marks a transaction as aborted. An unknown transaction counts as already aborted.
     pub(crate) fn abort(&mut self, id: &TransactionId, reason: &str) -> Result<(Option<TransactionNumber>, Step)> {
         let Ok(known) = self.must_know(id) else { return Ok((None, Step::Same)) };
         let number = known.number;
@@ -214,14 +222,14 @@ impl Ledger {
         }
     }
 
-    /// Aborts what older incarnations of the producers that `name` covers have open.
+    /// Aborts the open transactions with lower epochs of the producers that `name` covers.
     pub(crate) fn fence(&mut self, name: &ProducerId, epoch: Epoch) -> Step {
         self.abort_open("a newer incarnation of its producer began", |known| {
             known.spec.epoch < epoch && covers(name, &known.spec.producer)
         })
     }
 
-    /// Decides about a family; the committed ones that are due to be forgotten, those that were aborted.
+    /// Applies a decision to the transactions of a producer family, and returns the affected ones.
     pub(crate) fn decide(&mut self, decision: &FamilyDecision) -> (Decided, Step) {
         let mut decided = Decided::default();
         let mut step = Step::Same;
@@ -249,7 +257,7 @@ impl Ledger {
         (decided, step)
     }
 
-    /// Aborts what is open and was not renewed in time.
+    /// Aborts the open transactions whose leases have expired.
     pub(crate) fn expire(&mut self, now: Millis) -> Step {
         for known in self.known.iter_mut().filter(|known| known.state == TransactionState::Open) {
             known.deadline.get_or_insert(now.plus(known.spec.lease_ms));
@@ -258,7 +266,7 @@ impl Ledger {
         self.abort_open("its lease ran out", |known| known.takes_records() && is_over(known))
     }
 
-    /// Time did not count for so long.
+    /// Extends all leases by `ms`, the time for which the store was paused.
     pub(crate) fn postpone(&mut self, ms: u64) {
         for deadline in self.known.iter_mut().filter_map(|known| known.deadline.as_mut()) {
             *deadline = deadline.plus(ms);
@@ -269,7 +277,7 @@ impl Ledger {
         self.known.iter().filter(|known| known.state == TransactionState::Committed && known.mark.is_some())
     }
 
-    /// Positions that need not be kept any longer: the oldest of too many, and those that have not moved for long.
+    /// Returns the producer positions to evict: the oldest ones beyond the count limit, and those past the age limit.
     pub(crate) fn outdated_positions(&self, now: Millis) -> impl Iterator<Item = &Transaction> {
         let surplus = self.positions().count().saturating_sub(POSITIONS_MAX);
         let is_old = move |known: &Transaction| now.0.saturating_sub(known.began_at_ms) > POSITION_MS_MAX;
@@ -277,7 +285,7 @@ impl Ledger {
         numbered.filter(move |(place, known)| *place < surplus || is_old(known)).map(|(_, known)| known)
     }
 
-    /// Forgets how transactions ended.
+    /// Removes the outcomes of decided transactions.
     pub(crate) fn acknowledge(&mut self, ids: &[TransactionId]) -> Result<Step> {
         let undecided = self.known.iter().find(|known| ids.contains(&known.spec.id) && !known.state.is_decided());
         if let Some(known) = undecided {
@@ -309,12 +317,13 @@ impl Ledger {
         });
     }
 
-    /// The states by number, for whoever compares them with a log.
+    /// Returns the state of each transaction by number, for comparison with a log.
     pub(crate) fn states(&self) -> BTreeMap<TransactionNumber, TransactionState> {
         self.known.iter().map(|known| (known.number, known.state.clone())).collect()
     }
 
-    /// Refuses content that no ledger writes: its order is relied on.
+    /// Returns whether the transaction numbers are ascending and below `next`. Lookups rely on this order, so a loaded
+    /// ledger must be checked.
     pub(crate) fn is_sound(&self) -> bool {
         self.known.is_sorted_by(|one, other| one.number < other.number)
             && self.known.last().is_none_or(|last| last.number < self.next)
@@ -332,7 +341,7 @@ impl Transaction {
     }
 }
 
-/// Why a transaction takes no appends and cannot be prepared or committed.
+/// Returns the error that explains why a transaction cannot be appended to, prepared or committed.
 pub(crate) fn not_open(known: &Transaction) -> Error {
     let id = &known.spec.id;
     match &known.state {

@@ -1,16 +1,17 @@
-//! The transactions of one stream, durable.
+//! Durable transactions of a stream.
 //!
-//! Three things know of a transaction: the ledger here, which decides, the log, which holds its records and then a
-//! marker in every partition, and the partitions' view of their log. The order is what a crash at any moment relies on:
+//! A transaction is recorded in three places: the ledger, which is authoritative for its outcome; the partition logs,
+//! which hold its records followed by a marker; and each partition's in-memory view of its log. Crash safety depends on
+//! this order:
 //!
 //! 1. A transaction is in the ledger before any log has a record of it.
-//! 2. Prepare: the ledger in memory takes no more appends; those under way come to their end; every record is fsynced;
-//!    then the ledger on disk says that it is prepared. Other transactions go on meanwhile.
-//! 3. Commit or abort: the ledger on disk decides, then the markers are written. What is missing of them is written when
-//!    the stream is opened, and at every round of maintenance.
-//! 4. An outcome is forgotten when it was acknowledged and every partition has its marker, fsynced.
+//! 2. Prepare: the in-memory ledger starts rejecting its appends, in-flight appends finish, all records are fsynced,
+//!    and then the ledger on disk marks it as prepared. Other transactions are not blocked.
+//! 3. Commit or abort: the decision is written to the ledger on disk, and then the markers are written. Missing markers
+//!    are written when the stream is opened and in every maintenance run.
+//! 4. An outcome is removed once it is acknowledged and every partition has fsynced its marker.
 //!
-//! A record in a log whose transaction the ledger does not know is therefore aborted.
+//! A record without a marker whose transaction is not in the ledger is therefore aborted.
 
 mod ledger;
 mod steps;
@@ -40,10 +41,10 @@ struct LedgerFile {
 /// The ledger of one stream, shared by its partitions.
 pub(crate) struct Transactions {
     path: PathBuf,
-    /// Held while the ledger is changed: its file has one writer.
+    /// Held while the ledger is changed, so that its file has a single writer.
     changing: Mutex<()>,
     ledger: RwLock<Ledger>,
-    /// As of the last round of maintenance, see `Standstill` of the store.
+    /// The store's total paused time as of the last maintenance run. See `Standstill`.
     standstill_ms: Mutex<Option<u64>>,
 }
 
@@ -69,7 +70,7 @@ impl Transactions {
         }))
     }
 
-    /// Refuses an append to a transaction that is not open or is not of this producer.
+    /// Rejects an append to a transaction that is not open, or that belongs to another producer or epoch.
     pub(crate) fn check_open(&self, number: TransactionNumber, stamp: &ProducerStamp) -> Result<()> {
         let ledger = self.ledger.read();
         let Some(known) = ledger.by_number(number) else {
@@ -85,7 +86,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Changes the ledger, on disk before in memory.
+    /// Changes the ledger, first on disk and then in memory.
     fn change<T>(&self, change: impl FnOnce(&mut Ledger) -> Result<(T, Step)>) -> Result<T> {
         let _changing = self.changing.lock();
         let mut ledger = self.ledger.read().clone();
@@ -102,7 +103,8 @@ impl Transactions {
         replace_file(&self.path, &to_json(&file)?)
     }
 
-    /// Ends open transactions whose leases have run out. `standstill_ms` of all the time until now have not counted.
+    /// Aborts the open transactions whose leases have expired. `standstill_ms` is the store's total paused time, which
+    /// does not count against leases.
     fn expire(&self, now: Millis, standstill_ms: u64) -> Result<()> {
         let before = self.standstill_ms.lock().replace(standstill_ms).unwrap_or(standstill_ms);
         if !self.ledger.read().iter().any(|known| known.state == TransactionState::Open) {

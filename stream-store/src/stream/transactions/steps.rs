@@ -1,4 +1,4 @@
-//! What a stream does with its transactions: the steps that need the ledger and the partitions.
+//! The transaction operations of a stream that involve both the ledger and the partitions.
 
 use tracing::{info, warn};
 use weir_service::failpoint;
@@ -17,7 +17,8 @@ impl StreamState {
     pub(crate) fn begin_transaction(&self, spec: TransactionSpec, now: Millis) -> Result<TransactionInfo> {
         let id = spec.id.clone();
         self.transactions.change(|ledger| {
-            // A fence that is raised from here on finds the transaction and ends it.
+            // This check runs under the ledger's lock, so a fence that is raised later finds the transaction and aborts
+            // it.
             self.fences.check(&spec.producer, spec.epoch)?;
             ledger.begin(spec, now)
         })?;
@@ -25,12 +26,12 @@ impl StreamState {
         self.transaction(&id)
     }
 
-    /// Gives an open transaction a full lease.
+    /// Renews the lease of an open transaction.
     pub(crate) fn renew_transaction(&self, id: &TransactionId, now: Millis) -> Result<()> {
         self.transactions.change(|ledger| Ok((ledger.renew(id, now)?, Step::Same)))
     }
 
-    /// Prepares; see [`crate::Store::prepare_transaction`].
+    /// Prepares a transaction; see [`crate::Store::prepare_transaction`].
     pub(crate) fn prepare_transaction(&self, id: &TransactionId, ends: &StreamCut, mark: Option<u64>) -> Result<()> {
         let closed = self.transactions.change(|ledger| {
             let Some(known) = ledger.close(id)? else { return Ok((None, Step::Same)) };
@@ -38,7 +39,7 @@ impl StreamState {
             Ok((Some((known.number, known.spec.clone())), Step::Same))
         })?;
         let Some((number, spec)) = closed else { return Ok(()) };
-        // No append gets in from here on.
+        // The transaction now rejects appends.
         let prepared = self.make_durable(id, number, ends).and_then(|()| {
             self.transactions.change(|ledger| {
                 self.fences.check(&spec.producer, spec.epoch)?;
@@ -55,7 +56,7 @@ impl StreamState {
         prepared
     }
 
-    /// Waits for what is under way, and makes sure that the log has all of a transaction.
+    /// Waits for in-flight appends, fsyncs the transaction's records, and checks that none is missing.
     fn make_durable(&self, id: &TransactionId, number: TransactionNumber, ends: &StreamCut) -> Result<()> {
         for partition in self.open_partitions() {
             partition.wait_for_appends();
@@ -77,7 +78,7 @@ impl StreamState {
         Ok(())
     }
 
-    /// Commits; see [`crate::Store::commit_transactions`].
+    /// Commits transactions; see [`crate::Store::commit_transactions`].
     pub(crate) fn commit_transactions(&self, ids: &[TransactionId], now: Millis) -> Result<()> {
         let numbers = self.transactions.change(|ledger| {
             let mut all = Step::Same;
@@ -93,7 +94,7 @@ impl StreamState {
         self.mark(numbers, true, now)
     }
 
-    /// Aborts; see [`crate::Store::abort_transactions`].
+    /// Aborts transactions; see [`crate::Store::abort_transactions`].
     pub(crate) fn abort_transactions(&self, ids: &[TransactionId], reason: &str, now: Millis) -> Result<()> {
         let numbers = self.transactions.change(|ledger| {
             let mut all = Step::Same;
@@ -109,11 +110,11 @@ impl StreamState {
         self.mark(numbers, false, now)
     }
 
-    /// Decides about a family; see [`crate::Store::decide_family`].
+    /// Applies a decision to a producer family; see [`crate::Store::decide_family`].
     pub(crate) fn decide_family(&self, decision: &FamilyDecision, now: Millis) -> Result<FamilyDecided> {
         let family = &decision.family;
         if let Some(below) = decision.below {
-            // Nothing of lower epochs is begun or prepared from here on.
+            // Fence first, so that lower epochs can no longer begin or prepare transactions.
             self.fences.raise(family, below, now)?;
             self.open_partitions().for_each(|partition| partition.wait_for_appends());
         }
@@ -129,25 +130,25 @@ impl StreamState {
         if !decided.outcomes.is_empty()
             && let Err(error) = self.acknowledge_transactions(&decided.outcomes, now)
         {
-            // They are committed all the same, and remembered until the next decision.
+            // The transactions are committed regardless, and stay in the ledger until the next decision.
             warn!(stream = %self.name, %family, %error, "transaction outcomes have not been written to every partition yet");
         }
         Ok(done)
     }
 
-    /// Writes the markers of a decision to every partition, whatever is wrong with some of them.
+    /// Writes commit or abort markers to every partition, continuing if some partitions fail.
     fn mark(&self, numbers: Vec<TransactionNumber>, committed: bool, now: Millis) -> Result<()> {
         let markers: Vec<Marker> = numbers.into_iter().map(|transaction| Marker { transaction, committed }).collect();
         self.open_partitions().map(|partition| partition.mark(now, &markers)).fold(Ok(()), Result::and)
     }
 
-    /// Aborts what older incarnations of the producers that `name` covers have open.
+    /// Aborts the open transactions with lower epochs of the producers that `name` covers.
     pub(crate) fn abort_fenced(&self, name: &ProducerId, epoch: Epoch, now: Millis) -> Result<()> {
         self.transactions.change(|ledger| Ok(((), ledger.fence(name, epoch))))?;
         self.write_missing_markers(now)
     }
 
-    /// Forgets outcomes; see [`crate::Store::acknowledge_transactions`].
+    /// Discards the outcomes of transactions; see [`crate::Store::acknowledge_transactions`].
     pub(crate) fn acknowledge_transactions(&self, ids: &[TransactionId], now: Millis) -> Result<()> {
         self.write_missing_markers(now)?;
         self.transactions.change(|ledger| {
@@ -158,7 +159,7 @@ impl StreamState {
         })
     }
 
-    /// Refuses to forget an outcome that a partition does not know yet.
+    /// Fails if a partition may still lack the marker of a decided transaction, whose outcome must then be kept.
     fn check_marked(&self, known: &Transaction) -> Result<()> {
         let is_marked = self.open_partitions().all(|p| !p.undecided().0.contains_key(&known.number))
             && self.open_partitions().count() == self.options.partitions as usize;
@@ -170,8 +171,8 @@ impl StreamState {
             .with_hint("A partition of the stream is damaged: repair it first."))
     }
 
-    /// Writes the markers that are missing: a crash came between a decision and them, or a disk was full. A partition that
-    /// takes none keeps no other from them.
+    /// Writes the markers that are missing because of a crash after a decision or a full disk. A failure in one
+    /// partition does not affect the others.
     pub(crate) fn write_missing_markers(&self, now: Millis) -> Result<()> {
         let mut outcome = Ok(());
         for partition in self.open_partitions() {
@@ -185,7 +186,7 @@ impl StreamState {
                     Some(TransactionState::Open | TransactionState::Prepared) => return None,
                     Some(TransactionState::Committed) => true,
                     Some(TransactionState::Aborted { .. }) => false,
-                    // What is missing of a damaged log may be its marker.
+                    // Do not presume an abort: a commit marker may be in the damaged part of the log.
                     None if has_gaps => return None,
                     None => false,
                 };
@@ -196,13 +197,13 @@ impl StreamState {
         outcome
     }
 
-    /// Looks after leases, missing markers and the positions of producers.
+    /// Expires leases, writes missing markers, and evicts outdated producer positions.
     pub(crate) fn maintain_transactions(&self, now: Millis, standstill_ms: u64) -> Result<()> {
         let expired = self.transactions.expire(now, standstill_ms);
         expired.and(self.write_missing_markers(now)).and(self.forget_positions(now))
     }
 
-    /// Forgets the positions that are not kept any longer, as far as every partition knows those outcomes.
+    /// Evicts the outdated producer positions whose markers are in every partition.
     fn forget_positions(&self, now: Millis) -> Result<()> {
         let outdated: Vec<TransactionId> = {
             let ledger = self.transactions.ledger.read();
@@ -216,7 +217,8 @@ impl StreamState {
         self.acknowledge_transactions(&outdated, now)
     }
 
-    /// The oldest transaction that has a record before `offset` in a partition and is not decided there.
+    /// Returns the id and first offset of the earliest transaction that is undecided in `partition` and has a record
+    /// before `offset`.
     pub(crate) fn undecided_before(
         &self,
         partition: &crate::partition::Partition,
@@ -229,25 +231,25 @@ impl StreamState {
         before.min_by_key(|(_, first)| *first).map(|(known, first)| (known.spec.id.clone(), first))
     }
 
-    /// A transaction that is open or prepared, if there is one.
+    /// Returns an open or prepared transaction, if there is one.
     pub(crate) fn pending_transaction(&self) -> Option<TransactionId> {
         let ledger = self.transactions.ledger.read();
         ledger.iter().find(|known| !known.state.is_decided()).map(|known| known.spec.id.clone())
     }
 
-    /// How many are open or prepared.
+    /// Returns the number of open or prepared transactions.
     pub(crate) fn undecided_transactions(&self) -> usize {
         self.transactions.ledger.read().iter().filter(|known| !known.state.is_decided()).count()
     }
 
-    /// One transaction.
+    /// Describes the transaction with the given id.
     fn transaction(&self, id: &TransactionId) -> Result<TransactionInfo> {
         let known = self.transactions.ledger.read().by_id(id).cloned();
         let known = known.ok_or_else(|| Error::not_found(format!("transaction {id} is not known")))?;
         Ok(self.describe_transaction(known))
     }
 
-    /// All transactions that are known, oldest first.
+    /// Lists all transactions in the ledger, oldest first.
     pub(crate) fn list_transactions(&self) -> Vec<TransactionInfo> {
         let known: Vec<Transaction> = self.transactions.ledger.read().iter().cloned().collect();
         known.into_iter().map(|known| self.describe_transaction(known)).collect()
@@ -262,7 +264,8 @@ impl StreamState {
         TransactionInfo { spec, number, state, mark, began_at_ms, begins: StreamCut(begins.collect()) }
     }
 
-    /// At opening: what a crash left to do. Whatever fails is tried again at every round of maintenance.
+    /// Writes the markers that a crash left missing. Called when the store opens. Failures are retried in every
+    /// maintenance run.
     pub(crate) fn resume_transactions(&self, now: Millis) {
         if let Err(error) = self.write_missing_markers(now) {
             warn!(stream = %self.name, %error, "outcomes of transactions could not be written yet");

@@ -1,5 +1,5 @@
-//! `weir snapshots inspect`, `query`, `diff`, `export`, `verify`: what is in a snapshot's files. A snapshot that is given
-//! by its directory is read without any cluster.
+//! `weir snapshots inspect`, `query`, `diff`, `export` and `verify`: the commands that read a snapshot's files. They
+//! need no cluster if the snapshot is specified by its directory.
 
 mod query;
 mod report;
@@ -21,7 +21,7 @@ use crate::{connect, output};
 
 pub(super) use query::query;
 
-/// Where a snapshot lies: as given, or where the JobManager says that the one with this id is.
+/// Returns the snapshot's directory. A path is used as given, and an id is resolved by the JobManager.
 async fn directory(global: &Global, snapshot: Named) -> Result<String> {
     if snapshot.text.contains('/') {
         return Ok(snapshot.text);
@@ -38,7 +38,7 @@ async fn directory(global: &Global, snapshot: Named) -> Result<String> {
     Ok(found.directory)
 }
 
-/// The error of somebody who has named a snapshot by its id where no JobManager answers.
+/// Adds a hint to the error if a lookup by id failed because no JobManager is reachable.
 fn looked_up(error: Error) -> Error {
     match error.code {
         Code::Unavailable => error.with_hint(
@@ -119,8 +119,8 @@ fn one_table(found: usize) -> Error {
         .with_hint("Choose one with --table, or give an existing directory as --output.")
 }
 
-/// `weir snapshots verify`: a directory is read here, a snapshot of the catalogue by the JobManager, which enters there
-/// what it has found.
+/// Runs `weir snapshots verify`. A directory is verified locally. A snapshot in the catalogue is verified by the
+/// JobManager, which records the result in the catalogue.
 pub(super) async fn verify(global: &Global, snapshot: Named) -> Result<()> {
     let (directory, report) = match snapshot.text.contains('/') {
         true => verify_here(snapshot.text)?,
@@ -157,7 +157,7 @@ async fn verify_there(global: &Global, snapshot: Named) -> Result<(String, Repor
     Ok((reply.directory, report))
 }
 
-/// Damage is an error, after the report.
+/// Fails with `CORRUPT` if the report lists any damage.
 fn damaged(report: &Report) -> Result<()> {
     let Some(first) = report.first_damage() else { return Ok(()) };
     let found = report.findings();

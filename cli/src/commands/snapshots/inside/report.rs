@@ -1,4 +1,4 @@
-//! Summaries, differences and verifications as text and JSON.
+//! Formats snapshot summaries, diffs and verification reports as text and JSON.
 
 use serde_json::{Value, json};
 use weir_inspect::Report;
@@ -10,7 +10,7 @@ use weir_types::key_range::KeyRange;
 use crate::output::{bytes, count, table};
 use crate::time;
 
-/// What `weir snapshots inspect` prints.
+/// Formats the output of `weir snapshots inspect`.
 pub(super) fn summary(summary: &Summary) -> String {
     let Summary { kind, id, job_name, job, cluster, barrier, parallelism, .. } = summary;
     let mut text = format!(
@@ -101,7 +101,7 @@ fn state_tables(tables: &[(String, &TableSummary)]) -> String {
     text
 }
 
-/// `0000…7fff`: the first digits of a range's ends.
+/// Formats a key range as the leading hex digits of its bounds, such as `0000…7fff`.
 fn range(index: usize, of: usize) -> String {
     let place = u32::try_from(index).ok().zip(u32::try_from(of).ok());
     let range =
@@ -121,7 +121,7 @@ fn key_text(key: &HeavyKey) -> String {
     columns.collect::<Vec<_>>().join(" ")
 }
 
-/// What `weir snapshots diff` prints.
+/// Formats the output of `weir snapshots diff`.
 pub(super) fn diff(diff: &Diff) -> String {
     let mut text = format!("{} → {}\n", diff.from, diff.to);
     if !diff.tables.is_empty() {
@@ -166,7 +166,7 @@ pub(super) fn diff(diff: &Diff) -> String {
     text
 }
 
-/// What `weir snapshots verify` prints.
+/// Formats the output of `weir snapshots verify`.
 pub(super) fn verification(report: &Report) -> String {
     let manifest = &report.manifest;
     let files = manifest.totals().files;
@@ -196,7 +196,7 @@ pub(super) fn verification(report: &Report) -> String {
     text
 }
 
-/// The same for programs.
+/// Returns the output of `weir snapshots verify` as JSON.
 pub(super) fn verification_json(directory: &str, report: &Report) -> Value {
     let manifest = &report.manifest;
     json!({

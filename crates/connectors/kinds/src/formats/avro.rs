@@ -20,7 +20,7 @@ const AVRO_FAST_READ: OptionSpec = OptionSpec::optional(
 
 const AVRO_ON_ERROR: OptionSpec = OptionSpec::optional("avro.ignore-parse-errors", OptionKind::Boolean, ON_ERROR);
 
-/// Single records of Avro, which do not say what they hold.
+/// Individual Avro records without an embedded schema.
 pub static AVRO: Format = Format {
     is_positional: true,
     ..Format::new(
@@ -38,7 +38,7 @@ pub static AVRO: Format = Format {
     )
 };
 
-/// Avro in files, which say it.
+/// Avro container files, which embed their schema.
 pub static AVRO_FILES: Format = Format::new(
     "avro",
     &[
@@ -53,7 +53,7 @@ pub static AVRO_FILES: Format = Format::new(
     ],
 );
 
-/// Options of records whose schemas are in a registry.
+/// Expands to the options of a format that uses a schema registry.
 macro_rules! registry_options {
     ($format:literal $(, $own:expr)* $(,)?) => {
         &[
@@ -119,10 +119,10 @@ macro_rules! registry_options {
     };
 }
 
-/// Records of Avro behind the id of their schema.
+/// Avro records prefixed with their schema registry id.
 pub static AVRO_CONFLUENT: Format = Format::new("avro-confluent", registry_options!("avro-confluent"));
 
-/// Changes as Debezium writes them in Avro.
+/// Debezium's change events in Avro.
 pub static DEBEZIUM_AVRO: Format = Format {
     has_changes: true,
     metadata: DEBEZIUM_METADATA.split_at(1).1,

@@ -4,7 +4,7 @@ use weir_types::connector::{Format, OptionKind, OptionSpec};
 
 use super::{DATE_NUMBERS, FOR_FLINK, NUMBERS_COUNT, ON_ERROR, TIME_NUMBERS, json_options};
 
-/// The option for changes that come with their schema.
+/// The option that declares that each event includes its schema.
 pub const DEBEZIUM_SCHEMA: &str = "debezium-json.schema-include";
 
 /// The columns of a table's PRIMARY KEY, separated by `;`. The planner sets this option of a source whose `key.fields` may name other

@@ -1,4 +1,4 @@
-//! What planning needs to know of `datagen`.
+//! The planning-time description of the `datagen` connector.
 
 pub mod values;
 
@@ -16,7 +16,7 @@ use weir_types::{Code, Error, Result};
 use self::values::{Columns, key};
 use crate::generated::{RowShare, rows_per_second};
 
-/// Rows of random values and sequences.
+/// The source that generates random values and sequences.
 pub const KIND: ConnectorKind = ConnectorKind::new(&Datagen);
 
 struct Datagen;
@@ -68,7 +68,7 @@ impl Connector for Datagen {
         Some(self)
     }
 
-    /// Options are about columns, and declared lengths are those of the texts.
+    /// Validates the per-column options, and uses declared type lengths as the lengths of generated strings.
     fn check(&self, table: &mut Declared<'_>) -> Result<(), Refusal> {
         for column in &table.columns {
             take_length(column, &mut table.connector.options)?;
@@ -83,7 +83,7 @@ impl Connector for Datagen {
     }
 }
 
-/// Adds the length that a column's type says to the options.
+/// Adds the length declared in a column's type to the options, and rejects options that conflict with it.
 fn take_length(column: &DeclaredColumn, options: &mut BTreeMap<String, String>) -> Result<(), Refusal> {
     let Some((length, is_fixed)) = column.length else { return Ok(()) };
     let name = column.field.name();

@@ -1,5 +1,5 @@
-//! What the options of a `datagen` table say of its rows and of each column's values. The planner reads them to check a
-//! script, the connector to make the rows.
+//! Parses the options of a `datagen` table into a row count and a value specification for each column. The planner uses
+//! them to validate a script, and the connector to generate rows.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,89 +11,89 @@ use weir_types::graph::ConnectorSpec;
 use weir_types::options::{parse_boolean, refused as refused_value};
 use weir_types::{Error, Result, units};
 
-/// Length of texts and bytes whose type does not say one.
+/// The default length of strings and binary values whose type declares none.
 const TEXT_LENGTH: u32 = 100;
-/// Elements of an ARRAY, entries of a MAP.
+/// The default size of an ARRAY or MAP.
 const COLLECTION_LENGTH: u32 = 3;
-/// One column's value takes no more than this.
+/// The maximum size of a single column value.
 const VALUE_BYTES_MAX: u64 = 64 << 20;
 
-/// The values of a column, of a field of a ROW, or of what a collection holds.
+/// The specification of the values of a column, ROW field or collection element.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Values {
-    /// As in `fields.<path>.kind`.
+    /// The path used in option keys, as in `fields.<path>.kind`.
     pub path: String,
-    /// The share of values that are NULL.
+    /// The fraction of values that are NULL.
     pub null_rate: f64,
-    /// The others.
+    /// The generation method for non-NULL values.
     pub kind: Kind,
 }
 
-/// How values are made.
+/// A method of generating values.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Kind {
     /// Row `n` of the table has `start + n`.
     Sequence {
-        /// The first row's.
+        /// The value of the first row.
         start: i64,
     },
     /// True or false.
     Boolean,
     /// Integers from `min` to `max`.
     Integer {
-        /// Smallest.
+        /// The inclusive minimum.
         min: i64,
-        /// Greatest.
+        /// The inclusive maximum.
         max: i64,
     },
-    /// Decimals, as integers of the column's scale.
+    /// Decimals, whose bounds are unscaled integers at the column's scale.
     Decimal {
-        /// Smallest.
+        /// The inclusive minimum.
         min: i128,
-        /// Greatest.
+        /// The inclusive maximum.
         max: i128,
     },
     /// FLOAT and DOUBLE.
     Float {
-        /// Smallest.
+        /// The minimum.
         min: f64,
-        /// Greatest.
+        /// The maximum.
         max: f64,
     },
-    /// Hexadecimal digits, or bytes.
+    /// Strings of hexadecimal digits, or binary values.
     Text {
-        /// How many.
+        /// The length in characters or bytes.
         length: u32,
-        /// Any number from one to that.
+        /// Whether the length varies between 1 and `length`.
         varies: bool,
     },
-    /// Dates and times: the moment at which the row is due, or one before it.
+    /// Dates and times at or before the row's due time.
     Time {
-        /// So long before it at most.
+        /// The maximum distance before the due time.
         past_ms: u64,
     },
     /// A ROW.
     Row(Vec<Values>),
     /// An ARRAY.
     List {
-        /// How many elements.
+        /// The number of elements.
         length: u32,
-        /// These.
+        /// The specification of the elements.
         element: Box<Values>,
     },
-    /// A MAP. Where a key comes up twice, it has one entry.
+    /// A MAP. Duplicate keys collapse into one entry.
     Map {
-        /// How many entries are drawn.
+        /// The number of entries generated, before deduplication.
         length: u32,
-        /// Their keys.
+        /// The specification of the keys.
         key: Box<Values>,
-        /// What belongs to these.
+        /// The specification of the values.
         value: Box<Values>,
     },
 }
 
 type Read<T> = std::result::Result<T, Refusal>;
-/// Last parts of the options that a column takes.
+/// The option key suffixes that a column accepts.
 type Settings = &'static [&'static str];
 
 const PLAIN: Settings = &["kind", "null-rate"];
@@ -102,10 +102,10 @@ const TEXT: Settings = &["kind", "length", "var-len", "null-rate"];
 const TIMESTAMP: Settings = &["kind", "max-past", "null-rate"];
 const COLLECTION: Settings = &["kind", "length", "null-rate"];
 const SEQUENCE: Settings = &["kind", "start", "end"];
-/// The length is the column's, whatever its values are.
+/// Includes `length`, which comes from the column's type and is therefore set for sequences too.
 const TEXT_SEQUENCE: Settings = &["kind", "start", "end", "length"];
 
-/// The option `fields.<path>.<setting>`.
+/// Returns the option key `fields.<path>.<setting>`.
 pub fn key(path: &str, setting: &str) -> String {
     format!("fields.{path}.{setting}")
 }
@@ -114,10 +114,11 @@ fn refused<T>(option: Option<String>, error: Error) -> Read<T> {
     Err(Refusal { option, ..Refusal::of_table(error) })
 }
 
-/// How many rows the table has: `number-of-rows`, and no more than its shortest sequence; none: without end.
+/// Returns the table's row count, which is the smaller of `number-of-rows` and the length of the shortest sequence.
+/// Returns `None` if the table is unbounded.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a sequence without its ends.
+/// `INVALID_ARGUMENT` if a sequence lacks its start or end.
 pub fn rows(connector: &ConnectorSpec) -> Result<Option<u64>> {
     let given = connector.text("number-of-rows").map(|_| connector.integer("number-of-rows", 0)).transpose()?;
     let columns = Columns::new(&connector.options);
@@ -136,20 +137,20 @@ pub fn rows(connector: &ConnectorSpec) -> Result<Option<u64>> {
 #[derive(Debug)]
 pub struct Columns<'a> {
     options: &'a BTreeMap<String, String>,
-    /// What has been read, with what it takes.
+    /// The paths parsed so far, with the settings that each accepts.
     known: BTreeMap<String, Settings>,
 }
 
 impl<'a> Columns<'a> {
-    /// Over all options of a table.
+    /// Creates a parser over all options of a table.
     pub fn new(options: &'a BTreeMap<String, String>) -> Self {
         Self { options, known: BTreeMap::new() }
     }
 
-    /// The values of a column.
+    /// Parses the value specification of a column.
     ///
     /// # Errors
-    /// What is wrong with its type or options.
+    /// Fails if the column's type is unsupported or its options are invalid.
     pub fn read(&mut self, column: &Field) -> Read<Values> {
         let values = self.values(column.name().clone(), column, false)?;
         if values.bytes() > VALUE_BYTES_MAX {
@@ -159,10 +160,10 @@ impl<'a> Columns<'a> {
         Ok(values)
     }
 
-    /// When all columns have been read: whether there are options of others.
+    /// Checks for unused `fields.…` options. Call this after all columns have been read.
     ///
     /// # Errors
-    /// The first of them.
+    /// Reports the first option that names an unknown column or does not apply to its column.
     pub fn finish(&self) -> Read<()> {
         for option in self.options.keys() {
             let Some((path, setting)) = option.strip_prefix("fields.").and_then(|rest| rest.rsplit_once('.')) else {
@@ -294,7 +295,7 @@ impl<'a> Columns<'a> {
         Ok((Kind::Sequence { start }, settings))
     }
 
-    /// First and last number of a sequence.
+    /// Parses the first and last value of a sequence.
     fn ends(&self, path: &str, range: RangeInclusive<i64>) -> Read<(i64, i64)> {
         let takes = format!("an integer from {} to {}", range.start(), range.end());
         let end = |setting| {
@@ -316,7 +317,7 @@ impl<'a> Columns<'a> {
         Ok((start, end))
     }
 
-    /// Smallest and greatest value; by default from `least` to the end of the type's `range`.
+    /// Parses `min` and `max`, which default to `least` and the end of the type's `range`.
     fn ends_of<T: PartialOrd + Copy>(
         &self,
         path: &str,
@@ -347,7 +348,7 @@ impl<'a> Columns<'a> {
         Ok(self.setting(path, "length", "an integer, zero or more", |text| text.parse().ok())?.unwrap_or(default))
     }
 
-    /// How far back random timestamps go.
+    /// Parses `max-past`, the maximum age of random timestamps.
     fn past_ms(&self, path: &str) -> Read<u64> {
         let key = key(path, "max-past");
         let Some(text) = self.options.get(&key) else { return Ok(0) };
@@ -381,7 +382,7 @@ impl<'a> Columns<'a> {
 }
 
 impl Values {
-    /// About how much memory a value takes, at most.
+    /// Estimates the maximum memory size of one value.
     pub fn bytes(&self) -> u64 {
         match &self.kind {
             Kind::Text { length, .. } => u64::from(*length) + 8,
@@ -400,7 +401,7 @@ fn cannot<T>(path: &str) -> Read<T> {
     refused(None, error.with_hint("It supports BOOLEAN, numbers, strings, bytes, dates and times, ROW, ARRAY and MAP."))
 }
 
-/// The range of an integer type.
+/// Returns the range of an integer type, or `None` for other types.
 fn integers(data_type: &DataType) -> Option<RangeInclusive<i64>> {
     Some(match data_type {
         DataType::Int8 => i8::MIN.into()..=i8::MAX.into(),
@@ -411,7 +412,7 @@ fn integers(data_type: &DataType) -> Option<RangeInclusive<i64>> {
     })
 }
 
-/// `-12.5` as an integer of so many digits behind the point.
+/// Parses a decimal such as `-12.5` into an unscaled integer with `scale` fractional digits.
 fn decimal(text: &str, scale: usize) -> Option<i128> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let fraction = fraction.trim_end_matches('0');

@@ -1,7 +1,7 @@
-//! The expressions that say what a column's values look like: `Order #{number.numberBetween '1','1000'}`, as Java Faker has them.
+//! Parses and evaluates Java Faker expressions, such as `Order #{number.numberBetween '1','1000'}`.
 //!
-//! Everything that calls stand for is made of three things: patterns, integers and numbers with a fraction. A value is a pure function of
-//! its seed.
+//! Every call compiles to three primitives: string patterns, integers and fractional numbers. A value is a pure
+//! function of its seed.
 
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
@@ -11,14 +11,14 @@ use weir_types::{Error, Result};
 
 use super::words;
 
-/// A value takes no more than this.
+/// The maximum size of a generated value.
 const VALUE_BYTES_MAX: u64 = 1 << 20;
-/// Groups lie within each other no deeper than this.
+/// The maximum nesting depth of groups.
 const DEPTH_MAX: usize = 32;
-/// How often `*` and `+` repeat at most.
+/// The maximum number of repetitions for `*` and `+`.
 const OPEN_REPEATS_MAX: u32 = 10;
 
-/// Makes texts.
+/// A compiled expression that generates strings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expression(Vec<PatternElement>);
 
@@ -26,11 +26,11 @@ pub struct Expression(Vec<PatternElement>);
 enum PatternElement {
     Text(String),
     Class(Vec<char>),
-    /// One of these.
+    /// One of several alternatives.
     Choice(Vec<Vec<PatternElement>>),
-    /// So many times, both included.
+    /// An element with its minimum and maximum number of repetitions, both inclusive.
     Repeated(Box<PatternElement>, u32, u32),
-    /// From the first to below the second.
+    /// An integer in a half-open range.
     Integer(i64, i64),
     Fraction {
         digits: usize,
@@ -39,10 +39,10 @@ enum PatternElement {
     },
 }
 
-/// A call as it is written: `#{name 'argument','argument'}`.
+/// A parsed call: `#{name 'argument','argument'}`.
 #[derive(Debug, PartialEq)]
 pub(super) struct Call {
-    /// In small letters, without underscores.
+    /// The name in lower case, without underscores.
     pub(super) name: String,
     pub(super) arguments: Vec<String>,
 }
@@ -52,10 +52,10 @@ fn invalid(what: impl Into<String>) -> Error {
 }
 
 impl Expression {
-    /// Reads an expression.
+    /// Parses an expression.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` that says what is wrong with it.
+    /// `INVALID_ARGUMENT`, describing the problem.
     pub fn parse(text: &str) -> Result<Self> {
         let mut parts = Vec::new();
         for piece in pieces(text)? {
@@ -71,19 +71,19 @@ impl Expression {
         Ok(expression)
     }
 
-    /// Appends the value of a seed.
+    /// Appends the string generated from `seed` to `value`.
     pub fn write(&self, seed: u64, value: &mut String) {
         write(&self.0, &mut Dice(seed), value);
     }
 }
 
-/// The pieces of an expression.
+/// A part of an expression: literal text or a call.
 pub(super) enum Piece<'a> {
     Text(&'a str),
     Call(Call),
 }
 
-/// Takes an expression apart.
+/// Splits an expression into literal text and calls.
 pub(super) fn pieces(mut text: &str) -> Result<Vec<Piece<'_>>> {
     let mut pieces = Vec::new();
     while let Some((before, rest)) = text.split_once("#{") {
@@ -101,7 +101,7 @@ pub(super) fn pieces(mut text: &str) -> Result<Vec<Piece<'_>>> {
 }
 
 impl Call {
-    /// Reads what follows `#{`; the call, and what is behind it.
+    /// Parses the text after `#{`. Returns the call and the remaining text.
     fn read(text: &str) -> Result<(Self, &str)> {
         let open = || invalid(format!("'#{{{text}' does not end with a '}}'"));
         let end = text.find(['}', ' ', '\'']).ok_or_else(open)?;
@@ -119,7 +119,7 @@ impl Call {
         Ok((Self { name, arguments }, rest))
     }
 
-    /// One of its arguments as a number.
+    /// Parses the argument at `index` as a number.
     pub(super) fn number<T: std::str::FromStr>(&self, index: usize) -> Result<T> {
         let argument = self.arguments.get(index).map_or("", String::as_str);
         let parsed = argument.trim().parse();
@@ -197,13 +197,13 @@ fn made_by(call: &Call) -> Result<Vec<PatternElement>> {
     }
 }
 
-/// Ten to the power of the call's first argument, a number of digits, less `fewer`.
+/// Returns `10^(digits - fewer)`, where `digits` is the call's first argument.
 fn power_of_ten(call: &Call, fewer: u32) -> Result<i64> {
     let power = call.number::<u32>(0)?.checked_sub(fewer).and_then(|digits| 10_i64.checked_pow(digits));
     power.ok_or_else(|| invalid(format!("'{}' expects 1 to 18 digits", call.name)))
 }
 
-/// A template in which `#` stands for one of `digits` and `?` for one of `letters`, if these are given.
+/// Compiles a template in which `#` stands for one of `digits` and `?` for one of `letters`, if these are given.
 fn from_template(
     template: &str,
     digits: Option<RangeInclusive<char>>,
@@ -216,7 +216,7 @@ fn from_template(
     template.chars().map(part).collect()
 }
 
-/// Any digit for a digit and any letter of the same case for a letter; other characters stand for themselves.
+/// Maps a digit to a random digit, and a letter to a random letter of the same case. Other characters stay literal.
 fn of_same_class(example: char) -> PatternElement {
     match ['0'..='9', 'a'..='z', 'A'..='Z'].into_iter().find(|class| class.contains(&example)) {
         Some(class) => PatternElement::Class(class.collect()),
@@ -233,7 +233,7 @@ fn unknown(name: &str) -> Error {
         .with_hint(format!("{related}For custom values, use options.option 'a','b' or regexify 'pattern'."))
 }
 
-/// A regular expression.
+/// Compiles a regular expression.
 fn pattern_of(pattern: &str) -> Result<Vec<PatternElement>> {
     let mut rest = pattern.chars();
     let choices = alternatives(&mut rest, DEPTH_MAX)?;
@@ -243,7 +243,7 @@ fn pattern_of(pattern: &str) -> Result<Vec<PatternElement>> {
     }
 }
 
-/// Up to the end of the group, or of the pattern.
+/// Parses alternatives up to the end of the current group or of the pattern.
 fn alternatives(rest: &mut Chars<'_>, depth: usize) -> Result<Vec<PatternElement>> {
     let Some(below) = depth.checked_sub(1) else { return Err(invalid("the pattern's groups are nested too deeply")) };
     let mut done = Vec::new();
@@ -294,7 +294,7 @@ fn escaped(character: Option<char>) -> Result<PatternElement> {
     })
 }
 
-/// The characters between brackets.
+/// Parses a character class after its opening bracket.
 fn class(rest: &mut Chars<'_>) -> Result<Vec<char>> {
     let mut characters: Vec<char> = Vec::new();
     let is_negated = rest.as_str().starts_with('^');
@@ -332,7 +332,7 @@ fn class(rest: &mut Chars<'_>) -> Result<Vec<char>> {
     if characters.is_empty() { Err(invalid("a pattern has empty brackets")) } else { Ok(characters) }
 }
 
-/// What is between braces: `2}` or `2,5}`.
+/// Parses repetition counts after the opening brace: `2}` or `2,5}`.
 fn counts(rest: &mut Chars<'_>) -> Result<(u32, u32)> {
     let text = rest.as_str();
     let parse = || {
@@ -354,7 +354,7 @@ fn repeat(parts: &mut Vec<PatternElement>, (min, max): (u32, u32)) -> Result<()>
     Ok(())
 }
 
-/// About how long a value is, at most.
+/// Estimates the maximum length of a value in bytes.
 fn bytes(parts: &[PatternElement]) -> u64 {
     let of = |part: &PatternElement| match part {
         PatternElement::Text(text) => text.len() as u64,
@@ -369,11 +369,11 @@ fn bytes(parts: &[PatternElement]) -> u64 {
     parts.iter().map(of).fold(0, u64::saturating_add)
 }
 
-/// SplitMix64: as many random numbers as a value needs.
+/// A SplitMix64 generator that supplies the random numbers for one value.
 struct Dice(u64);
 
 impl Dice {
-    /// Uniform in `0..bound`, or 0.
+    /// Returns a uniform value in `0..bound`, or 0 if `bound` is 0.
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut bits = self.0;

@@ -1,4 +1,5 @@
-//! What planning needs to know of `faker`: expressions are read, and tried, when a table is declared.
+//! The planning-time description of the `faker` connector. Expressions are parsed and tested on sample values when a
+//! table is declared.
 
 mod expression;
 mod times;
@@ -18,7 +19,7 @@ pub use self::expression::Expression;
 pub use self::values::{Made, Values};
 use crate::generated::{RowShare, rows_per_second};
 
-/// Rows of values that look real.
+/// The source that generates realistic-looking values.
 pub const KIND: ConnectorKind = ConnectorKind::new(&Faker);
 
 struct Faker;
@@ -61,8 +62,8 @@ impl Connector for Faker {
             let column = Some(field.name().clone());
             Values::of(table.connector, field).map_err(|refusal| Refusal { column, ..refusal })?;
         }
-        // As in flink-faker, an expression for a computed or missing column is ignored; no stored column lacks one by now. Any other
-        // option for such a name is probably misspelt.
+        // As in flink-faker, an expression for a computed or missing column is ignored. This is safe because every
+        // physical column is known to have its own. Any other option for such a name is probably misspelt.
         for option in table.connector.options.keys() {
             let column = option.strip_prefix("fields.").and_then(|rest| rest.rsplit_once('.'));
             if let Some((name, _)) = column
@@ -88,10 +89,10 @@ impl Generator for Faker {
     }
 }
 
-/// How many rows a table has; none: without end.
+/// Returns the table's row count, or `None` if it is unbounded.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if that is no number.
+/// `INVALID_ARGUMENT` if `number-of-rows` is not a number.
 pub fn rows(table: &ConnectorSpec) -> Result<Option<u64>> {
     table.text("number-of-rows").map(|_| table.integer("number-of-rows", 0)).transpose()
 }

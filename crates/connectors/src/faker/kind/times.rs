@@ -9,7 +9,8 @@ use super::expression::{Call, Piece, pieces};
 /// The mean length of a year.
 const YEAR_MS: i64 = 31_556_952_000;
 
-/// Returns how many milliseconds after its row a time may be, or `None` unless the expression is a single call that makes times.
+/// Returns the range of offsets from the row's due time, or `None` unless the expression is a single call that
+/// generates a time.
 pub(super) fn offsets_ms(expression: &str) -> Result<Option<RangeInclusive<i64>>> {
     let pieces = pieces(expression)?;
     let [Piece::Call(call)] = pieces.as_slice() else { return Ok(None) };
@@ -29,7 +30,8 @@ pub(super) fn offsets_ms(expression: &str) -> Result<Option<RangeInclusive<i64>>
     }
 }
 
-/// Reads the arguments `'most','least','SECONDS'`, of which the second may be left out. Returns least, most and the unit in ms.
+/// Parses the arguments `'max','min','SECONDS'`, where `min` is optional. Returns the minimum, the maximum and the unit
+/// in ms.
 fn distances(call: &Call) -> Result<(i64, i64, i64)> {
     let (unit, least) = match call.arguments.as_slice() {
         [_, unit] => (unit, 0),

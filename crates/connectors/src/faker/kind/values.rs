@@ -1,4 +1,4 @@
-//! How the values of a column are generated, as read from the options `fields.NAME.…`.
+//! Parses the `fields.NAME.…` options of a `faker` table into a value specification for each column.
 
 use std::ops::RangeInclusive;
 
@@ -10,42 +10,42 @@ use weir_types::{Error, Result};
 use super::expression::Expression;
 use super::times;
 
-/// How many values of a column are tried.
+/// The number of sample values that are checked against a column's type.
 const TRIED: u64 = 100;
-/// The most elements of a collection.
+/// The maximum number of elements in a collection.
 const LENGTH_MAX: u64 = 1_000;
 
-/// The values of a column.
+/// The specification of a column's values.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Values {
-    /// The share of values that are NULL.
+    /// The fraction of values that are NULL.
     pub null_rate: f64,
-    /// The others.
+    /// The generation method for non-NULL values.
     pub made: Made,
 }
 
-/// How values are made.
+/// A method of generating values.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Made {
-    /// As texts, which are then read as the column's type.
+    /// A generated string, cast to the column's type.
     Text(Expression),
-    /// As so many milliseconds after the row is due.
+    /// The row's due time plus an offset from this range, in milliseconds.
     Time(RangeInclusive<i64>),
     /// An ARRAY with this many elements.
     Array(Box<Made>, usize),
-    /// A MAP from this many keys and values; of equal keys one remains.
+    /// A MAP with this many generated entries. Duplicate keys collapse into one entry.
     Map(Box<[Made; 2]>, usize),
     /// A MULTISET of this many elements.
     Multiset(Box<Made>, usize),
-    /// A ROW, field by field.
+    /// A ROW with one generator per field.
     Row(Vec<Made>),
 }
 
 impl Values {
-    /// Those of a column of a table.
+    /// Parses the specification of `column` from the table's options.
     ///
     /// # Errors
-    /// What is wrong with its options, or with their type.
+    /// Fails if the options are invalid or do not match the column's type.
     pub fn of(table: &ConnectorSpec, column: &Field) -> Result<Self, Refusal> {
         let name = column.name();
         let made = of_column(table, column)?;
@@ -98,7 +98,7 @@ fn of_column(table: &ConnectorSpec, column: &Field) -> Result<Made, Refusal> {
     })
 }
 
-/// The values of a column, or of a part of one, that the option `fields.NAME.expression` describes.
+/// Parses the `fields.NAME.expression` option of a scalar column or nested field.
 fn of_scalar(table: &ConnectorSpec, name: &str, data_type: &DataType) -> Result<Made, Refusal> {
     let key = format!("fields.{name}.expression");
     let Some(text) = table.text(&key) else {
@@ -139,7 +139,7 @@ fn parse(text: &str, data_type: &DataType) -> Result<Made> {
     Ok(Made::Text(expression))
 }
 
-/// Whether a text can be read as a value of a type.
+/// Returns whether `text` can be parsed as a value of `data_type`.
 fn fits(text: &str, data_type: &DataType) -> bool {
     match data_type {
         DataType::Utf8 => true,

@@ -1,6 +1,7 @@
-//! What calls without arguments stand for.
+//! The definitions of the `faker` calls that take no arguments.
 
-/// Returns the expression that a call without arguments stands for. A plural, as in `harry_potter.spells`, means the same.
+/// Returns the expression that a call without arguments expands to. Plural names, such as `harry_potter.spells`, are
+/// accepted too.
 pub(super) fn expression(name: &str) -> Option<String> {
     let find = |name: &str| {
         let made = MADE_OF.iter().find(|(known, _)| *known == name).map(|(_, expression)| (*expression).to_owned());
@@ -10,12 +11,12 @@ pub(super) fn expression(name: &str) -> Option<String> {
     find(name).or_else(|| find(name.strip_suffix('s')?))
 }
 
-/// The names of all calls without arguments.
+/// Returns the names of all calls without arguments.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     MADE_OF.iter().map(|(name, _)| *name).chain(ONE_OF.iter().flat_map(|(names, _)| names.iter().copied()))
 }
 
-/// Names as they are looked up, in small letters and without underscores, with expressions that make their values.
+/// Call names, in lower case and without underscores, and the expressions that they expand to.
 const MADE_OF: &[(&str, &str)] = &[
     (
         "address.city",
@@ -108,7 +109,7 @@ const MADE_OF: &[(&str, &str)] = &[
     ("random.nextboolean", "#{bool.bool}"),
 ];
 
-/// Calls that return one of some words, which `|` separates.
+/// Calls that return a random entry of a `|`-separated list.
 const ONE_OF: &[(&[&str], &str)] = &[
     (&["address.state"], "Alaska|California|Colorado|Florida|Illinois|Maine|Nevada|Ohio|Oregon|Texas|Utah|Vermont"),
     (&["address.stateabbr"], "AK|CA|CO|FL|IL|ME|NV|OH|OR|TX|UT|VT"),

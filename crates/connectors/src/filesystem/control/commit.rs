@@ -1,9 +1,11 @@
-//! Commits prepared part files, and notices if some of them have disappeared.
+//! Commits prepared part files, and detects files that have disappeared.
 //!
-//! A commit renames hidden files. When it is repeated, a missing hidden file may have been deleted, or it may have been committed and
-//! then moved away by a consumer. To tell the two apart, the first try counts the files and records the barrier in the job's marker
-//! file before it renames any of them. Later tries skip the count for that barrier. A try that cannot rename some files
-//! records their names there too, because these are known not to be committed: the next try must find them.
+//! A commit renames hidden files. On a retry, a missing hidden file may have been deleted, or it may have been
+//! committed and then moved away by a consumer. To distinguish these cases, the first try counts the files and records
+//! the barrier in the job's marker file before it renames any of them. Retries skip the count for that barrier.
+//!
+//! Files that could not be renamed are also recorded in the marker file. They are known to be uncommitted, so the next
+//! retry must find them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -33,7 +35,8 @@ pub struct PreparedFiles {
 
 impl Handle for PreparedFiles {}
 
-/// Carries out a settlement in a table's directory. Returns a description of each transaction whose files are missing.
+/// Commits and aborts files in a table's directory as `settlement` specifies. Returns a description of each transaction
+/// whose files are missing.
 pub(super) fn resolve_output(
     table: &Path,
     family: &str,
@@ -50,13 +53,13 @@ pub(super) fn resolve_output(
 /// Returns the family of the files in another job's snapshot, and the settlement that commits them for `chain`.
 pub(super) fn of_restored(chain: ChainId, transactions: &[PreparedTransaction]) -> Option<(String, Settlement)> {
     let mut handles: Vec<_> = transactions.iter().filter_map(PreparedFiles::decode).collect();
-    // The newest attempt of each subtask counts. The files of older ones were committed before it began.
+    // Use the newest attempt of each subtask. The files of older attempts were committed before it began.
     handles.sort_by_key(|handle| handle.attempt);
     let writer = |handle: &PreparedFiles| ((chain, SubtaskIndex(handle.subtask)), Attempt(handle.attempt));
     let taken_over: BTreeMap<_, _> = handles.iter().map(writer).collect();
     let writers = Writers { attempt: *taken_over.values().max()?, taken_over };
     let barrier = transactions.iter().map(|transaction| transaction.barrier).max()?;
-    // The family becomes part of paths, and a snapshot may come from anywhere.
+    // Validate the family, because it becomes part of a path and the snapshot is untrusted.
     let family = handles.into_iter().next().map(|handle| handle.family).filter(|family| !family.contains('/'))?;
     Some((family, Settlement { commit: Some(CommitMark { writers, barrier }), below: None }))
 }
@@ -68,7 +71,7 @@ type FilesByWriter = BTreeMap<(Attempt, u32, BarrierId), Vec<PathBuf>>;
 fn commit_listed(table: &Path, family: &str, transactions: &[PreparedTransaction]) -> io::Result<Vec<String>> {
     let Some(newest) = transactions.iter().map(|transaction| transaction.barrier).max() else { return Ok(Vec::new()) };
     let mut found = list_prepared(table, family)?;
-    // This is read after the listing, because a concurrent try records the barrier before it renames files.
+    // Read the progress after listing, because a concurrent commit records the barrier before it renames files.
     let mut progress = marker::progress(table, family)?;
     let mut lost = Vec::new();
     let mut waiting = Vec::new();
@@ -119,7 +122,7 @@ fn rename_all(table: &Path, family: &str, files: Vec<PathBuf>, progress: &Commit
     failure.map_or(recorded, Err).map(|()| lost)
 }
 
-/// Returns false if neither file exists. A concurrent try may have renamed the file already.
+/// Renames a hidden file, tolerating a concurrent commit that already did so. Returns `false` if neither file exists.
 fn rename(hidden: &Path, visible: &Path) -> io::Result<bool> {
     visible.parent().map_or(Ok(()), weir_durable::create_directories)?;
     match fs::rename(hidden, visible) {
@@ -128,7 +131,7 @@ fn rename(hidden: &Path, visible: &Path) -> io::Result<bool> {
     }
 }
 
-/// The path that a prepared file has after its commit.
+/// Returns the path that a prepared file has after its commit.
 fn committed_path(family: &str, hidden: &Path) -> Option<PathBuf> {
     let (part, _) = parts::PartName::parse_prepared(family, hidden.file_name()?.to_str()?)?;
     let directory = hidden.parent()?;

@@ -1,4 +1,4 @@
-//! Which files a table of files has.
+//! Lists the files of a filesystem table.
 
 use std::io;
 use std::path::Path;
@@ -7,19 +7,20 @@ use weir_connector_kinds::filesystem::{is_visible_directory, is_visible_file};
 
 use crate::bounds::Bounds;
 
-/// The files below a directory that a table reads, relative to it and in no order; of a file, its own name. One more than
-/// `max` may be answered, and then some are missing. What somebody removes meanwhile is not there.
+/// Lists the non-hidden files under `root` as relative paths, in no particular order. If `root` is a file, returns its
+/// name. A result with more than `max` entries may be incomplete. Files that are deleted during the listing are
+/// skipped.
 ///
 /// # Errors
-/// Whatever the operating system says.
+/// Any I/O error.
 pub fn visible_files(root: &Path, max: u64) -> io::Result<Vec<String>> {
     visible_files_within(&Bounds::default(), root, max)
 }
 
-/// The same for a table that has roots: no link is followed out of them.
+/// Like [`visible_files`], but fails instead of following a symlink out of the permitted roots.
 ///
 /// # Errors
-/// Whatever the operating system says; or the refusal of the roots, which [`io::Error::downcast`] gives.
+/// Any I/O error, or the error of the bounds check, which [`io::Error::downcast`] extracts.
 pub fn visible_files_within(bounds: &Bounds, root: &Path, max: u64) -> io::Result<Vec<String>> {
     bounds.check(root).map_err(io::Error::other)?;
     if std::fs::metadata(root)?.is_file() {
@@ -46,7 +47,7 @@ pub fn visible_files_within(bounds: &Bounds, root: &Path, max: u64) -> io::Resul
             match std::fs::metadata(&path) {
                 Ok(entry) if entry.is_dir() => directories.push(path),
                 Ok(_) => found.push(relative),
-                // A link to nothing is still there, and an error: whoever made it means a file.
+                // Skip a file that was just deleted, but report a dangling symlink, which was meant to supply data.
                 Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {}
                 Err(error) => return Err(error),
             }
@@ -58,10 +59,10 @@ pub fn visible_files_within(bounds: &Bounds, root: &Path, max: u64) -> io::Resul
     Ok(found)
 }
 
-/// How large those files are together.
+/// Returns the total size of the table's files.
 ///
 /// # Errors
-/// Whatever the operating system says.
+/// Any I/O error.
 pub(super) fn bytes(bounds: &Bounds, root: &Path, max: u64) -> io::Result<u64> {
     let files = visible_files_within(bounds, root, max)?;
     let found = std::fs::metadata(root)?;

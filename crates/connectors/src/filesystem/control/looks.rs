@@ -1,7 +1,7 @@
-//! Looks into directories while jobs read them. A network mount may hang: a look is given up then, and a later one finds out whether the
-//! directory answers again.
+//! Runs directory scans with a timeout, because a network mount may hang. A scan that times out is abandoned, and a
+//! later scan detects whether the directory responds again.
 //!
-//! Invariant: [`LOOKS_MAX`] threads at most hang in a directory, however many jobs read it and however often they look.
+//! Invariant: at most [`LOOKS_MAX`] threads are blocked on one directory, no matter how many jobs scan it or how often.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,16 +11,16 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use weir_types::{Code, Error, Result};
 
-/// How many look into the same directory at a time; others wait for their turn.
+/// The maximum number of concurrent scans of one directory. Further scans wait.
 const LOOKS_MAX: usize = 4;
 
-/// The turns of each directory that somebody looks into, or waits to.
+/// The semaphore of each directory that has a running or waiting scan.
 static TURNS: Mutex<BTreeMap<PathBuf, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
 
-/// Runs file work below `root` on a thread of its own, which nobody waits for longer than `within`.
+/// Runs file I/O under `root` on a dedicated thread, and waits at most `within` for it.
 ///
 /// # Errors
-/// Those of `work`; `TIMEOUT` if it takes too long, or if others still hang in the same directory.
+/// The error of `work`; `TIMEOUT` if it takes too long, or if earlier scans of the directory are still blocked.
 pub(super) async fn look<T: Send + 'static>(
     root: PathBuf,
     within: Duration,
@@ -32,7 +32,7 @@ pub(super) async fn look<T: Send + 'static>(
         let turn = turns.acquire_owned().await;
         let (sender, found) = oneshot::channel();
         let started = std::thread::Builder::new().name("files".to_owned()).spawn(move || {
-            // Nobody listens if it took too long.
+            // The receiver is gone if the scan timed out.
             let _ = sender.send(work());
             drop(turn);
         });
@@ -44,7 +44,7 @@ pub(super) async fn look<T: Send + 'static>(
 
 fn turns(root: PathBuf) -> Arc<Semaphore> {
     let mut all = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
-    // Whoever looks or waits has a part in it.
+    // Drop unused semaphores. Every running or waiting scan holds a reference.
     all.retain(|_, turns| Arc::strong_count(turns) > 1);
     Arc::clone(all.entry(root).or_insert_with(|| Arc::new(Semaphore::new(LOOKS_MAX))))
 }

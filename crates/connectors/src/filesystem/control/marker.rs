@@ -1,12 +1,13 @@
-//! Marker files: by them, who writes to a directory and who commits there know that they see the same one.
+//! Marker files, which prove that the writers and the committer see the same directory.
 //!
 //! ```text
 //! .beacon-FAMILY-ATTEMPT          in a table's directory; holds the progress of commits, see super::commit
 //! ```
 //!
-//! A decision about output finds files by their names, and one that finds none has been carried out before. But an empty mount
-//! point, or a disk of another machine, looks the same. So a marker file is put there before an attempt writes. The attempt writes only
-//! where it sees that, and what it has prepared is committed only where that is, or the one of a later attempt.
+//! A commit or abort finds files by name, and if it finds none, it assumes that it has already been applied. An empty
+//! mount point or another machine's disk would look the same, so a marker file is created before an attempt writes. The
+//! attempt writes only to a directory that has its marker. Its prepared files are committed only in a directory that
+//! has this marker or that of a later attempt.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -37,15 +38,16 @@ impl CommitProgress {
     }
 }
 
-/// Where the marker file of an attempt is; families are [`file_family`](super::parts::file_family) ones.
+/// Returns the path of an attempt's marker file. `family` comes from [`file_family`](super::parts::file_family).
 pub fn path(directory: &Path, family: &str, attempt: Attempt) -> PathBuf {
     directory.join(format!("{MARKER}{family}-{attempt}"))
 }
 
-/// Puts the marker file of an attempt, durably, into a directory that is made if it is not there, and removes those of older ones.
+/// Durably creates an attempt's marker file, and the directory if necessary. Then removes the markers of older
+/// attempts.
 ///
 /// # Errors
-/// Whatever the operating system says.
+/// Any I/O error.
 pub fn put(directory: &Path, family: &str, attempt: Attempt) -> io::Result<()> {
     weir_durable::create_directories(directory)?;
     let progress = progress(directory, family)?;
@@ -87,26 +89,26 @@ fn write_progress(mut marker: File, progress: &CommitProgress) -> io::Result<()>
     marker.sync_data()
 }
 
-/// Whether a directory has the marker file of this attempt, or of a later one.
+/// Returns whether `directory` has the marker file of `attempt` or of a later attempt. A missing directory has none.
 ///
 /// # Errors
-/// Whatever the operating system says; a directory that is not there has none.
+/// Any other I/O error.
 pub fn is_there(directory: &Path, family: &str, attempt: Attempt) -> io::Result<bool> {
-    // Asked for by its name first: what a network file system says of a whole directory may be old.
+    // Check by name first, because a network file system may return a stale directory listing.
     Ok(path(directory, family, attempt).try_exists()?
         || marked(directory, family)?.into_iter().any(|marked| marked > attempt))
 }
 
-/// Removes the marker files of all attempts before this one.
+/// Removes the marker files of all attempts older than `before`.
 ///
 /// # Errors
-/// Whatever the operating system says.
+/// Any I/O error.
 pub fn remove(directory: &Path, family: &str, before: Attempt) -> io::Result<()> {
     let mut older = marked(directory, family)?.into_iter().filter(|marked| *marked < before);
     older.try_for_each(|marked| fs::remove_file(path(directory, family, marked)).or_else(gone_is_fine))
 }
 
-/// The attempts whose marker files are in a directory.
+/// Returns the attempts that have a marker file in `directory`.
 fn marked(directory: &Path, family: &str) -> io::Result<Vec<Attempt>> {
     let attempt = |name: &str| name.strip_prefix(MARKER)?.strip_prefix(family)?.strip_prefix('-')?.parse().ok();
     let entries = match fs::read_dir(directory) {

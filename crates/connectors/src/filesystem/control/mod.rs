@@ -1,7 +1,8 @@
-//! Tables of files, as the JobManager sees them: it lists the files that are read, and makes those visible that were written.
+//! The JobManager side of the filesystem connector, which lists input files and commits output files.
 //!
-//! Invariant: a directory in which nothing waits counts as settled only while it shows a marker file of the job ([`marker`]): what was
-//! to be committed may be in another one.
+//! Invariant: a directory without pending files counts as fully committed only if it has a marker file of the job
+//! ([`marker`]). Without the marker, the pending files may be in a different directory, such as one that is not
+//! mounted.
 
 pub mod commit;
 pub mod listing;
@@ -32,16 +33,17 @@ use self::parts::file_family;
 use crate::bounds::Bounds;
 use crate::{Control, DiscoveredSplits, Handle, NewSource, Reads, TELLING_ROWS, blocking, check_lost};
 
-/// How long it may take to look for new files.
+/// The timeout for discovering new files.
 const LOOK_WITHIN: Duration = Duration::from_secs(60);
 
-/// How long a restore may look for the files of the job that took its snapshot.
+/// The timeout for a restore's search for files of the job that took the snapshot.
 const TRACE_WITHIN: Duration = Duration::from_secs(10);
 
-/// What a row is guessed to take in a file. Wider ones count as several, and cost as much.
+/// The assumed size of a row in a file, for estimating row counts. A wider row counts as several, which reflects its
+/// cost.
 const ROW_BYTES: u64 = 100;
 
-/// See the module's documentation.
+/// The `Control` implementation of the filesystem connector.
 pub(crate) struct Files;
 
 #[async_trait]
@@ -123,7 +125,7 @@ impl Control for Files {
         let transactions = transactions.to_vec();
         blocking(move || {
             staged::check_within(&Bounds::of(&sink.table), &path, &family)?;
-            // A job removes its marker files after it has settled all of its output.
+            // A job removes its marker files only after all of its output is committed or aborted.
             let is_unsettled =
                 || marker::is_there(&path, &family, Attempt(0)).map_err(|error| unsettled(&path, &error));
             if !is_unsettled()? {
@@ -157,7 +159,8 @@ impl Control for Files {
         (found.await != Ok(true)).then_some(warning)
     }
 
-    /// Marker files go. If nobody goes on from the job, the partitions that it had begun stay as they are.
+    /// Removes the job's marker files. If the job is abandoned, its open partitions are no longer tracked and are never
+    /// marked complete.
     async fn close(&self, job: &JobRecord, sink: &CommittedSink, is_abandoned: bool) {
         let Ok((path, family)) = directory(job, sink) else { return };
         let (job, before) = (job.id.clone(), job.attempt.next());
@@ -177,17 +180,17 @@ impl Control for Files {
     }
 }
 
-/// Whether a directory has a marker file or a committed file of a family, which shows that the family was written there.
+/// Returns whether `root` has a marker file or a committed file of `family`, which shows that the sink wrote there.
 fn has_files_of(bounds: &Bounds, root: &Path, family: &str) -> bool {
     let prefix = format!("part-{family}-");
     let is_committed = |path: &String| path.rsplit('/').next().is_some_and(|name| name.starts_with(&prefix));
     let is_marked = bounds.check(root).is_ok() && marker::is_there(root, family, Attempt(0)).unwrap_or(false);
-    // A listing that is cut short may lack the files, but it is not that of an empty mount point.
+    // A truncated listing may miss the files, but it proves that this is not an empty mount point.
     let shows_family = |files: Vec<String>| files.len() as u64 > SPLITS_MAX || files.iter().any(is_committed);
     is_marked || listing::visible_files_within(bounds, root, SPLITS_MAX).is_ok_and(shows_family)
 }
 
-/// The files of a table that are there now, or their parts.
+/// Lists the table's current splits: one per file, or several for a large Avro file.
 fn list(connector: &ConnectorSpec, table: &str) -> Result<Vec<SplitPosition>> {
     let root = PathBuf::from(path(connector)?);
     let found = listing::visible_files_within(&Bounds::of(connector), &root, SPLITS_MAX).map_err(|error| {
@@ -230,21 +233,21 @@ fn list(connector: &ConnectorSpec, table: &str) -> Result<Vec<SplitPosition>> {
     if all.len() as u64 > SPLITS_MAX { too_many("file splits") } else { Ok(all) }
 }
 
-/// Orders files of changes as the jobs that wrote them ran.
+/// Sorts changelog files in the order in which the jobs that wrote them ran.
 fn in_order_of_jobs(root: &Path, splits: Vec<SplitPosition>) -> Result<Vec<SplitPosition>> {
     let files = splits.into_iter().map(|split| Ok((parse_file(&split.split)?, split))).collect::<Result<Vec<_>>>()?;
     order::by_job(&files, |relative| std::fs::metadata(root.join(relative))?.modified())
         .map_err(|error| Error::io(format!("could not read the modification times in {}", root.display()), &error))
 }
 
-/// Splits of files of which a job knows none. One that it knows is read to its end already, also if it has grown and would be read in more
-/// parts now.
+/// Keeps only the splits of files that are new to the job. The known splits of a file already cover it to its end, even
+/// if it has grown and would now be divided into more splits.
 fn of_new_files(found: Vec<SplitPosition>, known: &[SplitPosition]) -> Vec<SplitPosition> {
     let known: BTreeSet<&str> = known.iter().map(|split| whole_file(&split.split)).collect();
     found.into_iter().filter(|split| !known.contains(whole_file(&split.split))).collect()
 }
 
-/// The directory that a job writes to, and what the names of its files there begin with.
+/// Returns a sink's output directory and its file family, the common prefix of its file names.
 fn directory(job: &JobRecord, sink: &CommittedSink) -> Result<(PathBuf, String)> {
     Ok((PathBuf::from(path(&sink.table)?), file_family(&job.id, &sink.uid)))
 }
@@ -253,7 +256,7 @@ fn unsettled(path: &Path, error: &std::io::Error) -> Error {
     Error::io(format!("could not commit or abort files in {}", path.display()), error)
 }
 
-/// Whether a directory is the one in which an attempt has prepared what is to be committed.
+/// Checks, by its marker file, that `path` is the directory in which the `writer` attempt prepared its files.
 fn check_in_sight(path: &Path, family: &str, writer: Option<Attempt>) -> Result<()> {
     let Some(attempt) = writer else { return Ok(()) };
     let is_there = marker::is_there(path, family, attempt);

@@ -1,7 +1,7 @@
-//! The order in which the files of a table of changes are read.
+//! Determines the order in which the files of a changelog table are read.
 //!
-//! The name of a part file begins with the random id of its job, so names order only the files of one job. Jobs that wrote to the
-//! same directory are ordered by the modification time of their oldest file.
+//! The name of a part file begins with the random id of its job, so names order only the files of one job. Jobs that
+//! wrote to the same directory are ordered by the modification time of their oldest file.
 
 use std::collections::BTreeMap;
 use std::io;

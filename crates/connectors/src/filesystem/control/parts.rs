@@ -1,4 +1,5 @@
-//! Part files that appear with a decision: hidden while they are written and while they wait, visible from their commit on.
+//! Naming and two-phase commit of part files. A file stays hidden while it is in progress or prepared, and becomes
+//! visible when it is committed.
 //!
 //! ```text
 //! .part-FAMILY-ATTEMPT-SUBTASK-NUMBER.EXT.inprogress      being written
@@ -6,8 +7,8 @@
 //! part-FAMILY-ATTEMPT-SUBTASK-NUMBER.EXT                  committed
 //! ```
 //!
-//! A decision finds files by their names; snapshots store only their number ([`super::commit`]).
-//! Applying a decision again changes nothing. The caller must first check that it sees the right directory, see [`super::marker`].
+//! Commits and aborts find files by name, and snapshots store only the number of files ([`super::commit`]). Both
+//! operations are idempotent. The caller must first check that it sees the right directory; see [`super::marker`].
 
 use std::fmt;
 use std::fs;
@@ -22,38 +23,38 @@ use super::staged;
 const IN_PROGRESS: &str = "inprogress";
 const PREPARED: &str = "prepared-";
 
-/// The name of a part file. No two are alike: each attempt has names of its own.
+/// The name of a part file. It includes the attempt, so it is unique across restarts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartName {
-    /// What all files of the sink have in common, see [`file_family`].
+    /// The prefix shared by all files of the sink; see [`file_family`].
     pub family: String,
-    /// Who writes it: the attempt …
+    /// The attempt that writes the file.
     pub attempt: Attempt,
-    /// … and the subtask.
+    /// The subtask that writes the file.
     pub subtask: u32,
-    /// Its number among the subtask's files.
+    /// The file's sequence number within the subtask.
     pub number: u64,
-    /// What its rows are encoded as.
+    /// The file extension, which indicates the format.
     pub extension: String,
 }
 
-/// How far a file is.
+/// The stage of an uncommitted file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     InProgress,
     Prepared(BarrierId),
 }
 
-/// What a decision has done.
+/// The result of applying a settlement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settled {
-    /// Files that have become visible.
+    /// The number of files committed.
     pub committed: u64,
-    /// Files that were removed.
+    /// The number of files deleted.
     pub removed: u64,
 }
 
-/// What the names of all of a sink's files begin with, in every attempt: `JOB-UID`.
+/// Returns a sink's file family, `JOB-UID`, which is the common prefix of its file names across all attempts.
 pub fn file_family(job: &JobId, uid: &str) -> String {
     format!("{job}-{}", name_of(uid))
 }
@@ -74,12 +75,12 @@ impl fmt::Display for PartName {
 }
 
 impl PartName {
-    /// Its name while it is written.
+    /// Returns the hidden name that the file has while it is being written.
     pub fn in_progress(&self) -> String {
         format!(".{self}.{IN_PROGRESS}")
     }
 
-    /// Its name while it waits for a decision.
+    /// Returns the hidden name that the file has once it is prepared at barrier `mark`.
     pub fn prepared(&self, mark: BarrierId) -> String {
         format!(".{self}.{PREPARED}{mark}")
     }
@@ -92,7 +93,7 @@ impl PartName {
         }
     }
 
-    /// The hidden file of this family that has this name, if it is one.
+    /// Parses the name of a hidden file of `family`. Returns `None` for any other name.
     fn parse(family: &str, name: &str) -> Option<(Self, Stage)> {
         let (name, stage) = name.strip_prefix('.')?.rsplit_once('.')?;
         let stage = match stage.strip_prefix(PREPARED) {
@@ -114,11 +115,11 @@ impl PartName {
     }
 }
 
-/// Carries out a decision about the files of a family, which the subtasks of a chain write in a table's directory and its
-/// partitions, durably. A directory that is not there holds none.
+/// Durably commits and aborts the files of `family` in a table's directory and its partitions, as `settlement`
+/// specifies for the subtasks of `chain`. A missing directory is treated as empty.
 ///
 /// # Errors
-/// Whatever the operating system says: carry it out again.
+/// Any I/O error, after which the call should be retried.
 pub fn resolve_output(directory: &Path, family: &str, chain: ChainId, settlement: &Settlement) -> io::Result<Settled> {
     let settled = resolve_directory(directory, directory, family, chain, settlement, weir_durable::sync_directory)?;
     let in_partitions = staged::resolve_output(directory, family, chain, settlement)?;
@@ -128,8 +129,8 @@ pub fn resolve_output(directory: &Path, family: &str, chain: ChainId, settlement
     })
 }
 
-/// Carries out a decision about the files that wait in one directory: those that are committed go to `target`. Both are made
-/// durable by `sync`, even if nothing waits any more: an earlier try may have ended between renaming and syncing.
+/// Commits and aborts the hidden files in one directory, moving committed files to `target`. Both directories are
+/// synced even if no files are pending, because an earlier call may have stopped between renaming and syncing.
 pub(crate) fn resolve_directory(
     directory: &Path,
     target: &Path,
@@ -168,7 +169,7 @@ pub(crate) fn resolve_directory(
     Ok(settled)
 }
 
-/// The same decision may be carried out by somebody else at the same time.
+/// Ignores `NotFound`, because the same settlement may be applied concurrently.
 pub(crate) fn gone_is_fine(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
 }

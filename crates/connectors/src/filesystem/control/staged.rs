@@ -1,4 +1,4 @@
-//! Files of a table's partitions, and the mark that a partition is complete.
+//! Stages the files of a partitioned table, and writes the success file that marks a partition as complete.
 //!
 //! ```text
 //! .staged/dt=…/.part-FAMILY-….prepared-MARK            a part file that waits for its decision, see super::parts
@@ -8,9 +8,10 @@
 //! dt=…/NAME                                            the partition is complete, `_SUCCESS` for example
 //! ```
 //!
-//! Invariant: when a partition is marked, every row that its sink had written to it by then has been committed. What is open
-//! is remembered by the sink's uid, not by the job: a job that goes on from another's savepoint completes what that one began.
-//! Only the staged tree is looked through, and directories of it that are empty go.
+//! Invariant: when a partition is marked complete, every row that the sink had written to it by then is committed.
+//!
+//! Open partitions are tracked by sink uid and not by job, so a job restored from a savepoint completes the partitions
+//! that its predecessor opened. Only the staging tree is scanned, and its empty directories are removed.
 
 use std::fs::{self, File};
 use std::io;
@@ -23,30 +24,31 @@ use weir_types::{Error, Result};
 use super::parts::{Settled, gone_is_fine, resolve_directory};
 use crate::bounds::Bounds;
 
-/// The directory, within a table's, in which partitions' files wait.
+/// The subdirectory of a table that holds the uncommitted files of its partitions.
 pub const STAGED: &str = ".staged";
 
 const DUE: &str = "due-";
 const CLOCK: &str = "clock-";
-/// What a clock shows that has not begun.
+/// The placeholder for a clock that has no time yet.
 const NO_TIME: &str = "none";
 
-/// The name under which an open partition is remembered; uids are [`weir_types::output::name_of`] ones.
+/// Returns the name of the file that tracks an open partition. `uid` comes from [`weir_types::output::name_of`].
 pub fn due_name(uid: &str, due_ms: i64, mark: &str) -> String {
     format!("{DUE}{uid}-{}-{mark}", due_ms.max(0))
 }
 
-/// The name that tells what a subtask's clock showed at a barrier; none, or a time before 1970: nothing is complete yet.
+/// Returns the name of the file that records a subtask's clock at a barrier. `None` or a time before 1970 means that no
+/// partition is complete yet.
 pub fn clock_name(family: &str, attempt: Attempt, subtask: u32, at: BarrierId, shown_ms: Option<i64>) -> String {
     let shown = shown_ms.filter(|ms| *ms >= 0).map_or(NO_TIME.to_owned(), |ms| ms.to_string());
     format!("{CLOCK}{family}-{attempt}-{subtask}-{at}-{shown}")
 }
 
-/// Runs `create`, which makes something in a directory of the staged tree, after the directory itself; again, if whoever
-/// clears the tree up was faster.
+/// Creates `directory` in the staging tree and then runs `create`. Retries if a concurrent cleanup removes the
+/// directory in between.
 ///
 /// # Errors
-/// Whatever the operating system says.
+/// Any I/O error.
 pub fn create_in<T>(directory: &Path, create: impl Fn() -> io::Result<T>) -> io::Result<T> {
     const TRIES: u32 = 16;
     for _ in 1..TRIES {
@@ -60,7 +62,7 @@ pub fn create_in<T>(directory: &Path, create: impl Fn() -> io::Result<T>) -> io:
     create()
 }
 
-/// Holds every place that a decision about a table may write to against its roots.
+/// Checks that every path that a commit may write to is under the table's permitted roots.
 pub(crate) fn check_within(bounds: &Bounds, table: &Path, family: &str) -> Result<()> {
     let root = table.join(STAGED);
     bounds.check(table).and_then(|()| bounds.check(&root))?;
@@ -80,7 +82,7 @@ pub(crate) fn check_within(bounds: &Bounds, table: &Path, family: &str) -> Resul
     Ok(())
 }
 
-/// Carries out a decision about the partitions of a table. Carrying it out again changes nothing.
+/// Commits and aborts the staged files of a table, and marks due partitions as complete. This is idempotent.
 pub(crate) fn resolve_output(
     table: &Path,
     family: &str,
@@ -112,7 +114,7 @@ pub(crate) fn resolve_output(
     if let Some(commit) = &settlement.commit {
         let at =
             clocks.iter().filter(|(_, clock)| clock.at == commit.barrier && decision(clock) == Decision::Committed);
-        // The slowest clock counts; one that has not begun holds everything back.
+        // Use the slowest subtask's clock. A clock without a time holds back all partitions.
         let shown_ms = at.map(|(_, clock)| clock.shown_ms).min().flatten();
         for (_, entry, mark) in due.iter().filter(|(due_ms, ..)| Some(*due_ms) <= shown_ms) {
             complete(mark)?;
@@ -123,16 +125,16 @@ pub(crate) fn resolve_output(
         fs::remove_file(root.join(name)).or_else(gone_is_fine)?;
     }
     for directory in directories.iter().rev() {
-        // Whatever still holds something stays.
+        // This removes only empty directories.
         let _not_empty = fs::remove_dir(directory);
     }
     Ok(settled)
 }
 
-/// Forgets which partitions of a table are open that a sink has begun: nobody will complete them.
+/// Deletes the tracking files of a sink's open partitions, because no job will complete them.
 ///
 /// # Errors
-/// Whatever the operating system says: do it again.
+/// Any I/O error, after which the call can be retried.
 pub fn forget(table: &Path, family: &str) -> io::Result<()> {
     let root = table.join(STAGED);
     if !root.is_dir() {
@@ -144,25 +146,25 @@ pub fn forget(table: &Path, family: &str) -> io::Result<()> {
         for name in names(directory)?.iter().filter(|name| parse_due(uid_of(family), name).is_some()) {
             fs::remove_file(directory.join(name)).or_else(gone_is_fine)?;
         }
-        // Whatever still holds something stays.
+        // This removes only empty directories.
         let _not_empty = fs::remove_dir(directory);
     }
     Ok(())
 }
 
-/// The sink's uid in the name of a family: that begins with the job, whose id may hold anything, and in the uid there is no '-'.
+/// Extracts the sink's uid from a family (`JOB-UID`). The job id may contain `-`, but the uid cannot.
 fn uid_of(family: &str) -> &str {
     family.rsplit_once('-').map_or(family, |(_, uid)| uid)
 }
 
-/// Marks a partition, unless nothing of it was ever committed.
+/// Creates a partition's success file, unless nothing was ever committed to the partition.
 fn complete(mark: &Path) -> io::Result<()> {
     let Some(partition) = mark.parent().filter(|partition| partition.is_dir()) else { return Ok(()) };
     File::create(mark)?;
     weir_durable::sync_directory(partition)
 }
 
-/// A directory and all below it, each before what is in it.
+/// Appends `directory` and all its subdirectories to `found`, parents before children.
 pub(super) fn below(directory: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
     found.push(directory.to_owned());
     for entry in read_dir(directory)? {
@@ -174,7 +176,7 @@ pub(super) fn below(directory: &Path, found: &mut Vec<PathBuf>) -> io::Result<()
     Ok(())
 }
 
-/// The entries of a directory; none if it has gone.
+/// Returns the entries of a directory, treating a missing directory as empty.
 fn read_dir(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<fs::DirEntry>>> {
     match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None.into_iter().flatten()),
@@ -193,7 +195,7 @@ fn parse_due<'a>(uid: &str, name: &'a str) -> Option<(i64, &'a str)> {
     Some((due_ms.parse().ok()?, mark))
 }
 
-/// What a subtask's clock showed at a barrier.
+/// A subtask's clock reading at a barrier.
 struct Clock {
     attempt: Attempt,
     subtask: SubtaskIndex,

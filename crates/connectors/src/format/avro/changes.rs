@@ -46,7 +46,7 @@ struct AvroEvent<'a> {
     timestamp: Option<Encoded<'a>>,
 }
 
-/// Whether the records of this schema are Debezium's heartbeats, schema changes or the like, which change no rows.
+/// Returns whether `schema` describes Debezium messages that change no rows, such as heartbeats and schema changes.
 pub(super) fn is_notice(schema: &Schema) -> bool {
     let Kind::Record(fields) = &schema.of(schema.but_null(schema.root)).kind else { return false };
     is_debezium_notice(&fields.iter().map(|field| &field.name).collect::<Vec<_>>())
@@ -122,7 +122,8 @@ impl EnvelopePlan {
         (!matches!(self.schema.of(branch).kind, Kind::Null)).then_some(value)
     }
 
-    /// Whether `test` holds for the name and the value of every field of a record. The type of a value is never a union.
+    /// Returns whether `test` holds for the name and value of every field of a record. Unions are resolved before
+    /// `test` is called.
     fn all_fields<'a>(
         &self,
         record: Encoded<'a>,
@@ -165,7 +166,7 @@ impl<'a> AvroEvent<'a> {
         }
     }
 
-    /// The fields that metadata columns come from, as the JSON converter would have written them.
+    /// Returns the fields that metadata columns are read from, in the form that the JSON converter writes.
     fn metadata_as_json(&self) -> Result<String, DecodeError> {
         let mut out = Vec::new();
         for (prefix, value) in [(r#"{"source":"#, self.source), (r#","ts_ms":"#, self.timestamp)] {

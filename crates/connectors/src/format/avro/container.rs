@@ -1,7 +1,8 @@
-//! Container files of Avro: the schema, then blocks of records, each packed and followed by a mark that is the file's own.
+//! Reads and writes Avro object container files: a header with the schema, then compressed blocks of records, each
+//! followed by the file's sync marker.
 //!
-//! A position in such a file is the byte at which a block begins. Whoever reads on from any byte begins with the first block that does not begin
-//! before it, so that a file can be read in parts, and nothing before the part is looked at.
+//! A position is the byte offset of a block. Reading from an arbitrary offset starts at the first block that begins at
+//! or after it, so a file can be divided into splits without scanning earlier blocks.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -16,16 +17,16 @@ use super::write::{push_bytes, push_long};
 const MAGIC: &[u8] = b"Obj\x01";
 const MARK_BYTES: usize = 16;
 const HEADER_BYTES_MAX: u64 = 16 << 20;
-/// A block that is larger is malformed, packed or not: a few bytes must not fill the memory.
+/// The maximum size of a block, before and after decompression, so that a small file cannot exhaust memory.
 const BLOCK_BYTES_MAX: u64 = 64 << 20;
-/// A block that is written is closed at this size.
+/// The size at which the writer ends a block.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// What is read of a file begins with a byte that says what it is: its schema, or a block.
+/// The tag bytes that tell the decoder whether an item read from a file is the schema or a block.
 pub(super) const SCHEMA: u8 = b'S';
 const BLOCK: u8 = b'B';
 
-/// How blocks are packed.
+/// The compression codec of blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Codec {
     Null,
@@ -44,7 +45,7 @@ const CODECS: [(&str, Codec); 5] = [
 ];
 
 impl Codec {
-    /// What a table wants for its files; Snappy, as in Flink, unless it says otherwise.
+    /// Returns the table's codec. The default is Snappy, as in Flink.
     pub(super) fn of(spec: &ConnectorSpec) -> Result<Self> {
         Self::named(spec.text("avro.codec").unwrap_or("snappy"))
     }
@@ -80,7 +81,7 @@ impl Codec {
         }
     }
 
-    /// Appends what a packed block holds.
+    /// Decompresses a block and appends it to `out`.
     fn unpack(self, packed: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         let begun = out.len();
         match self {
@@ -124,14 +125,14 @@ fn too_large() -> io::Error {
     damaged(&format!("it holds more than {BLOCK_BYTES_MAX} bytes"))
 }
 
-/// What is written to files of one table.
+/// The schema, codec and sync marker with which a table's files are written.
 pub(crate) struct Container {
     schema: String,
     codec: Codec,
     mark: [u8; MARK_BYTES],
 }
 
-/// Records that wait for their block to be full.
+/// The buffered records of an incomplete block.
 #[derive(Default)]
 pub(crate) struct Waiting {
     count: i64,
@@ -140,7 +141,7 @@ pub(crate) struct Waiting {
 
 impl Container {
     pub(super) fn new(schema: String, codec: Codec) -> Self {
-        // Any bytes do that are seldom found elsewhere.
+        // The sync marker only needs to be unlikely to occur in the data.
         let random = RandomState::new();
         let half = |place: u8| random.hash_one((&schema, place)).to_le_bytes();
         let mut mark = [0; MARK_BYTES];
@@ -149,7 +150,7 @@ impl Container {
         Self { schema, codec, mark }
     }
 
-    /// What a file begins with.
+    /// Returns the file header.
     pub(crate) fn header(&self) -> Vec<u8> {
         let codec = CODECS.iter().find(|(_, codec)| *codec == self.codec).map_or("null", |(name, _)| name);
         let mut header = MAGIC.to_vec();
@@ -163,10 +164,10 @@ impl Container {
         header
     }
 
-    /// Adds records; appends blocks that are full to `out`.
+    /// Buffers records, and appends each full block to `out`.
     ///
     /// # Errors
-    /// If a block cannot be packed.
+    /// Fails if a block cannot be compressed.
     pub(crate) fn add<'a>(
         &self,
         records: impl Iterator<Item = &'a [u8]>,
@@ -183,10 +184,10 @@ impl Container {
         Ok(())
     }
 
-    /// Appends a block of the records that wait, if there are some.
+    /// Appends the buffered records, if any, to `out` as a block.
     ///
     /// # Errors
-    /// If it cannot be packed.
+    /// Fails if the block cannot be compressed.
     pub(crate) fn close(&self, waiting: &mut Waiting, out: &mut Vec<u8>) -> io::Result<()> {
         if waiting.count == 0 {
             return Ok(());
@@ -203,7 +204,7 @@ impl Container {
 /// Reads a file block by block.
 pub(crate) struct Blocks<R> {
     input: BufReader<R>,
-    /// Of the next byte.
+    /// The offset of the next byte to read.
     at: u64,
     /// The schema, as JSON.
     schema: Vec<u8>,
@@ -214,17 +215,17 @@ pub(crate) struct Blocks<R> {
 
 /// A block that was read.
 pub(crate) struct Block {
-    /// Where it begins.
+    /// The byte offset of the block.
     pub(crate) at: u64,
-    /// How many records it has.
+    /// The number of records in the block.
     pub(crate) records: u64,
 }
 
 impl<R: Read + Seek> Blocks<R> {
-    /// Reads what a file begins with.
+    /// Reads the file header.
     ///
     /// # Errors
-    /// `MALFORMED_RECORD` if it is no file of Avro, `UNSUPPORTED` for an unknown codec, `IO` if it cannot be read.
+    /// `MALFORMED_RECORD` if the input is not an Avro file; `UNSUPPORTED` for an unknown codec; `IO` if reading fails.
     pub(crate) fn open(input: R) -> Result<Self> {
         let mut file = Self {
             input: BufReader::with_capacity(256 << 10, input),
@@ -239,7 +240,7 @@ impl<R: Read + Seek> Blocks<R> {
         Ok(file)
     }
 
-    /// What tells a decoder the schema.
+    /// Appends the tagged item that passes the file's schema to the decoder.
     pub(crate) fn schema(&self, out: &mut Vec<u8>) {
         out.push(SCHEMA);
         out.extend_from_slice(&self.schema);
@@ -320,7 +321,7 @@ impl<R: Read + Seek> Blocks<R> {
         Ok(codec.map_or("null".to_owned(), |codec| String::from_utf8_lossy(&codec).into_owned()))
     }
 
-    /// Goes on with the first block that does not begin before this byte.
+    /// Seeks to the first block that begins at or after `position`.
     ///
     /// # Errors
     /// `IO` if the file cannot be read.
@@ -331,9 +332,9 @@ impl<R: Read + Seek> Blocks<R> {
         self.find_mark(position - MARK_BYTES as u64).map_err(|error| self.failed(position, &error))
     }
 
-    /// Goes behind the first mark that does not begin before this byte.
+    /// Seeks past the first sync marker that begins at or after `from`.
     fn find_mark(&mut self, from: u64) -> io::Result<()> {
-        // Where `seen` begins.
+        // The file offset of the first byte of `seen`.
         let mut begin = self.input.seek(SeekFrom::Start(from))?;
         let mut seen = Vec::new();
         loop {
@@ -352,10 +353,10 @@ impl<R: Read + Seek> Blocks<R> {
         }
     }
 
-    /// Appends the next block; none at the end of the file.
+    /// Appends the next block to `out`. Returns `None` at the end of the file.
     ///
     /// # Errors
-    /// `MALFORMED_RECORD` if it is damaged, `IO` if it cannot be read.
+    /// `MALFORMED_RECORD` if the block is damaged; `IO` if it cannot be read.
     pub(crate) fn next(&mut self, out: &mut Vec<u8>) -> Result<Option<Block>> {
         let at = self.at;
         let begun = out.len();
@@ -389,7 +390,7 @@ impl<R: Read + Seek> Blocks<R> {
         Ok(Some(records.unsigned_abs()))
     }
 
-    /// Where the next block begins.
+    /// Returns the offset of the next block.
     pub(crate) fn position(&self) -> u64 {
         self.at
     }

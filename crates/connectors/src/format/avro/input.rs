@@ -1,16 +1,17 @@
-//! Walks through Avro's binary encoding. Lengths are compared with what is there before anything is taken.
+//! A cursor over Avro's binary encoding. Every length is checked against the remaining input before it is used.
 
 use std::borrow::Cow;
 
 use super::super::DecodeError;
 use super::schema::{Id, Kind, Schema};
 
-/// Limits the use of the stack. A union counts as a level, so a linked list can have half as many nodes.
+/// The maximum nesting depth, which bounds stack use. A union counts as a level, so a linked list can have half as many
+/// nodes.
 const DEPTH_MAX: usize = 512;
-/// Elements that take no bytes: a few bytes must not say that there are billions.
+/// The maximum number of zero-length elements, so that a few bytes cannot declare billions of them.
 const EMPTY_MAX: u32 = 1 << 16;
 
-/// What is left of a record.
+/// The unread part of a record.
 pub(super) struct Input<'a> {
     pub(super) rest: &'a [u8],
     empty: u32,
@@ -45,10 +46,10 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// An int or a long.
+    /// Reads an int or a long.
     #[inline]
     pub(super) fn long(&mut self) -> Result<i64, DecodeError> {
-        // Most are small.
+        // Fast path for single-byte values.
         if let [first @ 0..0x80, rest @ ..] = self.rest {
             self.rest = rest;
             return Ok(i64::from(first >> 1) ^ -i64::from(first & 1));
@@ -72,13 +73,13 @@ impl<'a> Input<'a> {
         self.array().map(f64::from_le_bytes)
     }
 
-    /// The bytes of a text, or bytes.
+    /// Reads a length-prefixed string or bytes value.
     pub(super) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.long()?;
         self.take(usize::try_from(length).map_err(|_| DecodeError::of("a length is negative"))?)
     }
 
-    /// Bytes of a fixed length, or behind theirs.
+    /// Reads `size` bytes, or length-prefixed bytes if `size` is `None`.
     pub(super) fn sized(&mut self, size: Option<usize>) -> Result<&'a [u8], DecodeError> {
         match size {
             Some(size) => self.take(size),
@@ -86,7 +87,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// A string or an enum symbol; empty if the value is null.
+    /// Reads a string or an enum symbol. Returns an empty string for null.
     pub(super) fn text<'s>(&mut self, schema: &'s Schema, id: Id) -> Result<Cow<'s, str>, DecodeError>
     where
         'a: 's,
@@ -99,7 +100,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// The type of the next value. If `id` is a union, this reads the index of the branch.
+    /// Returns the type of the next value. If `id` is a union, this consumes the branch index.
     pub(super) fn branch(&mut self, schema: &Schema, id: Id) -> Result<Id, DecodeError> {
         match &schema.of(id).kind {
             Kind::Union(branches) => Ok(branches[self.choice(branches.len())?]),
@@ -114,7 +115,7 @@ impl<'a> Input<'a> {
         Ok(&start[..start.len() - self.rest.len()])
     }
 
-    /// Which of some branches or symbols comes.
+    /// Reads the index of a union branch or enum symbol, which must be less than `of`.
     pub(super) fn choice(&mut self, of: usize) -> Result<usize, DecodeError> {
         let index = self.long()?;
         let choice = usize::try_from(index).ok().filter(|index| *index < of);
@@ -123,7 +124,8 @@ impl<'a> Input<'a> {
         })
     }
 
-    /// How many elements of an array or map come next, and the bytes that they take if that is said; none at the end.
+    /// Reads a block header of an array or map. Returns the element count and the optional size in bytes, or `None`
+    /// after the last block.
     fn block(&mut self) -> Result<Option<(u64, Option<usize>)>, DecodeError> {
         let count = self.long()?;
         let size = if count < 0 { Some(usize::try_from(self.long()?).map_err(|_| ends())?) } else { None };
@@ -150,7 +152,7 @@ impl<'a> Input<'a> {
         if self.empty > EMPTY_MAX { Err(DecodeError::of("too many elements are empty")) } else { Ok(()) }
     }
 
-    /// Passes over a value.
+    /// Skips a value.
     pub(super) fn skip(&mut self, schema: &Schema, id: Id, depth: usize) -> Result<(), DecodeError> {
         if depth > DEPTH_MAX {
             return Err(DecodeError::of(format!("nested deeper than {DEPTH_MAX} levels"))

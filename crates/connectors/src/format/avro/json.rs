@@ -1,5 +1,5 @@
-//! Avro's JSON encoding, by way of the binary one: what is read is written in binary first, and the other way round. Defaults in schemas
-//! are written in nearly the same way.
+//! Converts between Avro's JSON and binary encodings, so that the decoder and encoder only handle binary. Also converts
+//! schema defaults, which use nearly the same JSON syntax.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,16 @@ use super::input::Input;
 use super::schema::{Id, Kind, Schema};
 use super::write::{push_bytes, push_count, push_long};
 
-/// Values nested deeper are malformed.
+/// The maximum nesting depth of a value.
 const DEPTH_MAX: usize = 64;
 
-/// Appends the default of a field. That of a union is a plain value of one of its branches.
+/// Appends the binary encoding of a field's default. The default of a union is an untagged value of one of its
+/// branches.
 pub(super) fn write_default(schema: &Schema, id: Id, value: &Value, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     Writer { schema, names_branches: false }.write(id, &value.to_string(), out, 0)
 }
 
-/// Appends a record that is written in JSON, in binary.
+/// Converts a JSON-encoded record to binary, and appends it to `out`.
 pub(super) fn to_binary(schema: &Schema, record: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let record = std::str::from_utf8(record).map_err(|_| DecodeError::of("the data is not valid UTF-8"))?;
     let whole: &RawValue = serde_json::from_str(record)
@@ -29,15 +30,15 @@ pub(super) fn to_binary(schema: &Schema, record: &[u8], out: &mut Vec<u8>) -> Re
 
 struct Writer<'a> {
     schema: &'a Schema,
-    /// A value of a union is an object whose only field names its type.
+    /// Whether a union value is wrapped in an object whose only key names the branch.
     names_branches: bool,
 }
 
-/// The members of an object, as they are written: numbers keep all their digits.
+/// The members of an object as raw JSON, so that numbers keep all their digits.
 type Members<'a> = BTreeMap<String, &'a RawValue>;
 
 impl Writer<'_> {
-    /// Appends a value that is written as this JSON.
+    /// Appends the binary encoding of the JSON `value`.
     fn write(&self, id: Id, value: &str, out: &mut Vec<u8>, depth: usize) -> Result<(), DecodeError> {
         let kind = &self.schema.of(id).kind;
         let misfit = || {
@@ -45,7 +46,7 @@ impl Writer<'_> {
             DecodeError::of(format!("{shown} is not a valid {}", kind.name()))
         };
         let text = || serde_json::from_str::<String>(value).map_err(|_| misfit());
-        // Infinities and NaN have no numbers in JSON.
+        // JSON numbers cannot represent infinities or NaN, so these arrive as strings.
         let float = || value.trim_matches('"').parse::<f64>().map_err(|_| misfit());
         if depth > DEPTH_MAX {
             return Err(DecodeError::of(format!("nested deeper than {DEPTH_MAX} levels")));
@@ -127,7 +128,7 @@ impl Writer<'_> {
     }
 }
 
-/// Bytes are written as the characters of these codes.
+/// Decodes bytes from a JSON string in which each code point is one byte (ISO 8859-1).
 fn latin_1(text: &str) -> Option<Vec<u8>> {
     text.chars().map(|next| u8::try_from(next).ok()).collect()
 }
@@ -150,7 +151,7 @@ pub(super) enum Unions {
     Plain,
 }
 
-/// Appends a value that comes in binary, as JSON.
+/// Converts a binary-encoded value to JSON, and appends it to `out`.
 pub(super) fn show(
     schema: &Schema,
     id: Id,

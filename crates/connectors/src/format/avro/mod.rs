@@ -1,7 +1,8 @@
-//! `avro`: rows as records of Avro, by the schema that Flink makes of a table.
+//! The `avro` format, which maps rows to Avro records using the schema that Flink derives from a table.
 //!
-//! The crate `arrow-avro` does not do it: its decoder wants a fingerprint before every record, cannot take a half-read record back, so that
-//! one that is malformed ends the batch, and names no column. Values go straight into Arrow's columns here as well.
+//! The `arrow-avro` crate is not used. Its decoder requires a fingerprint before every record, does not name the column
+//! in errors, and cannot roll back a partly read record, so one malformed record would end the batch. Like that crate,
+//! this decoder writes values directly into Arrow columns.
 
 mod changes;
 pub(crate) mod container;
@@ -38,15 +39,16 @@ fn refused(flaw: &DecodeError) -> Error {
     Error::new(Code::Unsupported, "the table cannot be written as Avro").with_detail(flaw.to_string())
 }
 
-/// A writer schema that does not parse says nothing about its records, so they are not skipped as malformed.
+/// Marks an unparsable writer schema as a table-level error. The records may be intact, so they must not be skipped as
+/// malformed.
 fn invalid_schema(flaw: DecodeError) -> DecodeError {
     flaw.of_table().with_hint("The writer's schema is not valid Avro. Correct it, and write the data again.")
 }
 
-/// A decoder of single records, whose schema is the table's.
+/// Creates a decoder of individual records, with the schema derived from the table.
 ///
 /// # Errors
-/// `UNSUPPORTED` for a column that Avro has no values for.
+/// `UNSUPPORTED` if Avro cannot represent a column.
 pub(super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder> {
     let theirs = Schema::parse(&schema_of(spec, schema.fields())?).map_err(|flaw| refused(&flaw))?;
     let is_json = spec.text("avro.encoding") == Some("json");
@@ -54,9 +56,9 @@ pub(super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder
     Decoder::new(spec, Some(&ignore_option(spec)), schema, Box::new(single))
 }
 
-/// Reads records that come without their schema.
+/// The reader of records that have no embedded schema.
 struct Single {
-    /// Until there is a plan.
+    /// The schema, until the first record builds `plan` from it.
     schema: Option<Schema>,
     plan: Option<Plan>,
     is_json: bool,
@@ -69,7 +71,7 @@ impl Read for Single {
     }
 
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
-        // As Kafka's compaction wants it behind a deleted row.
+        // An empty record is a Kafka tombstone.
         if record.is_empty() {
             return Ok(());
         }
@@ -105,17 +107,17 @@ fn read_one(plan: &Plan, input: &mut Input<'_>, rows: &mut Rows) -> Result<(), D
     rows.end(RowOp::Insert)
 }
 
-/// A decoder of what [`container::Blocks`] gives of files, which say themselves how they are written.
+/// Creates a decoder of the schemas and blocks that [`container::Blocks`] reads from container files.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for wrong options.
+/// `INVALID_ARGUMENT` for invalid options.
 pub(super) fn file_decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder> {
     Decoder::new(spec, Some(&ignore_option(spec)), schema, Box::new(Blocks { plan: None }))
 }
 
 /// Reads the blocks of files.
 struct Blocks {
-    /// For the file that is being read.
+    /// The plan for the current file's schema.
     plan: Option<Plan>,
 }
 
@@ -142,7 +144,8 @@ impl Read for Blocks {
             let at = rows.len();
             let record = input.rest;
             let Err(flaw) = read_one(plan, &mut input, rows) else { continue };
-            // If the record is intact and only its values are unfit, the next record can be found. Otherwise the block ends here.
+            // If the record is well-formed and only its values do not fit, the next record can be located. Otherwise
+            // the rest of the block is lost.
             input.rest = record;
             let is_intact = input.value(plan.schema(), plan.schema().root).is_ok_and(|bytes| !bytes.is_empty());
             let lost = if is_intact { 1 } else { usize::try_from(count - number).unwrap_or(usize::MAX) };
@@ -166,17 +169,17 @@ pub(super) struct AvroEncoder {
     schema: Schema,
     put: Put,
     is_json: bool,
-    /// For what is written as JSON then.
+    /// A scratch buffer for the binary form of a record that is output as JSON.
     binary: Vec<u8>,
-    /// What stands before each record.
+    /// The bytes written before each record.
     prefix: Vec<u8>,
 }
 
 impl AvroEncoder {
-    /// An encoder of single records, whose schema is the table's.
+    /// Creates an encoder of individual records, with the schema derived from the table.
     ///
     /// # Errors
-    /// `UNSUPPORTED` for a column that Avro has no values for.
+    /// `UNSUPPORTED` if Avro cannot represent a column.
     pub(super) fn new(spec: &ConnectorSpec, schema: &SchemaRef) -> Result<Self> {
         let encoder = Self::of(&schema_of(spec, schema.fields())?, schema)?;
         Ok(Self { is_json: spec.text("avro.encoding") == Some("json"), ..encoder })
@@ -193,10 +196,10 @@ impl AvroEncoder {
     }
 }
 
-/// An encoder for container files, and what those begin with.
+/// Creates the record encoder and the container framing for Avro files.
 ///
 /// # Errors
-/// As for single records, and `UNSUPPORTED` for a codec that is not known.
+/// `UNSUPPORTED` if Avro cannot represent a column or the codec is unknown.
 pub(super) fn file_encoder(spec: &ConnectorSpec, schema: &SchemaRef) -> Result<(AvroEncoder, Container)> {
     let text = schema_of(spec, schema.fields())?;
     Ok((AvroEncoder::of(&text, schema)?, Container::new(text, Codec::of(spec)?)))

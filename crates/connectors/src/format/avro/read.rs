@@ -1,7 +1,8 @@
-//! How records of one schema fill the columns of a table: found out once, and then followed for each record.
+//! Resolves a writer schema against a table's columns once, and uses the resulting plan to decode each record directly
+//! into Arrow columns.
 //!
-//! As Avro resolves schemas: fields are found by name, those that the table lacks are passed over, those that the records lack have their
-//! default or are NULL, and numbers may be read as wider ones. Values go straight into Arrow's columns.
+//! This follows Avro's schema resolution. Fields are matched by name, fields without a column are skipped, columns
+//! without a field get their default or NULL, and numbers may be promoted to wider types.
 
 use std::borrow::Cow;
 use std::io::Write as _;
@@ -31,7 +32,7 @@ const ROUNDED_INTEGER: &str = "an integer was rounded, because its FLOAT or DOUB
 const UNMATCHED_NAMES: &str = "columns are read as NULL, because the records have none of them, or spell them in another letter \
     case. Declare the columns with the names of the fields, and check that the table has the right format";
 
-/// How the records of a schema are read.
+/// The plan for decoding the records of one writer schema.
 pub(super) struct Plan {
     schema: Schema,
     root: Root,
@@ -39,21 +40,21 @@ pub(super) struct Plan {
 
 enum Root {
     Record(Row),
-    /// For each branch, how it is read or why it cannot be. A topic with several event types has a record for each.
+    /// The plan or resolution error of each branch. A topic with several event types has one record branch per type.
     Union(Vec<Result<Row, DecodeError>>),
 }
 
-/// How a record is read into some columns.
+/// The plan for decoding one record type into columns.
 struct Row {
-    /// One for each field, in order.
+    /// One step per field, in field order.
     steps: Vec<Step>,
     /// The columns that no field fills.
     absent: Vec<Absent>,
-    /// Whether one of them has the name of a field in another letter case.
+    /// Whether the name of an absent column differs from a field's name only in case.
     has_misspelt_column: bool,
 }
 
-/// What happens to one field of a record.
+/// The decoding step for one field of a record.
 struct Step {
     of: Id,
     /// The index of its column and how it is read, or `None` if it is skipped.
@@ -62,37 +63,37 @@ struct Step {
 
 struct Absent {
     place: usize,
-    /// The value that it has then.
+    /// The column's default, or `None` for NULL.
     default: Option<Fallback>,
 }
 
-/// A default of a reader's schema: as a value of Avro, and how that is read.
+/// A default from the reader schema, as an encoded Avro value and its conversion.
 struct Fallback {
     schema: Schema,
     bytes: Vec<u8>,
     how: How,
 }
 
-/// How a value is read into its column.
+/// The conversion of an Avro value to its column's type.
 enum How {
     Null,
     Boolean,
-    /// An integer that counts one thing in a column that counts another: so many of one are so many of the other.
+    /// An integer, converted to the column's unit with this multiplier and divisor.
     Integer(i64, i64),
     /// An integer without a logical type in a column of dates or timestamps. It is read like a number in JSON.
     PlainTime(Count),
     /// An integer in a column of floating-point numbers.
     IntegerAsFloat,
-    /// The same in one of decimals, by this power of ten.
+    /// An integer in a decimal column, multiplied by this power of ten.
     IntegerAsDecimal(i128),
     Float,
     Double,
-    /// A text as what its column holds.
+    /// A string, parsed as the column's type.
     Text,
-    /// Bytes, of a length that is fixed or stands before them.
+    /// Bytes of this fixed length, or length-prefixed if `None`.
     Bytes(Option<usize>),
     BytesAsText(Option<usize>),
-    /// The digits of a decimal of this scale.
+    /// The unscaled value of a decimal, with its optional fixed length and its scale.
     Decimal(Option<usize>, i64),
     /// Avro's `big-decimal`: bytes that hold the unscaled value and then the scale.
     BigDecimal,
@@ -103,19 +104,19 @@ enum How {
     Row(Row),
     List(Box<How>),
     Map(Box<How>),
-    /// One for each branch; none: NULL.
+    /// One conversion per branch, with `None` for the null branch.
     Union(Vec<Option<How>>),
-    /// This branch of a union is of another type than the column.
+    /// A union branch whose type does not match the column.
     Misfit(Id),
-    /// This branch of a union is a record with a field that does not fit the ROW column.
+    /// A union branch that is a record with a field that does not fit the ROW column.
     Unfit(DecodeError),
 }
 
 impl Plan {
-    /// Finds out how records of a schema are read. What a reader's own schema says of defaults and older names counts too.
+    /// Resolves a writer schema against the columns, applying the defaults and aliases of the optional `reader` schema.
     ///
     /// # Errors
-    /// Which column cannot be read, and why.
+    /// Names the column that cannot be read, and the reason.
     pub(super) fn new(schema: Schema, columns: &Columns, reader: Option<&Schema>) -> Result<Self, DecodeError> {
         let row = |id: Id| match &schema.of(id).kind {
             Kind::Record(fields) => {
@@ -135,12 +136,12 @@ impl Plan {
         Ok(Self { schema, root: Root::Union(rows) })
     }
 
-    /// The schema of the records.
+    /// Returns the writer schema.
     pub(super) fn schema(&self) -> &Schema {
         &self.schema
     }
 
-    /// A warning about an assumption that this plan makes.
+    /// Returns a warning if the plan relies on a doubtful assumption.
     pub(super) fn warning(&self) -> Option<&'static str> {
         let rows: Vec<&Row> = match &self.root {
             Root::Record(row) => vec![row],
@@ -165,7 +166,7 @@ impl Plan {
         is_null
     }
 
-    /// Reads a record into columns that have `at` values each.
+    /// Decodes a record into row `at`, which must be the current length of the columns.
     pub(super) fn read(
         &self,
         input: &mut Input<'_>,
@@ -204,7 +205,7 @@ impl Plan {
     }
 }
 
-/// The type in the reader's schema that corresponds to a type of the writer.
+/// Returns the type in the reader schema that corresponds to a writer's type.
 fn counterpart<'a>(reader: Option<(&'a Schema, Id)>, writer: &Type) -> Option<(&'a Schema, Id)> {
     let (schema, id) = reader?;
     Some((schema, schema.counterpart(id, writer)?))
@@ -259,7 +260,8 @@ impl Row {
         Ok(Self { has_misspelt_column: absent.iter().any(is_misspelt), steps, absent })
     }
 
-    /// Whether the query reads several columns, and gets NULL in all of them. A single one may have been added to the schema later.
+    /// Returns whether the query reads several columns and all of them would be NULL. A single absent column may have
+    /// been added to the schema later.
     fn fills_no_column(&self) -> bool {
         let is_filled = self.steps.iter().any(|step| step.target.is_some());
         !is_filled && self.absent.len() > 1 && self.absent.iter().all(|absent| absent.default.is_none())
@@ -298,15 +300,15 @@ impl Row {
     }
 }
 
-/// The name that a field of the writer has in the reader's schema. An alias renames the field, even if the reader has since reused
-/// the old name. It does not apply to a writer that already has the new name.
+/// Returns the name of a writer's field in the reader schema. An alias renames the field even if the reader has since
+/// reused the old name, but not if the writer already has the new name.
 fn current_name<'a>(field: &'a Field, writer_fields: &[Field], reader_fields: &'a [Field]) -> &'a str {
     let is_written = |name: &str| writer_fields.iter().any(|field| field.name == name);
     let renamed = reader_fields.iter().find(|reader| reader.aliases.contains(&field.name) && !is_written(&reader.name));
     &renamed.unwrap_or(field).name
 }
 
-/// Whether a record has the fields of Debezium's `VariableScaleDecimal`.
+/// Returns whether a record has the fields of Debezium's `VariableScaleDecimal`.
 pub(super) fn is_variable_scale_decimal(schema: &Schema, fields: &[Field]) -> bool {
     let [scale, value] = fields else { return false };
     matches!(
@@ -395,7 +397,8 @@ impl How {
         })
     }
 
-    /// Whether a long is taken for a finer unit than milliseconds, which is what most writers mean by a long without a logical type.
+    /// Returns whether a long without a logical type is read as microseconds or nanoseconds, although most writers mean
+    /// milliseconds.
     fn assumes_unit(&self) -> bool {
         match self {
             Self::PlainTime(Count::Instants(unit)) => *unit > TimeUnit::Millisecond,
@@ -447,7 +450,7 @@ impl How {
             }
             Self::Double => {
                 let value = input.double()?;
-                // A FLOAT has no such value: only what is infinite becomes so.
+                // Reject a finite value that would overflow to infinity in a FLOAT column.
                 let fits = *column.data_type() != DataType::Float32 || (value as f32).is_finite() || !value.is_finite();
                 fits && column.push_float(value)
             }
@@ -553,7 +556,7 @@ fn push_plain_time(value: i64, column: &mut Column, misfits: &mut Misfits) -> Re
     ))
 }
 
-/// What the elements of a reader's array or map are.
+/// Returns the element type of the reader's array or the value type of its map.
 fn within(reader: Option<(&Schema, Id)>) -> Option<(&Schema, Id)> {
     let (schema, id) = reader?;
     match schema.of(id).kind {
@@ -562,7 +565,8 @@ fn within(reader: Option<(&Schema, Id)>) -> Option<(&Schema, Id)> {
     }
 }
 
-/// What a column counts for what an integer stands for: so many for so many. A plain time of day is in milliseconds, as in Flink.
+/// Returns the multiplier and divisor that convert a logical type's unit to the column's unit, or `None` if they are
+/// incompatible. A plain time of day is in milliseconds, as in Flink.
 fn ratio(count: Count, logical: Logical) -> Option<(i64, i64)> {
     const MS: i64 = 1000;
     let (times, per) = match (count, logical) {
@@ -574,7 +578,7 @@ fn ratio(count: Count, logical: Logical) -> Option<(i64, i64)> {
         (Count::Instants(unit), Logical::Date) => (SECONDS_A_DAY * per_second(unit), 1),
         _ => return None,
     };
-    // Each is a power of ten, but for days.
+    // Reduce the fraction. All factors are powers of ten, except those for days.
     Some(if times >= per && times % per == 0 {
         (times / per, 1)
     } else if per % times == 0 {

@@ -1,7 +1,7 @@
-//! `avro-confluent` and `debezium-avro-confluent`: records that name their schema by its id in a registry.
+//! The `avro-confluent` and `debezium-avro-confluent` formats, whose records start with a schema registry id.
 //!
-//! Each schema is fetched once, before the first record that names it is read, and resolved to the table's columns. A sink registers its own one
-//! before it writes.
+//! Each schema is fetched once, before the first record that uses it is decoded, and is resolved against the table's
+//! columns. A sink registers its schema before it writes.
 
 use std::sync::Arc;
 
@@ -26,10 +26,10 @@ use super::{AvroEncoder, invalid_schema, read_one, refused, table};
 const TRAILING_BYTES: &str = "a record has bytes after its last field, so its values may be wrong. Check that this is the registry \
     with which the records were written";
 
-/// A decoder of a table's records.
+/// Creates a decoder for a table's records.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for wrong options.
+/// `INVALID_ARGUMENT` for invalid options.
 pub(in super::super) fn decoder(
     spec: &ConnectorSpec,
     schema: SchemaRef,
@@ -47,7 +47,7 @@ pub(in super::super) fn decoder(
 }
 
 struct Registered {
-    /// What the table says of defaults and older names.
+    /// The table's reader schema, which supplies defaults and aliases.
     reader: Option<Schema>,
     /// Present if the records are change events.
     changes: Option<(Interpreter, MetadataReader)>,
@@ -65,7 +65,8 @@ enum ResolvedSchema {
 }
 
 impl ResolvedSchema {
-    /// Resolves a schema to the columns. A schema that does not parse or fit is no fault of a record, so nothing is skipped.
+    /// Resolves a schema against the columns. A schema that does not parse or fit is a table-level error, so its
+    /// records are never skipped.
     fn new(id: u32, texts: &[SchemaText], columns: &Columns, reader: Option<&Schema>, has_changes: bool) -> Self {
         let texts: Vec<String> = texts.iter().map(|schema| schema.text.clone()).collect();
         let plan = Schema::parse_last(&texts).map_err(invalid_schema).and_then(|schema| match has_changes {
@@ -88,7 +89,7 @@ impl ResolvedSchema {
     }
 }
 
-/// The id of a record's schema, and what follows it. Ids are signed 32-bit integers, and never negative.
+/// Splits a record into its schema id and payload. Ids are non-negative signed 32-bit integers.
 fn divided(record: &[u8]) -> Option<(u32, &[u8])> {
     let (0, rest) = record.split_first()? else { return None };
     let (id, rest) = rest.split_first_chunk()?;
@@ -106,7 +107,7 @@ impl Read for Registered {
     }
 
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
-        // As Kafka's compaction wants it behind a deleted row.
+        // An empty record is a Kafka tombstone.
         if record.is_empty() {
             return Ok(());
         }
@@ -135,7 +136,7 @@ impl Read for Registered {
             (ResolvedSchema::Notices, _) => return Ok(()),
             (ResolvedSchema::Unfit(flaw), _) => Err(flaw.clone()),
         };
-        // Confluent's own reader ignores trailing bytes, so they are no error.
+        // Confluent's own reader ignores trailing bytes, so only warn about them.
         if read.is_ok() && !input.rest.is_empty() {
             rows.warn_once(TRAILING_BYTES);
         }
@@ -143,7 +144,7 @@ impl Read for Registered {
     }
 }
 
-/// Writes records behind the id of their schema.
+/// An encoder that prefixes each record with its schema id.
 pub(in super::super) struct RegisteredEncoder {
     encoder: AvroEncoder,
     registry: Registry,
@@ -156,10 +157,10 @@ pub(in super::super) struct RegisteredEncoder {
 }
 
 impl RegisteredEncoder {
-    /// An encoder of the schema that a table names, or else has.
+    /// Creates an encoder for the schema in the table's options, or else for one derived from its columns.
     ///
     /// # Errors
-    /// `UNSUPPORTED` for a column that Avro or the schema has no values for, `INVALID_ARGUMENT` for wrong options.
+    /// `UNSUPPORTED` if Avro or the schema cannot represent a column; `INVALID_ARGUMENT` for invalid options.
     pub(in super::super) fn new(
         spec: &ConnectorSpec,
         schema: &SchemaRef,

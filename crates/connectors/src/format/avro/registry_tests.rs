@@ -1,4 +1,4 @@
-//! Reading and writing with a schema registry: a small one that the test runs.
+//! Tests of reading and writing Avro with a mock schema registry.
 
 use std::sync::Arc;
 

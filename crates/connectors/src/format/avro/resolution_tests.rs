@@ -1,4 +1,4 @@
-//! How the types of a writer's schema are resolved to columns, and how columns are written to a given schema.
+//! Tests of resolving writer schemas against columns, and of writing columns with a given schema.
 
 use std::sync::Arc;
 

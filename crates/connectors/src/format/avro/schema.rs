@@ -1,4 +1,4 @@
-//! Schemas of Avro, as they are written in JSON.
+//! Parses Avro schemas from their JSON form.
 
 use std::collections::HashMap;
 
@@ -6,10 +6,10 @@ use serde_json::Value;
 
 use super::super::DecodeError;
 
-/// A place in [`Schema`].
+/// The index of a type in a [`Schema`].
 pub(super) type Id = usize;
 
-/// A schema. Its types refer to each other by their places, as one may lie within itself.
+/// An Avro schema. Its types refer to each other by index, because they can be recursive.
 #[derive(Clone, Debug)]
 pub(super) struct Schema {
     types: Vec<Type>,
@@ -20,19 +20,19 @@ pub(super) struct Schema {
 pub(super) struct Type {
     pub(super) kind: Kind,
     pub(super) logical: Logical,
-    /// With its namespace, if it has one of its own.
+    /// The fully qualified name, if this is a named type.
     name: Option<String>,
     /// The former names of a named type.
     aliases: Vec<String>,
 }
 
 impl Type {
-    /// What it goes by in a union.
+    /// Returns the name that identifies the type in a union.
     pub(super) fn name(&self) -> &str {
         self.name.as_deref().unwrap_or(self.kind.name())
     }
 
-    /// Whether this type of a reader's schema has the unqualified name of the writer's type, or has it as an alias.
+    /// Returns whether this reader type has the unqualified name of the writer's type as its name or as an alias.
     fn is_named_like(&self, writer: &Self) -> bool {
         let mut names = self.aliases.iter().map(String::as_str).chain([self.name()]);
         names.any(|name| name.rsplit('.').next() == writer.name().rsplit('.').next())
@@ -60,14 +60,14 @@ pub(super) enum Kind {
 #[derive(Clone, Debug)]
 pub(super) struct Field {
     pub(super) name: String,
-    /// Other names that it has had.
+    /// The former names of the field.
     pub(super) aliases: Vec<String>,
     pub(super) of: Id,
-    /// Its value where a record lacks it.
+    /// The value used when a record lacks the field.
     pub(super) default: Option<Value>,
 }
 
-/// What a number or bytes stand for.
+/// The logical type of a number or bytes value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Logical {
     Plain,
@@ -79,26 +79,26 @@ pub(super) enum Logical {
     /// Bytes that hold both the unscaled value and its scale.
     BigDecimal,
     Date,
-    /// A time of day, of which a second has so many.
+    /// A time of day, with this many units per second.
     Time(i64),
-    /// A time, of which a second has so many.
+    /// A timestamp, with this many units per second.
     Timestamp(i64),
     Uuid,
 }
 
 impl Schema {
-    /// Reads a schema.
+    /// Parses a schema.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails if the schema is invalid.
     pub(super) fn parse(text: &str) -> Result<Self, DecodeError> {
         Self::parse_last(&[text.to_owned()])
     }
 
-    /// Reads the last one of some schemas, which may refer to the others, as these may to each other.
+    /// Parses the last schema in `texts`. It may reference the others, which may reference each other.
     ///
     /// # Errors
-    /// What is wrong with one of them.
+    /// Fails if any of the schemas is invalid.
     pub(super) fn parse_last(texts: &[String]) -> Result<Self, DecodeError> {
         let mut parser = Parser { types: Vec::new(), names: HashMap::new() };
         let Some((last, others)) = texts.split_last() else { return Err(DecodeError::of("there is no schema")) };
@@ -109,7 +109,7 @@ impl Schema {
             others.retain(|text| {
                 let known = parser.names.clone();
                 let Err(failed) = parser.text(text) else { return false };
-                // Perhaps once another one is known.
+                // Retry later, because this schema may reference one that is not parsed yet.
                 parser.names = known;
                 flaw = Some(failed);
                 true
@@ -122,12 +122,12 @@ impl Schema {
         Ok(Self { types: parser.types, root })
     }
 
-    /// The schema of one of its types.
+    /// Returns a copy of the schema with a different root type.
     pub(super) fn at(&self, root: Id) -> Self {
         Self { types: self.types.clone(), root }
     }
 
-    /// The schema of a field of its records; itself if there is none of this name.
+    /// Returns the schema of the root record's field `name`, or the whole schema if there is no such field.
     pub(super) fn part(&self, name: &str) -> Self {
         let Kind::Record(fields) = &self.of(self.but_null(self.root)).kind else { return self.clone() };
         fields.iter().find(|field| field.name == name).map_or_else(|| self.clone(), |field| self.at(field.of))
@@ -137,7 +137,8 @@ impl Schema {
         &self.types[id]
     }
 
-    /// The type that corresponds to a writer's type: `id` itself, or the branch of that name if it is a union of several types.
+    /// Returns the type that corresponds to a writer's type: `id` itself, or the branch with a matching name if `id` is
+    /// a union of several types.
     pub(super) fn counterpart(&self, id: Id, writer: &Type) -> Option<Id> {
         let id = self.but_null(id);
         let Kind::Union(branches) = &self.of(id).kind else { return Some(id) };
@@ -145,7 +146,7 @@ impl Schema {
         exact.or_else(|| branches.iter().find(|branch| self.of(**branch).is_named_like(writer))).copied()
     }
 
-    /// The only type of a union that is no null; any other type is itself.
+    /// Unwraps a union that has exactly one non-null branch. Returns any other type unchanged.
     pub(super) fn but_null(&self, id: Id) -> Id {
         let Kind::Union(branches) = &self.of(id).kind else { return id };
         let mut others = branches.iter().filter(|branch| !matches!(self.of(**branch).kind, Kind::Null));
@@ -157,7 +158,7 @@ impl Schema {
 }
 
 impl Kind {
-    /// What the specification calls it.
+    /// Returns the type's name in the Avro specification.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -200,7 +201,7 @@ fn list<'a>(json: &'a Value, key: &str, of: &str) -> Result<&'a Vec<Value>, Deco
 
 impl Parser {
     fn text(&mut self, text: &str) -> Result<Id, DecodeError> {
-        // In a registry a plain type may be written without quotes.
+        // A registry may store a primitive type without quotes.
         let json = match serde_json::from_str(text).or_else(|_| serde_json::from_str(&strict_json(text))) {
             Ok(json) => json,
             Err(_) if text.trim().bytes().all(|byte| byte.is_ascii_alphabetic()) => Value::from(text.trim()),
@@ -214,7 +215,7 @@ impl Parser {
         self.types.len() - 1
     }
 
-    /// The place of a type; `namespace` is that of what it lies in.
+    /// Parses a type and returns its index. `namespace` is the enclosing namespace.
     fn of(&mut self, json: &Value, namespace: &str) -> Result<Id, DecodeError> {
         match json {
             Value::String(name) => self.named(name, json, namespace),
@@ -259,7 +260,7 @@ impl Parser {
         Ok(self.add(kind, logical))
     }
 
-    /// A type that has a name by which others may refer to it, and it to itself.
+    /// Parses the definition of a named type, which other types and the type itself may reference.
     fn defined(&mut self, kind: &str, json: &Value, namespace: &str) -> Result<Id, DecodeError> {
         let name =
             text(json, "name").ok_or_else(|| DecodeError::of(format!("the schema has {kind} without 'name'")))?;
@@ -298,7 +299,7 @@ impl Parser {
     }
 }
 
-/// What a type stands for: as the specification has it, or as Kafka Connect and Debezium write it.
+/// Returns a type's logical type, from the standard attribute or from the annotations of Kafka Connect and Debezium.
 fn logical(json: &Value, kind: &Kind) -> Logical {
     const MS: i64 = 1000;
     const US: i64 = 1_000_000;

@@ -1,4 +1,5 @@
-//! The schema that a table has in Avro, as Flink makes it: a union with null for what may be NULL, records that are named by where they lie.
+//! Derives a table's Avro schema in the same way as Flink. Nullable types become unions with null, and nested records
+//! are named after their path.
 
 use std::collections::HashSet;
 
@@ -12,18 +13,18 @@ use super::super::name;
 
 const RECORD: &str = "org.apache.flink.avro.generated.record";
 
-/// The schema of records with these columns, as a text.
+/// Returns the JSON schema of a record with these columns.
 ///
 /// # Errors
-/// `UNSUPPORTED` naming the column that Avro has no values for.
+/// `UNSUPPORTED`, naming the column that Avro cannot represent.
 pub(super) fn schema_of(spec: &ConnectorSpec, fields: &Fields) -> Result<String> {
     record(&mut Context::new(spec)?, fields, RECORD).map(|record| record.to_string())
 }
 
-/// The schema of changes of such rows, as Flink has them: a row before it, one after it, and what happened.
+/// Returns the schema of Flink's change envelope for these columns, with the fields `before`, `after` and `op`.
 ///
 /// # Errors
-/// As for [`schema_of`].
+/// See [`schema_of`].
 pub(super) fn changes_of(spec: &ConnectorSpec, fields: &Fields) -> Result<String> {
     let mut context = Context::new(spec)?;
     let mut version = |name: &str| {
@@ -48,7 +49,8 @@ impl Context {
         Ok(Self { is_legacy, record_names: HashSet::new() })
     }
 
-    /// A schema may define a name only once, but the paths `a.b` and `a_b` give the same name. Later ones get a number.
+    /// Makes a record name unique by appending a number. A schema may define a name only once, but the paths `a.b` and
+    /// `a_b` produce the same name.
     fn unique_name(&mut self, name: &str) -> String {
         let mut unique = name.to_owned();
         let mut number = 1;
@@ -87,7 +89,7 @@ fn nullable(context: &mut Context, field: &Field, name: &str) -> Result<Value> {
     Ok(if field.is_nullable() { json!(["null", inner]) } else { inner })
 }
 
-/// The type of a column's values that are not NULL.
+/// Returns the Avro type of a column, ignoring its nullability.
 fn of(context: &mut Context, field: &Field, name: &str) -> Result<Value> {
     use DataType::{
         Binary, Boolean, Date32, Decimal128, Float32, Float64, Int8, Int16, Int32, Int64, List, Map, Struct, Time32,

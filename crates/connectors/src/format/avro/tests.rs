@@ -1,4 +1,5 @@
-//! What Avro's own libraries write is read, and what is written is read back; damaged records are told, and nothing else happens.
+//! Tests that output of other Avro libraries is readable, that records round-trip, and that damaged records are
+//! reported cleanly.
 
 use std::io::Cursor;
 use std::sync::Arc;

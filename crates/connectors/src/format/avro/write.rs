@@ -1,4 +1,4 @@
-//! How the rows of a table become records of a schema: found out once, and then followed for each row.
+//! Resolves a table's columns against an Avro schema once, and uses the resulting plan to encode each row.
 
 use std::collections::HashMap;
 
@@ -14,25 +14,25 @@ use super::super::scalars::{integer_of, rescaled};
 use super::json;
 use super::schema::{Id, Kind, Logical, Schema, Type};
 
-/// How a column becomes a value of a schema.
+/// The plan for encoding a column as an Avro type.
 pub(super) enum Put {
     Null,
     Boolean,
-    /// An integer, as a number that counts so many for so many; whether it must be an int.
+    /// An integer: the multiplier and divisor that convert its unit, and whether the result must fit an Avro int.
     Integer(i64, i64, bool),
     Float,
     Double,
     Text,
-    /// Of a length that is fixed or stands before them.
+    /// Bytes of this fixed length, or length-prefixed if `None`.
     Bytes(Option<usize>),
-    /// The unscaled value in a fixed `size` or after its length. Its magnitude must be below `limit`.
+    /// The unscaled value, in `size` bytes or length-prefixed. Its magnitude must be below `limit`.
     Decimal {
         size: Option<usize>,
         scale: i8,
         limit: u128,
     },
     Symbol(HashMap<String, i64>),
-    /// The text of a UUID as 16 bytes.
+    /// A UUID string, encoded as 16 bytes.
     Uuid,
     /// The fields in order.
     Row(Vec<(String, FieldSource)>),
@@ -42,10 +42,10 @@ pub(super) enum Put {
     Union(Option<i64>, Vec<(i64, Put)>),
 }
 
-/// Where a field comes from.
+/// The source of a record field's value.
 pub(super) enum FieldSource {
     Column(usize, Put),
-    /// What the schema has for what the table lacks.
+    /// The encoded default of a field that has no column.
     Default(Vec<u8>),
 }
 
@@ -64,10 +64,10 @@ pub(super) fn push_bytes(value: &[u8], out: &mut Vec<u8>) {
 }
 
 impl Put {
-    /// Finds out how rows with these columns become records of a schema.
+    /// Builds the plan for encoding rows with these columns as records of `schema`.
     ///
     /// # Errors
-    /// Which column or field does not fit.
+    /// Names the column or field that does not fit.
     pub(super) fn rows(schema: &Schema, fields: &Fields) -> Result<Self, DecodeError> {
         Self::new(schema, schema.root, &DataType::Struct(fields.clone()))
     }
@@ -158,7 +158,7 @@ impl Put {
         Ok(Self::Union(null, fitting.into_iter().map(|(_, index, put)| (index, put)).collect()))
     }
 
-    /// Whether the target keeps the type of the column, and all digits of its times.
+    /// Returns whether `target` preserves the column's type and, for times, its full precision.
     fn is_exact(&self, target: &Type, of: &DataType) -> bool {
         match self {
             Self::Integer(_, _, is_int) if of.is_integer() => {
@@ -171,10 +171,10 @@ impl Put {
         }
     }
 
-    /// Appends a value of an array.
+    /// Appends the encoding of the value at `row`.
     ///
     /// # Errors
-    /// If the schema has no such value.
+    /// Fails if the schema cannot represent the value.
     pub(super) fn write(&self, array: &dyn Array, row: usize, out: &mut Vec<u8>) -> Result<(), DecodeError> {
         match self {
             Self::Union(null, _) if array.is_null(row) => push_long(null.ok_or_else(missing)?, out),
@@ -283,14 +283,15 @@ fn missing() -> DecodeError {
     DecodeError::of("the value is NULL, which the schema does not allow")
 }
 
-/// The elements of an array or map come behind their count, and a zero behind them; of none there is only that.
+/// Appends the element count of an array or map. Writes nothing for an empty one, which consists only of the
+/// terminating zero.
 pub(super) fn push_count(count: usize, out: &mut Vec<u8>) {
     if count > 0 {
         push_long(count as i64, out);
     }
 }
 
-/// The unscaled value of a decimal at the scale of the schema.
+/// Returns the unscaled value of a decimal at the schema's scale.
 fn unscaled(array: &dyn Array, row: usize, scale: i8, limit: u128) -> Result<i128, DecodeError> {
     let DataType::Decimal128(_, from) = array.data_type() else { return Err(missing()) };
     let digits = rescaled(array.as_primitive::<Decimal128Type>().value(row), *from, scale);
@@ -300,7 +301,7 @@ fn unscaled(array: &dyn Array, row: usize, scale: i8, limit: u128) -> Result<i12
 
 fn push_decimal(unscaled: i128, size: Option<usize>, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let bytes = unscaled.to_be_bytes();
-    // As few as tell its sign.
+    // Find the shortest two's-complement encoding.
     let shortest = (1..=16).find(|length| integer_of(&bytes[16 - length..]) == integer_of(&bytes)).unwrap_or(16);
     match size {
         None => push_bytes(&bytes[16 - shortest..], out),
@@ -314,13 +315,14 @@ fn push_decimal(unscaled: i128, size: Option<usize>, out: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
-/// So many of what a column counts are so many of what the schema does.
+/// Returns the multiplier and divisor that convert the column's unit to the schema's unit, or `None` if they are
+/// incompatible.
 fn ratio(of: &DataType, logical: Logical) -> Option<(i64, i64)> {
     let (times, per) = match (of, logical) {
         (DataType::Date32, Logical::Date | Logical::Plain) => (1, 1),
         (DataType::Time32(unit) | DataType::Time64(unit), Logical::Time(times)) => (times, per_second(*unit)),
         (DataType::Timestamp(unit, _), Logical::Timestamp(times)) => (times, per_second(*unit)),
-        // Readers, Flink's and ours, take a plain time for milliseconds, and a plain timestamp for the unit of their column.
+        // Both Flink and Weir read a plain time as milliseconds, and a plain timestamp in the unit of its column.
         (DataType::Time32(unit) | DataType::Time64(unit), Logical::Plain) => (1000, per_second(*unit)),
         (DataType::Timestamp(..), Logical::Plain) => (1, 1),
         (of, _) if of.is_signed_integer() => (1, 1),

@@ -11,7 +11,7 @@ use super::{ChangeEvent, Image};
 use crate::format::Column;
 use crate::format::rows::Rows;
 
-/// The number of keys in the sample. They take about 4 MB.
+/// The maximum number of keys in the sample, which then takes about 4 MB.
 const KEYS_MAX: usize = 100_000;
 /// The number of old rows after which the sample is dropped.
 const COMPARISONS_MAX: u32 = 100_000;
@@ -78,7 +78,8 @@ impl AddedRows {
         self.null_columns.is_none()
     }
 
-    /// Records the new row, which is decoded but not ended. Returns true if its key is known to have a row already.
+    /// Records the new row, which is decoded but not yet finalised with `Rows::end`. Returns `true` if its key is known
+    /// to have a row already.
     pub(super) fn add(&mut self, event: &impl ChangeEvent, rows: &Rows) -> bool {
         self.null_columns = Some(self.null_columns.unwrap_or(0) | self.mask(rows, Column::is_null));
         let is_full = self.sample.len() >= KEYS_MAX;
@@ -104,7 +105,8 @@ impl AddedRows {
         false
     }
 
-    /// Removes the row with the key of the old row, which is decoded but not ended, and compares the two.
+    /// Removes the sampled row that has the old row's key, and compares the two. The old row must be decoded but not
+    /// yet finalised.
     pub(super) fn retract(&mut self, event: &impl ChangeEvent, rows: &Rows) -> Comparison {
         if self.comparisons_left == 0 {
             return Comparison::Unknown;
@@ -127,7 +129,7 @@ impl AddedRows {
         }
     }
 
-    /// Returns the previous state of the key.
+    /// Marks a key as retracted, and returns its previous state.
     fn mark_retracted(&mut self, key: u64) -> Option<KeyState> {
         if self.keys.is_empty() {
             return self.sample.remove(&key);
@@ -141,7 +143,7 @@ impl AddedRows {
         Some(previous)
     }
 
-    /// Whether the current row has NULL in a column in which no added row had it.
+    /// Returns whether the current row has NULL in a column that was never NULL in an added row.
     pub(super) fn has_unprecedented_null(&self, rows: &Rows) -> bool {
         self.mask(rows, Column::is_null) & !self.null_columns.unwrap_or(0) != 0
     }

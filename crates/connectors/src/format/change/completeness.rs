@@ -18,7 +18,7 @@ use super::{ChangeEvent, Content, Image, ImageField, Operation, Producer, option
 use crate::format::rows::Rows;
 use crate::format::{DecodeError, setting};
 
-/// The number of distinct sparse rows that a reader remembers. They take about 2 MB.
+/// The maximum number of distinct sparse rows that a reader tracks. They take about 2 MB.
 const SPARSE_ROWS_MAX: usize = 100_000;
 
 const OLD_ROW_LACKS_VALUE: &str = "the old row has no value for this column";
@@ -34,15 +34,15 @@ pub(super) struct CompletenessCheck {
     keys: Vec<String>,
     /// The indexes of the columns that the query reads, by name.
     columns: HashMap<String, usize>,
-    /// The indexes of those that are not part of the key.
+    /// The indexes of the non-key columns that the query reads.
     value_columns: Vec<usize>,
-    /// By column: how the added rows have had it.
+    /// For each column, whether added rows have included or omitted it.
     history: Vec<ColumnHistory>,
-    /// By column: whether the current image has it.
+    /// For each column, whether the current image includes it.
     is_present: Vec<bool>,
-    /// Whether an added row has had every column.
+    /// Whether any added row included every column.
     has_seen_all_columns: bool,
-    /// Whether an event has had an old row that the default replica identity does not produce.
+    /// Whether any event had an old row that the default replica identity cannot produce.
     has_seen_full_identity: bool,
     /// How often each sparse row has been added and not yet retracted, by fingerprint.
     sparse_rows: HashMap<u64, u32>,
@@ -59,7 +59,7 @@ struct ColumnHistory {
     was_violated: bool,
 }
 
-/// An image of an event whose values are in the columns, and whose row is not ended yet.
+/// A row image whose values have been appended to the columns, but not yet finalised with `Rows::end`.
 pub(super) struct DecodedImage<'a, E> {
     pub(super) operation: Operation,
     pub(super) event: &'a E,
@@ -70,27 +70,27 @@ pub(super) struct DecodedImage<'a, E> {
 /// An image in which only the key has values other than NULL and zero.
 struct SparseRow {
     fingerprint: u64,
-    /// Whether the image has fields beside the key.
+    /// Whether the image has non-key fields.
     is_padded: bool,
     has_zeros: bool,
 }
 
 impl CompletenessCheck {
-    /// A check for a table with these key columns, of which the query reads `columns`.
+    /// Creates the check for a table. `keys` are its key columns, and `columns` are the columns that the query reads.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for an invalid option.
     pub(super) fn new(spec: &ConnectorSpec, keys: &[&str], columns: &[&str]) -> Result<Self> {
         let producer = Producer::of(spec);
         let option = option_key(spec, "assume-complete-rows");
-        // A table that is written without its NULL fields is also read that way.
+        // A table that omits NULL fields when writing also expects them to be omitted when reading.
         let omits_nulls = setting(spec, "encode.ignore-null-fields").and_then(parse_boolean).unwrap_or(false);
         let is_enabled = !spec.boolean(&option, omits_nulls)?;
         let remedy = format!("{} to get complete rows.", producer.complete_rows_setting());
         let exemption = format!("If the rows are already complete, set '{option}' = 'true'.");
         let hint = format!("{remedy} {exemption}");
         let hint_with_upsert = match producer {
-            // Their old rows are derived from the new rows, so an upsert table would receive partial rows as well.
+            // These formats derive old rows from new rows, so an upsert table would receive partial rows as well.
             Producer::Canal | Producer::Maxwell => hint.clone(),
             Producer::Debezium | Producer::GoldenGate => format!(
                 "{remedy} Or, if the new rows are complete, declare a PRIMARY KEY and set 'changelog.mode' = 'upsert', which \
@@ -118,7 +118,7 @@ impl CompletenessCheck {
         })
     }
 
-    /// The error for a partial row. The record is well formed, so it is never skipped.
+    /// Builds the error for a partial row. The record is well formed, so it is never skipped.
     pub(super) fn partial_row(&self, image: Image, reason: &str) -> DecodeError {
         let hint = if image == Image::Before { &self.hint_with_upsert } else { &self.hint };
         DecodeError::of(reason).of_table().with_hint(hint)
@@ -160,7 +160,8 @@ impl CompletenessCheck {
         Ok(())
     }
 
-    /// Warns of the columns that the new row of the last [`Self::find_columns`] is the first to omit.
+    /// Warns about columns that this new row is the first to omit. Uses the result of the last [`Self::find_columns`]
+    /// call.
     fn warn_of_first_omissions(&self, new: &DecodedImage<'_, impl ChangeEvent>, rows: &mut Rows) {
         for (column, history) in self.history.iter().enumerate() {
             if self.is_present[column] || history.was_omitted {
@@ -176,7 +177,7 @@ impl CompletenessCheck {
         }
     }
 
-    /// Remembers the new row, which is decoded but not ended.
+    /// Records the new row, which is decoded but not yet finalised.
     pub(super) fn remember_new_row(&mut self, event: &impl ChangeEvent, rows: &mut Rows) {
         if !self.is_enabled {
             return;
@@ -193,10 +194,10 @@ impl CompletenessCheck {
         }
     }
 
-    /// Checks the old row, which is decoded but not ended.
+    /// Checks the old row, which is decoded but not yet finalised.
     ///
     /// # Errors
-    /// If the row is partial, or may be.
+    /// Fails if the row is or may be partial.
     pub(super) fn check_old_row(
         &mut self,
         old: &DecodedImage<'_, impl ChangeEvent>,
@@ -243,7 +244,7 @@ impl CompletenessCheck {
         }
     }
 
-    /// Judges an old row that is not known to equal an added row.
+    /// Accepts, rejects or warns about an old row that is not known to equal an added row.
     fn check_comparison(
         &mut self,
         comparison: Comparison,
@@ -280,17 +281,17 @@ impl CompletenessCheck {
         Ok(())
     }
 
-    /// Whether an added row has omitted a column that another added row, or the current old row, has.
+    /// Returns whether an added row omitted a column that another added row or the current old row includes.
     fn have_columns_changed(&self, rows: &Rows) -> bool {
         self.history.iter().zip(&rows.columns.all).any(|(history, column)| {
             history.was_omitted && (history.was_present || self.has_seen_all_columns || !column.is_null(rows.len()))
         })
     }
 
-    /// Checks the old row of an update that lists no previous values, which is the same as its new row.
+    /// Checks an update that lists no previous values, so that its old row equals its new row.
     ///
     /// # Errors
-    /// Unless the row is known to be unchanged: MySQL's minimal row image also has no previous values.
+    /// Fails unless the row is known to be unchanged, because MySQL's minimal row image also has no previous values.
     pub(super) fn check_unchanged_row(&mut self, event: &impl ChangeEvent, rows: &Rows) -> Result<(), DecodeError> {
         if self.is_enabled && self.added.retract(event, rows) != Comparison::Equal {
             return Err(self.partial_row(Image::Before, "the event does not contain the old row"));
@@ -327,8 +328,8 @@ impl CompletenessCheck {
         Ok(())
     }
 
-    /// Returns the error for a partial row if that explains why an image could not be decoded, and otherwise the flaw itself.
-    /// A partial row can violate `NOT NULL`, but it must not be skipped as malformed.
+    /// Replaces a decode error with the partial-row error if a partial image caused it. A partial row can violate
+    /// `NOT NULL`, but must not be skipped as malformed.
     pub(super) fn explain_decode_error(
         &mut self,
         flaw: DecodeError,
@@ -367,12 +368,13 @@ impl CompletenessCheck {
         self.partial_row(Image::Before, "the old row has values only in its key")
     }
 
-    /// Without a declared key, any single field may be the key.
+    /// Returns 1 if no key is declared, because any single field may then be the key, and 0 otherwise.
     fn undeclared_keys(&self) -> usize {
         usize::from(self.keys.is_empty())
     }
 
-    /// A cheap test on the decoded columns. If it fails, the image is not sparse or the query reads none of its blank fields.
+    /// Runs a cheap pre-check on the decoded columns. Returns `false` if the image is not sparse or the query reads
+    /// none of its blank fields.
     #[inline]
     fn may_be_sparse(&self, rows: &Rows) -> bool {
         let mut filled = 0;
@@ -406,7 +408,8 @@ impl CompletenessCheck {
         self.keys.iter().any(|key| key == field.name)
     }
 
-    /// The fingerprint of a row is the sum over its fields, so it depends neither on their order nor on omitted NULLs.
+    /// Hashes one field. A row's fingerprint is the sum of these hashes, so it depends neither on field order nor on
+    /// omitted NULLs.
     fn fingerprint(&self, field: &ImageField<'_>) -> u64 {
         if field.content == Content::Null { 0 } else { self.hasher.hash_one((field.name, field.encoded)) }
     }
@@ -421,7 +424,7 @@ impl CompletenessCheck {
         true
     }
 
-    /// Whether a sparse old row that this reader has not added must be taken for the key alone.
+    /// Returns whether a sparse old row that this reader never added must be treated as a key-only image.
     fn is_key_only(&self, row: &SparseRow, old: &DecodedImage<'_, impl ChangeEvent>) -> bool {
         let &DecodedImage { operation, event, has_all_columns } = old;
         if !row.is_padded {
@@ -436,13 +439,14 @@ impl CompletenessCheck {
         !(is_common && self.has_seen_full_identity)
     }
 
-    /// Compares the encoded keys, because the query may not read the key columns.
+    /// Returns whether an update changes the key. Compares the encoded fields, because the query may not read the key
+    /// columns.
     fn changes_key(&self, event: &impl ChangeEvent) -> bool {
         let key = |image| self.fingerprint_of(event, image, |field| self.is_key(field));
         key(Image::Before) != key(Image::After)
     }
 
-    /// The fingerprint of the selected fields of an image.
+    /// Returns the fingerprint of the selected fields of an image.
     fn fingerprint_of(
         &self,
         event: &impl ChangeEvent,
@@ -459,7 +463,7 @@ impl CompletenessCheck {
         sum
     }
 
-    /// Finds the columns that any of these images has.
+    /// Sets `is_present` for the columns that occur in any of `images`.
     fn find_columns(&mut self, event: &impl ChangeEvent, images: &[Image]) {
         self.is_present.fill(false);
         for &image in images {
@@ -472,13 +476,14 @@ impl CompletenessCheck {
         }
     }
 
-    /// Whether the database may have this column. Only a column that all new rows have omitted is known not to exist.
+    /// Returns whether the database may have this column. Only a column that all new rows omitted is known not to
+    /// exist.
     fn may_exist(&self, column: usize) -> bool {
         let history = self.history[column];
         history.was_present || self.has_seen_all_columns || !history.was_omitted
     }
 
-    /// Rejects the image of the last [`Self::find_columns`] if it omits a column that may have a value.
+    /// Rejects the image last scanned by [`Self::find_columns`] if it omits a column that may have a value.
     fn check_omitted_columns(&self, image: Image) -> Result<(), DecodeError> {
         let is_partial = |column: usize| match self.producer {
             // GoldenGate omits unchanged columns by default.

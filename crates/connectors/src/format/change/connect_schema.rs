@@ -19,7 +19,7 @@ impl ConnectSchema {
         Self { current: String::new(), default }
     }
 
-    /// Tells the columns how this schema encodes their values.
+    /// Configures the columns with the value encodings that `schema` specifies.
     pub(super) fn apply(&mut self, schema: &str, columns: &mut Columns) {
         if schema == self.current {
             return;
@@ -58,7 +58,7 @@ impl ConnectSchema {
     }
 }
 
-/// The schema of a field of a struct.
+/// Returns the schema of a struct's field.
 fn field<'a>(schema: &'a Value, name: &str) -> Option<&'a Value> {
     schema.get("fields")?.as_array()?.iter().find(|field| field["field"] == name)
 }

@@ -3,12 +3,12 @@
 //! With PostgreSQL's default replica identity, Debezium fills the old row of a delete with the `DEFAULT` of each column. A single such
 //! row looks complete. But all of them have the same values outside the key, so two different old rows rule the padding out.
 
-/// The state of the evidence since the reader started.
+/// The evidence about default padding that the reader has collected since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum DefaultPadding {
     #[default]
     Unknown,
-    /// Every old row has had the values with this fingerprint outside its key.
+    /// The non-key values of all old rows so far had this fingerprint.
     Constant(u64),
     RuledOut,
 }
@@ -18,7 +18,7 @@ impl DefaultPadding {
         self != Self::RuledOut
     }
 
-    /// Records the fingerprint of the values outside the key of an old row.
+    /// Records the fingerprint of an old row's non-key values.
     pub(super) fn observe(&mut self, fingerprint: u64) {
         *self = match *self {
             Self::Unknown => Self::Constant(fingerprint),

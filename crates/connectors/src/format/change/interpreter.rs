@@ -1,7 +1,7 @@
-//! The meaning of change events: the changelog rows that each operation produces.
+//! Converts change events to changelog rows.
 //!
-//! By default an update retracts the old row and adds the new one, so the old row must be complete. In an upsert table a later
-//! operator keeps the newest row of each key, so the old row is needed only for its key.
+//! By default, an update retracts the old row and adds the new one, so the old row must be complete. For an upsert
+//! table, a downstream operator keeps the latest row of each key, so only the old row's key is needed.
 
 use arrow_schema::Schema;
 use weir_connector_kinds::formats::PRIMARY_KEY;
@@ -30,7 +30,7 @@ pub(in crate::format) struct Interpreter {
 }
 
 impl Interpreter {
-    /// An interpreter for a scan with this schema.
+    /// Creates an interpreter for a scan with this schema.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for an invalid option.
@@ -53,7 +53,7 @@ impl Interpreter {
         })
     }
 
-    /// Whether the table keeps the newest row of each key.
+    /// Returns whether the table is in upsert mode.
     pub(super) fn is_upsert(&self) -> bool {
         self.delete_marker.is_some()
     }
@@ -167,7 +167,7 @@ impl Interpreter {
         rows.end(RowOp::Insert)
     }
 
-    /// Whether an update gives its row another key. The key columns serve as scratch space for the comparison.
+    /// Returns whether an update changes the row's key. The key columns serve as scratch space for the comparison.
     fn changes_key(&mut self, event: &mut impl ChangeEvent, rows: &mut Rows) -> Result<bool, DecodeError> {
         let row = rows.len();
         for &index in &self.key_columns {
@@ -214,7 +214,8 @@ impl Interpreter {
         Ok(())
     }
 
-    /// A truncate event does not list the rows that it removes, so a source cannot retract them.
+    /// Rejects a TRUNCATE event, or warns if the table ignores them. The event does not list the removed rows, so they
+    /// cannot be retracted.
     fn truncate(&self, rows: &mut Rows) -> Result<(), DecodeError> {
         if !self.ignores_truncate {
             let flaw =

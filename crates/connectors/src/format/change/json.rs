@@ -30,10 +30,10 @@ const PARTITION_REMOVED: &str =
 const CANAL_BYTES: &str = "Canal writes binary values as ISO-8859-1 text, but BYTES columns are read as base64. Declare them as \
     STRING and use ENCODE(value, 'ISO-8859-1')";
 
-/// A decoder of change events for a scan with this schema.
+/// Creates a decoder of change events for a scan with this schema.
 ///
 /// # Errors
-/// `UNSUPPORTED` for a column type that JSON cannot represent, `INVALID_ARGUMENT` for an invalid option.
+/// `UNSUPPORTED` for a column type that JSON cannot represent; `INVALID_ARGUMENT` for an invalid option.
 pub(in crate::format) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder> {
     check_types(format::name(spec), &schema, json::has_type)?;
     let numbers = json::numbers(spec);
@@ -64,9 +64,9 @@ fn name_filter(spec: &ConnectorSpec, option: &str) -> Result<Option<Regex>> {
 
 struct EnvelopeReader {
     producer: Producer,
-    /// Present if Debezium's events are wrapped in `payload`, beside their schema.
+    /// Present if each Debezium event is wrapped in `payload` and accompanied by its schema.
     connect_schema: Option<ConnectSchema>,
-    /// Canal's events are read only if the names of their database and table match these.
+    /// The patterns that the database and table names of a Canal event must match.
     databases: Option<Regex>,
     tables: Option<Regex>,
     interpreter: Interpreter,
@@ -74,7 +74,8 @@ struct EnvelopeReader {
     /// Whether the query reads a BYTES column.
     has_bytes: bool,
     objects: Objects,
-    /// These hold no values. They remember the member names of the previous envelope and `source`, which speeds up the next one.
+    /// Caches of the member names of the previous envelope and `source`, which speed up parsing the next event. They
+    /// hold no values.
     envelope_layout: Columns,
     source_layout: Columns,
 }
@@ -225,7 +226,8 @@ impl EnvelopeReader {
         )
     }
 
-    /// Both put the rows in `data`, and the previous values of the changed columns in `old`. Canal has arrays of them.
+    /// Reads a Canal or Maxwell event. Both have the row in `data` and the previous values of changed columns in `old`,
+    /// and Canal uses arrays for both.
     fn read_canal_or_maxwell(&mut self, text: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         let [data, old, kind, is_ddl, database, table, sql, mysql_types] =
             members(text, ["data", "old", "type", "isDdl", "database", "table", "sql", "mysqlType"])?;
@@ -254,7 +256,7 @@ impl EnvelopeReader {
                     "Declare a PRIMARY KEY and set 'changelog.mode' = 'upsert', which does not need the old rows.",
                 ));
         }
-        // Only Canal itself writes `mysqlType`. Flink's sinks, and ours, write base64.
+        // Only Canal itself writes `mysqlType`. The sinks of Flink and Weir omit it, and encode bytes as base64.
         if self.has_bytes && mysql_types.is_some() {
             rows.warn_once(CANAL_BYTES);
         }
@@ -277,7 +279,8 @@ impl EnvelopeReader {
     }
 }
 
-/// Without its schema, a Debezium decimal in the default encoding does not fit a DECIMAL column.
+/// Adds a hint to an error in a DECIMAL column, because Debezium's default decimal encoding cannot be read without the
+/// schema.
 fn with_decimal_hint(flaw: DecodeError, columns: &Columns) -> DecodeError {
     let column = columns.all.iter().find(|column| column.name() == flaw.0.column);
     if flaw.0.hint.is_some() || !column.is_some_and(|column| matches!(column.data_type(), DataType::Decimal128(..))) {
@@ -289,7 +292,7 @@ fn with_decimal_hint(flaw: DecodeError, columns: &Columns) -> DecodeError {
     ))
 }
 
-/// Whether a DDL statement removes the rows of a partition, for which MySQL logs no events.
+/// Returns whether a DDL statement removes the rows of a partition, for which MySQL logs no row events.
 fn removes_partition(sql: &str) -> bool {
     let sql = sql.to_ascii_uppercase();
     let words: Vec<&str> = sql.split_ascii_whitespace().collect();
@@ -315,7 +318,7 @@ fn canal_or_maxwell_operation(kind: &str, is_ddl: bool) -> Result<Operation, Dec
         // Canal's statements and markers, and the watermarks that TiCDC writes in Canal's format.
         "create" | "alter" | "erase" | "rename" | "cindex" | "dindex" | "query" => Operation::Notice,
         "gtid" | "xacommit" | "xarollback" | "mheartbeat" | "tidb_watermark" => Operation::Notice,
-        // Those of Maxwell.
+        // Maxwell's statements and markers.
         "database-create" | "database-alter" | "database-drop" | "table-create" | "table-alter" | "table-drop" => {
             Operation::Notice
         }
@@ -324,19 +327,21 @@ fn canal_or_maxwell_operation(kind: &str, is_ddl: bool) -> Result<Operation, Dec
     })
 }
 
-/// Whether the text is a Debezium event. One that is merely wrapped differently than the table expects must not be skipped.
+/// Returns whether `text` is a Debezium event. An event that is merely wrapped differently than the table expects must
+/// not be skipped.
 fn has_op(text: &str) -> bool {
     matches!(members(text, ["op"]), Ok([Some(_)]))
 }
 
-/// The text of the named members of a record, which must be exactly one object. A member that is `null` counts as missing.
+/// Returns the raw JSON of the named members of a record, which must be exactly one object. A `null` member counts as
+/// missing.
 fn members<'a, const N: usize>(record: &'a str, names: [&str; N]) -> Result<[Option<&'a str>; N], DecodeError> {
     let mut cursor = Cursor::new(record);
     let values = cursor.members(names)?;
     if cursor.peek().is_some() { Err(DecodeError::of("not exactly one JSON object")) } else { Ok(values) }
 }
 
-/// The elements of an array, or the value itself if it is not an array.
+/// Returns the elements of an array, or the value itself if it is not an array.
 fn elements(text: &str) -> Result<Vec<&str>, DecodeError> {
     let mut cursor = Cursor::new(text);
     if cursor.peek() != Some(b'[') {

@@ -34,7 +34,7 @@ pub(super) enum JsonImage<'a> {
 }
 
 impl<'a> JsonImage<'a> {
-    /// The objects that make up the image, with the one that takes precedence last.
+    /// Returns the objects that make up the image, in increasing order of precedence.
     fn objects(self) -> impl DoubleEndedIterator<Item = &'a str> {
         let objects = match self {
             Self::Object(object) | Self::Decoded { object, .. } => [Some(object), None],
@@ -169,7 +169,7 @@ pub(super) fn decode_object(
     Ok(!objects.lacked_column)
 }
 
-/// The content of a JSON string, or any other value as it is written.
+/// Returns the content of a JSON string, or any other JSON value verbatim.
 pub(super) fn unquoted(value: &str) -> Cow<'_, str> {
     match value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(content) if content.contains('\\') => {
@@ -189,7 +189,7 @@ fn at_object(text: &str) -> Result<Cursor<'_>, DecodeError> {
     }
 }
 
-/// Whether `test` holds for the name and the text of every member of an object.
+/// Returns whether `test` holds for the name and raw JSON value of every member of an object.
 pub(super) fn all_members<'a>(
     object: &'a str,
     mut test: impl FnMut(&str, &'a str) -> bool,
@@ -215,7 +215,7 @@ fn content(value: &str) -> Content {
     }
 }
 
-/// Whether an object is the zero of Debezium's `VariableScaleDecimal`.
+/// Returns whether an object is a Debezium `VariableScaleDecimal` with the value zero.
 fn is_variable_scale_zero(object: &str) -> bool {
     let is_of_zero = |name: &str, value: &str| name == "scale" || (name == "value" && unquoted(value) == "AA==");
     all_members(object, is_of_zero) == Ok(true)

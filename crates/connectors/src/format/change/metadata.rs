@@ -18,7 +18,7 @@ use crate::format::{self, DecodeError};
 
 const COLUMN_PREFIX: &str = "$metadata:";
 
-/// The name under which the decoder produces this metadata key, or `None` if the key belongs to the connector.
+/// Returns the name of the decoder's column for a metadata key, or `None` if the key belongs to the connector.
 pub(in crate::format) fn column_name(key: &str) -> Option<String> {
     let key = key.strip_prefix("value.").unwrap_or(key);
     let is_of_format = formats::ALL.iter().any(|format| format.metadata.iter().any(|(known, _)| *known == key));
@@ -30,14 +30,14 @@ pub(super) fn key_of_column(name: &str) -> Option<&str> {
     name.strip_prefix(COLUMN_PREFIX)
 }
 
-/// Where an event has the value of a metadata column.
+/// The location of a metadata value within an event.
 #[derive(Clone, Copy)]
 enum Location {
     /// A member of the envelope.
     Member(&'static str),
     /// A member of Debezium's `source`.
     Source(&'static str),
-    /// The Connect schema beside the envelope.
+    /// The Kafka Connect schema that accompanies the envelope.
     Schema,
 }
 
@@ -70,13 +70,13 @@ fn location(producer: Producer, key: &str) -> Option<Location> {
 pub(in crate::format) struct MetadataReader {
     /// The index of each metadata column among the envelope columns, and the location of its value.
     columns: Vec<(usize, Location)>,
-    /// The unit of timestamps that are numbers.
+    /// The unit of numeric timestamps.
     timestamps: ValueEncoding,
     objects: Objects,
 }
 
 impl MetadataReader {
-    /// A reader for the metadata columns in this schema.
+    /// Creates a reader for the metadata columns in `schema`.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for a key that the table's format does not have.
@@ -96,7 +96,7 @@ impl MetadataReader {
         })
     }
 
-    /// Whether the query reads no metadata.
+    /// Returns whether the query reads no metadata.
     pub(in crate::format) fn is_empty(&self) -> bool {
         self.columns.is_empty()
     }
@@ -144,7 +144,7 @@ impl MetadataReader {
     }
 }
 
-/// Gives this JSON value, or NULL, to all rows that have no value in the envelope column yet.
+/// Appends this JSON value, or NULL, for every row that has no value in the envelope column yet.
 fn fill(
     objects: &mut Objects,
     timestamps: ValueEncoding,

@@ -44,10 +44,10 @@ pub(super) enum Operation {
 }
 
 impl Operation {
-    /// The operation that Debezium's field `op` names.
+    /// Parses Debezium's `op` field.
     ///
     /// # Errors
-    /// If the operation is unknown.
+    /// Fails if the operation is unknown.
     pub(super) fn of_debezium(op: &str) -> Result<Self, DecodeError> {
         Ok(match op {
             "c" | "r" => Self::Insert,
@@ -60,7 +60,8 @@ impl Operation {
     }
 }
 
-/// Whether a Debezium record with these fields is a heartbeat, a schema change, a logical message or a transaction boundary.
+/// Returns whether a Debezium record with these fields is a heartbeat, a schema change, a logical message or a
+/// transaction boundary.
 pub(super) fn is_debezium_notice(fields: &[impl AsRef<str>]) -> bool {
     let has = |name: &str| fields.iter().any(|field| field.as_ref() == name);
     let is_heartbeat = fields.len() == 1 && has("ts_ms");
@@ -83,7 +84,7 @@ pub(super) enum Image {
 
 /// A parsed envelope whose row images are still encoded.
 pub(super) trait ChangeEvent {
-    /// Whether the event contains this image.
+    /// Returns whether the event contains this image.
     fn has(&self, image: Image) -> bool;
 
     /// Appends the image to all columns, without ending the row. Returns false if the image may lack a field for some column.
@@ -92,13 +93,14 @@ pub(super) trait ChangeEvent {
     /// Appends one value of the image to its column. Returns false, and appends nothing, if the image lacks the field.
     fn decode_column(&mut self, image: Image, column: usize, rows: &mut Rows) -> Result<bool, DecodeError>;
 
-    /// Whether `test` holds for every field of the image, including those that the query does not read. Stops at the first failure.
+    /// Returns whether `test` holds for every field of the image, including those that the query does not read. Stops
+    /// at the first failure.
     fn all_fields(&self, image: Image, test: impl FnMut(ImageField<'_>) -> bool) -> bool;
 
-    /// Whether the event names PostgreSQL as its source.
+    /// Returns whether the event names PostgreSQL as its source.
     fn is_from_postgresql(&self) -> bool;
 
-    /// The class of one field of the image, or `None` if the image lacks it.
+    /// Classifies the value of one field, or returns `None` if the image lacks the field.
     fn content_of(&self, image: Image, name: &str) -> Option<Content> {
         let mut content = None;
         self.all_fields(image, |field| {
@@ -119,7 +121,7 @@ pub(super) struct ImageField<'a> {
     pub(super) encoded: &'a [u8],
 }
 
-/// The classes of values that reveal a partial image.
+/// A classification of field values, used to detect partial images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content {
     Null,
@@ -147,7 +149,7 @@ impl Producer {
         }
     }
 
-    /// The setting that makes this producer send complete rows.
+    /// Returns the instructions for making this producer send complete rows.
     fn complete_rows_setting(self) -> &'static str {
         match self {
             Self::Debezium => {
@@ -159,12 +161,12 @@ impl Producer {
     }
 }
 
-/// The key of an option that every change format has under its own name.
+/// Returns the key of an option common to all change formats, prefixed with the table's format name.
 fn option_key(spec: &ConnectorSpec, option: &str) -> String {
     format!("{}.{option}", super::name(spec))
 }
 
-/// Whether the envelope, and not a row image, provides the values of this column.
+/// Returns whether a column's values come from the envelope instead of a row image.
 fn is_envelope_column(field: &Field) -> bool {
     field.name() == DELETED_COLUMN || metadata::key_of_column(field.name()).is_some()
 }

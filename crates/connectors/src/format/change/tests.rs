@@ -1,4 +1,4 @@
-//! The changelog that the JSON change formats produce, and the events that they reject.
+//! Tests of the changelog that the JSON change formats produce, and of the events that they reject.
 
 mod partial_rows;
 mod producer_values;

@@ -1,4 +1,4 @@
-//! Tests on decoded values, which give the same answers for every encoding of an event.
+//! Detects placeholders, blank values and equal values in decoded columns, independently of the event's encoding.
 
 use std::hash::{Hash, Hasher};
 use std::ops::Range;
@@ -16,28 +16,29 @@ const DEFAULT_PLACEHOLDER: &str = "__debezium_unavailable_value";
 /// The name-based UUID of the default placeholder, which Debezium puts into arrays of UUIDs.
 const DEFAULT_PLACEHOLDER_UUID: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
 
-/// The points that Debezium sends for an unchanged PostGIS geometry and geography, whatever the placeholder is.
+/// The points that Debezium sends for an unchanged PostGIS geometry or geography, regardless of the configured
+/// placeholder.
 const PLACEHOLDER_POINTS: [[f64; 2]; 2] = [[-99_999_999.0, -99_999_999.0], [179.999_999, 89.999_999]];
-/// The beginning of a point in extended well-known binary: little-endian, with the SRID 4326.
+/// The header of a point in extended well-known binary: little-endian, with SRID 4326.
 const POINT_HEADER: [u8; 9] = [1, 1, 0, 0, 0x20, 0xe6, 0x10, 0, 0];
 
 /// The value that Debezium sends in place of a long value that the database did not log: an unchanged TOAST value in PostgreSQL, or
 /// an unchanged LOB in Oracle.
 pub(super) struct Placeholder {
     pub(super) text: String,
-    /// The elements that it has in an array of numbers: one for each byte.
+    /// The placeholder as a numeric array, with one element per byte.
     numbers: Vec<i64>,
-    /// The forms that it takes in a string column, depending on the type of the database column.
+    /// The forms of the placeholder in a string column, which depend on the type of the database column.
     spellings: Vec<Vec<u8>>,
     /// [`PLACEHOLDER_POINTS`] as bytes and in base64.
     points: Vec<Vec<u8>>,
 }
 
 impl Placeholder {
-    /// The table's placeholder, or `None` if its events have none.
+    /// Returns the table's placeholder, or `None` if its events have none.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if Debezium's prefix `hex:` is not followed by hexadecimal digits.
+    /// `INVALID_ARGUMENT` if Debezium's `hex:` prefix is not followed by hexadecimal digits.
     pub(super) fn of(spec: &ConnectorSpec) -> Result<Option<Self>> {
         let option = option_key(spec, "unavailable-value-placeholder");
         let value = spec.text(&option).unwrap_or(DEFAULT_PLACEHOLDER);
@@ -73,7 +74,7 @@ impl Placeholder {
         Self { text: text.to_owned(), numbers, spellings, points }
     }
 
-    /// Whether the image, which is the current row, has the placeholder in this column.
+    /// Returns whether `image`, which was decoded as the current row, has the placeholder in `column`.
     #[inline]
     pub(super) fn is_in_image(&self, event: &impl ChangeEvent, image: Image, column: &Column, rows: &Rows) -> bool {
         self.is_in(column, rows.len()) || (rows.misfits.found_placeholder && self.is_in_field(event, image, column))
@@ -110,7 +111,8 @@ impl Placeholder {
         field.name() == "wkb" && self.points.iter().any(|point| *point == bytes[span(ends, row)])
     }
 
-    /// Whether the value is an array with one `true` for each byte of the placeholder. Real arrays can look like that too.
+    /// Returns whether the value is an array with one `true` per byte of the placeholder. A real array can look the
+    /// same.
     #[inline]
     pub(super) fn may_be_in(&self, column: &Column, row: usize) -> bool {
         let Values::Lists(elements, ends) = &column.values else { return false };
@@ -118,7 +120,8 @@ impl Placeholder {
         span(ends, row).map(|index| values.get_bit(index)).eq(self.numbers.iter().map(|number| *number != 0))
     }
 
-    /// An array of numbers has one element for each byte of the placeholder. Other collections have it as their only element.
+    /// Returns whether a collection is the placeholder. A numeric array has one element per byte of it, and other
+    /// collections have it as their only element.
     fn is_in_elements(&self, elements: &Column, span: Range<usize>) -> bool {
         let numbers = || self.numbers.iter().copied();
         match (&elements.values, elements.data_type()) {
@@ -144,7 +147,8 @@ impl Placeholder {
         }
     }
 
-    /// The error for a placeholder whose real value is not in the event. The record is well formed, so it is never skipped.
+    /// Builds the error for a placeholder whose real value is not in the event. The record is well formed, so it is
+    /// never skipped.
     pub(super) fn unavailable(&self, column: &Column) -> DecodeError {
         let reason = format!("the event has the placeholder '{}' instead of an unchanged long value", self.text);
         DecodeError::of(reason).within(column.name()).of_table().with_hint(
@@ -154,13 +158,13 @@ impl Placeholder {
     }
 }
 
-/// Whether Debezium uses this string as the zero of some type: of strings, JSON, UUIDs, decimals or zoned timestamps.
+/// Returns whether `text` is Debezium's zero value for a string, JSON, UUID, decimal or zoned timestamp.
 pub(in crate::format) fn is_zero_text(text: &[u8]) -> bool {
     let is_zero = |digits: &[u8]| digits.iter().all(|byte| matches!(byte, b'0' | b'.' | b'-' | b':' | b'Z'));
     matches!(text, b"{}" | b"AA==") || is_zero(text.strip_prefix(b"1970-01-01T").unwrap_or(text))
 }
 
-/// Rewrites a value that a producer spells in its own way: MySQL's `1` for TRUE, GoldenGate's `1994-09-30:15:33:00`, and Debezium's
+/// Normalises producer-specific notations: MySQL's `1` for TRUE, GoldenGate's `1994-09-30:15:33:00`, and Debezium's
 /// `10:15:30Z` and `2020-04-01Z`.
 pub(super) fn standard_spelling(column: &Column, value: &str) -> Option<String> {
     match (&column.values, value) {
@@ -175,7 +179,7 @@ pub(super) fn standard_spelling(column: &Column, value: &str) -> Option<String> 
 }
 
 impl Column {
-    /// Whether the value is NULL or the zero of its type.
+    /// Returns whether the value is NULL or the zero value of its type.
     #[inline]
     pub(super) fn is_blank(&self, row: usize) -> bool {
         self.is_null(row)
@@ -212,7 +216,7 @@ impl Column {
         }
     }
 
-    /// Whether two rows hold the same value. Two NULLs are equal.
+    /// Returns whether two rows hold the same value. Two NULLs are equal.
     pub(super) fn has_equal_values(&self, left: usize, right: usize) -> bool {
         if self.is_null(left) || self.is_null(right) {
             return self.is_null(left) && self.is_null(right);
@@ -236,7 +240,7 @@ impl Column {
     }
 }
 
-/// The bytes or elements that belong to a row.
+/// Returns the range of the bytes or elements of a row.
 #[inline]
 fn span(ends: &[i32], row: usize) -> Range<usize> {
     ends[row] as usize..ends[row + 1] as usize

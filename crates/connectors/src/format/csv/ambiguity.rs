@@ -15,7 +15,8 @@ pub(super) enum Ambiguity {
     Braces,
     /// `"NULL"` is the null literal, or a value with the same characters.
     QuotedNull,
-    /// In a table of two columns, `a,b,` ends with a delimiter, or has a delimiter too many and an empty last column.
+    /// In a two-column table, `a,b,` has a trailing delimiter, or an unquoted delimiter in a value and an empty last
+    /// column.
     TrailingDelimiter,
 }
 
@@ -23,7 +24,7 @@ impl Ambiguity {
     const ALL: [Self; 5] =
         [Self::EmptyRow, Self::LeadingSpace, Self::Braces, Self::QuotedNull, Self::TrailingDelimiter];
 
-    /// The option that decides the meaning.
+    /// Returns the option that selects the meaning.
     pub(super) fn option(self) -> &'static str {
         match self {
             Self::EmptyRow => "csv.ignore-empty-rows",
@@ -34,7 +35,7 @@ impl Ambiguity {
         }
     }
 
-    /// The value of the option, or its default.
+    /// Returns the option's value, or its default.
     pub(super) fn is_enabled(self, spec: &ConnectorSpec) -> Result<bool> {
         let default = match self {
             Self::EmptyRow | Self::LeadingSpace | Self::Braces => false,

@@ -1,4 +1,5 @@
-//! The first line of a CSV file, which names its columns. Columns are matched by position, so the names only reveal mistakes.
+//! Checks the header line of a CSV file. Columns are matched by position, so the names are used only to detect
+//! mistakes.
 
 use weir_types::{Code, Error, Result};
 
@@ -18,7 +19,7 @@ pub(crate) struct HeaderCheck {
 }
 
 impl HeaderCheck {
-    /// Whether a record at the start of a file is skipped before the header.
+    /// Returns whether `record` is an empty row to skip before the header.
     pub(crate) fn precedes_header(self, record: &[u8]) -> bool {
         self.ignore_empty_rows && self.is_empty_row(record)
     }
@@ -27,7 +28,7 @@ impl HeaderCheck {
         json::text(record).is_ok_and(|record| self.marks.is_empty_row(record))
     }
 
-    /// Compares a header with the names of the table's columns. Returns a warning if they may not belong together.
+    /// Compares a header with the table's column names. Returns a warning for a likely mismatch.
     ///
     /// # Errors
     /// `MALFORMED_RECORD` if the header has two of the columns in the opposite order.
@@ -51,7 +52,7 @@ impl HeaderCheck {
             .with_hint("CSV columns are matched by position: declare them in the order of the file."))
     }
 
-    /// The names in a header, in lower case, or `None` if it cannot be parsed.
+    /// Returns the lower-cased names in a header, or `None` if it cannot be parsed.
     fn names(self, header: &[u8]) -> Option<Vec<String>> {
         let mut names = Vec::new();
         let parsed = self.marks.fields(json::text(header).ok()?, &mut String::new(), |_, name| {

@@ -1,7 +1,8 @@
-//! The option `csv.null-literal`: how NULL is told apart from a value with the same characters.
+//! The `csv.null-literal` option, and the distinction between NULL and a value that equals the literal.
 //!
-//! As in PostgreSQL, a sink writes NULL as the bare literal, and quotes or escapes the equal value. Flink and earlier releases
-//! read both as NULL, and earlier releases wrote NULL as `\\N` or `"\\N"`. `csv.allow-quoted-nulls` chooses the reading.
+//! As in PostgreSQL, a sink writes NULL as the bare literal, and quotes or escapes an equal value. Flink and earlier
+//! releases read both as NULL, and earlier releases wrote NULL as `\\N` or `"\\N"`. `csv.allow-quoted-nulls` selects
+//! the interpretation.
 
 use super::super::csv_fields::Marks;
 use super::super::csv_lines::is_plain;
@@ -10,7 +11,8 @@ use super::super::csv_lines::is_plain;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::format) struct NullLiteral {
     pub(in crate::format) text: String,
-    /// The literal contains a character such as the delimiter. It is always quoted, so the equal value is read as NULL.
+    /// Whether the literal contains a special character such as the delimiter. It is then always quoted, so an equal
+    /// value is read as NULL.
     pub(in crate::format) needs_quotes: bool,
 }
 
@@ -34,7 +36,7 @@ impl NullLiteral {
         }
     }
 
-    /// Compares a field with the literal. `written` is the field as it is in the record, `text` its value.
+    /// Compares a field with the literal. `written` is the raw field, and `text` is its unquoted, unescaped value.
     #[inline(always)]
     pub(super) fn compare(&self, written: &str, text: &str) -> NullMatch {
         if self.text == written {

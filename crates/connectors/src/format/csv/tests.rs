@@ -1,4 +1,4 @@
-//! Dialects of CSV: PostgreSQL's output, unusual delimiters, and input that needs an option to be read as it was meant.
+//! Tests of CSV dialects: PostgreSQL's output, unusual delimiters, and ambiguous input that needs an option.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Columns of one type as those of another, where both mean the same values. Fields of rows are found by name.
+//! Converts columns between a Parquet file's types and a table's types, where the conversion preserves their meaning.
+//! Struct fields are matched by name.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -16,13 +17,14 @@ use super::footer::UUID_KEY;
 use crate::format::DecodeError;
 use crate::format::scalars::fits_float;
 
-/// Where a field is: under its name, or else under the same letters in another case, as Hive writes them.
+/// Returns the index of a field by its exact name, or else ignoring case, because Hive changes the case of names.
 pub(super) fn place(fields: &Fields, name: &str) -> Option<usize> {
     let exact = fields.iter().position(|field| field.name() == name);
     exact.or_else(|| fields.iter().position(|field| equals_ignoring_case(field.name(), name)))
 }
 
-/// Whether two names differ only in case. `STRASSE` is the upper case of `straße`, but `Masse` and `Maße` are different names.
+/// Returns whether two names differ only in case. `STRASSE` is the upper case of `straße`, but `Masse` and `Maße` are
+/// different names.
 pub(crate) fn equals_ignoring_case(left: &str, right: &str) -> bool {
     if left.is_ascii() && right.is_ascii() {
         return left.eq_ignore_ascii_case(right);
@@ -32,7 +34,7 @@ pub(crate) fn equals_ignoring_case(left: &str, right: &str) -> bool {
     lower(left) == lower(right) || left.to_uppercase() == right || left == right.to_uppercase()
 }
 
-/// The names of the wanted columns and nested fields that a file lacks.
+/// Returns the names of the requested columns and nested fields that a file lacks.
 pub(super) fn missing_fields(found: &Fields, wanted: &Fields) -> Vec<String> {
     let missing = |field: &FieldRef| match place(found, field.name()) {
         Some(place) => {
@@ -52,7 +54,8 @@ fn missing_within(found: &DataType, wanted: &DataType) -> Vec<String> {
     pairs.flat_map(|(found, wanted)| missing_within(found.data_type(), wanted.data_type())).collect()
 }
 
-/// The element of a list, or the key and value of a map. They are matched by position, because writers name them differently.
+/// Returns the element field of a list, or the key and value fields of a map. They are matched by position, because
+/// writers name them differently.
 pub(super) fn collection_parts(data_type: &DataType) -> &[FieldRef] {
     match data_type {
         DataType::List(element) => std::slice::from_ref(element),
@@ -64,10 +67,10 @@ pub(super) fn collection_parts(data_type: &DataType) -> &[FieldRef] {
     }
 }
 
-/// The fields that are wanted of some rows; those that they lack are NULL.
+/// Projects and converts `rows` to the `wanted` fields. Missing fields are NULL.
 ///
 /// # Errors
-/// For a field whose values are none of its type.
+/// Fails if a field's values do not fit the wanted type.
 pub(super) fn fields(rows: &StructArray, wanted: &Fields) -> Result<StructArray, DecodeError> {
     let column = |field: &Field| match place(rows.fields(), field.name()) {
         Some(place) => column(rows.column(place), &rows.fields()[place], field.data_type())
@@ -103,7 +106,7 @@ fn column(values: &ArrayRef, source: &Field, wanted: &DataType) -> Result<ArrayR
             let (maps, Struct(parts)) = (values.as_map(), entry.data_type()) else {
                 return Err(misfit(values, wanted));
             };
-            // Writers have many names for keys and values.
+            // Match the key and value by position, because writers name them differently.
             let sources = maps.entries().columns().iter().zip(maps.entries().fields());
             let columns = sources.zip(parts).map(|((part, source), to)| column(part, source, to.data_type()));
             let entries =
@@ -113,7 +116,7 @@ fn column(values: &ArrayRef, source: &Field, wanted: &DataType) -> Result<ArrayR
                     .map_err(flaw)?,
             )
         }
-        // As in every format, a time without a zone is that of UTC.
+        // As in every format, a timestamp without a time zone is treated as UTC.
         (Timestamp(from, _), Timestamp(to, _)) => {
             let counts = rescaled(&cast(values, &Int64)?, *from, *to)?.into_data();
             make_array(counts.into_builder().data_type(wanted.clone()).build().map_err(flaw)?)
@@ -187,20 +190,20 @@ fn exact_floats(integers: &ArrayRef, wanted: &DataType) -> Result<ArrayRef, Deco
     cast(&(Arc::new(doubles) as ArrayRef), wanted)
 }
 
-/// Whether a cast keeps what values mean, or else fails. Only digits behind the point may be lost.
+/// Returns whether Arrow's cast either preserves each value or fails. Only fractional digits may be lost.
 fn is_convertible(found: &DataType, wanted: &DataType) -> bool {
     use DataType::{Binary, Date32, Date64, FixedSizeBinary, Time32, Time64, Utf8, Utf8View};
     match (found, wanted) {
         (Utf8 | Utf8View | Binary, Utf8 | Utf8View | Binary) | (FixedSizeBinary(_), Binary) => true,
         (Date64, Date32) | (Time32(_) | Time64(_), Time32(_) | Time64(_)) => true,
-        // Oracle's integers come as decimals.
+        // Oracle exports integers as decimals.
         (DataType::Decimal128(_, 0), _) => wanted.is_numeric(),
         _ if found.is_integer() => wanted.is_numeric(),
         _ => found.is_numeric() && wanted.is_numeric() && !wanted.is_integer(),
     }
 }
 
-/// Counts of one unit as those of another, without what is finer.
+/// Converts timestamps to another unit, rounding down if it is coarser.
 fn rescaled(counts: &ArrayRef, from: TimeUnit, to: TimeUnit) -> Result<impl Array + use<>, DecodeError> {
     let counts = counts.as_primitive::<Int64Type>();
     let from = per_second(from);

@@ -16,14 +16,14 @@ use super::fit;
 /// The key of field metadata that marks a column of the logical type UUID, which Arrow reads as 16 plain bytes.
 pub(super) const UUID_KEY: &str = "weir.uuid";
 
-/// Loads the footer. The types are those of Parquet itself, whichever types the writer had in memory.
+/// Loads the footer, using Parquet's own types and ignoring the writer's Arrow schema.
 pub(super) fn load(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
     let footer = with_checked_row_count(ParquetMetaDataReader::new().parse_and_finish(file)?)?;
     with_types(Arc::new(footer), &Fields::empty())
 }
 
-/// Reads INT96 timestamps in nanoseconds where the table's columns have them. The library wraps values outside the years 1677
-/// to 2262 around, so the caller must check the range first.
+/// Returns metadata that reads INT96 timestamps as nanoseconds where the table's columns have that precision. The
+/// library wraps around for values outside the years 1677 to 2262, so the caller must check the range first.
 pub(super) fn with_nanoseconds(
     loaded: &ArrowReaderMetadata,
     wanted: &Fields,
@@ -68,7 +68,7 @@ fn with_checked_row_count(footer: ParquetMetaData) -> Result<ParquetMetaData, Pa
     Ok(ParquetMetaData::new(file, footer.into_builder().take_row_groups()))
 }
 
-/// The row count of a group, or `None` if it is negative or the columns have values for more rows.
+/// Returns the row count of a group, or `None` if it is negative or the columns have values for more rows.
 fn checked_row_count(group: &RowGroupMetaData) -> Option<i64> {
     let rows = group.num_rows();
     // A repeated column can have any number of values per row.
@@ -88,8 +88,8 @@ fn refined_fields(fields: &Fields, wanted: &[FieldRef], leaves: &mut Iter<'_, Co
     fields.iter().zip(wanted_types).map(|(field, wanted)| refined(field, wanted, leaves)).collect()
 }
 
-/// Adds to a field what the library's default conversion loses. `wanted` is its type in the table, and `leaves` yields the
-/// Parquet columns in schema order.
+/// Corrects the library's default Arrow type of a field for INT96 timestamps and UUIDs. `wanted` is the field's type in
+/// the table, and `leaves` yields the Parquet columns in schema order.
 fn refined(field: &FieldRef, wanted: Option<&DataType>, leaves: &mut Iter<'_, ColumnDescPtr>) -> FieldRef {
     let mut field = Field::clone(field);
     let wanted_part = |index: usize| Some(fit::collection_parts(wanted?).get(index)?.data_type());

@@ -1,4 +1,5 @@
-//! Parquet: files of columns, which are found by name. The `parquet` crate reads and writes them; [`fit`] gives what it reads the types of a table.
+//! The `parquet` format, which matches columns by name. The `parquet` crate reads and writes the files, and [`fit`]
+//! converts their columns to the table's types.
 
 mod calendar;
 mod fit;

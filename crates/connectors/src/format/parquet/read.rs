@@ -1,4 +1,4 @@
-//! Reads the columns of a table out of a file of Parquet, from any row on.
+//! Reads a table's columns from a Parquet file, starting at any row.
 
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,16 +15,16 @@ use weir_types::{Code, Error, Result};
 use super::{calendar, fit, footer};
 use crate::format::DecodeError;
 
-/// Bytes of a batch, about.
+/// The approximate size limit of a batch.
 const BATCH_BYTES: u64 = 4 << 20;
 
-/// See the module's documentation. Its calls block.
+/// A blocking reader of one Parquet file.
 pub(crate) struct Reader {
     batches: ParquetRecordBatchReader,
     wanted: SchemaRef,
-    /// Rows before the next one.
+    /// The index of the next row.
     position: u64,
-    /// The number of rows that the footer promises.
+    /// The row count declared in the footer.
     row_count: u64,
     /// The wanted columns and nested fields that the file lacks.
     missing: Vec<String>,
@@ -32,10 +32,11 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    /// Reads these columns of the rows behind the first `skip` ones, at most `rows_max` at a time.
+    /// Opens a reader of the `wanted` columns that skips the first `skip` rows and returns at most `rows_max` rows per
+    /// batch.
     ///
     /// # Errors
-    /// `MALFORMED_RECORD` if the file is none of Parquet.
+    /// `MALFORMED_RECORD` if the file is not valid Parquet.
     pub(crate) fn open(file: File, wanted: SchemaRef, skip: u64, rows_max: usize) -> Result<Self> {
         let coarse = guarded(|| footer::load(&file))?;
         let precise = guarded(|| footer::with_nanoseconds(&coarse, wanted.fields()))?;
@@ -85,20 +86,20 @@ impl Reader {
         Ok(Self { batches, wanted, position: skip, row_count, missing, has_legacy_calendar })
     }
 
-    /// The wanted columns and nested fields that the file lacks. They are read as NULL.
+    /// Returns the requested columns and nested fields that the file lacks. They are read as NULL.
     pub(crate) fn missing_columns(&self) -> &[String] {
         &self.missing
     }
 
-    /// Returns whether these rows of the file have dates that their writer meant in another calendar.
+    /// Returns whether `rows` contains dates that are shifted because the file uses Spark's legacy calendar.
     pub(crate) fn has_shifted_dates(&self, rows: &RecordBatch) -> bool {
         self.has_legacy_calendar && rows.columns().iter().any(|column| calendar::has_julian_dates(column))
     }
 
-    /// The next rows; none at the end.
+    /// Returns the next batch, or `None` at the end of the file.
     ///
     /// # Errors
-    /// `MALFORMED_RECORD` if the file is damaged, or its values are none of the table's types.
+    /// `MALFORMED_RECORD` if the file is damaged or its values do not fit the table's types.
     pub(crate) fn next(&mut self) -> Result<Option<RecordBatch>> {
         let read = guarded(|| match self.batches.next().transpose()? {
             None if self.position < self.row_count => {
@@ -130,7 +131,7 @@ impl Reader {
     }
 }
 
-/// The library takes some things in a file for granted, and panics where they are not so.
+/// Calls the Parquet library and converts its errors. Also catches panics, which some malformed files cause.
 fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> Result<T> {
     let why = match catch_unwind(AssertUnwindSafe(read)) {
         Ok(Ok(read)) => return Ok(read),

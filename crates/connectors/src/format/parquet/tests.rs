@@ -1,4 +1,4 @@
-//! Files of other writers, files of other types than the table's, and damaged ones.
+//! Tests of reading Parquet files from other writers, with mismatched types, and with damage.
 
 use std::io::Write as _;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Writes rows as a file of Parquet, in the types and names that its specification recommends.
+//! Writes Parquet files, using the types and field names that the specification recommends.
 
 use std::io;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use weir_types::{Error, Result};
 use super::fit;
 use crate::format::{Encode, Records, check_types, json, written};
 
-/// A row group ends when it takes so much memory.
+/// The memory use at which a row group is flushed.
 const ROW_GROUP_BYTES: usize = 32 << 20;
 
-/// How a table's files are written.
+/// The schema and compression of a table's Parquet files.
 #[derive(Clone)]
 pub(crate) struct Files {
     schema: SchemaRef,
@@ -26,8 +26,10 @@ pub(crate) struct Files {
 }
 
 impl Files {
+    /// Derives the file settings from a table's options and schema.
+    ///
     /// # Errors
-    /// `UNSUPPORTED` for a column that Parquet has no values for.
+    /// `UNSUPPORTED` if Parquet cannot represent a column.
     pub(crate) fn new(spec: &ConnectorSpec, schema: &SchemaRef) -> Result<Self> {
         check_types("parquet", schema, json::has_type)?;
         let compression = match spec.text("parquet.compression").unwrap_or("SNAPPY").to_ascii_uppercase().as_str() {
@@ -41,7 +43,7 @@ impl Files {
         Ok(Self { schema: Arc::new(Schema::new(schema.fields().iter().map(stored).collect::<Vec<_>>())), compression })
     }
 
-    /// A file without rows.
+    /// Starts a new file.
     pub(crate) fn begin(&self) -> io::Result<Writer> {
         let properties = WriterProperties::builder().set_compression(self.compression).set_coerce_types(true).build();
         let options = ArrowWriterOptions::new().with_properties(properties).with_skip_arrow_metadata(true);
@@ -60,7 +62,7 @@ impl Encode for Files {
     }
 }
 
-/// Parquet counts no seconds.
+/// Returns the field as it is stored. Seconds become milliseconds, because Parquet has no unit of seconds.
 fn stored(field: &FieldRef) -> FieldRef {
     let data_type = match field.data_type() {
         DataType::Timestamp(TimeUnit::Second, zone) => DataType::Timestamp(TimeUnit::Millisecond, zone.clone()),
@@ -73,28 +75,28 @@ fn stored(field: &FieldRef) -> FieldRef {
     Arc::new(Field::clone(field).with_data_type(data_type))
 }
 
-/// Makes the bytes of one file, which are taken as they are ready.
+/// An in-memory encoder of one Parquet file, whose output the caller drains incrementally.
 pub(crate) struct Writer(ArrowWriter<Vec<u8>>);
 
 impl Writer {
-    /// Takes rows in; the bytes that are ready then.
+    /// Adds rows, and returns the bytes that are ready to be written.
     pub(crate) fn add(&mut self, batches: &[RecordBatch]) -> io::Result<Vec<u8>> {
         batches.iter().try_for_each(|rows| self.0.write(rows))?;
         if self.memory() >= ROW_GROUP_BYTES { self.end_row_group() } else { Ok(std::mem::take(self.0.inner_mut())) }
     }
 
-    /// What the rows take that wait for the end of their row group.
+    /// Returns the memory used by the buffered row group.
     pub(crate) fn memory(&self) -> usize {
         self.0.memory_size()
     }
 
-    /// Ends the row group; the bytes that are ready then.
+    /// Flushes the row group, and returns the bytes that are ready to be written.
     pub(crate) fn end_row_group(&mut self) -> io::Result<Vec<u8>> {
         self.0.flush()?;
         Ok(std::mem::take(self.0.inner_mut()))
     }
 
-    /// The last bytes.
+    /// Finishes the file and returns its remaining bytes, including the footer.
     pub(crate) fn close(self) -> io::Result<Vec<u8>> {
         Ok(self.0.into_inner()?)
     }

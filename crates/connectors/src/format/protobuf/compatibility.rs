@@ -1,6 +1,7 @@
-//! Checks that a table's message reads the records of a writer's message without changing a value.
+//! Checks that the table's Protobuf message type can decode records of the writer's type without changing any value.
 //!
-//! Fields are matched by number, so either side may add, remove or rename them. Only the fields that the query reads are compared.
+//! Fields are matched by number, so either side may add, remove or rename them. Only the fields that the query reads
+//! are compared.
 
 use arrow_schema::{DataType, Fields};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
@@ -64,7 +65,7 @@ fn check_nested(writer: &MessageDescriptor, reader: &MessageDescriptor, column: 
     }
 }
 
-/// Whether every value that is written as one type is either the same or malformed when it is read as the other.
+/// Returns whether a value written as `written` is either unchanged or rejected when it is read as `read`.
 fn keeps_values(written: &Kind, read: &Kind) -> bool {
     written == read
         || matches!(

@@ -188,7 +188,7 @@ pub(super) fn split(record: &[u8]) -> Result<(Option<Header<'_>>, &[u8]), Decode
 /// A header after its zero byte.
 pub(super) struct Header<'a> {
     pub(super) schema_id: u32,
-    /// Zigzag varints.
+    /// The message indexes, as zigzag varints.
     pub(super) encoded_indexes: &'a [u8],
 }
 

@@ -1,5 +1,5 @@
-//! `protobuf`: rows as messages, which the table's options define. Values go straight from and into Arrow's columns, without an object of a
-//! message in between.
+//! The `protobuf` format. Each row is one message, whose type the table's options define. Values are decoded directly
+//! into Arrow columns and encoded directly from them, without an intermediate message object.
 
 mod compatibility;
 mod confluent;
@@ -32,10 +32,10 @@ use self::writer_schemas::WriterSchemas;
 use super::rows::{Decoder, Read, Rows};
 use super::{Columns, DecodeError, Encode, Records, ignore_option, written};
 
-/// A decoder of a table's rows.
+/// Creates a decoder for a table's rows.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the message is not defined, `UNSUPPORTED` for a column that it does not have.
+/// `INVALID_ARGUMENT` if the message is not defined, `UNSUPPORTED` if a column has no matching field.
 pub(super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> Result<Decoder> {
     let message = schema::message(spec)?;
     let defaults = spec.boolean("protobuf.read-default-values", false)?;
@@ -94,7 +94,7 @@ impl Read for MessageReader {
 /// Encodes messages.
 pub(super) struct ProtobufEncoder {
     message: write::Message,
-    /// What stands for NULL in lists and maps of texts.
+    /// The string that replaces NULL in lists and maps of strings.
     null: String,
 }
 

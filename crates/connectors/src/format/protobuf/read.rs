@@ -1,6 +1,6 @@
-//! How messages fill the columns of a table: found out once, and then followed for each record.
+//! Decodes Protobuf messages into a table's columns, using a plan that is built once and applied to every record.
 //!
-//! Fields come in any order, and may come more than once: see [`merge`].
+//! Fields can occur in any order and more than once; see [`merge`].
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, Value};
 use weir_functions::time::per_second;
@@ -14,9 +14,9 @@ use super::well_known::{JsonType, WellKnown};
 use super::wire::{GROUP, Input, LENGTH, VARINT, push_varint, unzigzag, wire_type, zigzag};
 use super::{editions, merge};
 
-/// How the fields of a message are read into some columns.
+/// The plan for decoding the fields of a message into columns.
 pub(super) struct Message {
-    /// In order of their numbers.
+    /// The fields that have a column, sorted by field number.
     fields: Vec<Field>,
     /// The number and [`oneof_bit`] of each field that has no column, but shares a `oneof` with a field that has one.
     unread_oneof_members: Vec<(u32, u64)>,
@@ -26,7 +26,7 @@ pub(super) struct Message {
 
 struct Field {
     number: u32,
-    /// Its column.
+    /// The index of the field's column.
     place: usize,
     is_list: bool,
     /// The value is a message between a start and an end tag, instead of after its length.
@@ -35,13 +35,13 @@ struct Field {
     wire: u8,
     oneof_bit: u64,
     of: Of,
-    /// The value that it has where it is missing; none: NULL.
+    /// The encoded value to use if the field is missing, or `None` for NULL.
     default: Option<Vec<u8>>,
-    /// The same where the column is NOT NULL.
+    /// The encoded value to use if the field is missing and its column is NOT NULL.
     last_default: Vec<u8>,
 }
 
-/// How a value is written, and read.
+/// The type of a value, which determines how it is decoded.
 enum Of {
     Int32,
     Int64,
@@ -57,12 +57,12 @@ enum Of {
     Double,
     Text,
     Bytes,
-    /// An enum as the names of its values.
+    /// An enum whose values are decoded as their names.
     Symbol(Vec<(i32, String)>),
     Message(Message),
     /// The entry message of a map.
     Map(Message),
-    /// A `google.protobuf.Timestamp` in a column of times.
+    /// A `google.protobuf.Timestamp` that fills a timestamp column.
     Timestamp,
     /// A wrapper such as `google.protobuf.StringValue`, whose only field fills the column.
     Wrapped(Message),
@@ -70,10 +70,11 @@ enum Of {
 }
 
 impl Message {
-    /// Finds out how a message is read. With `defaults`, whatever is missing has its default, and not only what cannot be told from it.
+    /// Builds the decoding plan for a message. With `defaults`, every missing field gets its default value; otherwise
+    /// only fields with implicit presence and fields of NOT NULL columns do.
     ///
     /// # Errors
-    /// Which column does not fit.
+    /// If a column has no field of a matching name and type.
     pub(super) fn new(message: &MessageDescriptor, columns: &[Column], defaults: bool) -> Result<Self, DecodeError> {
         let field = |(place, column): (usize, &Column)| {
             let field = message.get_field_by_name(column.name()).ok_or_else(|| {
@@ -220,7 +221,7 @@ impl Field {
         })
     }
 
-    /// Whether further values add to the first one.
+    /// Returns whether repeated occurrences of the field accumulate, as in a list or map.
     fn grows(&self) -> bool {
         self.is_list || matches!(self.of, Of::Map(_))
     }
@@ -267,7 +268,8 @@ impl Field {
             .with_hint("The records were written with another version of the message, or with another message type.")
     }
 
-    /// Ends a column behind a message: lists and maps are whole now, and what did not come is missing.
+    /// Completes the field's column at the end of a message: closes a list or map, or appends NULL or the default if
+    /// the field was missing.
     fn end(&self, column: &mut Column, at: usize, misfits: &mut Misfits) -> Result<(), DecodeError> {
         if column.len() > at {
             return Ok(());
@@ -294,7 +296,7 @@ impl Field {
     }
 }
 
-/// A default, as a field has it behind its tag.
+/// Encodes a default value in wire format, without a tag.
 fn written(kind: &Kind, value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     match value {
@@ -319,7 +321,7 @@ fn written(kind: &Kind, value: &Value) -> Vec<u8> {
             push_varint(value.len() as u64, &mut out);
             out.extend_from_slice(value);
         }
-        // A message without any field.
+        // An empty message.
         Value::Message(_) | Value::List(_) | Value::Map(_) => out.push(0),
     }
     out
@@ -424,7 +426,7 @@ impl Of {
                 let number = input.varint()? as i32;
                 match names.iter().find(|(known, _)| *known == number) {
                     Some((_, name)) => column.push_text(name),
-                    // Of a newer version of the message.
+                    // The value comes from a newer version of the schema.
                     None => column.push_text(&number.to_string()),
                 }
             }
@@ -433,7 +435,7 @@ impl Of {
         if fits { Ok(()) } else { misfits.handle(column, "the value") }
     }
 
-    /// Reads what lies behind a length: a message, or an entry of a map.
+    /// Decodes the body of a nested message or map entry.
     fn nested(&self, message: &[u8], column: &mut Column, misfits: &mut Misfits) -> Result<(), DecodeError> {
         let at = column.len();
         let read = match (self, &mut column.values) {

@@ -1,4 +1,5 @@
-//! Where a table's message is defined: in the text of a `.proto` file, in such a file, or in a set of descriptors that a compiler has made.
+//! Loads the definition of a table's message from inline `.proto` source, a `.proto` file, or a compiled descriptor
+//! set.
 
 use std::collections::HashSet;
 use std::io::{self, ErrorKind, Read};
@@ -19,10 +20,10 @@ const CLASS: &str = "protobuf.message-class-name";
 const TEXT: &str = "protobuf.schema";
 const FILE: &str = "protobuf.schema-file";
 
-/// The name of a definition that is a text.
+/// The file name given to an inline schema.
 const INLINE: &str = "schema.proto";
 
-/// The name of a definition that comes from a registry.
+/// The file name given to a schema from a registry.
 const REGISTERED: &str = "registered-schema.proto";
 
 /// Files that Confluent's tools provide, so that registered schemas import them without a reference.
@@ -47,14 +48,15 @@ const CONFLUENT_FILES: [(&str, &str); 2] = [
 /// Larger schema files are rejected before they fill the memory.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The message that a table's records are.
+/// Returns the descriptor of the table's message.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if it is not defined, or its definition cannot be read; `NOT_FOUND` without the file.
+/// `INVALID_ARGUMENT` if the message is not defined or the schema is invalid; `NOT_FOUND` if the schema file does not
+/// exist.
 pub(super) fn message(spec: &ConnectorSpec) -> Result<MessageDescriptor> {
     let class = spec.required(CLASS)?;
     let pool = pool(spec)?;
-    // The options are those of Java's classes.
+    // The option may be a Java class name, in which `$` separates nested classes.
     let wanted = class.trim().replace('$', ".");
     let messages = || pool.all_messages().filter(|message| !message.is_map_entry());
     let found = messages().find(|message| message.full_name() == wanted || java_names(message).contains(&wanted));
@@ -132,7 +134,7 @@ fn from_file(path: &Path, bounds: &Bounds) -> Result<DescriptorPool> {
             )
         });
     }
-    // What it imports lies beside it, or beside one of the folders around it.
+    // Resolve imports relative to the file's directory and its ancestors.
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut resolver = ChainFileResolver::new();
     resolver.add(Named(name.clone(), String::from_utf8_lossy(&bytes).into_owned()));
@@ -187,7 +189,7 @@ fn located(error: &protox::Error) -> String {
     if error.file().is_some() { format!("{error:?}") } else { error.to_string() }
 }
 
-/// The files of a folder, as far as they lie below the table's roots.
+/// Resolves imports from a directory, ignoring files outside the table's permitted roots.
 struct Folder(PathBuf, Bounds);
 
 impl FileResolver for Folder {
@@ -212,7 +214,7 @@ impl FileResolver for CompiledFiles {
     }
 }
 
-/// The name and text of the file that defines the message.
+/// Resolves a single in-memory file, given its name and source.
 struct Named(String, String);
 
 impl FileResolver for Named {
@@ -244,7 +246,7 @@ fn java_class(message: &MessageDescriptor, outer: Option<&str>) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(".")
 }
 
-/// The class around those of a file, which is named by the file.
+/// Returns the default name of a file's outer Java class, which is derived from the file name.
 fn outer_class(file: &FileDescriptor) -> String {
     let stem = Path::new(file.name()).file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let mut name = String::new();

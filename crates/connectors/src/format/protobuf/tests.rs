@@ -1,4 +1,5 @@
-//! What Protobuf's own library writes is read, and what is written is read back; damaged messages are told, and nothing else happens.
+//! Tests that the output of the official Protobuf library is decoded, that rows round-trip, and that corrupt messages
+//! cause errors rather than panics.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -78,7 +78,7 @@ impl JsonType {
     }
 }
 
-/// The library limits the depth of the messages that it decodes, which bounds the recursion.
+/// Converts a value to JSON. The library limits the depth of the messages that it decodes, which bounds the recursion.
 fn to_json(kind: Option<Kind>) -> Json {
     match kind {
         None | Some(Kind::NullValue(_)) => Json::Null,
@@ -96,7 +96,8 @@ fn to_json(kind: Option<Kind>) -> Json {
     }
 }
 
-/// Takes unparsed JSON, because the library's own parser of numbers can be wrong in the last digit of a double.
+/// Converts JSON to a `Value`. Takes unparsed JSON, because the library's number parser can get the last digit of a
+/// double wrong.
 fn from_json(json: &RawValue, depth: usize) -> Result<Value, DecodeError> {
     if depth > DEPTH_MAX {
         return Err(DecodeError::of(format!("the JSON is nested deeper than {DEPTH_MAX} levels")));

@@ -1,4 +1,5 @@
-//! Protobuf's binary encoding: tags and values. Lengths are compared with what is there before anything is taken.
+//! Reads and writes the tags and values of Protobuf's wire format. Every length is checked against the remaining input
+//! before it is used.
 
 use prost_reflect::Kind;
 
@@ -25,7 +26,7 @@ pub(super) fn wire_type(kind: &Kind) -> u8 {
     }
 }
 
-/// What is left of a message.
+/// The unread bytes of a message.
 #[derive(Clone, Copy)]
 pub(super) struct Input<'a>(pub(super) &'a [u8]);
 
@@ -57,7 +58,7 @@ impl<'a> Input<'a> {
         Ok(*taken)
     }
 
-    /// What lies behind its length.
+    /// Reads a length-delimited value.
     pub(super) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = usize::try_from(self.varint()?).map_err(|_| ends())?;
         let (taken, rest) = self.0.split_at_checked(length).ok_or_else(ends)?;
@@ -65,7 +66,7 @@ impl<'a> Input<'a> {
         Ok(taken)
     }
 
-    /// The number of the next field, and how its value is written.
+    /// Reads a tag and returns its field number and wire type.
     #[inline]
     pub(super) fn tag(&mut self) -> Result<(u32, u8), DecodeError> {
         let tag = self.varint()?;
@@ -92,7 +93,7 @@ impl<'a> Input<'a> {
         &start[..start.len() - self.0.len()]
     }
 
-    /// Passes over a value.
+    /// Skips a value.
     pub(super) fn skip(&mut self, number: u32, wire: u8, depth: usize) -> Result<(), DecodeError> {
         match wire {
             VARINT => self.varint().map(drop),
@@ -131,7 +132,7 @@ pub(super) fn push_tag(number: u32, wire: u8, out: &mut Vec<u8>) {
     push_varint(u64::from(number) << 3 | u64::from(wire), out);
 }
 
-/// Puts its length before what was appended from `start` on.
+/// Inserts a length prefix before `out[start..]`.
 pub(super) fn prefix_length(start: usize, out: &mut Vec<u8>) {
     let end = out.len();
     push_varint((end - start) as u64, out);

@@ -1,4 +1,4 @@
-//! How rows become messages: found out once, and then followed for each row.
+//! Encodes rows as Protobuf messages, using a plan that is built once and applied to every row.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -19,12 +19,12 @@ use super::wire::{
     FIXED_32, FIXED_64, GROUP, GROUP_END, LENGTH, VARINT, prefix_length, push_tag, push_varint, wire_type, zigzag,
 };
 
-/// How rows become messages.
+/// The plan for encoding a row as a message.
 pub(super) struct Message(Vec<Field>);
 
 struct Field {
     number: u32,
-    /// Its column.
+    /// The index of the field's column.
     place: usize,
     name: String,
     put: Put,
@@ -36,9 +36,9 @@ struct Field {
     wire: u8,
     /// Parsers reject a message without this field.
     is_required: bool,
-    /// What is zero or empty is not written, as nobody could tell.
+    /// Whether zero and empty values are omitted, because the field has implicit presence.
     omits_defaults: bool,
-    /// The columns behind this one that exclude it if they have a value.
+    /// The indexes of the later columns in the same `oneof`. This field is omitted if any of them is not NULL.
     excluded_by: Vec<usize>,
 }
 
@@ -106,10 +106,10 @@ impl EnumValues {
 }
 
 impl Message {
-    /// Finds out how rows with these columns become messages.
+    /// Builds the encoding plan for rows with these columns.
     ///
     /// # Errors
-    /// Which column the message does not have, or of another type.
+    /// If a column has no field of a matching name and type, or a required field has no column.
     pub(super) fn new(message: &MessageDescriptor, columns: &Fields) -> Result<Self, DecodeError> {
         let of = |name: &str| message.get_field_by_name(name);
         let group = |name: &str| of(name)?.containing_oneof().filter(|group| !group.is_synthetic());
@@ -252,7 +252,7 @@ impl Field {
             self.put.write_null(self.wire, null, out)?;
         }
         if self.is_group {
-            // An end tag takes the place of the length.
+            // A group has an end tag instead of a length prefix.
             let length_bytes = 1 + out[start..].iter().take_while(|byte| **byte >= 0x80).count();
             out.drain(start..start + length_bytes);
             push_tag(self.number, GROUP_END, out);
@@ -349,7 +349,7 @@ impl Put {
         })
     }
 
-    /// Appends what stands for NULL where there must be a value.
+    /// Appends a substitute for NULL where Protobuf requires a value.
     fn write_null(&self, wire: u8, null: &str, out: &mut Vec<u8>) -> Result<(), DecodeError> {
         if let Self::Message(message) = self
             && let Some(field) = message.0.iter().find(|field| field.is_required)

@@ -15,10 +15,10 @@ use super::super::registry::{Registry, SchemaCache, SchemaType};
 use super::confluent::{self, Header, SCHEMA_IDS};
 use super::{compatibility, schema};
 
-/// The beginning of the registry's options.
+/// The key prefix of the registry options.
 const PREFIX: &str = "protobuf.confluent";
 
-/// The number of distinct indexes whose verdict is remembered for each schema.
+/// The maximum number of check results that are cached per schema.
 const VERDICTS_MAX: usize = 256;
 
 /// The schemas with which the records of a table were written.
@@ -31,7 +31,7 @@ pub(super) struct WriterSchemas {
 
 struct WriterSchema {
     file: FileDescriptor,
-    /// The result of the check for each of the encoded indexes that headers have had.
+    /// Cached check results, keyed by the encoded message indexes of a header.
     verdicts: Vec<(Vec<u8>, Result<(), DecodeError>)>,
 }
 
@@ -71,7 +71,7 @@ impl WriterSchemas {
     /// Checks the header of a prepared record.
     ///
     /// # Errors
-    /// Unless the table's message reads the record correctly.
+    /// If the record cannot be decoded correctly as the table's message.
     pub(super) fn check(&mut self, header: &Header<'_>) -> Result<(), DecodeError> {
         let id = header.schema_id;
         let writer =

@@ -1,4 +1,5 @@
-//! The addresses of a schema registry, and the logins that they may contain. No error repeats an address that may hold a password.
+//! Parses the addresses of a schema registry and any credentials in them. Errors never quote an address, because it may
+//! contain a password.
 
 use percent_encoding::percent_decode_str;
 use weir_types::{Error, Result};
@@ -6,7 +7,7 @@ use weir_types::{Error, Result};
 /// One address from the option `url`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Address {
-    /// Without the login and without a trailing slash.
+    /// The URL without credentials or a trailing slash.
     pub(super) url: String,
     /// `name:password`, percent-decoded as RFC 3986 requires.
     pub(super) login: Option<Vec<u8>>,

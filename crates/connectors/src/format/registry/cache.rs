@@ -12,7 +12,8 @@ use weir_types::{Error, Result};
 use super::{Registry, SchemaText, SchemaType};
 use crate::format::DecodeError;
 
-/// More schemas than any subject has. Damaged records can name any number of ids.
+/// The cache is cleared above this size, which exceeds the number of schemas in any real subject. Corrupt records can
+/// refer to arbitrarily many ids.
 const SCHEMAS_MAX: usize = 10_000;
 
 /// How long a replica of the registry may lack a schema that a producer has just registered.
@@ -51,7 +52,7 @@ impl<T> SchemaCache<T> {
         Self { registry, schema_type, io: io.clone(), schemas: HashMap::new(), fetching: None }
     }
 
-    /// Fetches those of the schemas that are not cached. It may be cancelled.
+    /// Fetches the schemas that are not cached yet. Cancel-safe.
     ///
     /// # Errors
     /// As [`Registry::schema`].
@@ -66,7 +67,7 @@ impl<T> SchemaCache<T> {
         for id in ids.filter(|id| previous.replace(*id) != Some(*id)) {
             match self.schemas.get(&id) {
                 None => wanted.insert(id, Attempt::First),
-                // A call that resumes a cancelled one has just received this answer.
+                // When resuming a cancelled call, the registry has only just reported the schema as missing.
                 Some(CachedSchema::Missing) if !is_resumed => wanted.insert(id, Attempt::Repeated),
                 Some(_) => None,
             };

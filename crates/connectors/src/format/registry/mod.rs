@@ -39,7 +39,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 const ANSWER_AFTER_MAX: Duration = Duration::from_secs(30);
 /// How long responses that do not come from a registry are retried. After that the address is probably wrong.
 const FOREIGN_RESPONSES_MAX: Duration = Duration::from_secs(30);
-/// Schemas that others refer to, in all.
+/// The maximum number of schemas that a schema may refer to, directly or transitively.
 const REFERENCES_MAX: usize = 256;
 const CONTENT: HeaderValue = HeaderValue::from_static("application/vnd.schemaregistry.v1+json");
 
@@ -94,7 +94,7 @@ pub(super) struct SchemaText {
 #[derive(Clone, Copy)]
 struct Settings<'a> {
     spec: &'a ConnectorSpec,
-    /// The beginning of their keys.
+    /// The key prefix of these options.
     prefix: &'a str,
 }
 
@@ -109,10 +109,10 @@ impl<'a> Settings<'a> {
     }
 }
 
-/// The subject that a table's schema is registered under, and whether it may be added there.
+/// Returns the subject under which a table's schema is registered, and whether automatic registration is enabled.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` without one.
+/// `INVALID_ARGUMENT` if the table sets no subject.
 pub(super) fn subject(spec: &ConnectorSpec) -> Result<(String, bool)> {
     let format = name(spec);
     let subject =
@@ -129,7 +129,7 @@ pub(super) fn subject(spec: &ConnectorSpec) -> Result<(String, bool)> {
     Ok((subject.to_owned(), adds.is_none_or(|adds| !adds.trim().eq_ignore_ascii_case("false"))))
 }
 
-/// The schema that a table names itself.
+/// Returns the schema that is given explicitly in the table's options.
 pub(super) fn own_schema(spec: &ConnectorSpec) -> Option<&str> {
     let format = name(spec);
     spec.text(&format!("{format}.schema")).or_else(|| spec.text(&format!("{format}.schema-registry.schema")))
@@ -209,15 +209,15 @@ impl Registry {
             }
             texts.push(SchemaText { name, text: answer["schema"].as_str().unwrap_or_default().to_owned() });
         }
-        // Those that are referred to come first.
+        // Put referenced schemas first.
         texts.reverse();
         Ok(texts)
     }
 
-    /// The id of a schema under a subject, where it is added if that is wanted.
+    /// Returns the id of a schema under a subject. If `adds` is set, registers the schema if necessary.
     ///
     /// # Errors
-    /// If the registry does not take it, because readers of the older ones could not read it, or has no such schema.
+    /// If the registry rejects the schema as incompatible with earlier versions, or does not have it.
     pub(super) async fn register(&self, subject: &str, schema: &str, adds: bool) -> Result<u32> {
         let path = format!("/subjects/{}{}", escaped(subject), if adds { "/versions" } else { "" });
         let answer = self.ask(Method::POST, &path, Some(json!({ "schema": schema }).to_string())).await?;
@@ -330,7 +330,7 @@ fn classify(method: &Method, url: &str, status: StatusCode, body: &[u8]) -> Resu
     .with_detail(excerpt))
 }
 
-/// A subject as a part of a path.
+/// Percent-encodes a subject for use as a URL path segment.
 fn escaped(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~');
     text.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
@@ -358,7 +358,8 @@ fn login(settings: Settings<'_>) -> Result<Option<HeaderValue>> {
     user.map(|user| basic(user.as_bytes())).transpose()
 }
 
-/// How https is spoken: with the system's certificates, or those that the table names.
+/// Builds the TLS configuration. It trusts the table's trust store if there is one, and otherwise the system's
+/// certificates.
 fn tls(settings: Settings<'_>, is_secure: bool) -> Result<ClientConfig> {
     let file = |option: &str| settings.either(option, &format!("schema.registry.{option}"));
     let mut roots = RootCertStore::empty();

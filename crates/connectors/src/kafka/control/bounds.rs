@@ -1,4 +1,5 @@
-//! Where a partition of a bounded table ends, and the warnings about offsets that a table's options name. There is no I/O here.
+//! Computes the end offsets of a bounded table's partitions, and warnings about the offsets in a table's options.
+//! Performs no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What the JobManager does for Kafka's topics: partitions are found, now and while a job runs, offsets are committed for people's tools, and
-//! the transactions of sinks are decided.
+//! The JobManager side of the Kafka connector. It discovers partitions at startup and while a job runs, commits offsets
+//! for monitoring tools, and commits or aborts the transactions of sinks.
 
 mod bounds;
 mod clients;
@@ -24,7 +24,7 @@ use weir_types::{Error, Result};
 use self::clients::get as client;
 use crate::{Control, DiscoveredSplits, JobSources, NewSource, Reads};
 
-/// See the module's documentation.
+/// The `Control` implementation for Kafka tables.
 pub(crate) struct Kafka;
 
 #[async_trait]

@@ -1,4 +1,5 @@
-//! Where jobs begin to read, what topics hold, and how far jobs have read them.
+//! Resolves the start and end offsets of Kafka sources, checks snapshots against the offsets that topics still have,
+//! and commits offsets to consumer groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -25,7 +26,7 @@ type Positions = BTreeMap<TopicPartition, LogPosition>;
 
 /// The current topics of a table.
 struct Subscribed {
-    /// In the order in which they are assigned to subtasks.
+    /// The partitions, in the order in which they are assigned to subtasks.
     partitions: Vec<TopicPartition>,
     ids: BTreeMap<String, TopicId>,
 }
@@ -57,7 +58,7 @@ impl Subscribed {
     }
 }
 
-/// The partitions of a new job's table, at the places where the table's options let it begin and end.
+/// Returns the splits of a new job's table, with the start and end offsets that the table's options specify.
 pub(super) async fn begin(client: &Client, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
     let table = &source.spec.connector;
     let name = &source.spec.table;
@@ -97,7 +98,7 @@ async fn log_ends(client: &Client, of: &Offsets) -> Result<Offsets> {
     client.offsets(&of.keys().cloned().collect::<Vec<_>>(), OffsetAt::HighWatermark).await
 }
 
-/// Partitions that the source does not know, at their beginnings.
+/// Returns a split at the earliest offset for each partition that the source does not have yet.
 pub(super) async fn new_ones(client: &Client, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
     let mut subscribed = Subscribed::of(client, source.table).await?;
     let known: BTreeSet<&str> = source.source.splits.iter().map(|split| split.split.as_str()).collect();
@@ -119,7 +120,7 @@ fn name_of(partition: &TopicPartition) -> String {
     split_name(&partition.topic, partition.partition)
 }
 
-/// Resolves a position of the table's options, in those partitions that have it.
+/// Resolves a configured position to offsets. Partitions that have no such offset are omitted.
 async fn positions(
     client: &Client,
     table: &ConnectorSpec,
@@ -152,7 +153,7 @@ async fn look_up(client: &Client, partitions: &[TopicPartition], at: OffsetAt) -
     Ok(offsets.into_iter().map(|(partition, offset)| (partition, LogPosition::at(offset))).collect())
 }
 
-/// Where to begin in partitions that have no such position: a group may have committed nothing there yet.
+/// Adds start offsets for the partitions missing from `from`, such as those without a committed group offset.
 async fn with_defaults(
     client: &Client,
     source: &NewSource<'_>,
@@ -172,7 +173,7 @@ async fn with_defaults(
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             OffsetAt::Timestamp(now.saturating_sub(age).as_millis() as i64)
         }
-        // What a snapshot does not know has come since.
+        // A partition that is not in the snapshot was created after it, so it is read from the start.
         _ if is_named || source.is_restored => OffsetAt::Earliest,
         _ => {
             let group = group(table, name);
@@ -187,7 +188,7 @@ async fn with_defaults(
     Ok(from)
 }
 
-/// What the partitions of a source hold.
+/// Returns the earliest offset and the high watermark of each partition of a source.
 pub(super) async fn extents(client: &Client, source: &Reads<'_>) -> Result<BTreeMap<String, Extent>> {
     let partitions = source.source.splits.iter().map(partition_of).collect::<Result<Vec<_>>>()?;
     extents_of(client, &partitions).await

@@ -22,7 +22,7 @@ const CONCURRENT_ENDS: usize = 8;
 /// How long an ordinary commit may spend looking for the transactions of replaced subtasks.
 const ZOMBIE_SEARCH: Duration = Duration::from_secs(2);
 
-/// See [`Control::resolve_output`](crate::Control::settle).
+/// See [`Control::resolve_output`](crate::Control::resolve_output).
 pub(super) async fn resolve_output(
     client: &Client,
     job: &JobRecord,
@@ -103,7 +103,8 @@ async fn commit(client: &Client, transactions: Vec<Prepared>) -> Result<Vec<(Pre
     commits.buffer_unordered(CONCURRENT_ENDS).collect::<Vec<_>>().await.into_iter().collect()
 }
 
-/// Settles the transactions that the brokers list for a sink, except for the `reported` ones. Returns the outcomes of the commits.
+/// Commits or aborts the transactions that the brokers list for a sink, without committing the `reported` ones again.
+/// Returns the outcomes of the commits.
 async fn resolve_listed(
     client: &Client,
     job: &JobRecord,
@@ -168,8 +169,8 @@ fn check_outcomes(sink: &CommittedSink, outcomes: &[(Prepared, Outcome)]) -> Res
     })
 }
 
-/// Before an attempt writes: refuses time limits that its transactions could only exceed, or that the broker does not allow. A job that
-/// ends by itself needs no checkpoints: its end commits.
+/// Validates the transaction timeout before an attempt writes. Rejects a timeout that would expire between commits, or
+/// that exceeds the broker's maximum. A bounded job needs no checkpoints, because it commits when it finishes.
 pub(super) async fn check(client: &Client, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
     let timeout = sink.table.integer(&format!("properties.{TIMEOUT}"), TRANSACTION_TIMEOUT_DEFAULT)?;
     let options = &job.graph.options;
@@ -193,7 +194,8 @@ pub(super) async fn check(client: &Client, job: &JobRecord, sink: &CommittedSink
     let allowed = match client.broker_setting("transaction.max.timeout.ms").await {
         Ok(allowed) => allowed.and_then(|allowed| allowed.parse::<u64>().ok()),
         Err(error) if error.code.is_retryable() => return Err(error),
-        // Not everybody may ask; then the first transaction shows it.
+        // The user may not be authorized to read broker settings. An excessive timeout then fails the first
+        // transaction.
         Err(_) => None,
     };
     match allowed {

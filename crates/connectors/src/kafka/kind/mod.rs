@@ -1,5 +1,5 @@
-//! What planning needs to know of `kafka` and `upsert-kafka`: two connectors, one implementation. In a table of the second every record is
-//! the newest version of the row of its key.
+//! Planning support for the `kafka` and `upsert-kafka` connectors, which share one implementation. In an `upsert-kafka`
+//! table, each record is the latest version of the row with its key.
 
 pub mod client_properties;
 mod options;
@@ -23,38 +23,39 @@ use self::positions::{Topics, unwanted};
 use self::reset::{OFFSET_RESET, OffsetReset};
 use crate::formats;
 
-/// Topics of records.
+/// The `kafka` connector.
 pub const KIND: ConnectorKind = ConnectorKind::new(&KAFKA);
 
-/// Topics of the newest versions of rows.
+/// The `upsert-kafka` connector.
 pub const UPSERT_KIND: ConnectorKind = ConnectorKind::new(&UPSERT_KAFKA);
 
 /// The option that names topics.
 pub const TOPIC: &str = "topic";
-/// The option that describes their names.
+/// The option that selects topics by a regular expression.
 pub const PATTERN: &str = "topic-pattern";
-/// What the options for Kafka's own clients begin with.
+/// The prefix of the options that are Kafka client properties.
 pub const PROPERTIES: &str = "properties.";
 /// The option that names the format of keys.
 pub const KEY_FORMAT: &str = "key.format";
-/// What the columns of keys are called by in the table, and not in the keys.
+/// The option for a prefix that key columns have in the table, but not in the encoded key.
 pub const KEY_PREFIX: &str = "key.fields-prefix";
-/// Whether values have the columns of keys, too.
+/// The option that determines whether record values include the key columns.
 pub const VALUE_FIELDS: &str = "value.fields-include";
-/// How a sink chooses partitions.
+/// The option that determines how a sink chooses partitions.
 pub const PARTITIONER: &str = "sink.partitioner";
-/// How often new partitions are looked for.
+/// The option for the partition discovery interval.
 pub const DISCOVERY: &str = "scan.topic-partition-discovery.interval";
 
-/// The property that says when brokers abort a transaction.
+/// The property for the timeout after which brokers abort a transaction.
 pub const TRANSACTION_TIMEOUT: &str = "transaction.timeout.ms";
-/// Kafka's clients have a minute, which is over before a job has been restarted by hand. Brokers allow this, unless they are told otherwise.
+/// The default transaction timeout, which equals the brokers' default maximum. Kafka's client default of one minute is
+/// too short to restart a job manually.
 pub const TRANSACTION_TIMEOUT_DEFAULT: u64 = 15 * 60 * 1000;
 
 const BROKERS: &str = "properties.bootstrap.servers";
 const VALUE: &str = "value.";
 const KEY: &str = "key.";
-/// Its value for sinks whose output may be lost, and written again.
+/// The delivery guarantee under which output may be lost or duplicated.
 const NO_GUARANTEE: &str = "none";
 const FLUSH_ROWS: &str = "sink.buffer-flush.max-rows";
 const WRITERS: &str = "sink.parallelism";
@@ -149,7 +150,8 @@ fn normalize_keywords(table: &mut ConnectorSpec) {
     }
 }
 
-/// Gives the options of values' formats the names that they have everywhere: `format` for `value.format`.
+/// Strips the `value.` prefix from format options, so that `value.format` becomes `format` as in other connectors, and
+/// checks the format names.
 fn write_plainly(table: &mut ConnectorSpec) -> Result<(), Refusal> {
     let of_values = |key: &&String| key.starts_with(VALUE) && *key != VALUE_FIELDS;
     let long: Vec<String> = table.options.keys().filter(of_values).cloned().collect();
@@ -295,22 +297,22 @@ fn names(list: Option<&str>) -> Vec<String> {
     names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// Whether values lack the columns of keys.
+/// Returns whether record values omit the key columns.
 pub fn is_without_key(table: &ConnectorSpec) -> bool {
     table.text(VALUE_FIELDS) == Some("EXCEPT_KEY")
 }
 
-/// What a sink guarantees.
+/// Returns the delivery guarantee of a sink.
 pub fn guarantee(table: &ConnectorSpec) -> &str {
     table.text(DELIVERY_GUARANTEE).or_else(|| table.text(options::SEMANTIC)).unwrap_or(AT_LEAST_ONCE)
 }
 
-/// Whether a sink waits at barriers until its output is there.
+/// Returns whether a sink waits at each barrier until its output is delivered.
 pub fn is_flushed(table: &ConnectorSpec) -> bool {
     guarantee(table) != NO_GUARANTEE
 }
 
-/// The options of Kafka's own clients.
+/// Returns the Kafka client properties of a table.
 pub fn properties(table: &ConnectorSpec) -> BTreeMap<String, String> {
     let given = table.options.iter();
     let given = given.filter_map(|(key, value)| Some((key.strip_prefix(PROPERTIES)?.to_owned(), value.clone())));
@@ -319,23 +321,23 @@ pub fn properties(table: &ConnectorSpec) -> BTreeMap<String, String> {
     properties
 }
 
-/// How often new partitions of a source are looked for; none: never.
+/// Returns the partition discovery interval of a source, or `None` if discovery is disabled or the source is bounded.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for options that make no sense.
+/// `INVALID_ARGUMENT` for invalid options.
 pub fn discovery_interval(table: &ConnectorSpec) -> Result<Option<Duration>> {
     let interval = table.duration_ms(DISCOVERY, 5 * 60 * 1000)?;
     let is_bounded = positions::end(table).map_err(|refusal| *refusal.error)?.is_some();
     Ok((interval > 0 && !is_bounded).then(|| Duration::from_millis(interval)))
 }
 
-/// The consumer group of a source: as in Flink, the table's own if it names none.
+/// Returns the consumer group of a source. As in Flink, the default is derived from the table name.
 pub fn group(table: &ConnectorSpec, name: &str) -> String {
     let own = || format!("KafkaSource-default_catalog.default_database.{name}");
     table.text("properties.group.id").map_or_else(own, str::to_owned)
 }
 
-/// The options of the format of values, or of keys, under the names that formats know them by.
+/// Returns the options of the key or value format, under the unprefixed names that formats expect.
 pub fn of_format(table: &ConnectorSpec, is_key: bool) -> ConnectorSpec {
     if !is_key {
         return table.clone();
@@ -344,7 +346,8 @@ pub fn of_format(table: &ConnectorSpec, is_key: bool) -> ConnectorSpec {
     ConnectorSpec { kind: table.kind, options: table.options.iter().filter_map(of_keys).collect() }
 }
 
-/// The columns of the key, by their names in the table, if values do not have them, or records may have a key alone.
+/// Returns the names that the key columns have in the table. They are needed if values omit these columns, or if a
+/// record can have only a key.
 pub fn key_columns(table: &ConnectorSpec) -> Vec<String> {
     names(table.text(KEY_FIELDS))
 }

@@ -1,4 +1,4 @@
-//! The options of `kafka` and `upsert-kafka`, as Flink has them. Those of formats are in [`crate::formats`].
+//! The Flink-compatible options of `kafka` and `upsert-kafka`. Format options are in [`crate::formats`].
 
 use weir_types::connector::{OptionKind, OptionSpec};
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE};

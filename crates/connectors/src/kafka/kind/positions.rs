@@ -1,4 +1,5 @@
-//! Where a table's topics are read from, and up to where, by its options; and what its splits are called.
+//! Parses the options that select a table's topics and its start and end positions, and defines the names of its
+//! splits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,17 +18,17 @@ const COMMIT_OFFSETS: &str = "properties.commit.offsets.on.checkpoint";
 /// The topics of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Topics {
-    /// These.
+    /// An explicit list of topics.
     Named(Vec<String>),
-    /// Those whose whole names this regular expression matches.
+    /// The topics whose entire name matches this regular expression.
     Matching(String),
 }
 
 impl Topics {
-    /// The topics of a table.
+    /// Returns the topics that a table's options select.
     ///
     /// # Errors
-    /// If none are named, or in two ways.
+    /// Unless exactly one of `topic` and `topic-pattern` is set and valid.
     pub fn of(table: &ConnectorSpec) -> Result<Self, Refusal> {
         match (table.text(TOPIC), table.text(PATTERN)) {
             (Some(_), Some(_)) => {
@@ -58,7 +59,7 @@ impl Topics {
         }
     }
 
-    /// What tells whether a topic is one of them.
+    /// Returns a predicate that tests whether a topic is selected.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for a malformed pattern, `UNSUPPORTED` for one with unsupported lookaround.
@@ -73,7 +74,7 @@ impl Topics {
         })
     }
 
-    /// The topic, if there can be no other.
+    /// Returns the topic if exactly one is listed by name.
     pub fn only(&self) -> Option<&str> {
         match self {
             Self::Named(names) if names.len() == 1 => names.first().map(String::as_str),
@@ -128,41 +129,42 @@ fn is_topic(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && name.len() <= 249 && name.bytes().all(legal)
 }
 
-/// The option should not be there.
+/// Creates an error for an option that must not be set.
 pub(super) fn unwanted(option: &str, error: Error) -> Refusal {
     Refusal { is_unwanted: true, ..Refusal::of_option(option, error) }
 }
 
-/// A place in all partitions of a table.
+/// A start or end position for all partitions of a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Position {
-    /// Their first records.
+    /// The first record of each partition.
     Earliest,
-    /// Behind their last ones.
+    /// The offset after the last record of each partition.
     Latest,
-    /// What a consumer group has committed.
+    /// The committed offsets of the consumer group.
     Group,
-    /// The first records that are not older than this, in milliseconds since the epoch.
+    /// The first record at or after this timestamp, in milliseconds since the epoch.
     Time(i64),
     /// These offsets, by partition. Other partitions use the consumer group's offsets.
     Offsets(BTreeMap<i32, i64>),
 }
 
-/// Where a new job begins to read.
+/// Returns the position at which a new job starts reading.
 ///
 /// # Errors
-/// What is wrong with which option.
+/// If a `scan.startup.*` option is missing or invalid.
 pub fn start(table: &ConnectorSpec) -> Result<Position, Refusal> {
-    // The newest record of each key can be anywhere.
+    // An upsert table must be read from the start, because the latest record of a key can be at any offset.
     let default = if table.kind == UPSERT_KIND { "earliest-offset" } else { "group-offsets" };
     let found = position(table, "startup", table.text("scan.startup.mode").unwrap_or(default))?;
     Ok(found.unwrap_or(Position::Earliest))
 }
 
-/// Up to where a table is read, as of the beginning of the job; none: without end.
+/// Returns the position at which reading ends, or `None` for an unbounded table. It is resolved to offsets when the job
+/// starts.
 ///
 /// # Errors
-/// What is wrong with which option.
+/// If a `scan.bounded.*` option is missing or invalid.
 pub fn end(table: &ConnectorSpec) -> Result<Option<Position>, Refusal> {
     position(table, "bounded", table.text("scan.bounded.mode").unwrap_or("unbounded"))
 }
@@ -219,15 +221,15 @@ fn offsets(text: &str) -> Option<BTreeMap<i32, i64>> {
     text.trim().trim_end_matches(';').split(';').map(offset).collect()
 }
 
-/// The name of the split that reads a partition: that of its directory on a broker.
+/// Returns the split name of a partition, which equals the name of its log directory on a broker.
 pub fn split_name(topic: &str, partition: i32) -> String {
     format!("{topic}-{partition}")
 }
 
-/// The topic and partition that a split of this name reads.
+/// Parses a split name into its topic and partition.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if it is not a name that [`split_name`] gives.
+/// `INVALID_ARGUMENT` if the name does not have the form that [`split_name`] produces.
 pub fn parse_split(split: &str) -> Result<(&str, i32)> {
     let parse = || {
         let (topic, partition) = split.rsplit_once('-')?;

@@ -1,19 +1,20 @@
-//! The names of a sink's transactions, and what a settlement says of each.
+//! Defines the transactional ids of a Kafka sink, and decides whether a settlement commits or aborts each transaction.
 //!
-//! Each subtask writes in a transaction from its first row after a barrier to the next one, where it is prepared. Its name has all that a decision
-//! goes by: the job, the sink, the subtask, the attempt that has started that, and the barrier *behind* which it was begun. When a snapshot is
-//! complete, all subtasks have seen its barrier: what was begun behind an earlier one was prepared by then, and nothing else was.
+//! A subtask begins a transaction at its first row after a barrier, and prepares it at the next barrier. The id
+//! contains everything that the decision needs: the job, the sink, the subtask, the attempt that started the subtask,
+//! and the barrier *after* which the transaction began. When a snapshot completes, every subtask has seen its barrier,
+//! so the snapshot covers exactly the transactions that began after an earlier barrier.
 //!
-//! Invariant: a name is used once. The state that the broker keeps for a name therefore always describes that one transaction.
+//! Invariant: an id is used only once, so the broker's state for an id always describes that one transaction.
 
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{Attempt, BarrierId, JobId, SubtaskIndex};
 use weir_types::output::{CommittedSink, Decision, Settlement, name_of};
 
-/// The option for what the names begin with.
+/// The option for the prefix of transactional ids.
 pub const PREFIX: &str = "sink.transactional-id-prefix";
 
-/// What the names of all transactions of a sink begin with.
+/// Returns the prefix that all transactional ids of a sink share.
 pub fn family(table: &ConnectorSpec, job: &JobId, uid: &str) -> String {
     format!("{}-{job}.{}.", table.text(PREFIX).unwrap_or("weir"), name_of(uid))
 }
@@ -21,21 +22,21 @@ pub fn family(table: &ConnectorSpec, job: &JobId, uid: &str) -> String {
 /// One transaction of a sink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// The subtask that writes it …
+    /// The index of the subtask that writes the transaction.
     pub subtask: u32,
-    /// … the attempt that has started that …
+    /// The attempt that started the subtask.
     pub attempt: u32,
-    /// … and the last barrier before it.
+    /// The last barrier before the transaction began.
     pub after: u64,
 }
 
 impl Transaction {
-    /// Its name in a family.
+    /// Returns the transactional id, which starts with the prefix `family`.
     pub fn name(self, family: &str) -> String {
         format!("{family}{}.{}.{}", self.subtask, self.attempt, self.after)
     }
 
-    /// The transaction of this name; none: it is of another family.
+    /// Parses a transactional id. Returns `None` if it does not belong to `family`.
     pub fn parse(family: &str, name: &str) -> Option<Self> {
         let mut numbers = name.strip_prefix(family)?.split('.');
         let found = Self {
@@ -46,13 +47,13 @@ impl Transaction {
         (numbers.next().is_none() && found.name(family) == name).then_some(found)
     }
 
-    /// What a settlement says of it.
+    /// Returns whether a settlement commits the transaction, aborts it, or leaves it undecided.
     pub fn decision(self, sink: &CommittedSink, settlement: &Settlement) -> Decision {
         let subtask = (sink.chain, SubtaskIndex(self.subtask));
         let attempt = Attempt(self.attempt);
         let decision = settlement.decision(subtask, attempt, Some(BarrierId(self.after.saturating_add(1))));
-        // What an attempt commits comes behind all that was to become of older ones: they write no more, and whatever they begin
-        // nevertheless would hold readers up.
+        // An attempt commits only after the transactions of older attempts have been decided. Any transaction that an
+        // older attempt begins later would only block consumers, so abort it.
         let is_late = settlement.commit.as_ref().is_some_and(|to| attempt < to.writers.started(subtask));
         if decision == Decision::Undecided && is_late { Decision::Aborted } else { decision }
     }

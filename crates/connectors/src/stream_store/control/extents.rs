@@ -1,6 +1,7 @@
-//! What streams hold, and what they no longer hold of what a snapshot goes on from.
+//! Looks up the offset ranges of streams, and detects when records that a snapshot needs are gone.
 //!
-//! Invariant: that is asked of the job's own store ([`StoreClient::only`]). What another one lacks says nothing.
+//! Invariant: only the job's own store is queried ([`StoreClient::only`]), because a record's absence from another
+//! store proves nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use weir_types::{Code, Error, Result};
 use super::with_groups;
 use crate::Reads;
 
-/// What the streams of these sources hold, by source and split.
+/// Returns the head and end offsets of the sources' streams, by source and split.
 pub(super) async fn extents(
     store: &StoreClient,
     reads: &[Reads<'_>],
@@ -34,7 +35,7 @@ pub(super) async fn extents(
     Ok(extents)
 }
 
-/// What these sources' streams hold; none for a stream that does not exist.
+/// Returns the partitions of each of the sources' streams, or `None` for a stream that does not exist.
 async fn held(store: &StoreClient, reads: &[Reads<'_>]) -> Result<BTreeMap<StreamName, Option<Vec<PartitionInfo>>>> {
     let mut held = BTreeMap::new();
     for (_, group) in with_groups(reads) {
@@ -48,11 +49,11 @@ async fn held(store: &StoreClient, reads: &[Reads<'_>]) -> Result<BTreeMap<Strea
     Ok(held)
 }
 
-/// What the streams no longer hold of what would have to be read from these positions on; none: it is all there. A stream
-/// that is gone holds nothing; one that ends before a position is another one, made after that was deleted.
+/// Returns an error that describes why reading cannot resume at `positions`, or `None` if it can. A stream may have
+/// been truncated or deleted; if it ends before a position, it was deleted and re-created.
 ///
 /// # Errors
-/// If the store cannot say.
+/// If the store cannot be queried.
 pub(super) async fn lost(
     store: &StoreClient,
     reads: &[Reads<'_>],
@@ -97,10 +98,11 @@ pub(super) async fn lost(
     Ok(Some(error.with_detail(lost.join("; ")).with_facts(Facts::OffsetTruncated { head: highest })))
 }
 
-/// Which streams, of those that are to be read on from these positions, were deleted, in words; none: they are all there.
+/// Describes the deleted streams among those that still have to be read from `positions`. Returns `None` if all of them
+/// exist.
 ///
 /// # Errors
-/// If the store cannot say.
+/// If the store cannot be queried.
 pub(super) async fn deleted(
     store: &StoreClient,
     reads: &[Reads<'_>],

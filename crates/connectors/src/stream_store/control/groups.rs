@@ -1,6 +1,7 @@
-//! The reader groups, group checkpoints and pins that a job keeps in the store.
+//! Manages a job's reader groups, group checkpoints and pins in the stream store.
 //!
-//! Invariant: the snapshot is the truth for positions; a group's positions start only jobs that have none.
+//! Invariant: the positions in a snapshot are authoritative. A group's positions are used only to start a job that has
+//! no snapshot.
 
 use std::collections::BTreeMap;
 
@@ -21,18 +22,18 @@ use crate::{Assignment, JobSources, Reads};
 /// The store drops a group checkpoint this long after its snapshot's own deadline, so that the snapshot ends first.
 const DEADLINE_SLACK_MS: u64 = 10_000;
 
-/// The positions of stream partitions as a cut.
+/// Converts split positions to a stream cut.
 fn cut<'a>(splits: impl Iterator<Item = &'a SplitPosition>) -> Result<StreamCut> {
     let position = |split: &SplitPosition| Ok((splits::parse_partition(&split.split)?, Offset(split.offset)));
     splits.map(position).collect::<Result<BTreeMap<_, _>>>().map(StreamCut)
 }
 
-/// The positions of what has to be read yet. Retention may have passed those of what was read to its end.
+/// Returns the cut of the unfinished splits. Retention may already have passed the positions of finished splits.
 fn cut_to_read<'a>(splits: impl Iterator<Item = &'a SplitPosition>) -> Result<StreamCut> {
     cut(splits.filter(|split| !split.finished))
 }
 
-/// The lowest positions in each stream: sources that read the same stream share its pin.
+/// Returns the lowest positions in each stream, because sources that read the same stream share one pin.
 fn lowest<'a>(
     sources: &'a [Reads<'a>],
     positions: impl Fn(&SourceRecord) -> Result<StreamCut>,
@@ -48,8 +49,9 @@ fn lowest<'a>(
     Ok(streams)
 }
 
-/// Makes the job's groups, if they are not there, and divides their partitions for an attempt. One that does not start
-/// from a snapshot of the job itself pins where it starts: a restart before the first snapshot begins there again.
+/// Creates the job's reader groups if necessary, and assigns their partitions for an attempt. An attempt that does not
+/// start from one of the job's own snapshots pins its start positions, because a restart before the first snapshot
+/// returns to them.
 pub(super) async fn assign(store: &StoreClient, sources: &JobSources<'_>, to: &Assignment<'_>) -> Result<()> {
     let JobSources { job, reads } = sources;
     let Assignment { attempt, splits: assignments, pin_start, retained } = *to;
@@ -74,7 +76,7 @@ pub(super) async fn assign(store: &StoreClient, sources: &JobSources<'_>, to: &A
             start: GroupStart::Cut(positions.clone()),
         };
         store.create_group(&spec).await?;
-        // Whoever reads on is where it is, and only the others go back.
+        // Subtasks that keep running keep their positions; only the others are rewound.
         let goes_back = |of: &&&SplitAssignment| !retained.contains(&(source.chain, of.index));
         let rewinds = cut_to_read(mine.iter().filter(goes_back).map(|assignment| &assignment.position))?;
         let mut owners: BTreeMap<ReaderId, Vec<PartitionId>> = BTreeMap::new();
@@ -87,15 +89,16 @@ pub(super) async fn assign(store: &StoreClient, sources: &JobSources<'_>, to: &A
     Ok(())
 }
 
-/// The limits of a job's groups: room for the checkpoints that the job keeps besides those of users.
+/// Returns the limits of a job's groups, which allow for the job's retained checkpoints in addition to those of users.
 fn limits(job: &JobRecord) -> GroupLimits {
     let limits = GroupLimits::default();
     let own = u32::try_from(job.checkpoints_retained()).unwrap_or(u32::MAX);
     GroupLimits { max_retained_checkpoints: limits.max_retained_checkpoints.saturating_add(own), ..limits }
 }
 
-/// Starts the groups' checkpoints and pins what the snapshot may need. A refusal by one of them is the answer; that
-/// another store lacks them is none.
+/// Starts the group checkpoints, and pins the records that the snapshot may need. Fails if any group rejects the
+/// checkpoint. `store` must be the job's own, so that a group missing from another store is not mistaken for a
+/// rejection.
 pub(super) async fn start(
     store: &StoreClient,
     sources: &JobSources<'_>,
@@ -112,7 +115,7 @@ pub(super) async fn start(
         store.start_checkpoint(&group.name, snapshot, &owner, deadline, superseded).await?;
         let positions = store.describe_group(&group.name).await?.positions;
         let held: &mut StreamCut = pins.entry(&group.stream).or_default();
-        // What was read to its end may have been truncated since.
+        // A finished partition may have been truncated beyond its position.
         for partition in store.describe_stream(&group.stream).await?.partitions {
             let at = positions.get(partition.partition).unwrap_or(partition.head).max(partition.head);
             let lowest = held.0.entry(partition.partition).or_insert(at);
@@ -125,7 +128,7 @@ pub(super) async fn start(
     Ok(())
 }
 
-/// Gives the groups' checkpoints the snapshot's positions.
+/// Acknowledges the group checkpoints with the snapshot's positions.
 pub(super) async fn acknowledge(
     store: &StoreClient,
     sources: &JobSources<'_>,
@@ -142,10 +145,14 @@ pub(super) async fn acknowledge(
     Ok(())
 }
 
-/// After completion: the groups go on from the snapshot's positions, and the pins rise to them; that of the job's start
-/// is not needed any more. It is the pins that hold a snapshot's cut: the groups keep no checkpoint of a savepoint, because
-/// users keep as many savepoints as they like and a group's list is short. Failing here loses nothing: positions are only for show and for later jobs, and a pin that is
-/// too low holds more than it must.
+/// Commits a completed snapshot's positions to the groups, advances its pins to them, and drops the pins on the job's
+/// start positions.
+///
+/// The pins are what protect a snapshot's records. The group checkpoint of a savepoint is released, because users can
+/// keep any number of savepoints, whereas a group retains only a few checkpoints.
+///
+/// A failure here loses no data: group positions serve only monitoring and later jobs, and a pin that is too low merely
+/// retains extra records.
 pub(super) async fn keep_positions(store: &StoreClient, sources: &JobSources<'_>, entry: &SnapshotEntry) -> Result<()> {
     let JobSources { job, reads } = sources;
     let by = GroupActor::Job { job: job.id.clone(), attempt: entry.attempt };
@@ -176,7 +183,7 @@ pub(super) async fn keep_positions(store: &StoreClient, sources: &JobSources<'_>
     Ok(())
 }
 
-/// After a failure: the groups drop their checkpoints, and the pins go.
+/// Drops the group checkpoints and pins of a failed snapshot.
 pub(super) async fn release(store: &StoreClient, sources: &JobSources<'_>, snapshot: &SnapshotId) {
     let JobSources { job, reads } = sources;
     for (_, group) in with_groups(reads) {
@@ -207,7 +214,7 @@ async fn release_checkpoint(store: &StoreClient, job: &JobRecord, group: &Reader
     }
 }
 
-/// Before an entry goes: the groups forget the checkpoint, and the pins go.
+/// Releases the group checkpoints and pins of a snapshot before its catalogue entry is deleted.
 pub(super) async fn drop_pins(store: &StoreClient, sources: &JobSources<'_>, snapshot: &SnapshotId) -> Result<()> {
     let JobSources { job, reads } = sources;
     let holder = PinHolder::new(snapshot.as_str())?;
@@ -218,7 +225,7 @@ pub(super) async fn drop_pins(store: &StoreClient, sources: &JobSources<'_>, sna
     Ok(())
 }
 
-/// Deletes the groups of a job that has ended, and drops the pins of its start.
+/// Deletes the groups of a job that has ended, and drops the pins on its start positions.
 pub(super) async fn delete(store: &StoreClient, sources: &JobSources<'_>) {
     let JobSources { job, reads } = sources;
     for (_, group) in with_groups(reads) {

@@ -1,8 +1,9 @@
-//! Pins that were broken: whoever forces a truncation past the pin of a snapshot, or deletes a pinned stream by force, takes
-//! from the snapshot what it goes on from.
+//! Finds snapshots that can no longer be restored because their pins were broken, either by a forced truncation past a
+//! pin or by the forced deletion of a pinned stream.
 //!
-//! The store remembers broken pins until their holders drop them, so that nothing is missed while no JobManager runs; that a
-//! stream is gone shows by itself. This takes one short call, and one for each stream that a snapshot goes on from.
+//! The store keeps broken pins until their holders drop them, so none are missed while no JobManager is running. A
+//! deleted stream is detected by its absence. The check costs one short request, plus one for each stream that a
+//! snapshot depends on.
 
 use std::collections::BTreeSet;
 
@@ -33,14 +34,14 @@ pub(super) async fn look(store: &StoreClient, catalogue: &dyn Catalogue, found: 
     for stream in wanted.unwrap_or_default() {
         match store.describe_stream(&stream).await {
             Err(error) if error.code == Code::NotFound => missing(store, catalogue, &stream, found).await?,
-            // Damage of a stream is its readers' to find.
+            // Other errors, such as corruption, are left for the stream's readers to report.
             _ => {}
         }
     }
     Ok(())
 }
 
-/// The snapshots that go on from a stream which does not exist any more.
+/// Adds the snapshots that depend on a deleted stream to `found`.
 async fn missing(
     store: &StoreClient,
     catalogue: &dyn Catalogue,
@@ -62,13 +63,14 @@ async fn missing(
     Ok(())
 }
 
-/// What the snapshot that held a broken pin has lost; none, if it has lost nothing, or that is known.
+/// Returns the loss of the snapshot that holds a broken pin, or `None` if it lost nothing or is already marked as
+/// unrestorable.
 async fn lost(store: &StoreClient, catalogue: &dyn Catalogue, stream: &StreamName, pin: &Pin) -> Result<Option<Loss>> {
-    // Pins of users and of jobs that start are no snapshots'.
+    // Pins of users and of job start positions do not belong to a snapshot.
     let Ok(id) = SnapshotId::new(pin.holder.as_str()) else { return Ok(None) };
     let holder = catalogue.read(|state| {
         let entry = state.snapshots.get(&id)?;
-        // What is under way may yet go on from further ahead.
+        // A snapshot in progress may still complete at later positions.
         let counts = entry.state == SnapshotState::Completed && entry.unrestorable.is_none();
         let job = state.jobs.get(&entry.job)?;
         counts.then(|| (entry.clone(), job.clone()))
@@ -87,7 +89,8 @@ fn reads_of(job: &JobRecord) -> Vec<Reads<'_>> {
     reads.filter(|reads| reads.source.group.is_some()).collect()
 }
 
-/// What a snapshot has lost, if its store could say. That one is away says nothing about the other snapshots.
+/// Logs a failed check and returns `None` for it, so that one unavailable store does not prevent checking the other
+/// snapshots.
 fn heard<T>(lost: Result<Option<T>>) -> Option<T> {
     lost.unwrap_or_else(|error| {
         tracing::debug!(code = %error.code, %error, "could not check a snapshot for lost records");

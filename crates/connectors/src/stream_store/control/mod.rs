@@ -1,5 +1,5 @@
-//! Streams of the stream store, as the JobManager sees them: reader groups keep a job's place, pins hold what its snapshots go on from,
-//! and its transactions are decided.
+//! The JobManager side of the stream store connector. It tracks a job's positions in reader groups, pins the records
+//! that its snapshots need, and commits or aborts its transactions.
 
 mod extents;
 mod groups;
@@ -25,7 +25,7 @@ use weir_types::{Code, Error, Result};
 pub use self::output::TransactionHandle;
 use crate::{Assignment, Catalogue, Control, DiscoveredSplits, JobSources, Loss, NewSource, Reads, TELLING_ROWS};
 
-/// See the module's documentation.
+/// The `Control` implementation for stream store tables.
 pub(crate) struct Streams;
 
 #[async_trait]
@@ -154,18 +154,18 @@ impl Control for Streams {
     }
 }
 
-/// The store with a job's streams. What another one says of them counts for nothing: it knows nothing of what is prepared, and would call
-/// it settled.
+/// Returns a client that accepts only the store that holds the job's streams. Another store would not know the prepared
+/// transactions, and would report that none are left to decide.
 fn own(store: &StoreClient, job: &JobRecord) -> Result<StoreClient> {
     store.only(job.store.as_ref())
 }
 
-/// Sources with their groups.
+/// Pairs each source that has a reader group with that group.
 fn with_groups<'a>(reads: &'a [Reads<'a>]) -> impl Iterator<Item = (&'a SourceRecord, &'a ReaderGroup)> {
     reads.iter().filter_map(|Reads { source, .. }| Some((*source, source.group.as_ref()?)))
 }
 
-/// What is not there any more is no error.
+/// Treats `NOT_FOUND` as success.
 fn found<T>(result: Result<T>) -> Result<()> {
     match result {
         Err(error) if error.code != Code::NotFound => Err(error),

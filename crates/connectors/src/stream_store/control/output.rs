@@ -15,7 +15,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::{Handle, check_lost};
 
-/// A store that does not answer for so long is asked again.
+/// The timeout for a request to the store, after which the request is retried.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// Identifies a prepared transaction of a stream.
@@ -42,7 +42,7 @@ impl TransactionHandle {
     }
 }
 
-/// See [`Control::resolve_output`](crate::Control::settle).
+/// See [`Control::resolve_output`](crate::Control::resolve_output).
 pub(super) async fn resolve_output(
     store: &StoreClient,
     job: &JobId,

@@ -1,4 +1,4 @@
-//! Where a new job begins to read a stream.
+//! Determines the positions at which a new job starts reading a stream.
 
 use weir_connector_kinds::stream_store::stream;
 use weir_coordination::checkpoint::short;
@@ -13,7 +13,7 @@ use weir_types::{Code, Error, Result};
 use super::found;
 use crate::{DiscoveredSplits, Names, NewSource};
 
-/// The partitions of a new job's stream, and the group that keeps its place there.
+/// Returns the splits of a new job's stream, and the reader group that will track its positions.
 pub(super) async fn find(store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
     let NewSource { job, operator, spec, names, .. } = *source;
     let option = |key: &str| spec.connector.text(key);
@@ -45,7 +45,7 @@ pub(super) async fn find(store: &StoreClient, source: &NewSource<'_>) -> Result<
     };
     let own = GroupName::new(format!("job-{}-{}", short(job), operator.id))?;
     let (name, start) = match (mode, wanted, existing) {
-        // Positions of another group start a job; it then keeps its own.
+        // The job starts at the named group's positions, but then uses its own group.
         ("group", Some(_), Some(group)) => (own, group.positions),
         ("group", wanted, _) => {
             let group = wanted.map(|name| name.to_string()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What planning needs to know of `stream-store`.
+//! Planning support for the `stream-store` connector.
 
 pub mod producers;
 
@@ -15,7 +15,7 @@ use crate::formats::{
     AVRO, AVRO_CONFLUENT, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, MAXWELL, OGG, PROTOBUF, RAW, UPSERTS,
 };
 
-/// Streams of the stream store.
+/// The `stream-store` connector.
 pub const KIND: ConnectorKind = ConnectorKind::new(&Streams);
 
 struct Streams;
@@ -51,7 +51,7 @@ static STREAMS: Descriptor = Descriptor {
     ..Descriptor::new("stream-store", OPTIONS, &["stream"])
 };
 
-/// Batches of rows, in a stream whose schema the store knows.
+/// The format of streams that hold Arrow batches, whose schema the store keeps.
 static ARROW: Format = Format::new("arrow", &[]);
 
 const OPTIONS: &[OptionSpec] = &[
@@ -123,7 +123,7 @@ impl Connector for Streams {
         }
     }
 
-    /// A stream is written for readers who wait, so that it is for its user to choose to have rows late, but once.
+    /// Exactly-once output is opt-in, because it delays rows for the readers that are waiting on the stream.
     fn output(&self, table: &ConnectorSpec) -> Result<Option<OutputTarget>> {
         if !is_exactly_once(table) {
             return Ok(None);
@@ -132,15 +132,15 @@ impl Connector for Streams {
     }
 }
 
-/// The stream of a table.
+/// Returns the name of a table's stream.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` without one.
+/// `INVALID_ARGUMENT` if the option is missing or invalid.
 pub fn stream(table: &ConnectorSpec) -> Result<StreamName> {
     table.required("stream")?.parse()
 }
 
-/// Whether what is written to a table is committed with snapshots.
+/// Returns whether a table's output is committed with snapshots.
 pub fn is_exactly_once(table: &ConnectorSpec) -> bool {
     table.text(DELIVERY_GUARANTEE) == Some(EXACTLY_ONCE)
 }

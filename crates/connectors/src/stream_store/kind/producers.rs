@@ -1,27 +1,28 @@
-//! The names under which a sink writes, and what the store has to decide about them.
+//! Defines the producer names of a sink, and translates settlements into commit and abort decisions for the store.
 //!
-//! A subtask's producer bears the names of job, sink and subtask, and as its epoch the attempt that has started it. So a decision names no
-//! transaction: it is about all whose producers' names begin alike.
+//! A producer's name consists of the job, the sink and the subtask, and its epoch is the attempt that started the
+//! subtask. A decision therefore need not list transactions: it applies to all producers whose names share a prefix (a
+//! family).
 
 use weir_types::Result;
 use weir_types::ids::{Attempt, Epoch, JobId, ProducerId, SubtaskIndex};
 use weir_types::output::{CommittedSink, Settlement, name_of};
 use weir_types::store::FamilyDecision;
 
-/// What the names of all of a sink's producers begin with, in every attempt: `JOB.UID`.
+/// Returns the name prefix of all of a sink's producers, `JOB.UID`, which is the same in every attempt.
 pub fn producer_family(job: &JobId, uid: &str) -> String {
     format!("{job}.{}", name_of(uid))
 }
 
-/// The name of a subtask's producer, in every attempt: `JOB.UID.SUBTASK`.
+/// Returns the name of a subtask's producer, `JOB.UID.SUBTASK`, which is the same in every attempt.
 pub fn producer(job: &JobId, uid: &str, subtask: u32) -> String {
     format!("{}.{subtask}", producer_family(job, uid))
 }
 
-/// What the store has to decide, in this order, so that a settlement is carried out.
+/// Returns the decisions that the store must apply, in order, to carry out a settlement.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the sink's name is too long for a producer.
+/// `INVALID_ARGUMENT` if the sink's name is too long for a producer name.
 pub fn decisions(job: &JobId, sink: &CommittedSink, settlement: &Settlement) -> Result<Vec<FamilyDecision>> {
     let epoch = |attempt: Attempt| Epoch(u64::from(attempt.0));
     let family = ProducerId::new(producer_family(job, &sink.uid))?;
@@ -32,7 +33,8 @@ pub fn decisions(job: &JobId, sink: &CommittedSink, settlement: &Settlement) -> 
     if !writers.taken_over.keys().any(|(chain, _)| *chain == sink.chain) {
         return Ok(vec![FamilyDecision { family, commit, below }]);
     }
-    // Those that run on keep their epochs: a fence for the family would shut them out.
+    // Subtasks that keep running keep their epochs, so fence the restarted ones individually instead of the whole
+    // family.
     let started = (0..sink.parallelism.get()).filter(|index| !writers.taken_over.contains_key(&subtask(*index)));
     let replaced = started.map(|index| {
         let family = ProducerId::new(producer(job, &sink.uid, index))?;

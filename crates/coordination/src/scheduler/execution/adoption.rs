@@ -43,14 +43,14 @@ use crate::scheduler::{Action, Config, Recovered};
 /// An attempt of an earlier JobManager that has not been taken over yet.
 #[derive(Debug)]
 pub(super) struct Adoption {
-    /// Subtasks that have not registered, and where they are.
+    /// The subtasks that have not registered yet, with their TaskManagers.
     missing: BTreeMap<SubtaskKey, TaskManagerId>,
-    /// When what is missing is lost.
+    /// The deadline after which the missing subtasks are considered lost.
     until: Millis,
 }
 
 impl Execution {
-    /// Goes on where an earlier JobManager has ended.
+    /// Restores the execution state that a previous JobManager committed.
     pub(super) fn recover(&mut self, now: Millis, config: Config, recovered: Recovered, out: &mut Vec<Action>) {
         let Recovered { state, attempt, tried, placements, stopped, .. } = recovered;
         let until = now.plus(config.recovery_wait_ms);
@@ -71,7 +71,7 @@ impl Execution {
         }
         let left = self.placements.iter().map(|placement| (self.subtask_of(placement), placement.task_manager.clone()));
         self.ending = left.collect();
-        // The store may have heard of attempts that came to nothing, and refuses lower ones.
+        // The store may have seen attempts that were never committed, and it fences lower attempt numbers.
         self.attempt = attempt.max(tried);
         self.given_up_at = Some(until);
         if runs {
@@ -80,8 +80,8 @@ impl Execution {
         self.ended(out);
     }
 
-    /// A TaskManager has registered, and these are all subtasks of the job that it has. Returns the attempt that it has to
-    /// stop, with any lower one.
+    /// Reconciles a registering TaskManager's complete list of this job's subtasks. Returns the highest attempt that it
+    /// must cancel, along with all lower ones.
     pub(in crate::scheduler) fn registered(
         &mut self,
         now: Millis,
@@ -104,7 +104,7 @@ impl Execution {
             statuses.into_iter().partition(|status| self.is_placed(&status.subtask, id));
         let mut unnamed: Vec<SubtaskId> = self.placed_on(id).collect();
         if !unnamed.is_empty() {
-            // It may not have heard that all sources are drained: if they are, it is told again.
+            // The TaskManager may have missed the command to finish, so send it again if all sources are drained.
             self.finish_sent = false;
         }
         unnamed.retain(|subtask| counted.iter().all(|status| status.subtask != *subtask));
@@ -115,7 +115,8 @@ impl Execution {
             self.status(now, config, status, out);
         }
         if let Some(subtask) = unnamed.first().filter(|_| self.deployed) {
-            // It never came there, or went with the process that was there before: nothing is to be waited for.
+            // The subtask was never deployed there, or was lost with a previous process, so there is no point in
+            // waiting for it.
             let error = Error::unavailable(format!("TaskManager {id} is not running subtask {subtask}"));
             let cause = Cause::on(Some(id.clone()), error);
             self.broken(now, config, cause, out);
@@ -126,12 +127,12 @@ impl Execution {
         stray.iter().map(|status| status.subtask.attempt).max()
     }
 
-    /// Nothing of the attempt is missing: it goes on.
+    /// Completes the adoption once all subtasks of the attempt have registered.
     fn adopted(&mut self, now: Millis, out: &mut Vec<Action>) {
         self.adoption = None;
         out.push(Action::Adopted(self.id(), self.attempt));
         if self.state != JobState::Starting {
-            // For longer, but nobody knows for how long.
+            // The attempt has been running for longer, but its start time is unknown.
             self.running_since = Some(now);
         }
         // After the savepoint of a stop no more snapshots are taken.
@@ -141,7 +142,7 @@ impl Execution {
         self.advanced(now, out);
     }
 
-    /// What has not registered in time is lost.
+    /// Fails the attempt if some subtasks have not registered by the deadline.
     pub(super) fn adoption_due(&mut self, now: Millis, config: Config, out: &mut Vec<Action>) {
         let Some(Adoption { missing, .. }) = self.adoption.take_if(|adoption| adoption.until <= now) else { return };
         let mut lost: Vec<TaskManagerId> = missing.into_values().collect();
@@ -156,7 +157,7 @@ impl Execution {
         self.ended(out);
     }
 
-    /// When [`Execution::adoption_due`] has something to do.
+    /// Returns when [`Execution::adoption_due`] must next be called.
     pub(super) fn adoption_until(&self) -> Option<Millis> {
         self.adoption.as_ref().map(|adoption| adoption.until)
     }
@@ -171,7 +172,8 @@ impl Execution {
         self.adoption.as_ref().is_some_and(|adoption| adoption.missing.contains_key(&subtask))
     }
 
-    /// Whatever of the job there is on a TaskManager, but for what runs on, has to end before the next attempt begins.
+    /// Records that the subtasks `lives` on a TaskManager, which exclude retained ones, must end before the next
+    /// attempt starts.
     pub(super) fn these_have_to_end(
         &mut self,
         now: Millis,
@@ -188,7 +190,7 @@ impl Execution {
         self.only_these_end_on(id, lives, out);
     }
 
-    /// Of what has to end on a TaskManager, only these have not ended yet.
+    /// Stops waiting for all cancelled subtasks on a TaskManager except `lives`.
     fn only_these_end_on(&mut self, id: &TaskManagerId, lives: &[SubtaskId], out: &mut Vec<Action>) {
         self.ending.retain(|subtask, on| on != id || lives.contains(subtask));
         self.ended(out);

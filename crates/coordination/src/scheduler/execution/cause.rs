@@ -21,26 +21,26 @@ use crate::checkpoint::SubtaskKey;
 use crate::scheduler::restart::{Broke, Verdict};
 use crate::scheduler::{Action, Config, is_fatal, is_unreadable_state};
 
-/// How long a job waits for the next attempt after one that could not read its state, if its strategy would not restart it.
+/// The restart delay after an attempt could not read its state, if the restart strategy would not restart the job.
 const UNREADABLE_DELAY_MS: u64 = 100;
-/// The same where storage or the stream store does not answer, whatever the strategy says: the next attempt has nothing
-/// else to try, and that may go on for hours.
+/// The retry delay while the storage or the stream store is unavailable, regardless of the restart strategy. It is
+/// longer because the next attempt has no alternative to try, and an outage can last for hours.
 const UNAVAILABLE_DELAY_MS: u64 = 1_000;
-/// How long whoever broke first may take to say so.
+/// How long to wait for the subtask that failed first to report the root cause.
 const CAUSE_WAIT_MS: u64 = 1_000;
 
-/// Why an attempt breaks, and where.
+/// The cause and location of an attempt's failure.
 #[derive(Debug)]
 pub(in crate::scheduler) struct Cause {
     subtask: Option<SubtaskKey>,
     task_manager: Option<TaskManagerId>,
     pub(super) error: Error,
-    /// The attempt has not begun, as something that it begins with does not answer.
+    /// Whether the attempt could not start because a service that it depends on is unavailable.
     unanswered: bool,
 }
 
 impl Cause {
-    /// Which subtasks are broken with it, of those that are placed so; none: all of them.
+    /// Returns the subtasks that this failure affects directly, or `None` if it affects all of them.
     pub(super) fn subtasks(&self, placements: &[Placement]) -> Option<BTreeSet<SubtaskKey>> {
         let on = |id: &TaskManagerId| {
             let there = placements.iter().filter(|placement| placement.task_manager == *id);
@@ -50,55 +50,56 @@ impl Cause {
         of_subtask.or_else(|| self.task_manager.as_ref().map(on))
     }
 
-    /// Not by a subtask.
+    /// Creates a cause that does not originate in a subtask.
     pub(in crate::scheduler) fn outside(error: Error) -> Self {
         Self { subtask: None, task_manager: None, error, unanswered: false }
     }
 
-    /// While the attempt was being prepared.
+    /// Creates the cause of a failure during the preparation of an attempt.
     pub(in crate::scheduler) fn unprepared(error: Error) -> Self {
         Self { unanswered: error.code.is_retryable(), ..Self::outside(error) }
     }
 
-    /// With a TaskManager.
+    /// Creates a cause that is attributed to a TaskManager.
     pub(super) fn on(task_manager: Option<TaskManagerId>, error: Error) -> Self {
         Self { task_manager, ..Self::outside(error) }
     }
 
-    /// Whether something else may have broken before, and this because of it.
+    /// Returns whether this failure may be the consequence of an earlier one.
     fn may_follow_from_another(&self) -> bool {
         self.subtask.is_some() && follows_from_another(&self.error)
     }
 }
 
-/// Whether that is what a subtask says whose peer is gone.
+/// Returns whether a subtask could report this error merely because a peer has failed.
 fn follows_from_another(error: &Error) -> bool {
     error.code.is_retryable() || matches!(error.code, Code::Cancelled | Code::Fenced)
 }
 
-/// What is taken for the cause until somebody says more.
+/// The provisional cause of a failure, which stands unless a better one is reported.
 #[derive(Debug)]
 pub(super) struct Suspicion {
     cause: Cause,
-    /// When the attempt broke.
+    /// When the attempt failed.
     at: Millis,
     config: Config,
 }
 
 impl Execution {
-    /// A subtask of the newest attempt broke.
+    /// Creates the cause for a failed subtask of the latest attempt.
     pub(super) fn broke(&self, subtask: &SubtaskId, error: Error) -> Cause {
         let subtask = (subtask.chain, subtask.index);
         let on = self.placements.iter().find(|placement| key(placement) == subtask);
         Cause { subtask: Some(subtask), ..Cause::on(on.map(|on| on.task_manager.clone()), error) }
     }
 
-    /// The attempt ends, but for what nothing connects with the cause, and what follows is decided, unless others may know better.
+    /// Cancels the attempt, except for regions that the failure does not affect, and decides whether to restart. The
+    /// decision is deferred if another subtask may still report the root cause.
     pub(super) fn judge(&mut self, now: Millis, config: Config, cause: Cause, out: &mut Vec<Action>) {
         if cause.may_follow_from_another() {
             let retained = self.unconnected(&cause);
             self.cancel_all_but(now, config, retained, out);
-            // That is committed with the decision.
+            // This state change is committed later, together with the decision.
             self.state = self.state.next(JobChange::Restart).unwrap_or(self.state);
             self.suspicion = Some(Suspicion { cause, at: now, config });
             return;
@@ -109,7 +110,7 @@ impl Execution {
         self.conclude(now, cause, verdict, out);
     }
 
-    /// These have ended, and may say why the others have.
+    /// Looks for the root cause among the statuses of ended subtasks.
     pub(super) fn hear(&mut self, statuses: &[SubtaskStatus], out: &mut Vec<Action>) {
         let first = statuses.iter().find_map(|SubtaskStatus { subtask, state, .. }| match state {
             SubtaskState::Failed(error) if !follows_from_another(error) => Some((subtask, error)),
@@ -120,7 +121,7 @@ impl Execution {
         }
     }
 
-    /// This broke before what is taken for the cause, if that is not decided yet.
+    /// Replaces the provisional cause, if there is one, with the root cause, and decides whether to restart.
     pub(super) fn blame(&mut self, cause: Cause, out: &mut Vec<Action>) {
         if let Some(suspicion) = &mut self.suspicion {
             suspicion.cause = cause;
@@ -128,19 +129,19 @@ impl Execution {
         }
     }
 
-    /// Nobody says more about the cause in time.
+    /// Accepts the provisional cause if the wait for a better one has expired.
     pub(super) fn suspicion_due(&mut self, now: Millis, out: &mut Vec<Action>) {
         if self.suspected_until().is_some_and(|until| until <= now) {
             self.conclude_failure(out);
         }
     }
 
-    /// When [`Execution::suspicion_due`] has something to do.
+    /// Returns when [`Execution::suspicion_due`] must next be called.
     pub(super) fn suspected_until(&self) -> Option<Millis> {
         self.suspicion.as_ref().map(|suspicion| suspicion.at.plus(CAUSE_WAIT_MS))
     }
 
-    /// Nobody is left who could say more about the cause.
+    /// Accepts the provisional cause as final, and decides whether to restart.
     pub(super) fn conclude_failure(&mut self, out: &mut Vec<Action>) {
         let Some(Suspicion { cause, at, config }) = self.suspicion.take() else { return };
         let verdict = self.what_follows(at, &cause);
@@ -165,14 +166,16 @@ impl Execution {
         self.follow(at, cause, followed, out);
     }
 
-    /// What follows when the attempt breaks, and how many in a row have now ended in this way.
+    /// Decides whether the job restarts, waits or fails. Also returns the number of consecutive attempts that have
+    /// failed in the same way.
     fn what_follows(&mut self, now: Millis, Cause { error, unanswered, .. }: &Cause) -> (Followed, u32) {
-        // That says nothing about the job: it waits, and its strategy is not asked.
+        // An outage is not the job's fault, so wait without consulting the restart strategy.
         if *unanswered {
             return (Followed::Wait { delay_ms: UNAVAILABLE_DELAY_MS }, 0);
         }
         let broke = Broke { at: now, attempt: self.attempt, ran_since: self.running_since, error };
-        // Where state cannot be read, each restart has one snapshot less to try.
+        // Unreadable state always leads to a restart. This terminates, because each restart has one snapshot fewer to
+        // try.
         let followed = match self.restarts.failed(&broke) {
             Verdict::After { delay_ms } if is_unreadable_state(error) || !is_fatal(error) => {
                 Followed::Restart { delay_ms }

@@ -25,23 +25,23 @@ pub(super) fn key(placement: &Placement) -> SubtaskKey {
 }
 
 impl Execution {
-    /// Whether subtasks run on while the others wait for the next attempt.
+    /// Returns whether some subtasks keep running while the others wait for the next attempt.
     pub(in crate::scheduler) fn is_retaining(&self) -> bool {
         self.state == JobState::Restarting && !self.retained.is_empty()
     }
 
-    /// The subtasks that the newest attempt has taken over from the one before.
+    /// Returns the subtasks that are carried over from one attempt to the next.
     pub(in crate::scheduler) fn retained(&self) -> BTreeSet<SubtaskKey> {
         self.retained.clone()
     }
 
-    /// Where subtasks run on that wait for the next attempt.
+    /// Returns the placements that are held for the next attempt during a region failover.
     pub(in crate::scheduler) fn held(&self) -> &[Placement] {
         if self.is_retaining() { &self.placements } else { &[] }
     }
 
-    /// In how many slots that is; none, if a TaskManager of another release is among theirs, which may not understand the next
-    /// attempt: then they end before it begins.
+    /// Returns the number of held slots, or 0 if any is on a TaskManager of another release. Such a TaskManager may not
+    /// understand the next attempt, so the retained subtasks are then cancelled before it starts.
     pub(in crate::scheduler) fn slots_held(&self, slots: &Slots) -> usize {
         if self.held().iter().any(|placement| slots.is_of_other_release(&placement.task_manager)) {
             return 0;
@@ -49,7 +49,8 @@ impl Execution {
         self.held().iter().map(|placement| (&placement.task_manager, placement.slot)).collect::<BTreeSet<_>>().len()
     }
 
-    /// The subtasks of an attempt that runs which a failure does not concern; none, unless all of them run.
+    /// Returns the subtasks of a running attempt that are outside the failed regions. Returns an empty set unless all
+    /// of them are running.
     pub(super) fn unconnected(&self, cause: &Cause) -> BTreeSet<SubtaskKey> {
         let runs = self.state == JobState::Running && self.deployed && self.adoption.is_none();
         let broken = cause.subtasks(&self.placements).filter(|broken| runs && !broken.is_empty());
@@ -61,7 +62,7 @@ impl Execution {
         if others.iter().all(run) { others } else { BTreeSet::new() }
     }
 
-    /// Of what is retained, this is broken too: whatever is connected with it ends.
+    /// Handles the failure of retained subtasks by cancelling their regions too.
     pub(super) fn retain_without(
         &mut self,
         now: Millis,
@@ -78,11 +79,12 @@ impl Execution {
         }
     }
 
-    /// In which attempt a TaskManager knows the subtasks there that run on until the next one is deployed; none: nothing does.
+    /// Returns the attempt under which a TaskManager knows its retained subtasks until the next attempt is deployed, or
+    /// `None` if it has no such subtasks.
     pub(super) fn retained_in(&self, id: &TaskManagerId) -> Option<Attempt> {
         let known_in = match self.is_retaining() {
             true => self.attempt,
-            // The next attempt is being prepared, and TaskManagers have not heard of it.
+            // The next attempt is being prepared, and has not been sent to the TaskManagers.
             false if !self.deployed => Attempt(self.attempt.0.saturating_sub(1)),
             false => return None,
         };
@@ -94,8 +96,8 @@ impl Execution {
         there.map(key).filter(|subtask| self.retained.contains(subtask))
     }
 
-    /// A TaskManager has registered on which subtasks run on, as `known_in`: those that are there still do. Returns the attempt
-    /// that it has to stop, with any lower one.
+    /// Reconciles a registering TaskManager that has retained subtasks of attempt `known_in`. Those that it still runs
+    /// stay retained. Returns the highest attempt that it must cancel, along with all lower ones.
     pub(super) fn registered_retaining(
         &mut self,
         now: Millis,
@@ -125,13 +127,14 @@ impl Execution {
             return statuses.iter().map(|status| status.subtask.attempt).max();
         }
         if retained.len() < statuses.len() {
-            // It may not have heard that the others end. To cancel their attempt would end those that run on, too.
+            // The TaskManager may have missed the cancellation of the other subtasks. Cancelling the whole attempt
+            // would also stop the retained ones.
             out.push(Action::RetainSubtasks(self.id(), known_in, self.retained.clone(), vec![id.clone()]));
         }
         None
     }
 
-    /// Everything of the job ends before the next attempt begins.
+    /// Cancels the retained subtasks, so that the next attempt restarts the whole job.
     pub(in crate::scheduler) fn retain_nothing(&mut self, now: Millis, config: Config, out: &mut Vec<Action>) {
         if self.is_retaining() {
             self.retained.clear();
@@ -139,7 +142,7 @@ impl Execution {
         }
     }
 
-    /// The attempt ends, but for these subtasks.
+    /// Cancels all subtasks of the attempt except `retained`.
     pub(super) fn cancel_all_but(
         &mut self,
         now: Millis,
@@ -153,7 +156,8 @@ impl Execution {
             return self.cancel_others(now, config, out);
         }
         if !taken_over.is_empty() {
-            // TaskManagers have not heard of the attempt: what it was to take over still belongs to the one before.
+            // The attempt was never deployed, so the TaskManagers know its retained subtasks under the previous
+            // attempt.
             let before = Attempt(self.attempt.0.saturating_sub(1));
             let held = self.placements.iter().filter(|placement| taken_over.contains(&key(placement)));
             let held: Vec<_> = held.map(|at| (at.task_manager.clone(), self.subtask_in(at, before))).collect();

@@ -15,9 +15,9 @@ use super::list::List;
 use super::rows::Rows;
 use super::variance::{Moments, Sums};
 
-/// The greatest decimal has 38 digits.
+/// The exclusive limit on the magnitude of a decimal, which has at most 38 digits.
 pub(super) const WIDE_LIMIT: i128 = 10i128.pow(38);
-/// Stands for a decimal sum that left 38 digits; no decimal has this value.
+/// The sentinel for a decimal sum that exceeded 38 digits. No valid decimal has this value.
 pub(crate) const OVERFLOW: i128 = i128::MAX;
 
 /// Sum and count.
@@ -36,20 +36,20 @@ impl<T: Copy> Mean<T> {
     }
 }
 
-/// Which accumulator an aggregate needs.
+/// The kind of accumulator that an aggregate needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A number of rows.
+    /// A row count.
     Count,
-    /// One value of this form, or none.
+    /// An optional value of this form.
     Value(Form),
     /// Sum and count of this form.
     Mean(Form),
-    /// What a variance takes, over values of this form.
+    /// The running totals for the variance of values of this form.
     Variance(Form),
-    /// All values, of this form.
+    /// All values of the group, in one buffer.
     List(Form),
-    /// The same, each a state row of its own.
+    /// All values of the group, with one state row per value.
     Rows(Form),
 }
 
@@ -70,19 +70,19 @@ pub(crate) enum Accumulator {
     Rows(Box<Rows>),
 }
 
-/// What an aggregate does with values.
+/// The function and options with which an aggregate combines values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fold {
     pub(crate) function: AggregateFunction,
-    /// Sums of `FLOAT` are rounded to it at every step, as in Flink.
+    /// Whether sums are rounded to `FLOAT` after every addition, as in Flink.
     pub(crate) single_precision: bool,
-    /// Whether lists have each value once.
+    /// Whether lists exclude duplicates.
     pub(crate) distinct: bool,
 }
 
-/// How two partial results become one.
+/// Functions that combine two partial results.
 impl Fold {
-    /// The same where what comes second was there first.
+    /// Returns the fold for swapped operands, where the second operand is the earlier one.
     fn reversed(self) -> Self {
         let function = match self.function {
             AggregateFunction::FirstValue => AggregateFunction::LastValue,
@@ -128,7 +128,7 @@ impl Fold {
 }
 
 impl Accumulator {
-    /// Without any values, for groups whose keys have these forms.
+    /// Creates an empty accumulator for groups whose key columns have the forms `keys`.
     pub(crate) fn new(kind: Kind, keys: &[Form]) -> Self {
         match kind {
             Kind::Count => Self::Count(Pages::new()),
@@ -146,7 +146,7 @@ impl Accumulator {
         }
     }
 
-    /// Makes sure that there are `slots` slots.
+    /// Grows the accumulator to at least `slots` slots.
     pub(crate) fn grow(&mut self, slots: usize) {
         match self {
             Self::Count(pages) => pages.grow(slots, &0),
@@ -160,12 +160,12 @@ impl Accumulator {
             Self::Sums(pages) => pages.grow(slots, &Sums::default()),
             Self::Moments(pages) => pages.grow(slots, &Moments::default()),
             Self::List { lists, .. } => lists.grow(slots, &List::default()),
-            // They grow with their values.
+            // These lists grow when values are added.
             Self::Rows(_) => {}
         }
     }
 
-    /// Takes in the values of `rows`, none of which is null but for ARRAY_AGG, each into the slot at the same position of `slots`.
+    /// Accumulates the value in row `rows[i]` into slot `slots[i]`. Only `ARRAY_AGG` may receive null values.
     pub(crate) fn update(&mut self, fold: Fold, values: Option<&Values>, rows: &[u32], slots: &[u32]) -> Result<()> {
         use AggregateFunction::{Avg, Max, Min, Sum};
         if let Self::Count(pages) = self {
@@ -224,7 +224,8 @@ impl Accumulator {
         Ok(())
     }
 
-    /// Takes in values that stand for several, as [`Accumulator::update`] does: counts, and sums with how many values they are of.
+    /// Like [`Accumulator::update`], but accumulates pre-aggregated values: partial counts, or partial sums with their
+    /// counts.
     pub(crate) fn update_combined(
         &mut self,
         sums: Option<&Values>,
@@ -246,7 +247,8 @@ impl Accumulator {
         Ok(())
     }
 
-    /// As [`Accumulator::update`], but that values are taken out again in the rows that are `retracted`: each in its turn.
+    /// Like [`Accumulator::update`], but removes the values of the rows that are `retracted`. Applies the rows in
+    /// order.
     pub(crate) fn change(
         &mut self,
         fold: Fold,
@@ -307,7 +309,7 @@ impl Accumulator {
         Ok(())
     }
 
-    /// Takes a slot back to how it was without any values.
+    /// Resets a slot to its empty state.
     pub(crate) fn reset(&mut self, slot: u32) {
         match self {
             Self::Count(pages) => *pages.get_mut(slot) = 0,
@@ -328,7 +330,7 @@ impl Accumulator {
         }
     }
 
-    /// Notes what has been taken out, while the keys of its groups are still there.
+    /// Deletes the state rows of removed values. Call this while their groups are still in `keys`.
     pub(crate) fn record_removals(&mut self, keys: &KeyTable) -> Result<()> {
         match self {
             Self::Rows(lists) => lists.record_removals(keys),
@@ -336,7 +338,7 @@ impl Accumulator {
         }
     }
 
-    /// Takes in the accumulators of another slice: its slot `i` goes to `slots[i]`.
+    /// Merges the accumulators of another slice: its slot `i` is merged into `slots[i]`.
     pub(crate) fn merge(&mut self, fold: Fold, other: &Self, slots: &[u32]) -> Result<()> {
         match (self, other) {
             (Self::Count(into), Self::Count(from)) => {
@@ -376,7 +378,7 @@ impl Accumulator {
         Ok(())
     }
 
-    /// Moves what the slot `from` holds into another one, whose values come behind it.
+    /// Merges slot `from` into slot `into` and resets `from`. The values of `from` are treated as the earlier ones.
     pub(crate) fn absorb(&mut self, fold: Fold, from: u32, into: u32) -> Result<()> {
         let fold = fold.reversed();
         match self {
@@ -416,7 +418,7 @@ impl Accumulator {
         Ok(())
     }
 
-    /// Bytes of the text or list in a slot, as a result.
+    /// Returns the size in bytes that a slot's string or list has in the output.
     pub(crate) fn slot_bytes(&self, slot: u32) -> usize {
         match self {
             Self::Bytes { values, .. } => values.get(slot).as_ref().map_or(0, |value| value.len()),
@@ -426,7 +428,7 @@ impl Accumulator {
         }
     }
 
-    /// Bytes of texts and lists.
+    /// Returns the total size of all strings and lists in bytes.
     pub(crate) fn wide_bytes(&self) -> usize {
         match self {
             Self::Bytes { heap, .. } | Self::List { heap, .. } => *heap,
@@ -435,7 +437,7 @@ impl Accumulator {
         }
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Count(pages) => pages.bytes(),
@@ -517,7 +519,7 @@ fn absorb_mean<T: Copy>(pages: &mut Pages<Mean<T>>, from: u32, into: u32, add: i
     pages.get_mut(into).add(value, add);
 }
 
-/// Whether a function chooses the byte string that came later; UTF-8 sorts by code point this way.
+/// Returns whether `function` chooses `new` over `old`. Comparing UTF-8 bytewise orders it by code point.
 pub(crate) fn replaces(function: AggregateFunction, old: &[u8], new: &[u8]) -> bool {
     match function {
         AggregateFunction::Min => new < old,
@@ -526,7 +528,7 @@ pub(crate) fn replaces(function: AggregateFunction, old: &[u8], new: &[u8]) -> b
     }
 }
 
-/// Keeps the byte string that the function chooses of two.
+/// Stores `value` in the slot if the slot is empty or `function` chooses it over the current value.
 fn offer(
     values: &mut Pages<Option<Arc<[u8]>>>,
     heap: &mut usize,

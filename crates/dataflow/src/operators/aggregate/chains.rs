@@ -1,18 +1,18 @@
 //! One linked list of slots per group, in insertion order. Removing a slot takes constant time.
 
-/// No slot.
+/// The sentinel for a missing slot.
 const NONE: u32 = u32::MAX;
 
-/// See the module's documentation.
+/// A doubly linked list of slots for each group.
 #[derive(Debug, Default)]
 pub(crate) struct Chains {
-    /// By group.
+    /// The first and last slot of each group.
     ends: Vec<Ends>,
-    /// By slot: its neighbours.
+    /// The neighbours of each slot.
     links: Vec<Ends>,
 }
 
-/// The first slot of a list and the last one, or the slots before and behind another.
+/// The first and last slot of a list, or the predecessor and successor of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Ends {
     first: u32,
@@ -26,7 +26,7 @@ fn at(slot: u32) -> Option<u32> {
 }
 
 impl Chains {
-    /// Puts a slot that is in no list behind those of a group.
+    /// Appends a slot to a group's list. The slot must not be in any list.
     pub(crate) fn push(&mut self, group: u32, slot: u32) {
         if self.ends.len() <= group as usize {
             self.ends.resize(group as usize + 1, NOTHING);
@@ -43,7 +43,7 @@ impl Chains {
         self.links[slot as usize] = Ends { first: before, last: NONE };
     }
 
-    /// Takes out a slot of a group.
+    /// Removes a slot from a group's list.
     pub(crate) fn remove(&mut self, group: u32, slot: u32) {
         let Ends { first: before, last: behind } = std::mem::replace(&mut self.links[slot as usize], NOTHING);
         match at(before) {
@@ -56,14 +56,14 @@ impl Chains {
         }
     }
 
-    /// Takes out the first slot of a group.
+    /// Removes and returns the first slot of a group.
     pub(crate) fn pop(&mut self, group: u32) -> Option<u32> {
         let first = self.first(group)?;
         self.remove(group, first);
         Some(first)
     }
 
-    /// Whether a slot, which may be in no list, is in that of a group.
+    /// Returns whether a slot is in the group's list. The slot must be either in that list or in none.
     pub(crate) fn holds(&self, group: u32, slot: u32) -> bool {
         self.links.get(slot as usize).is_some_and(|links| *links != NOTHING) || self.first(group) == Some(slot)
     }
@@ -76,12 +76,12 @@ impl Chains {
         self.ends.get(group as usize).and_then(|ends| at(ends.last))
     }
 
-    /// The slots of a group in their order.
+    /// Returns the slots of a group in insertion order.
     pub(crate) fn of(&self, group: u32) -> impl Iterator<Item = u32> + '_ {
         std::iter::successors(self.first(group), |slot| at(self.links[*slot as usize].last))
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         (self.ends.len() + self.links.len()) * size_of::<Ends>()
     }

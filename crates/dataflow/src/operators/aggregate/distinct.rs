@@ -16,47 +16,47 @@ use super::plan::ValueSet;
 use super::table::GroupTable;
 use std::sync::Arc;
 
-/// So many filters have room in a byte.
+/// The maximum number of filters for a one-byte mask.
 const FILTERS_NARROW: usize = 8;
-/// No entry.
+/// The sentinel for a missing entry.
 const NONE: u32 = u32::MAX;
 
-/// See the module's documentation.
+/// The distinct values of one column for all groups, each with a mask of the filters that it has passed.
 #[derive(Debug)]
 pub(crate) struct Distinct {
-    /// Keyed by the slot of the group's key, then the value; in one column if both fit.
+    /// Keyed by the group's slot and the value. Both are packed into one column if they fit.
     pub(crate) entries: KeyTable,
     packed: bool,
     masks: Masks,
     chains: Option<Chains>,
 }
 
-/// A bit per filter, by entry.
+/// The mask of each entry, with one bit per filter.
 #[derive(Debug)]
 enum Masks {
     Narrow(Pages<u8>),
     Wide(Pages<u64>),
 }
 
-/// The entries of every group, where groups go before their table does.
+/// A linked list of entries per group. Needed only if groups are removed before the table is dropped.
 #[derive(Debug, Default)]
 struct Chains {
-    /// By group: its newest entry.
+    /// The newest entry of each group.
     heads: Vec<u32>,
-    /// By entry: the one before it.
+    /// For each entry, the next older entry of the same group.
     next: Vec<u32>,
 }
 
-/// Values of some rows.
+/// The values to insert for selected rows of a batch.
 #[derive(Clone, Copy)]
 pub(crate) struct DistinctValues<'a> {
-    /// By position: the slot of the group.
+    /// The group slot of each selected row.
     pub(crate) owners: &'a [u32],
-    /// By position: the row that the value is in.
+    /// The indices of the selected rows.
     pub(crate) rows: &'a [u32],
-    /// By row, in key form; none of those asked for is null.
+    /// The column of values, in key form. It is not null in any selected row.
     pub(crate) values: &'a Values,
-    /// By row.
+    /// The hash of each row of `values`.
     pub(crate) hashes: &'a [u64],
 }
 
@@ -68,13 +68,13 @@ fn pack(owner: u32, value: i64) -> i128 {
     i128::from(owner) << 64 | i128::from(value as u64)
 }
 
-/// Groups share values: what stands for the group is mixed into the value's hash.
+/// Mixes the group's identity into a value's hash, because the same value can occur in many groups.
 pub(crate) fn entry_hash(value: u64, group: u64) -> u64 {
     (value ^ group.wrapping_mul(0x9e37_79b9_7f4a_7c15)).wrapping_mul(0xd6e8_feb8_6659_fd93)
 }
 
 impl Distinct {
-    /// `chained`: groups will be removed or joined.
+    /// Creates an empty set. `chained` must be true if groups will be removed or merged.
     pub(crate) fn new(set: &ValueSet, chained: bool) -> Result<Self> {
         let packed = is_packed(set)?;
         let forms: &[Form] = if packed { &[Form::Wide] } else { &[Form::Word, Form::of_key(&set.value_type)?] };
@@ -87,7 +87,8 @@ impl Distinct {
         })
     }
 
-    /// Notes values under the filters in `bits`, which become those that are new. `entries` is for reuse.
+    /// Records that each value has passed the filters in `bits`. On return, `bits` has only the filters that the value
+    /// passed for the first time. `entries` is a scratch buffer.
     pub(crate) fn insert(&mut self, found: DistinctValues<'_>, bits: &mut [u64], entries: &mut Vec<u32>) -> Result<()> {
         let DistinctValues { owners, rows, values, hashes } = found;
         let pairs = || rows.iter().zip(owners);
@@ -120,13 +121,13 @@ impl Distinct {
         Ok(())
     }
 
-    /// All values with their groups, hashes and filters, in the order of entries.
+    /// Returns all values with their groups, hashes and filter masks, in entry order.
     pub(crate) fn all(&self) -> Taken {
         let entries: Vec<u32> = (0..self.entries.slots() as u32).collect();
         self.gather(&entries)
     }
 
-    /// Takes the values of a group out; only if entries are chained.
+    /// Removes and returns the values of a group. Requires a set that was created with `chained`.
     pub(crate) fn take_group(&mut self, owner: u32) -> Result<Taken> {
         let entries = self.chains.as_mut().map_or(Vec::new(), |chains| chains.take(owner));
         let taken = self.gather(&entries);
@@ -171,16 +172,17 @@ impl Distinct {
     }
 }
 
-/// Values as they were noted.
+/// Values read from the set, with their groups, hashes and filter masks.
 pub(crate) struct Taken {
     pub(crate) owners: Vec<u32>,
-    /// In key form.
+    /// The values, in key form.
     pub(crate) values: Values,
     pub(crate) hashes: Vec<u64>,
     pub(crate) bits: Vec<u64>,
 }
 
-/// Adds bits to the masks of entries and leaves those that are new; `changed` hears of entries that have some.
+/// Adds `bits` to the masks of `entries`, and leaves only the newly set bits in `bits`. Calls `changed` for each entry
+/// that gained a bit.
 fn unite<T: Cell + Copy + Into<u64>>(
     pages: &mut Pages<T>,
     entries: &[u32],
@@ -241,7 +243,7 @@ impl Chains {
     }
 }
 
-/// The group that an entry of a snapshot belongs to.
+/// Returns a function that finds the group slot of an entry in a snapshot.
 pub(crate) fn owner_of(set: &ValueSet) -> Result<fn(&FrozenKeys, u32) -> u32> {
     Ok(if is_packed(set)? {
         |entries, slot| (entries.wide(0, slot) >> 64) as u32
@@ -250,7 +252,7 @@ pub(crate) fn owner_of(set: &ValueSet) -> Result<fn(&FrozenKeys, u32) -> u32> {
     })
 }
 
-/// The column of values in a snapshot.
+/// Returns the snapshot column of values.
 pub(crate) fn value_column(set: &ValueSet, entries: &Arc<Vec<FrozenKeys>>) -> Result<Gather> {
     let entries = Arc::clone(entries);
     if is_packed(set)? {
@@ -260,7 +262,7 @@ pub(crate) fn value_column(set: &ValueSet, entries: &Arc<Vec<FrozenKeys>>) -> Re
     weir_state::frozen::key_column(&set.value_type, entries, 1, |row| row)
 }
 
-/// The column of filters in a snapshot.
+/// Returns the snapshot column of filter masks.
 pub(crate) fn mask_column(set: usize, tables: &mut [&mut GroupTable], memory: &Memory) -> Gather {
     let mut narrow = Vec::new();
     let mut wide = Vec::new();
@@ -270,7 +272,7 @@ pub(crate) fn mask_column(set: usize, tables: &mut [&mut GroupTable], memory: &M
             Masks::Wide(pages) => wide.push(pages.freeze(memory)),
         }
     }
-    // All of them have the same filters, and so the same form.
+    // All tables have the same filters, and therefore the same mask width.
     if wide.is_empty() {
         word_cells(DataType::UInt64, Arc::new(narrow), |mask| Some(i64::from(*mask)))
     } else {

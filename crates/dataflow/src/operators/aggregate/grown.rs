@@ -15,10 +15,10 @@ use arrow::datatypes::DataType;
 use hashbrown::HashMap;
 use weir_types::{Error, Result};
 
-/// Lists that take fewer bytes are made anew each time.
+/// The minimum size of a cached list. The arrays of smaller lists are rebuilt each time.
 pub(super) const LONG_BYTES: usize = 64 << 10;
 
-/// See the module's documentation.
+/// The cached arrays of long lists, by group.
 #[derive(Debug, Default)]
 pub(super) struct Grown {
     lists: HashMap<u32, Returned>,
@@ -28,9 +28,9 @@ pub(super) struct Grown {
 #[derive(Debug)]
 struct Returned {
     values: ArrayRef,
-    /// The first of them, as they were returned before.
+    /// The array that was returned before `values`. It is a prefix of `values`.
     earlier: Option<ArrayRef>,
-    /// The slots of values that have come since.
+    /// The slots of the values that were added after `values` was built.
     added: Vec<u32>,
 }
 
@@ -39,7 +39,7 @@ impl Returned {
         self.earlier.iter().chain([&self.values]).map(|array| array.get_array_memory_size()).sum()
     }
 
-    /// The list with these values behind its own.
+    /// Returns the list with `added` appended.
     fn grown(self, added: &ArrayRef) -> Result<Self> {
         let Self { values, earlier, .. } = self;
         let caught_up = earlier.and_then(|earlier| {
@@ -53,7 +53,7 @@ impl Returned {
     }
 }
 
-/// An array with more values, in its own memory; none if that is shared, or its type has no way to.
+/// Appends `more` to an array in place. Returns `None` if the array's buffers are shared or its type is not supported.
 fn appended(array: ArrayRef, more: [&ArrayRef; 2]) -> Option<ArrayRef> {
     let data = array.to_data();
     drop(array);
@@ -80,7 +80,7 @@ fn appended_primitives<T: ArrowPrimitiveType>(array: PrimitiveArray<T>, more: [&
 }
 
 impl Grown {
-    /// A value has come to the end of a group's list.
+    /// Records that a value was appended to a group's list.
     pub(super) fn push(&mut self, group: u32, slot: u32) {
         if self.lists.is_empty() {
             return;
@@ -90,7 +90,7 @@ impl Grown {
         }
     }
 
-    /// A group's list has lost a value.
+    /// Invalidates a group's cached arrays after a value was removed from its list.
     pub(super) fn forget(&mut self, group: u32) {
         self.take(group);
     }
@@ -101,17 +101,18 @@ impl Grown {
         Some(list)
     }
 
-    /// Whether no list is known.
+    /// Returns whether the cache is empty.
     pub(super) fn is_empty(&self) -> bool {
         self.lists.is_empty()
     }
 
-    /// The values of a group as they are now, if they are known.
+    /// Returns a group's cached array if it is up to date.
     pub(super) fn get(&self, group: u32) -> Option<&ArrayRef> {
         self.lists.get(&group).filter(|list| list.added.is_empty()).map(|list| &list.values)
     }
 
-    /// Brings a list up to date. `values` makes an array of some values, or of all of the group.
+    /// Updates a group's cached array. `values` builds an array from the given slots, or from the whole list for
+    /// `None`.
     pub(super) fn renew(&mut self, group: u32, values: impl Fn(Option<&[u32]>) -> Result<ArrayRef>) -> Result<()> {
         let renewed = match self.take(group) {
             Some(list) if list.added.is_empty() => list,
@@ -126,7 +127,7 @@ impl Grown {
         Ok(())
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

@@ -19,7 +19,7 @@ use weir_types::{Code, Error, Result};
 
 use super::result_columns::collect;
 
-/// See the module's documentation.
+/// The encoded values of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct List(Vec<u8>);
 
@@ -34,12 +34,12 @@ impl List {
         Self(encoded.to_vec())
     }
 
-    /// As snapshots have it; none if there are no values.
+    /// Returns the encoding that snapshots store, or `None` if the list is empty.
     pub(super) fn encoded(&self) -> Option<&[u8]> {
         (!self.0.is_empty()).then_some(self.0.as_slice())
     }
 
-    /// Bytes held.
+    /// Returns the encoded size in bytes.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
@@ -62,8 +62,8 @@ impl List {
         }
     }
 
-    /// Puts the values of another list behind its own. `distinct` is their form if both have each value once, as the result has
-    /// then, too.
+    /// Appends the values of `other`. If both lists are free of duplicates, pass their form as `distinct` to keep the
+    /// result free of duplicates too.
     pub(super) fn append(&mut self, other: &Self, distinct: Option<Form>) {
         let Some(form) = distinct.filter(|_| !self.0.is_empty()) else {
             self.0.extend(&other.0);
@@ -78,7 +78,7 @@ impl List {
     }
 }
 
-/// An encoded value, or one that is equal to it: floating point has zeros and NaNs of several kinds.
+/// Normalises an encoded value for comparison. Floating-point zero and NaN have several bit patterns.
 fn plain(entry: &[u8], form: Form) -> &[u8] {
     const ZERO: [u8; 9] = [1, 0, 0, 0, 0, 0, 0, 0, 0];
     const NAN: [u8; 9] = [1, 0, 0, 0, 0, 0, 0, 0xf8, 0x7f];
@@ -92,7 +92,7 @@ fn plain(entry: &[u8], form: Form) -> &[u8] {
     }
 }
 
-/// The values of a list as they are encoded. What is no value ends it.
+/// Returns the encoded elements of a list. Stops at a truncated element.
 fn entries(mut list: &[u8], form: Form) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let length = match (*list.first()?, form) {
@@ -118,7 +118,7 @@ pub(super) enum Element<'a> {
 }
 
 impl<'a> Element<'a> {
-    /// The value in a row of a column.
+    /// Returns the value of a column at `row`.
     pub(super) fn at(values: &'a Values, row: usize) -> Self {
         if values.is_null(row) {
             return Self::Null;
@@ -131,7 +131,7 @@ impl<'a> Element<'a> {
         }
     }
 
-    /// Whether both are the same value, as nulls are here, and NaNs.
+    /// Returns whether two values are equal. Null equals null, and NaN equals NaN.
     pub(super) fn equals(self, other: Self) -> bool {
         match (self, other) {
             (Self::Null, Self::Null) => true,
@@ -145,7 +145,7 @@ impl<'a> Element<'a> {
 }
 
 impl List {
-    /// The values in their order.
+    /// Returns the values in order.
     pub(super) fn elements(&self, form: Form) -> impl Iterator<Item = Element<'_>> {
         entries(&self.0, form).map(move |entry| match (entry.get(1..).filter(|_| entry.len() > 1), form) {
             (None, _) => Element::Null,
@@ -161,7 +161,7 @@ fn fixed<const N: usize>(bytes: &[u8]) -> [u8; N] {
     <[u8; N]>::try_from(bytes).unwrap_or([0; N])
 }
 
-/// What a function returns over these lists.
+/// Returns a column with the result of `function` for each list.
 pub(super) fn results<'a, L: Iterator<Item = Element<'a>>>(
     lists: impl Iterator<Item = L>,
     form: Form,
@@ -212,7 +212,7 @@ pub(super) fn results<'a, L: Iterator<Item = Element<'a>>>(
     }
 }
 
-/// Values as a column.
+/// Builds a column from values.
 pub(super) fn column<'a>(
     form: Form,
     data_type: &DataType,

@@ -9,14 +9,14 @@ use arrow::datatypes::Schema;
 use weir_state::file::HASH_COLUMN;
 use weir_types::graph::{AggregateSpec, WindowSpec};
 
-/// The columns beside keys, aggregates and distinct values.
+/// The reserved names of the columns other than keys, aggregates and distinct values.
 const OWN: [&str; 7] = [HASH_COLUMN, "window_start", "window_end", "slice_start", "slice_end", "session", SEEN];
-/// Bits of the filters that a distinct value has passed.
+/// The name of the column with the mask of filters that a distinct value has passed.
 pub(crate) const SEEN: &str = "seen";
-/// What an aggregate's columns may be called, behind its name.
+/// The suffixes that are appended to an aggregate's name to name its state columns.
 const SUFFIXES: [&str; 7] = ["", "_overflow", "_sum", "_count", "_squares", "_mean", "_distances"];
 
-/// Unique names.
+/// A generator of unique column names.
 #[derive(Debug)]
 pub(crate) struct Names {
     taken: BTreeSet<String>,
@@ -27,12 +27,12 @@ impl Names {
         Self { taken: OWN.map(str::to_owned).into() }
     }
 
-    /// `wanted`, with a number if it is taken.
+    /// Reserves and returns `wanted`, with a number appended if the name is taken.
     pub(crate) fn unique(&mut self, wanted: &str) -> String {
         self.of(wanted, &[""])
     }
 
-    /// A name that can be extended with every suffix.
+    /// Reserves and returns a name that is unique with each of `suffixes`.
     fn of(&mut self, wanted: &str, suffixes: &[&str]) -> String {
         let mut name = wanted.to_owned();
         let mut number = 1_u64;
@@ -44,7 +44,8 @@ impl Names {
         name
     }
 
-    /// The name of an aggregate: its alias, or else function and argument. `column` is what the plan calls it.
+    /// Names an aggregate after its alias, or else after its function and argument. `column` is its output name in the
+    /// plan.
     pub(crate) fn of_call(&mut self, spec: &AggregateSpec, column: &str, input: &Schema) -> String {
         if is_given(column) {
             return self.of(column, &SUFFIXES);
@@ -59,12 +60,12 @@ impl Names {
     }
 }
 
-/// Whether a name comes from the query: the planner's own hold a `$`.
+/// Returns whether a name comes from the query. Names that the planner generates contain a `$`.
 pub(crate) fn is_given(name: &str) -> bool {
     !name.is_empty() && !name.contains('$')
 }
 
-/// The column of slices: those of windows side by side are the windows.
+/// Returns the name of the slice start column. The slices of tumbling windows are the windows themselves.
 pub(crate) fn slice_start(window: &WindowSpec) -> &'static str {
     match window {
         WindowSpec::Tumble { .. } => "window_start",

@@ -9,30 +9,30 @@ use hashbrown::{DefaultHashBuilder, HashSet, HashTable};
 
 use super::list::Element;
 
-/// See the module's documentation.
+/// A hash index from group and value to the slots that hold the value.
 #[derive(Debug, Default)]
 pub(super) struct Places {
-    /// The groups whose lists are long.
+    /// The indexed groups, whose lists are long.
     groups: HashSet<u32>,
     hasher: DefaultHashBuilder,
-    /// Of equal values of a group, the last one, with the hash of both.
+    /// For each distinct pair of group and value, its hash and the slot that was added last.
     last: HashTable<(u64, u32)>,
-    /// By slot of the value: that of the next one that is equal; the first comes behind the last.
+    /// For each slot, the next slot with an equal value. The list is circular: the last slot links to the first.
     next: Vec<u32>,
 }
 
 impl Places {
-    /// Whether the values of a group are here.
+    /// Returns whether a group is indexed.
     pub(super) fn know(&self, group: u32) -> bool {
         !self.groups.is_empty() && self.groups.contains(&group)
     }
 
-    /// The values of a group will be here.
+    /// Marks a group as indexed. The caller then adds its values.
     pub(super) fn begin(&mut self, group: u32) {
         self.groups.insert(group);
     }
 
-    /// Nothing is left of a group.
+    /// Stops indexing a group that has no values left.
     pub(super) fn end(&mut self, group: u32) {
         self.groups.remove(&group);
     }
@@ -44,7 +44,7 @@ impl Places {
         match value {
             Element::Null => of(&self.hasher, group, ()),
             Element::Word(word) => of(&self.hasher, group, word),
-            // Equal numbers of different bits: zeros, and whatever is none.
+            // All NaNs must hash equally, and so must both zeros.
             Element::Float(float) if float.is_nan() => of(&self.hasher, group, f64::NAN.to_bits()),
             Element::Float(float) => of(&self.hasher, group, (float + 0.0).to_bits()),
             Element::Wide(wide) => of(&self.hasher, group, wide),
@@ -52,7 +52,7 @@ impl Places {
         }
     }
 
-    /// Adds a value behind those of its group. `equal` tells whether one in another slot is the same, and of the same group.
+    /// Adds the newest value of a group. `equal` returns whether another slot holds an equal value of the same group.
     pub(super) fn add(&mut self, group: u32, value: Element<'_>, slot: u32, equal: impl Fn(u32) -> bool) {
         let hash = self.hash(group, value);
         if self.next.len() <= slot as usize {
@@ -70,7 +70,7 @@ impl Places {
         }
     }
 
-    /// Takes out the first of the values of a group that are equal to this one.
+    /// Removes the oldest value of the group that equals `value`, and returns its slot.
     pub(super) fn take(&mut self, group: u32, value: Element<'_>, equal: impl Fn(u32) -> bool) -> Option<u32> {
         let hash = self.hash(group, value);
         let found = self.last.find_entry(hash, |(other, last)| *other == hash && equal(*last)).ok()?;
@@ -84,7 +84,7 @@ impl Places {
         Some(first)
     }
 
-    /// Bytes held, those of the few groups aside.
+    /// Returns the memory usage in bytes, excluding the small set of groups.
     pub(super) fn bytes(&self) -> usize {
         self.last.allocation_size() + self.next.len() * size_of::<u32>()
     }

@@ -18,49 +18,49 @@ pub(crate) struct Call {
     pub(crate) kind: Kind,
     /// Index into [`Plan::arguments`].
     pub(crate) argument: Option<usize>,
-    /// Where a row stands for several: the index into [`Plan::arguments`] of how many, for COUNT and AVG.
+    /// The index into [`Plan::arguments`] of the partial counts, for COUNT and AVG over pre-aggregated rows.
     pub(crate) counts: Option<usize>,
     /// Index into [`Plan::filters`].
     pub(crate) filter: Option<usize>,
-    /// Whether a [`ValueSet`] feeds it.
+    /// Whether the call gets its values from a [`ValueSet`].
     pub(crate) of_set: bool,
     pub(crate) argument_type: Option<DataType>,
     pub(crate) output_type: DataType,
-    /// What its state is called in snapshots.
+    /// The name of the call's state in snapshots.
     pub(crate) state_name: String,
 }
 
 impl Call {
-    /// Whether its result depends on the order of the values. A set does not keep that across a restore: where two parts of a
-    /// group become one, what the call has made of them does.
+    /// Returns whether the result depends on the order of the values. A value set loses that order in a restore, so two
+    /// parts of a group are merged through such a call's accumulators, which keep it.
     pub(super) fn is_ordered(&self) -> bool {
         use AggregateFunction::{ArrayAgg, FirstValue, LastValue};
         matches!(self.fold.function, ArrayAgg | FirstValue | LastValue)
     }
 }
 
-/// The values of one column, seen under several filters by several calls: of those with DISTINCT, and where rows are
-/// retracted, of MIN and MAX.
+/// The distinct values of one column, shared by calls that may have different filters. DISTINCT calls use a set, and so
+/// do MIN and MAX over input with retractions.
 #[derive(Debug)]
 pub(crate) struct ValueSet {
     /// Index into [`Plan::arguments`].
     pub(crate) argument: usize,
     pub(crate) value_type: DataType,
-    /// For each bit of the mask, the filter that it stands for …
+    /// For each bit of the mask, the filter that it represents.
     pub(crate) filters: Vec<Option<usize>>,
-    /// … and the calls that it feeds.
+    /// For each bit of the mask, the calls that receive its values.
     pub(crate) calls: Vec<Vec<usize>>,
-    /// What the values are called in snapshots.
+    /// The name of the value column in snapshots.
     pub(crate) state_name: String,
 }
 
-/// Columns that keys and calls are made of, by an index of their own.
+/// The resolved keys and calls of an aggregate. Calls refer to input columns through `arguments` and `filters`.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) keys: Vec<usize>,
     pub(crate) key_fields: Vec<Field>,
     pub(crate) key_forms: Vec<Form>,
-    /// What the keys are called in snapshots.
+    /// The names of the key columns in snapshots.
     pub(crate) key_names: Vec<String>,
     pub(crate) calls: Vec<Call>,
     /// Input columns that calls aggregate.
@@ -68,12 +68,12 @@ pub(crate) struct Plan {
     /// Input columns that calls filter by.
     pub(crate) filters: Vec<usize>,
     pub(crate) sets: Vec<ValueSet>,
-    /// Whether rows may be taken out again.
+    /// Whether the input may contain retractions.
     pub(crate) retracting: bool,
 }
 
 impl Plan {
-    /// `output` begins with the keys and goes on with the calls.
+    /// Resolves the keys and calls. `output` has the key columns first, followed by one column per call.
     pub(crate) fn new(
         keys: &[usize],
         aggregates: &[AggregateSpec],
@@ -106,7 +106,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The same plan, whose lists are kept value by value: they stay for good.
+    /// Changes the plan to store lists as one state row per value, which suits lists that are kept indefinitely.
     pub(crate) fn with_rows(mut self) -> Self {
         for call in &mut self.calls {
             if let Kind::List(form) = call.kind {
@@ -116,7 +116,7 @@ impl Plan {
         self
     }
 
-    /// The set that feeds a call, if one does.
+    /// Returns the index of the set from which a call gets its values, if any.
     pub(crate) fn set_of(&self, call: usize) -> Option<usize> {
         self.sets.iter().position(|set| set.calls.iter().flatten().any(|fed| *fed == call))
     }
@@ -126,14 +126,15 @@ impl Plan {
         self.calls.iter().any(Call::is_ordered)
     }
 
-    /// The calls that a set feeds, by filter, when two parts of a group become one.
+    /// Returns the order-independent calls of `set` for each filter. Only these receive its values when two parts of a
+    /// group are merged.
     pub(super) fn unordered_of(&self, set: &ValueSet) -> Vec<Vec<usize>> {
         let unordered =
             |calls: &Vec<usize>| calls.iter().copied().filter(|&call| !self.calls[call].is_ordered()).collect();
         set.calls.iter().map(unordered).collect()
     }
 
-    /// The same plan over rows that a local aggregate has combined.
+    /// Adapts the plan to input that a local aggregate has pre-aggregated.
     pub(crate) fn over_combined(mut self) -> Self {
         for call in &mut self.calls {
             call.counts = match (call.fold.function, call.argument) {
@@ -153,7 +154,7 @@ impl Plan {
         let argument_type = argument.map(|argument| plain(argument.data_type()).clone());
         let (kind, result) = resolve(spec.function, argument_type.as_ref(), self.retracting)?;
         let nullable = argument.is_some_and(Field::is_nullable) || spec.filter.is_some();
-        // Sums for a mean travel as BIGINT, whatever integers they are of.
+        // The partial sums of AVG are BIGINT for every integer argument type.
         let widened = matches!(spec.function, AggregateFunction::Sum | AggregateFunction::Avg);
         let result =
             if widened && is_integer(&result) && is_integer(out.data_type()) { out.data_type() } else { &result };
@@ -170,7 +171,8 @@ impl Plan {
         let argument_name = argument.map_or("", |argument| argument.name().as_str());
         let argument = spec.argument.map(|column| position(&mut self.arguments, column));
         let filter = spec.filter.map(|column| position(&mut self.filters, column));
-        // Repeated values change neither a minimum nor a maximum; a retracted one has to be told from its likes.
+        // DISTINCT does not affect MIN and MAX. They need a set only for retractions, to know whether equal values
+        // remain.
         let extreme = matches!(spec.function, AggregateFunction::Min | AggregateFunction::Max);
         let of_set = if extreme { self.retracting } else { spec.distinct };
         if of_set {
@@ -187,7 +189,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Lets the call that is about to be added draw on a set of distinct values.
+    /// Registers the call that is about to be added with a set of distinct values, and creates the set if necessary.
     fn add_to_set(
         &mut self,
         (argument, name): (usize, &str),
@@ -222,8 +224,8 @@ impl Plan {
     }
 }
 
-/// The accumulator and the result type of a function, as in Flink. A sum from which rows are retracted has to know when
-/// none is left.
+/// Returns the accumulator kind and the result type of a function, as in Flink. With retractions, a sum also keeps a
+/// count to detect that no values are left.
 fn resolve(function: AggregateFunction, argument: Option<&DataType>, retracting: bool) -> Result<(Kind, DataType)> {
     use AggregateFunction::{
         ArrayAgg, Avg, Count, FirstValue, LastValue, Max, Min, StddevPop, StddevSamp, Sum, VarPop, VarSamp,
@@ -239,7 +241,7 @@ fn resolve(function: AggregateFunction, argument: Option<&DataType>, retracting:
     let summed = if retracting { Kind::Mean(form) } else { Kind::Value(form) };
     let number = matches!(argument, Int8 | Int16 | Int32 | Int64 | Float32 | Float64 | Decimal128(_, _));
     let unsigned = argument.is_unsigned_integer();
-    // Parts have an order, a whole has none.
+    // Nested types have no ordering, even if their elements do.
     let ordered = !unsigned && !argument.is_nested() && *argument != DataType::Null;
     match (function, argument) {
         (Sum, Decimal128(_, scale)) => Ok((summed, Decimal128(38, *scale))),
@@ -252,7 +254,7 @@ fn resolve(function: AggregateFunction, argument: Option<&DataType>, retracting:
         (StddevPop | StddevSamp | VarPop | VarSamp, _) if number => Ok((Kind::Variance(form), argument.clone())),
         (Min | Max, _) if ordered => Ok((Kind::Value(form), argument.clone())),
         (FirstValue | LastValue, _) if !unsigned && *argument != DataType::Null => {
-            // The next first one has to be there when the first goes.
+            // With retractions, keep all values: the next one becomes the result when the current one is retracted.
             let kind = if retracting { Kind::List(form) } else { Kind::Value(form) };
             Ok((kind, argument.clone()))
         }
@@ -265,7 +267,7 @@ fn resolve(function: AggregateFunction, argument: Option<&DataType>, retracting:
     }
 }
 
-/// The type without a dictionary.
+/// Returns the type without its dictionary encoding.
 fn plain(data_type: &DataType) -> &DataType {
     match data_type {
         DataType::Dictionary(_, values) => values,
@@ -281,7 +283,7 @@ pub(super) fn is_text(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View)
 }
 
-/// Whether a result fits the column that was planned for it. Strings may change their layout.
+/// Checks that a result matches its planned output column. All string layouts are compatible.
 fn check_output(out: &Field, result: &DataType, nullable: bool) -> Result<()> {
     let fits = out.data_type() == result || (is_text(out.data_type()) && is_text(result));
     if !fits {

@@ -20,18 +20,18 @@ use super::plan::Call;
 use super::table::GroupTable;
 use super::variance::{Moments, Sums};
 
-/// Some slots of a table.
+/// A table and a selection of its slots.
 pub(crate) struct TableSlice<'a> {
     pub(crate) table: &'a GroupTable,
     pub(crate) slots: Slots<'a>,
 }
 
-/// Which slots.
+/// A selection of slots.
 #[derive(Clone, Copy)]
 pub(crate) enum Slots<'a> {
-    /// From the first up to, not including, the second.
+    /// A half-open range of slots.
     Range(usize, usize),
-    /// These, in this order.
+    /// The listed slots, in this order.
     List(&'a [u32]),
 }
 
@@ -45,7 +45,7 @@ impl Slots<'_> {
     }
 }
 
-/// A key column.
+/// Builds the output column of a key.
 pub(crate) fn key_column(
     parts: &[TableSlice<'_>],
     column: usize,
@@ -78,7 +78,7 @@ pub(crate) fn key_column(
     }
 }
 
-/// The column of an aggregate.
+/// Builds the output column of an aggregate call.
 pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Call) -> Result<ArrayRef> {
     let output = &call.output_type;
     let is_sum = call.fold.function == AggregateFunction::Sum;
@@ -177,7 +177,7 @@ pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Ca
     }
 }
 
-/// Lists of which some are arrays already.
+/// Builds an `ARRAY_AGG` column when some of the lists have cached arrays.
 fn arrays(parts: &[TableSlice<'_>], index: usize, element: &FieldRef) -> Result<ArrayRef> {
     let mut arrays = Vec::new();
     for part in parts {
@@ -196,7 +196,8 @@ fn arrays(parts: &[TableSlice<'_>], index: usize, element: &FieldRef) -> Result<
     Ok(Arc::new(lists))
 }
 
-/// The mean with `more` further decimals, rounded half away from zero; null over no rows and beyond 38 digits.
+/// Returns the mean with `more` additional decimal places, rounded half away from zero. Returns `None` if there are no
+/// rows or the value exceeds 38 digits.
 fn wide_mean(mean: &Mean<i128>, more: u32) -> Option<i128> {
     if mean.count == 0 || mean.sum == OVERFLOW {
         return None;
@@ -219,7 +220,7 @@ pub(crate) fn collect<T: Default>(cells: impl Iterator<Item = Option<T>>) -> (Ve
     (values, nulls.finish())
 }
 
-/// The accumulators of `parts`, in order; `pick` names their form.
+/// Returns the accumulator cells of `parts` in order. `pick` selects the accumulator variant.
 fn cells<'a, T: Cell + 'a>(
     parts: &'a [TableSlice<'_>],
     index: usize,

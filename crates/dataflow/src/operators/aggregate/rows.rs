@@ -19,10 +19,10 @@ use super::grown::{Grown, LONG_BYTES};
 use super::list::{Element, column};
 use super::places::Places;
 
-/// So many values of a group are looked at for one that goes; where the list is longer, [`Places`] says where each is.
+/// The maximum number of values scanned to find a retracted value. Beyond this, the list is indexed in [`Places`].
 const SEARCHED_MAX: usize = 32;
 
-/// See the module's documentation.
+/// The lists of one aggregate call, stored as one state row per value.
 #[derive(Debug)]
 pub(crate) struct Rows {
     pub(super) form: Form,
@@ -30,20 +30,20 @@ pub(crate) struct Rows {
     /// The slots of the values of each group.
     lists: Chains,
     places: Places,
-    /// By group: bytes that its values take as a column.
+    /// For each group, the size in bytes of its values as a column.
     bytes: Vec<usize>,
-    /// Values that are in no list any more; their rows go while their group's key is still there.
+    /// The slots of removed values. Their state rows must be deleted while the group's key still exists.
     gone: Vec<u32>,
     grown: Grown,
-    /// Values that have come back, and are in no list yet.
+    /// The slots of restored values that are not yet linked into a list.
     restored: Vec<u32>,
 }
 
-/// What each value of a column takes beside its bytes.
+/// The overhead of each value in a column, in bytes.
 const CELL_BYTES: usize = 8;
 
 impl Rows {
-    /// For values of a form; the groups' keys have these.
+    /// Creates empty lists of values of `form`, for groups whose key columns have the forms `keys`.
     pub(super) fn new(form: Form, keys: &[Form]) -> Self {
         let rows = RowTable::new(keys, &[form]);
         let lists = Chains::default();
@@ -53,7 +53,7 @@ impl Rows {
         Self { form, rows, lists, places, bytes, gone, grown: Grown::default(), restored: Vec::new() }
     }
 
-    /// Puts a value behind those of its group.
+    /// Appends a value to its group's list.
     pub(super) fn push(&mut self, values: &Values, row: usize, group: u32) -> Result<()> {
         let slot = self.rows.insert(group, std::slice::from_ref(values), row)?;
         self.link(group, slot);
@@ -64,7 +64,7 @@ impl Rows {
         Ok(())
     }
 
-    /// Takes out the first value of a group that is equal to this one, if there is one.
+    /// Removes the first value of the group that equals the value at `row`, if any.
     pub(super) fn remove(&mut self, values: &Values, row: usize, group: u32) {
         let value = Element::at(values, row);
         if !self.places.know(group) {
@@ -86,14 +86,14 @@ impl Rows {
         }
     }
 
-    /// Looks for a value among the first ones of a group, and answers whether there are more.
+    /// Scans the start of a group's list for `value`. Returns its slot, if found, and whether unscanned values remain.
     fn search(&self, group: u32, value: Element<'_>) -> (Option<u32>, bool) {
         let mut slots = self.lists.of(group);
         let found = slots.by_ref().take(SEARCHED_MAX).find(|slot| self.element(*slot).equals(value));
         (found, slots.next().is_some())
     }
 
-    /// Puts a value at the end of its group's list.
+    /// Links a slot to the end of its group's list.
     fn link(&mut self, group: u32, slot: u32) {
         self.lists.push(group, slot);
         if self.bytes.len() <= group as usize {
@@ -102,7 +102,7 @@ impl Rows {
         self.bytes[group as usize] += self.rows.row_bytes(slot) + CELL_BYTES;
     }
 
-    /// Bytes that the values of a group take as a column, about.
+    /// Returns the approximate size in bytes of a group's values as a column.
     pub(super) fn group_bytes(&self, group: u32) -> usize {
         self.bytes.get(group as usize).copied().unwrap_or(0)
     }
@@ -119,7 +119,7 @@ impl Rows {
         self.places.add(group, value, slot, same(&self.rows, self.form, group, value));
     }
 
-    /// Takes out all values of a group.
+    /// Removes all values of a group.
     pub(super) fn reset(&mut self, group: u32) {
         self.grown.forget(group);
         let known = self.places.know(group);
@@ -138,7 +138,7 @@ impl Rows {
         }
     }
 
-    /// Forgets what was taken out, whose groups are all in `keys`.
+    /// Deletes the state rows of removed values. Their groups must still be in `keys`.
     pub(super) fn record_removals(&mut self, keys: &KeyTable) -> Result<()> {
         self.gone.drain(..).try_for_each(|slot| self.rows.remove(slot, keys))
     }
@@ -147,7 +147,7 @@ impl Rows {
         element(&self.rows, self.form, slot)
     }
 
-    /// The values of a group in their order, as far as a function reads them.
+    /// Returns the values of a group in order. For `LAST_VALUE`, returns only the last one.
     pub(super) fn list(&self, group: u32, function: AggregateFunction) -> impl Iterator<Item = Element<'_>> {
         let (last, all) = match function {
             AggregateFunction::LastValue => (self.lists.last(group), None),
@@ -156,7 +156,7 @@ impl Rows {
         last.into_iter().chain(all.into_iter().flatten()).map(|slot| self.element(slot))
     }
 
-    /// Makes an array of a group's values, or adds to the one that there is, if there are many.
+    /// Builds or extends a group's cached array if its list is long.
     pub(super) fn renew(&mut self, group: u32, data_type: &DataType) -> Result<()> {
         if self.group_bytes(group) < LONG_BYTES {
             return Ok(());
@@ -170,12 +170,12 @@ impl Rows {
         renewed
     }
 
-    /// Whether some group's values are an array already.
+    /// Returns whether any group has a cached array.
     pub(super) fn has_arrays(&self) -> bool {
         !self.grown.is_empty()
     }
 
-    /// The values of a group as an array.
+    /// Returns the values of a group as an array.
     pub(super) fn array(&self, group: u32, data_type: &DataType) -> Result<ArrayRef> {
         match self.grown.get(group) {
             Some(values) => Ok(ArrayRef::clone(values)),
@@ -183,12 +183,12 @@ impl Rows {
         }
     }
 
-    /// The synchronous part of a snapshot.
+    /// Performs the synchronous part of a snapshot.
     pub(crate) fn freeze(&mut self, since: Since, memory: &Memory) -> FrozenRows {
         self.rows.freeze(since, memory)
     }
 
-    /// Takes back values of a snapshot with their numbers; [`Rows::put_in_order`] has to follow.
+    /// Restores values and their sequence numbers from a snapshot. Call [`Rows::put_in_order`] afterwards.
     pub(crate) fn restore(&mut self, values: &Values, numbers: &[i64], groups: &[u32]) -> Result<()> {
         for (row, (&number, &group)) in numbers.iter().zip(groups).enumerate() {
             self.restored.push(self.rows.restore(group, number, std::slice::from_ref(values), row)?);
@@ -196,21 +196,21 @@ impl Rows {
         Ok(())
     }
 
-    /// Makes lists of restored values.
+    /// Links the restored values into their lists, in order of sequence number.
     pub(crate) fn put_in_order(&mut self) {
         let mut slots = std::mem::take(&mut self.restored);
         slots.sort_unstable_by_key(|slot| self.rows.number(*slot));
         slots.into_iter().for_each(|slot| self.link(self.rows.owner(slot), slot));
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         let sizes = self.bytes.len() * size_of::<usize>();
         self.rows.bytes() + self.lists.bytes() + self.places.bytes() + sizes + self.grown.bytes()
     }
 }
 
-/// The value in a slot.
+/// Returns the value in a slot.
 fn element(rows: &RowTable, form: Form, slot: u32) -> Element<'_> {
     let row = rows.get(slot);
     let value = match form {
@@ -222,7 +222,7 @@ fn element(rows: &RowTable, form: Form, slot: u32) -> Element<'_> {
     value.unwrap_or(Element::Null)
 }
 
-/// Whether a slot has an equal value of the same group.
+/// Returns a predicate that tests whether a slot belongs to `group` and holds `value`.
 fn same<'a>(rows: &'a RowTable, form: Form, group: u32, value: Element<'a>) -> impl Fn(u32) -> bool + 'a {
     move |slot| rows.owner(slot) == group && element(rows, form, slot).equals(value)
 }

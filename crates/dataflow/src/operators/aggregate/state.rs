@@ -25,13 +25,13 @@ use super::plan::{Call, Plan, ValueSet, is_text};
 use super::table::{GroupTable, Input};
 use super::variance::{Moments, Sums};
 
-/// Columns of a table to be written.
+/// The columns of a state table that is to be written.
 pub(crate) type Columns = Vec<(Field, Gather)>;
 
-/// Refuses rows of a snapshot that are of none of an operator's tables, or have other columns there.
+/// Checks that restored rows belong to one of the operator's `tables` and match its schema.
 ///
 /// # Errors
-/// `FAILED_PRECONDITION`, with both schemas if there are two.
+/// `FAILED_PRECONDITION` if the table is unknown or the schemas differ. In the latter case, the error shows both.
 pub(crate) fn check_rows(state: &RestoredRows, tables: &[(String, Schema)]) -> Result<()> {
     let name = &state.table;
     let Some((_, expected)) = tables.iter().find(|(table, _)| table == name) else {
@@ -55,15 +55,15 @@ pub(crate) fn check_rows(state: &RestoredRows, tables: &[(String, Schema)]) -> R
         .with_hint("Restore with the query that took the snapshot, or start without state."))
 }
 
-/// Whether a column of a snapshot is the expected one, whatever it is called. Snapshots without column ids name key
-/// columns `key.<name>`, and the others by their ids.
+/// Returns whether a snapshot column matches the expected one, regardless of its display name. In snapshots without
+/// column ids, key columns are named `key.<name>` and the others are named after their ids.
 fn fits(found: &Field, expected: &Field) -> bool {
     let key = columns::role(expected) == Some(Role::Key) && found.name().starts_with("key.");
     found.data_type() == expected.data_type()
         && (columns::id(found) == columns::id(expected) || (key && columns::role(found).is_none()))
 }
 
-/// The fields of the keys.
+/// Returns the state fields of the keys.
 pub(crate) fn key_fields(plan: &Plan) -> impl Iterator<Item = Field> {
     (0..plan.keys.len()).map(|index| key_field(plan, index))
 }
@@ -73,7 +73,7 @@ fn key_field(plan: &Plan, index: usize) -> Field {
     state_field(&format!("key{index}"), Role::Key, &plan.key_names[index], data_type, true)
 }
 
-/// The key columns; `locate` finds the group that a row belongs to.
+/// Returns the key columns of a snapshot. `locate` maps a row to its group.
 pub(crate) fn key_columns(
     plan: &Plan,
     keys: &Arc<Vec<FrozenKeys>>,
@@ -86,12 +86,12 @@ pub(crate) fn key_columns(
     plan.key_fields.iter().enumerate().map(column).collect()
 }
 
-/// The fields of the calls' accumulators.
+/// Returns the state fields of the calls' accumulators.
 pub(crate) fn call_fields(plan: &Plan) -> impl Iterator<Item = Field> {
     plan.calls.iter().enumerate().flat_map(|(index, call)| call_columns(index, call))
 }
 
-/// The columns of the calls' accumulators in these tables.
+/// Freezes the accumulators of all calls in `tables` and returns their columns.
 pub(crate) fn freeze_calls(plan: &Plan, tables: &mut [&mut GroupTable], memory: &Memory) -> Result<Columns> {
     let mut columns = Vec::new();
     for (index, call) in plan.calls.iter().enumerate() {
@@ -100,10 +100,10 @@ pub(crate) fn freeze_calls(plan: &Plan, tables: &mut [&mut GroupTable], memory: 
     Ok(columns)
 }
 
-/// The keys of restored rows, whose columns begin at `first`.
+/// Returns the keys of restored rows. The key columns start at index `first`.
 ///
 /// # Errors
-/// `CORRUPT` if they do not have the hashes that are stored with them.
+/// `CORRUPT` if the keys do not match their stored hashes.
 pub(crate) fn restored_keys(plan: &Plan, batch: &RecordBatch, first: usize) -> Result<Input> {
     let input = Input::of_keys(&batch.columns()[first..first + plan.keys.len()], batch.num_rows())?;
     if batch.column(0).as_primitive::<UInt64Type>().values().as_ref() == input.hashes.as_slice() {
@@ -113,11 +113,11 @@ pub(crate) fn restored_keys(plan: &Plan, batch: &RecordBatch, first: usize) -> R
 }
 
 impl GroupTable {
-    /// Takes `rows` of a snapshot back as groups; `values` are the columns of all calls. The slots that they have got are
-    /// left in `slots`.
+    /// Restores `rows` of a snapshot as groups, and writes the assigned slots to `slots`. `values` has the state
+    /// columns of all calls.
     ///
     /// # Errors
-    /// `CORRUPT` if a key is there already.
+    /// `CORRUPT` if a key already exists.
     pub(crate) fn restore(
         &mut self,
         plan: &Plan,
@@ -142,10 +142,10 @@ impl GroupTable {
         Ok(())
     }
 
-    /// Takes `rows` of a snapshot back as distinct values of groups that are there.
+    /// Restores `rows` of a snapshot as distinct values of existing groups.
     ///
     /// # Errors
-    /// `CORRUPT` if a group is not.
+    /// `CORRUPT` if a group is missing.
     pub(crate) fn restore_distinct(
         &mut self,
         set: usize,
@@ -159,10 +159,10 @@ impl GroupTable {
         self.distincts[set].insert(found, &mut bits, &mut Vec::new())
     }
 
-    /// The slots of groups that must be there.
+    /// Returns the slots of the existing groups to which `rows` belong.
     ///
     /// # Errors
-    /// `CORRUPT` if one is not.
+    /// `CORRUPT` if a group is missing.
     pub(crate) fn find_all(&self, input: &Input, rows: &[u32]) -> Result<Vec<u32>> {
         let orphan = || Error::new(Code::Corrupt, "a value in the snapshot's state belongs to no group");
         let find = |&row: &u32| self.keys.find(input.hashes[row as usize], &input.keys, row as usize);
@@ -170,7 +170,7 @@ impl GroupTable {
     }
 }
 
-/// Distinct values as read back, with the filters that each has passed.
+/// Distinct values read from a snapshot, with the filters that each has passed.
 pub(crate) struct RestoredValues {
     values: Values,
     hashes: Vec<u64>,
@@ -178,7 +178,7 @@ pub(crate) struct RestoredValues {
 }
 
 impl RestoredValues {
-    /// From the columns of values and masks.
+    /// Reads the value column and the mask column.
     pub(crate) fn new(columns: &[ArrayRef]) -> Result<Self> {
         let [values, masks, ..] = columns else { return Err(changed()) };
         let rows = values.len();
@@ -189,7 +189,7 @@ impl RestoredValues {
     }
 }
 
-/// The columns of the table with a call's values, if they are state rows of their own.
+/// Returns the fields of the state table for a call that stores one row per value.
 pub(crate) fn list_fields(plan: &Plan, call: &Call) -> RowFields {
     let mut names = Names::new();
     let taken = plan.key_names.iter().chain([&call.state_name]);
@@ -202,7 +202,7 @@ pub(crate) fn list_fields(plan: &Plan, call: &Call) -> RowFields {
     }
 }
 
-/// The fields of a set's distinct values, behind the keys.
+/// Returns the state fields of a set's distinct values, which follow the key fields.
 pub(crate) fn distinct_fields(set: &ValueSet) -> [Field; 2] {
     let ValueSet { value_type, state_name, .. } = set;
     [
@@ -211,8 +211,10 @@ pub(crate) fn distinct_fields(set: &ValueSet) -> [Field; 2] {
     ]
 }
 
-/// The distinct values of one set in these tables, whose groups `keys` are: the table without its leading columns, how the
-/// group of a row is found, and the columns that come last.
+/// Freezes one set of distinct values in `tables`, whose frozen group keys are `keys`.
+///
+/// Returns the state table without columns, a function that maps a row to its group, and the columns that the caller
+/// must add after its leading ones.
 pub(crate) fn freeze_distinct(
     plan: &Plan,
     set: usize,
@@ -242,10 +244,10 @@ pub(crate) fn freeze_distinct(
     Ok((table, locate, own))
 }
 
-/// Sums for a variance, whatever the scale of what is summed.
+/// The type in which the sums for a variance are stored, regardless of the argument's scale.
 const UNSCALED: DataType = DataType::Decimal128(38, 0);
 
-/// How many columns a call's accumulator has in snapshots.
+/// Returns the number of columns that a call's accumulator has in snapshots.
 pub(crate) fn state_width(call: &Call) -> usize {
     match call.kind {
         Kind::Variance(_) => 3,
@@ -256,7 +258,7 @@ pub(crate) fn state_width(call: &Call) -> usize {
     }
 }
 
-/// The columns of one call's accumulator.
+/// Returns the state fields of one call's accumulator.
 pub(crate) fn call_columns(index: usize, call: &Call) -> Vec<Field> {
     let sum = call.fold.function == AggregateFunction::Sum;
     let argument = call.argument_type.clone().unwrap_or(DataType::Null);
@@ -293,12 +295,12 @@ pub(crate) fn call_columns(index: usize, call: &Call) -> Vec<Field> {
             field("squares", "_squares", UNSCALED, true),
         ],
         Kind::List(_) => vec![field("values", "", DataType::Binary, true)],
-        // They have a table of their own.
+        // These lists have their own state table.
         Kind::Rows(_) => Vec::new(),
     }
 }
 
-/// Shares the pages of one accumulator of every table.
+/// Freezes accumulator `index` of every table by sharing its pages.
 fn freeze_all<T: Cell>(
     tables: &mut [&mut GroupTable],
     index: usize,
@@ -319,7 +321,7 @@ macro_rules! pages_of {
     };
 }
 
-/// The columns of one call's accumulators, as [`call_columns`] names them.
+/// Freezes one call's accumulators and returns their columns in the order of [`call_columns`].
 pub(crate) fn freeze_call(
     tables: &mut [&mut GroupTable],
     index: usize,
@@ -394,7 +396,7 @@ pub(crate) fn freeze_call(
 }
 
 impl Accumulator {
-    /// Sets the slots to what `columns`, the accumulator's own, hold in `rows`.
+    /// Restores `slots` from `rows` of this accumulator's state `columns`.
     pub(crate) fn restore(&mut self, columns: &[Values], rows: &[u32], slots: &[u32]) -> Result<()> {
         let first = &columns[0];
         let present = |row: u32| !first.is_null(row as usize);

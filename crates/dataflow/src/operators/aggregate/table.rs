@@ -17,18 +17,18 @@ use super::distinct::{Distinct, DistinctValues, Taken};
 use super::plan::{Call, Plan};
 use crate::operators::portion::Room;
 
-/// Texts and lists that take no more make no batch too large.
+/// The total size of strings and lists up to which they cannot make an output batch too large.
 const SMALL_BYTES: usize = 1 << 20;
 
-/// A batch's columns as the accumulators want them.
+/// A batch's columns, converted to the forms that accumulators read.
 pub(crate) struct Input {
     pub(crate) hashes: Vec<u64>,
     pub(crate) keys: Vec<Values>,
-    /// By [`Plan::arguments`].
+    /// One column for each of [`Plan::arguments`].
     pub(crate) arguments: Vec<Values>,
-    /// By [`Plan::filters`]: the rows where the column is true.
+    /// For each of [`Plan::filters`], the rows in which the filter is true.
     filters: Vec<BooleanBuffer>,
-    /// By [`Plan::sets`]: the values as keys, and their hashes.
+    /// For each of [`Plan::sets`], the values in key form and their hashes.
     pub(crate) sets: Vec<(Values, Vec<u64>)>,
 }
 
@@ -57,14 +57,14 @@ impl Input {
         })
     }
 
-    /// Rows of which only the keys are known.
+    /// Creates an input that has only keys.
     pub(crate) fn with_keys(keys: Vec<Values>, rows: usize) -> Self {
         let mut hashes = Vec::new();
         hash_values(&keys, rows, &mut hashes);
         Self { hashes, keys, arguments: Vec::new(), filters: Vec::new(), sets: Vec::new() }
     }
 
-    /// The keys alone, as read back.
+    /// Creates an input that has only keys, from restored key columns.
     pub(crate) fn of_keys(columns: &[ArrayRef], rows: usize) -> Result<Self> {
         let keys = columns.iter().map(Values::for_key).collect::<Result<Vec<_>>>()?;
         Ok(Self::with_keys(keys, rows))
@@ -75,7 +75,7 @@ impl Input {
     }
 }
 
-/// Lists that are reused from batch to batch.
+/// Buffers that are reused across batches.
 #[derive(Debug, Default)]
 pub(crate) struct Scratch {
     pub(crate) slots: Vec<u32>,
@@ -85,12 +85,12 @@ pub(crate) struct Scratch {
     entries: Vec<u32>,
 }
 
-/// See the module's documentation.
+/// The keys, accumulators and distinct values of groups, indexed by slot.
 #[derive(Debug)]
 pub(crate) struct GroupTable {
     pub(crate) keys: KeyTable,
     pub(crate) accumulators: Vec<Accumulator>,
-    /// By [`Plan::sets`], unless rows are retracted.
+    /// One entry for each of [`Plan::sets`]. Empty if the input has retractions.
     pub(crate) distincts: Vec<Distinct>,
 }
 
@@ -104,7 +104,8 @@ impl GroupTable {
         })
     }
 
-    /// A table of parts of groups, which a number tells apart, the last column of their keys; they can be joined and removed.
+    /// Creates a table whose groups consist of parts that can be merged and removed. An additional last key column has
+    /// the number of the part.
     pub(crate) fn of_parts(plan: &Plan) -> Result<Self> {
         let forms: Vec<Form> = plan.key_forms.iter().copied().chain([Form::Word]).collect();
         Ok(Self {
@@ -114,13 +115,13 @@ impl GroupTable {
         })
     }
 
-    /// Takes in `rows` of a batch.
+    /// Accumulates `rows` of a batch.
     pub(crate) fn update(&mut self, plan: &Plan, input: &Input, rows: &[u32], scratch: &mut Scratch) -> Result<()> {
         self.locate(input, rows, scratch)?;
         self.add(plan, input, rows, scratch)
     }
 
-    /// Finds the slots of `rows`, makes room where there are none yet, and notes that they change.
+    /// Finds or allocates the slots of `rows`, writes them to `scratch`, and marks them as changed.
     pub(crate) fn locate(&mut self, input: &Input, rows: &[u32], scratch: &mut Scratch) -> Result<()> {
         self.keys.lookup_or_insert(&input.hashes, &input.keys, rows, &mut scratch.slots)?;
         self.keys.mark(&scratch.slots);
@@ -128,13 +129,13 @@ impl GroupTable {
         Ok(())
     }
 
-    /// Gives every key accumulators.
+    /// Grows the accumulators to cover all key slots.
     pub(crate) fn grow(&mut self) {
         let slots = self.keys.slots();
         self.accumulators.iter_mut().for_each(|accumulator| accumulator.grow(slots));
     }
 
-    /// Takes in `rows` whose slots were found.
+    /// Accumulates `rows`, whose slots are already in `scratch`.
     pub(crate) fn add(&mut self, plan: &Plan, input: &Input, rows: &[u32], scratch: &mut Scratch) -> Result<()> {
         self.fold(plan, input, rows, scratch, |accumulator, call, values, rows, slots| match call.counts {
             None => accumulator.update(call.fold, values, rows, slots),
@@ -146,7 +147,7 @@ impl GroupTable {
         Ok(())
     }
 
-    /// Gives `rows` whose slots were found to the calls that no set of values feeds.
+    /// Applies `rows`, whose slots are already in `scratch`, to each call that does not use a value set.
     pub(crate) fn fold(
         &mut self,
         plan: &Plan,
@@ -208,7 +209,7 @@ impl GroupTable {
         feed(&mut self.accumulators, plan, &set.calls, argument, chosen_rows, chosen_slots, bits)
     }
 
-    /// Takes in another table of the same plan.
+    /// Merges another table of the same plan into this one.
     pub(crate) fn merge(&mut self, plan: &Plan, other: &Self, scratch: &mut Scratch) -> Result<()> {
         let keys: Vec<Values> = (0..plan.keys.len()).map(|key| other.keys.values(key)).collect();
         let rows: Vec<u32> = (0..other.keys.slots() as u32).collect();
@@ -233,7 +234,7 @@ impl GroupTable {
         Ok(())
     }
 
-    /// Joins two parts of a group: what is in the slot `from` moves into the other one, and its key is removed.
+    /// Merges two parts of a group: moves the state of slot `from` to slot `into`, and removes the key of `from`.
     pub(crate) fn absorb(&mut self, plan: &Plan, from: u32, into: u32, scratch: &mut Scratch) -> Result<()> {
         for (call, accumulator) in plan.calls.iter().zip(&mut self.accumulators) {
             if call.of_set && !call.is_ordered() {
@@ -255,12 +256,12 @@ impl GroupTable {
         self.keys.remove(from)
     }
 
-    /// Notes what calls have lost, while the keys of all groups are still there.
+    /// Deletes the state rows of values that were removed from lists. Call this before removing their groups' keys.
     pub(crate) fn record_removals(&mut self) -> Result<()> {
         self.accumulators.iter_mut().try_for_each(|accumulator| accumulator.record_removals(&self.keys))
     }
 
-    /// Gets the long lists of some groups ready to be returned.
+    /// Updates the cached arrays of the long lists in `slots`, so that their results can be built.
     pub(crate) fn renew_lists(&mut self, plan: &Plan, slots: &[u32]) -> Result<()> {
         for (call, accumulator) in plan.calls.iter().zip(&mut self.accumulators) {
             if let (Accumulator::Rows(rows), DataType::List(element), AggregateFunction::ArrayAgg) =
@@ -272,7 +273,7 @@ impl GroupTable {
         Ok(())
     }
 
-    /// Forgets a group, or a part of one.
+    /// Removes a group, or a part of a group.
     pub(crate) fn remove(&mut self, slot: u32) -> Result<()> {
         self.accumulators.iter_mut().for_each(|accumulator| accumulator.reset(slot));
         self.record_removals()?;
@@ -280,36 +281,36 @@ impl GroupTable {
         self.keys.remove(slot)
     }
 
-    /// Bytes of the texts and lists that a group makes a row of.
+    /// Returns the size in bytes of the strings and lists in a group's output row.
     pub(crate) fn group_bytes(&self, slot: u32) -> usize {
         let text = |column| if let KeyValue::Bytes(text) = self.keys.key(column, slot) { text.len() } else { 0 };
         let keys: usize = (0..self.keys.columns()).map(text).sum();
         keys + self.accumulators.iter().map(|accumulator| accumulator.slot_bytes(slot)).sum::<usize>()
     }
 
-    /// Bytes of the texts and lists of all groups, keys aside.
+    /// Returns the size in bytes of the strings and lists of all groups, excluding keys.
     pub(crate) fn wide_bytes(&self) -> usize {
         self.accumulators.iter().map(Accumulator::wide_bytes).sum()
     }
 
-    /// Whether some call keeps values as rows of their own.
+    /// Returns whether any call stores one state row per value.
     pub(crate) fn keeps_rows(&self) -> bool {
         self.accumulators.iter().any(|accumulator| matches!(accumulator, Accumulator::Rows(_)))
     }
 
-    /// Whether the texts and lists of all groups together are small, as they mostly are.
+    /// Returns whether the strings and lists of all groups are small in total, which is the common case.
     pub(crate) fn is_narrow(&self) -> bool {
         let keys = if self.keys.has_texts() { self.keys.bytes() } else { 0 };
         keys + self.wide_bytes() <= SMALL_BYTES
     }
 
-    /// How many of these groups go into a batch that has so much room.
+    /// Returns how many of `slots` fit in the remaining batch capacity `room`, and deducts them from it.
     pub(crate) fn fill(&self, room: &mut Room, slots: impl Iterator<Item = u32>) -> usize {
         let narrow = self.is_narrow();
         room.take_some(slots.map(|slot| if narrow { 0 } else { self.group_bytes(slot) }))
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
             + self.keys.bytes()
@@ -318,7 +319,7 @@ impl GroupTable {
     }
 }
 
-/// Gives calls, by filter, the rows whose value is new under it.
+/// For each filter, updates its calls with the values that have passed that filter for the first time.
 fn feed(
     accumulators: &mut [Accumulator],
     plan: &Plan,

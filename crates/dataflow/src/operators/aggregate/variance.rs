@@ -9,7 +9,7 @@ use weir_types::graph::AggregateFunction;
 
 use super::accumulator::{OVERFLOW, WIDE_LIMIT, add_wide};
 
-/// Count, sum and sum of squares; the sums are [`OVERFLOW`] for good once they have left 38 digits.
+/// Count, sum and sum of squares. A sum that exceeds 38 digits becomes [`OVERFLOW`] permanently.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Sums {
     pub(crate) count: i64,
@@ -31,7 +31,7 @@ impl Sums {
         self.squares = add_wide(self.squares, other.squares);
     }
 
-    /// Adds what comes, or takes out what is `gone`.
+    /// Adds `other`, or subtracts it if `gone` is true.
     pub(super) fn change(&mut self, other: Self, gone: bool) {
         if !gone {
             return self.add(other);
@@ -40,7 +40,8 @@ impl Sums {
         self.add(Self { count: -other.count, sum: -other.sum, squares });
     }
 
-    /// The variance as a fraction; none if it does not exist, `Err` with its nearest number if the fraction has too many digits.
+    /// Returns the variance as a numerator and a denominator, or `None` if it is undefined or a sum has overflowed. If
+    /// the fraction does not fit in `i128`, returns `Err` with an approximation.
     fn variance(&self, function: AggregateFunction) -> Option<Result<(i128, i128), f64>> {
         let count = i128::from(self.count);
         let divisor = i128::from(divisor(function, self.count)?);
@@ -56,7 +57,7 @@ impl Sums {
         }))
     }
 
-    /// The result over whole numbers, rounded towards zero.
+    /// Returns the result for integer input, rounded towards zero.
     pub(super) fn whole(&self, function: AggregateFunction) -> Option<i64> {
         let deviation = is_deviation(function);
         Some(match self.variance(function)? {
@@ -74,7 +75,8 @@ impl Sums {
         })
     }
 
-    /// The result over decimals of the scale `from`, unscaled of the scale `to`; none beyond 38 digits.
+    /// Returns the result for decimal input of scale `from`, as an unscaled decimal of scale `to`. Returns `None` if it
+    /// is undefined or exceeds 38 digits.
     pub(super) fn decimal(&self, function: AggregateFunction, from: i8, to: i8) -> Option<i128> {
         let variance = match self.variance(function)? {
             Ok((numerator, denominator)) => numerator as f64 / denominator as f64,
@@ -100,7 +102,7 @@ impl Cell for Moments {}
 impl Moments {
     pub(crate) fn add(&mut self, value: f64) {
         self.count += 1;
-        // As many values were taken out that had never come.
+        // This value only cancels the retraction of a value that was never added.
         if self.count <= 0 {
             return;
         }
@@ -143,7 +145,7 @@ fn is_deviation(function: AggregateFunction) -> bool {
     matches!(function, AggregateFunction::StddevPop | AggregateFunction::StddevSamp)
 }
 
-/// What the squared distances are divided by; none if there is no result over so many values.
+/// Returns the divisor for the sum of squared distances, or `None` if there are too few values for a result.
 fn divisor(function: AggregateFunction, count: i64) -> Option<i64> {
     let sample = matches!(function, AggregateFunction::StddevSamp | AggregateFunction::VarSamp);
     Some(if sample { count - 1 } else { count }).filter(|divisor| *divisor > 0)

@@ -1,12 +1,15 @@
-//! What several expressions of a calc have in common, so that it is computed once per batch.
+//! Eliminates the common subexpressions of a calc, so that each is evaluated once per batch.
 //!
-//! A script says `LOWER(channel)` in its filter and four times in a CASE. Invariant: nothing that can fail is computed for a row that
-//! it would not be computed for otherwise. What stands behind an AND or within a branch of a CASE is shared only where it also
-//! stands before one, with two exceptions:
+//! For example, a query may use `LOWER(channel)` in its filter and four times in a CASE.
 //!
-//! - A field of a ROW is taken out wherever it stands, as that costs nothing: a CASE copies the rows of each branch, and would copy
-//!   all other fields with them.
-//! - Behind an OR all rows are computed anyway, unless nearly all have passed. A function that cannot fail is shared from there.
+//! Invariant: a fallible expression is never evaluated for a row for which it would not be evaluated otherwise. A
+//! subexpression on the right of an AND or in a CASE branch is therefore shared only if it also occurs unconditionally.
+//! There are two exceptions:
+//!
+//! - A field of a ROW is extracted wherever it occurs, because that is free. A CASE copies the rows of each branch, and
+//!   would otherwise copy all the other fields too.
+//! - An infallible function on the right of an OR is shared. That side is evaluated for all rows anyway, unless nearly
+//!   all of them satisfy the left side.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,21 +26,22 @@ type Expr = Arc<dyn PhysicalExpr>;
 #[derive(Clone, Copy, Debug, Default)]
 struct Uses {
     all: usize,
-    /// Where it is computed for every row.
+    /// The number of occurrences that are evaluated for every row.
     always: usize,
 }
 
-/// For which rows a part of an expression is computed.
+/// The rows for which a subexpression is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum RowCoverage {
     Few,
-    /// Behind an OR.
+    /// The right side of an OR.
     Most,
     All,
 }
 
-/// Takes out what `first` computes for every row and needs again, or `rest` does: the result is to be computed before them,
-/// as columns from number `width` on.
+/// Extracts the subexpressions that `first` evaluates for every row and that occur again in `first` or `rest`, and
+/// replaces them with column references. The caller must evaluate the returned expressions first, as columns starting
+/// at index `width`.
 pub(crate) fn share<'e>(
     first: &mut [&'e mut Expr],
     rest: &mut [&'e mut Expr],
@@ -76,7 +80,7 @@ fn count(expr: &Expr, reach: RowCoverage, uses: &mut HashMap<Expr, Uses>) {
         uses.always += usize::from(reach == RowCoverage::All || (reach == RowCoverage::Most && is_harmless(expr)));
     }
     if let Some(case) = expr.downcast_ref::<CaseExpr>() {
-        // The operand and the first condition are looked at for every row.
+        // The operand and the first condition are evaluated for every row that reaches the CASE.
         let mut first = reach;
         if let Some(operand) = case.expr() {
             count(operand, reach, uses);
@@ -106,7 +110,7 @@ fn count(expr: &Expr, reach: RowCoverage, uses: &mut HashMap<Expr, Uses>) {
     }
 }
 
-/// Whether it is a function of columns and constants that cannot fail.
+/// Returns whether `expr` is an infallible function call whose arguments are columns and constants.
 fn is_harmless(expr: &Expr) -> bool {
     let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() else { return false };
     let constants: Vec<_> = call.args().iter().map(|arg| arg.downcast_ref::<Literal>().map(Literal::value)).collect();
@@ -115,13 +119,13 @@ fn is_harmless(expr: &Expr) -> bool {
         && weir_functions::registry().lookup(call.name()).is_some_and(|function| !function.can_fail(&constants))
 }
 
-/// Whether it is a field of a column, or of such a field.
+/// Returns whether `expr` accesses a field of a ROW column, at any depth.
 fn is_field(expr: &Expr) -> bool {
     let call = expr.downcast_ref::<ScalarFunctionExpr>().filter(|call| call.name() == "$field");
     call.and_then(|call| call.args().first()).is_some_and(|row| row.downcast_ref::<Column>().is_some() || is_field(row))
 }
 
-/// Whether computing it again costs more than passing on a column.
+/// Returns whether evaluating `expr` again costs more than passing its result as a column.
 fn is_costly(expr: &Expr) -> bool {
     if let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() {
         return call.name() != "$field";

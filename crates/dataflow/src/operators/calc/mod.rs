@@ -1,10 +1,10 @@
-//! Filters and projects: DataFusion expressions over whole batches.
+//! The calc operator, which filters and projects batches with DataFusion expressions.
 //!
-//! Plain columns pass without a copy; rows are filtered before anything is computed from them, and only the columns that
-//! the projection reads are filtered; a filter that keeps every row copies nothing. The row ops follow their rows.
+//! Rows are filtered before the projection is evaluated, and only the columns that the projection reads are filtered.
+//! Neither a plain column reference nor a filter that keeps every row copies data. Each row keeps its row op.
 //!
-//! As many rows are computed at once as fit in memory, whatever becomes of them on the way: where something does not, fewer are, down to
-//! one. Only what cannot be computed from a single row is an error.
+//! The operator evaluates as many rows at once as fit in memory, including intermediate results. If an evaluation
+//! fails, it retries with fewer rows. It reports an error only if a single row fails.
 
 mod common_subexpressions;
 mod unsettled;
@@ -36,7 +36,7 @@ use crate::select::Filter;
 use common_subexpressions::share;
 use unsettled::Unsettled;
 
-/// A decoded expression with its text for messages.
+/// A decoded expression, with its SQL text for error messages.
 #[derive(Clone, Debug)]
 pub struct Expr {
     physical: Arc<dyn PhysicalExpr>,
@@ -44,7 +44,7 @@ pub struct Expr {
 }
 
 impl Expr {
-    /// An expression over a batch.
+    /// Wraps a DataFusion expression.
     pub fn new(physical: Arc<dyn PhysicalExpr>, text: impl Into<String>) -> Self {
         Self { physical, text: text.into() }
     }
@@ -68,9 +68,9 @@ impl Expr {
         }
     }
 
-    /// Evaluates over rows, unless that takes too much memory.
+    /// Evaluates all rows at once. Fails if that needs too much memory.
     fn attempt(&self, rows: &RecordBatch) -> Result<ColumnarValue> {
-        // A library may panic where lengths overflow.
+        // A library may panic when a length overflows.
         let evaluate = || weir_functions::bounded(WIDE_BYTES, || self.physical.evaluate(rows));
         match catch_unwind(AssertUnwindSafe(evaluate)) {
             Ok(result) => result.map_err(|error| self.failed(&error)),
@@ -78,7 +78,7 @@ impl Expr {
         }
     }
 
-    /// The same over all rows, but as many at once as fit in memory with what is computed on the way.
+    /// Evaluates all rows in slices that are small enough for the intermediate results to fit in memory.
     fn evaluate_in_parts(&self, rows: &RecordBatch) -> Result<ArrayRef> {
         let mut parts = Vec::new();
         let mut start = 0;
@@ -104,10 +104,10 @@ impl Expr {
         concat(&parts).map_err(|error| Error::internal("could not concatenate results").with_detail(error.to_string()))
     }
 
-    /// Evaluates over all rows, a constant repeated.
+    /// Evaluates all rows and returns an array. A constant result is repeated for each row.
     ///
     /// # Errors
-    /// As [`Expr::evaluate`]; and if a constant takes too much memory in so many rows.
+    /// As for [`Expr::evaluate`], and if the repeated constant needs too much memory.
     pub fn evaluate_array(&self, rows: &RecordBatch) -> Result<ArrayRef> {
         let value = self.evaluate(rows)?;
         let count = rows.num_rows();
@@ -120,10 +120,11 @@ impl Expr {
         value.into_array(count).map_err(|error| self.failed(&error))
     }
 
-    /// The columns that it reads, and the same expression over these alone, in this order.
+    /// Returns the columns that the expression reads, and the expression rewritten for a batch of only those columns,
+    /// in that order.
     ///
     /// # Errors
-    /// `INTERNAL` if it cannot be rebuilt.
+    /// `INTERNAL` if the expression cannot be rewritten.
     pub(crate) fn over_what_it_reads(self) -> Result<(Vec<usize>, Self)> {
         let (reads, mut exprs) = renumbered(vec![self])?;
         let expr = exprs.pop().ok_or_else(|| Error::internal("an expression was lost"))?;
@@ -141,37 +142,40 @@ impl Expr {
     }
 }
 
-/// How the output columns come about.
+/// The definition of the output columns.
 enum Projection {
     /// Columns of the input, by index.
     Columns(Vec<usize>),
-    /// Expressions over these columns of the input, renumbered in this order, and behind them what several have in common.
+    /// Computed columns. The input of `exprs` is the columns in `reads`, in that order, followed by the common
+    /// subexpressions in `shared`.
     Computed { reads: Vec<usize>, shared: Vec<Expr>, exprs: Vec<Expr> },
 }
 
-/// Filter, then project.
+/// An operator that filters rows and then projects them.
 pub struct Calc {
-    /// What the predicate has in common with itself or the projection: columns behind those of the input.
+    /// Subexpressions of the predicate that occur again in it or in the projection. They are appended to the input
+    /// columns.
     shared: Vec<Expr>,
     predicate: Option<Expr>,
     projection: Projection,
     schema: SchemaRef,
     rest: Option<Rest>,
-    /// Where the input changes.
+    /// The rows whose evaluation errors are deferred. Only for updating input.
     unsettled: Option<Unsettled>,
-    /// How far event time has come here.
+    /// The operator's current watermark.
     watermark: Watermark,
 }
 
-/// How many rows to try next, after so many did fit: a few more, as trying in vain costs as much as they do.
+/// Returns how many rows to try after `rows` rows succeeded. The number grows slowly, because a failed attempt costs as
+/// much as a successful one.
 fn more_than(rows: usize) -> usize {
     rows + rows / 8 + 1
 }
 
-/// Rows that are still to be computed.
+/// The rows of a batch that have not been evaluated yet.
 pub(crate) struct Rest {
     batch: Batch,
-    /// So many of them at once.
+    /// The number of rows to evaluate at once.
     rows: usize,
 }
 
@@ -180,24 +184,24 @@ impl Rest {
         Self { rows: batch.len(), batch }
     }
 
-    /// Whether none are left.
+    /// Returns whether no rows remain.
     pub(crate) fn is_empty(&self) -> bool {
         self.batch.is_empty()
     }
 
-    /// All of them at once.
+    /// Removes and returns all remaining rows.
     pub(crate) fn take(&mut self) -> Batch {
         let all = self.batch.clone();
         self.skip(all.len());
         all
     }
 
-    /// The next ones.
+    /// Returns the next slice to evaluate.
     fn next(&self) -> Batch {
         if self.rows >= self.batch.len() { self.batch.clone() } else { self.batch.slice(0, self.rows) }
     }
 
-    /// So many are done; the next may be more.
+    /// Advances past `rows` rows and increases the slice size.
     fn skip(&mut self, rows: usize) {
         self.batch = self.batch.slice(rows, self.batch.len() - rows);
         self.rows = more_than(rows);
@@ -220,10 +224,10 @@ impl Calc {
         Ok(Self { shared, ..Self::new(predicate, projection, Arc::clone(output))? })
     }
 
-    /// A calc out of decoded expressions, one per column of `schema`.
+    /// Creates a calc from decoded expressions. `projection` has one expression per column of `schema`.
     ///
     /// # Errors
-    /// `INTERNAL` if their number does not fit.
+    /// `INTERNAL` if the numbers of expressions and columns differ.
     pub fn new(predicate: Option<Expr>, projection: Vec<Expr>, schema: SchemaRef) -> Result<Self> {
         if projection.len() != schema.fields().len() {
             return Err(Error::internal(format!(
@@ -248,16 +252,18 @@ impl Calc {
         })
     }
 
-    /// The same over rows of schema `input` that may be taken back as they came or, with a `key`, be replaced by others of their key.
+    /// Configures the calc for updating input of schema `input`. Without `key`, a row is retracted by an identical row.
+    /// With `key`, it is replaced by the next row with the same key.
     #[must_use]
     pub fn over_changes(self, input: &SchemaRef, key: Option<Vec<usize>>, clock: Clock) -> Self {
         Self { unsettled: Unsettled::new(input, key, clock), ..self }
     }
 
-    /// What becomes of the next rows, of as many as fit in memory; none if no row passes.
+    /// Filters and projects as many of the next rows as fit in memory. Returns `None` if none of them passes the
+    /// filter.
     ///
     /// # Errors
-    /// If something cannot be computed from a single row.
+    /// If the evaluation fails for a single row.
     pub(crate) fn apply_next(&self, rest: &mut Rest) -> Result<Option<Batch>> {
         loop {
             let rows = rest.next();
@@ -279,7 +285,8 @@ impl Calc {
         matches!(self.projection, Projection::Computed { .. })
     }
 
-    /// As [`Calc::apply_next`], but leaves out rows that may be on their way out.
+    /// Like [`Calc::apply_next`], but for updating input, skips a failing row and defers its error, because the row may
+    /// be transient.
     fn apply_next_stable(&mut self, rest: &mut Rest) -> Result<Option<Batch>> {
         let mut unsettled = self.unsettled.take();
         let before = unsettled.as_ref().filter(|unsettled| !unsettled.is_empty()).map(|_| rest.batch.clone());
@@ -301,10 +308,10 @@ impl Calc {
         result
     }
 
-    /// The rows that pass, projected; none if no row passes.
+    /// Filters and projects a batch. Returns `None` if no row passes the filter.
     ///
     /// # Errors
-    /// If an expression cannot be evaluated, or gives null where the schema has NOT NULL.
+    /// If an expression cannot be evaluated, or returns null for a NOT NULL column.
     pub fn apply(&self, batch: Batch) -> Result<Option<Batch>> {
         let batch = Batch { rows: extended(batch.rows, &self.shared)?, ..batch };
         let mask = match &self.predicate {
@@ -341,7 +348,7 @@ fn plain_column(expr: &Arc<dyn PhysicalExpr>) -> Option<usize> {
     expr.downcast_ref::<Column>().map(Column::index)
 }
 
-/// Takes out of expressions what `first` computes for every row, and needs again or `rest` does.
+/// Extracts the subexpressions that `first` evaluates for every row and that occur again in `first` or `rest`.
 fn shared(first: &mut [Expr], rest: &mut [Expr], width: usize) -> Result<Vec<Expr>> {
     let whole: Vec<Expr> = first.to_vec();
     let mut first: Vec<_> = first.iter_mut().map(|expr| &mut expr.physical).collect();
@@ -349,7 +356,7 @@ fn shared(first: &mut [Expr], rest: &mut [Expr], width: usize) -> Result<Vec<Exp
     let shared = share(&mut first, &mut rest, width).map_err(|error| {
         Error::internal("could not extract a common subexpression").with_detail(error.strip_backtrace())
     })?;
-    // A part that fails is shown as the first expression that it is a part of.
+    // The error of a subexpression shows the text of the first expression that contains it.
     let text = |part: &Arc<dyn PhysicalExpr>| {
         let within = |expr: &&Expr| expr.physical.exists(|node| Ok(node == part)).unwrap_or(false);
         whole.iter().find(within).map_or_else(String::new, |expr| expr.text.clone())
@@ -357,7 +364,7 @@ fn shared(first: &mut [Expr], rest: &mut [Expr], width: usize) -> Result<Vec<Exp
     Ok(shared.into_iter().map(|part| Expr { text: text(&part), physical: part }).collect())
 }
 
-/// The rows with these expressions as further columns.
+/// Appends the results of `exprs` to `rows` as columns.
 fn extended(rows: RecordBatch, exprs: &[Expr]) -> Result<RecordBatch> {
     if exprs.is_empty() {
         return Ok(rows);
@@ -373,14 +380,15 @@ fn extended(rows: RecordBatch, exprs: &[Expr]) -> Result<RecordBatch> {
     RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), columns, &options).map_err(|error| misfit(&error))
 }
 
-/// Expressions over no more than the columns that they read, so that no others are filtered.
+/// Builds a projection over only the columns that it reads, so that no other columns need to be filtered.
 fn narrow(projection: Vec<Expr>) -> Result<Projection> {
     let (reads, mut exprs) = renumbered(projection)?;
     let shared = shared(&mut exprs, &mut [], reads.len())?;
     Ok(Projection::Computed { reads, shared, exprs })
 }
 
-/// The columns that expressions read, and the expressions over these alone, in this order.
+/// Returns the columns that the expressions read, and the expressions rewritten for a batch of only those columns, in
+/// that order.
 fn renumbered(projection: Vec<Expr>) -> Result<(Vec<usize>, Vec<Expr>)> {
     let mut reads: Vec<usize> =
         projection.iter().flat_map(|expr| collect_columns(&expr.physical)).map(|column| column.index()).collect();
@@ -410,7 +418,7 @@ fn narrowed(rows: &RecordBatch, reads: &[usize]) -> Result<RecordBatch> {
         .map_err(|error| Error::internal("a projection reads a missing column").with_detail(error.to_string()))
 }
 
-/// Which rows pass.
+/// The rows that pass the filter.
 enum Mask {
     All,
     None,
@@ -472,7 +480,7 @@ impl Operator for Calc {
 
     fn resume(&mut self, out: &mut dyn Collector) -> Result<Progress> {
         let Some(mut rest) = self.rest.take() else { return Ok(Progress::Done) };
-        // For late rows it is what makes them so, however far other partitions are.
+        // Late rows must see the watermark of their own partition, which made them late, even if other partitions lag.
         let watermark = self.watermark.max(out.passed());
         if let Some(batch) = weir_functions::at_watermark(watermark.0, || self.apply_next_stable(&mut rest))? {
             out.emit(Output::Main, batch)?;

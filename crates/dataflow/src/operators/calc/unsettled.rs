@@ -1,11 +1,13 @@
-//! Rows that nothing can be computed from, of an input that changes.
+//! Defers evaluation errors for rows of an updating input, because the rows may be transient.
 //!
-//! While changes are under way, there may be rows that nobody is to see: a group whose count is still zero, a second row of which one is
-//! being taken back. What cannot be computed from such a row fails the job only if the row stays: until all input has ended, or for
-//! [`SETTLED_MS`]. Until then the row is left out, and so is what takes it back.
+//! While changes are in flight, a changelog can contain intermediate rows, such as a group whose count is still zero,
+//! or two rows of which one is about to be retracted. An evaluation error fails the job only if its row remains for
+//! [`SETTLED_MS`] or until the input ends. Until then the row is pending: it is omitted from the output, and so is its
+//! retraction.
 //!
-//! Snapshots do not have such rows: one that is taken meanwhile is complete when all are settled that were there at its barrier. So what
-//! takes them back comes again to a job that is restored from it, and is left out there, and no row that stays is forgotten.
+//! Snapshots do not store pending rows. Instead, a snapshot completes only after all rows that were pending at its
+//! barrier have been retracted or replaced. A job that is restored from it receives those retractions again and omits
+//! them again, and the error of a permanent row is never lost.
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::SchemaRef;
@@ -18,17 +20,17 @@ use crate::clock::Clock;
 use crate::element::{Batch, RowOp};
 use crate::operator::Settled;
 
-/// A row that stays so long is not on its way out.
+/// The time after which a pending row is considered permanent.
 pub(super) const SETTLED_MS: i64 = 10_000;
 
-/// How many rows may be waited for; with more, something else is wrong.
+/// The maximum number of pending rows. More than this indicates that the errors are not transient.
 const ROWS_MAX: usize = 1 << 16;
 
-/// See the module's documentation.
+/// The pending rows of a calc, and the snapshots that wait for them.
 pub(super) struct Unsettled {
-    /// The columns that tell rows apart.
+    /// The columns that identify a row.
     identity: Vec<usize>,
-    /// Whether they are a key, of which there is one row.
+    /// Whether `identity` is a unique key.
     by_key: bool,
     converter: RowConverter,
     rows: HashMap<Box<[u8]>, Row>,
@@ -37,10 +39,10 @@ pub(super) struct Unsettled {
     waiting: Vec<Waiting>,
 }
 
-/// A snapshot that waits until no row is left with a lower number.
+/// A snapshot that waits until no pending row has a number below `until`.
 struct Waiting {
     until: u64,
-    /// How many there are.
+    /// The number of those rows that are still pending.
     left: usize,
     settled: oneshot::Sender<()>,
 }
@@ -53,8 +55,8 @@ struct Row {
 }
 
 impl Unsettled {
-    /// For rows of this schema, each of which is taken back as it came, or, with a key, replaced by the next one of its key. None if they
-    /// cannot be told apart.
+    /// Creates a tracker for rows of `schema`. Without `key`, a row is retracted by an identical row. With `key`, it is
+    /// replaced by the next row with the same key. Returns `None` if the column types cannot be compared.
     pub(super) fn new(schema: &SchemaRef, key: Option<Vec<usize>>, clock: Clock) -> Option<Self> {
         let by_key = key.is_some();
         let identity = key.unwrap_or_else(|| (0..schema.fields().len()).collect());
@@ -65,15 +67,15 @@ impl Unsettled {
         Some(Self { identity, by_key, converter, rows, clock, next_number: 0, waiting })
     }
 
-    /// Whether none is waited for.
+    /// Returns whether no row is pending.
     pub(super) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Takes a row, the only one of its batch, that `error` came of.
+    /// Records that the single-row batch `row` failed with `error`. A retraction cancels the matching pending row.
     ///
     /// # Errors
-    /// That one, if too many rows are waited for.
+    /// `error`, if too many rows are pending.
     pub(super) fn note(&mut self, row: &Batch, error: Error) -> Result<()> {
         let Some(name) = self.names(row)?.pop() else { return Ok(()) };
         if takes_back(row, 0) {
@@ -93,7 +95,7 @@ impl Unsettled {
         Ok(())
     }
 
-    /// Resolves when all rows are settled that are there now; none: there are none.
+    /// Returns a future that resolves when all currently pending rows are gone, or `None` if no row is pending.
     pub(super) fn settling(&mut self) -> Option<Settled> {
         if self.rows.is_empty() {
             return None;
@@ -103,19 +105,19 @@ impl Unsettled {
         Some(wait)
     }
 
-    /// Forgets a row, and lets the snapshots go on that have waited for it alone.
+    /// Removes a pending row and notifies the snapshots that were waiting only for it.
     fn remove(&mut self, name: &[u8]) {
         let Some(row) = self.rows.remove(name) else { return };
         for waiting in self.waiting.iter_mut().filter(|waiting| row.number < waiting.until) {
             waiting.left -= 1;
         }
         for Waiting { settled, .. } in self.waiting.extract_if(.., |waiting| waiting.left == 0) {
-            // Whoever has given the snapshot up does not listen.
+            // The receiver is gone if the snapshot was aborted.
             let _given_up = settled.send(());
         }
     }
 
-    /// Rows have come that could be computed: those of a key replace what it had.
+    /// Removes the pending rows that the successfully evaluated `rows` replace by key.
     pub(super) fn replace(&mut self, rows: &Batch) -> Result<()> {
         if self.by_key && !self.rows.is_empty() {
             for name in self.names(rows)? {
@@ -146,15 +148,15 @@ impl Unsettled {
         Ok(rows.iter().map(|row| Box::from(row.as_ref())).collect())
     }
 
-    /// When the first of them is settled.
+    /// Returns the time at which the oldest pending row becomes permanent.
     pub(super) fn due_ms(&self) -> Option<i64> {
         self.rows.values().map(|row| row.since_ms.saturating_add(SETTLED_MS)).min()
     }
 
-    /// Judges rows that have stayed until now, or all of them.
+    /// Checks that no pending row is permanent at `now_ms`. With `None`, all pending rows count as permanent.
     ///
     /// # Errors
-    /// What cannot be computed from one of them.
+    /// The evaluation error of the oldest permanent row.
     pub(super) fn judge(&self, now_ms: Option<i64>) -> Result<()> {
         let stays = |row: &&Row| now_ms.is_none_or(|now_ms| row.since_ms.saturating_add(SETTLED_MS) <= now_ms);
         self.rows.values().filter(stays).min_by_key(|row| row.since_ms).map_or(Ok(()), |row| Err(row.error.clone()))

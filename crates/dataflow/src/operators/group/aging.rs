@@ -10,7 +10,7 @@ use crate::operator::Progress;
 use crate::operators::aggregate::distinct::Distinct;
 use crate::operators::ttl::{FORGOTTEN_MAX, StateTtl};
 
-/// When the groups of an aggregate were written.
+/// The last write times of an aggregate's groups.
 #[derive(Debug)]
 pub(super) struct Aging {
     pub(super) expiry: weir_state::expiry::Expiry,
@@ -18,22 +18,22 @@ pub(super) struct Aging {
 }
 
 impl GroupAggregate {
-    /// The same aggregate, whose groups have a time to live.
+    /// Enables state TTL for the groups.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a time of nothing.
+    /// `INVALID_ARGUMENT` if the TTL is zero.
     pub fn with_ttl(mut self, ttl: &StateTtl) -> Result<Self> {
         let clock = ttl.clock.clone();
         self.aging = ttl.expiry()?.map(|expiry| Aging { expiry, clock });
         if self.aging.is_some() && !self.plan.retracting {
-            // Distinct values go with their group.
+            // Chain the distinct values, so that they can be removed with their group.
             self.table.distincts = self.plan.sets.iter().map(|set| Distinct::new(set, true)).collect::<Result<_>>()?;
         }
         Ok(self)
     }
 
-    /// Forgets some of the groups whose time is over, but for those of which `waits` is true: it is given their keys, and the hash
-    /// and the row of each.
+    /// Removes a bounded number of expired groups. A group for which `waits` returns true is kept, and its TTL
+    /// restarts. `waits` receives the group's key hash, the key columns, and the group's row in those columns.
     pub(crate) fn forget_old_unless(&mut self, waits: impl Fn(u64, &[Values], usize) -> bool) -> Result<Progress> {
         let Some(Aging { expiry, clock }) = &mut self.aging else { return Ok(Progress::Done) };
         let now_ms = clock.now_ms();
@@ -52,7 +52,7 @@ impl GroupAggregate {
         Ok(Progress::More)
     }
 
-    /// Forgets groups with all that is kept of them.
+    /// Removes groups with all of their state.
     pub(super) fn drop_groups(&mut self, gone: &[u32]) -> Result<()> {
         for &slot in gone {
             if let Some(rows) = &mut self.rows {
@@ -64,21 +64,21 @@ impl GroupAggregate {
         Ok(())
     }
 
-    /// The groups that a batch has touched were written now.
+    /// Restarts the TTL of the groups that the batch touched.
     pub(super) fn note_written(&mut self) {
         if let Some(Aging { expiry, clock }) = &mut self.aging {
             expiry.touch(&self.touched.slots, clock.now_ms());
         }
     }
 
-    /// The groups of the rows that were taken in last were written now.
+    /// Restarts the TTL of the groups of the most recently accumulated rows.
     pub(super) fn note_run(&mut self) {
         if let Some(Aging { expiry, clock }) = &mut self.aging {
             expiry.touch(&self.scratch.slots, clock.now_ms());
         }
     }
 
-    /// Groups of a snapshot were written when it says, or else count as written now.
+    /// Sets the write times of restored groups from the snapshot, or to the current time if the snapshot has none.
     pub(super) fn note_restored(&mut self, slots: &[u32], written_ms: Option<&[i64]>) {
         let Some(Aging { expiry, clock }) = &mut self.aging else { return };
         let now_ms = clock.now_ms();

@@ -10,13 +10,13 @@ use weir_state::pages::Pages;
 
 use crate::element::{Batch, RowOp};
 
-/// Stands for a row that has left its group without rows.
+/// The sentinel for a retraction that left its group empty.
 const EMPTIES: u32 = u32::MAX;
 
-/// The rows of a batch that count, in their order.
+/// The rows of a batch that have an effect, in order.
 pub(super) struct Changes {
     pub(super) rows: Vec<u32>,
-    /// By row of the batch, whether it is taken back; none: no row that counts is.
+    /// For each row of the batch, whether it is a retraction. `None` if none of `rows` is one.
     pub(super) retracted: Option<Vec<bool>>,
 }
 
@@ -27,7 +27,8 @@ impl Changes {
         Self { rows: (0..batch.len() as u32).collect(), retracted: ops.map(|ops| ops.iter().map(retracts).collect()) }
     }
 
-    /// Counts the rows of groups, of which `slots` has that of each row, and leaves out the rows that do not count, from both.
+    /// Updates the row counts of the groups, and removes the rows without effect from `self` and `slots`. `slots` has
+    /// the group of each row.
     pub(super) fn count(&mut self, slots: &mut Vec<u32>, counts: &mut Pages<i64>, touched: &mut Touched) {
         let Some(retracted) = &self.retracted else {
             slots.iter().for_each(|&slot| *counts.get_mut(slot) += 1);
@@ -71,18 +72,18 @@ impl Changes {
 #[derive(Debug, Default)]
 pub(super) struct Touched {
     pub(super) slots: Vec<u32>,
-    /// Whether each was there before.
+    /// For each of `slots`, whether the group existed before the batch.
     pub(super) existed: Vec<bool>,
-    /// Those that were without rows at some time since.
+    /// The groups that became empty at some point in the batch.
     pub(super) emptied: Vec<u32>,
-    /// By slot: the number of the batch that has touched it last, and one more if that has emptied it.
+    /// For each slot, the number of the last batch that touched it, plus one if that batch emptied it.
     seen: Vec<u32>,
-    /// Even, so that there is room for that.
+    /// The number of the current batch. It is even, which leaves the low bit of `seen` free.
     batch: u32,
 }
 
 impl Touched {
-    /// Starts a batch; there are `slots` slots.
+    /// Starts a batch for a table with `slots` slots.
     pub(super) fn begin(&mut self, slots: usize) {
         self.slots.clear();
         self.existed.clear();
@@ -104,7 +105,7 @@ impl Touched {
         }
     }
 
-    /// The groups that were not there before.
+    /// Returns the groups that did not exist before the batch.
     pub(super) fn new_ones(&self) -> impl Iterator<Item = u32> + '_ {
         self.slots.iter().zip(&self.existed).filter(|(_, existed)| !**existed).map(|(slot, _)| *slot)
     }
@@ -120,7 +121,7 @@ impl Touched {
         }
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.seen.len() * size_of::<u32>()
     }

@@ -18,14 +18,14 @@ use crate::operator::{Collector, Progress};
 use crate::operators::aggregate::table::Input;
 use crate::operators::portion::Room;
 
-/// See the module's documentation.
+/// The open windows of an aggregate over updating input.
 #[derive(Debug)]
 pub(super) struct Closing {
-    /// Which key is the end of the window, in ms.
+    /// The index of the key that holds the window end in milliseconds.
     key: usize,
-    /// Groups by the end of their window; some may have gone since.
+    /// Group slots by window end. May include groups that have been removed.
     open: BTreeMap<i64, Vec<u32>>,
-    /// Windows whose last instant is at or before this are over.
+    /// Windows whose last instant is at or before this time are closed.
     pub(super) over_until: Horizon,
     pub(super) late_rows: u64,
 }
@@ -35,12 +35,12 @@ impl Closing {
         Self { key, open: BTreeMap::new(), over_until: Horizon::new(range), late_rows: 0 }
     }
 
-    /// Groups, with the watermark at which each is emitted.
+    /// Returns each group's slot with the watermark at which the group is emitted.
     pub(super) fn timers(&self) -> impl Iterator<Item = (u32, i64)> {
         self.open.iter().flat_map(|(end, slots)| slots.iter().map(|&slot| (slot, end.saturating_sub(1))))
     }
 
-    /// Leaves out the rows of windows that are over, or that their partition had passed before them.
+    /// Drops and counts late rows: those whose window is closed, or was already passed by their partition's watermark.
     fn leave_out_late(&mut self, input: &Input, changes: &mut Changes, passed: Watermark) {
         let Data::Words(ends) = &input.keys[self.key].data else { return };
         let before = changes.rows.len();
@@ -54,7 +54,7 @@ impl Closing {
 }
 
 impl GroupAggregate {
-    /// Takes in the rows of a batch, and emits nothing.
+    /// Accumulates the rows of a batch without emitting results.
     pub(super) fn take_in_windows(&mut self, input: &Input, mut changes: Changes, passed: Watermark) -> Result<()> {
         if let Some(closing) = &mut self.closing {
             closing.leave_out_late(input, &mut changes, passed);
@@ -66,7 +66,7 @@ impl GroupAggregate {
         self.sweep()
     }
 
-    /// Notes when groups are over.
+    /// Registers groups under their window ends.
     fn open(&mut self, slots: impl Iterator<Item = u32>) {
         let Some(closing) = &mut self.closing else { return };
         for slot in slots {
@@ -76,7 +76,7 @@ impl GroupAggregate {
         }
     }
 
-    /// Goes on with the groups of a snapshot.
+    /// Registers the groups restored from a snapshot, and resumes from `horizon`.
     pub(super) fn reopen(&mut self, slots: Vec<u32>, horizon: Horizon) {
         if let Some(closing) = &mut self.closing {
             closing.over_until = horizon;
@@ -84,7 +84,7 @@ impl GroupAggregate {
         }
     }
 
-    /// Emits some of the groups whose windows are over at this watermark.
+    /// Emits and removes up to one batch of the groups whose windows close at this watermark.
     pub(super) fn close(&mut self, watermark_ms: i64, out: &mut dyn Collector) -> Result<Progress> {
         let Some(closing) = &mut self.closing else { return Ok(Progress::Done) };
         let Some(mut first) = closing.open.first_entry().filter(|first| first.key().saturating_sub(1) <= watermark_ms)
@@ -99,7 +99,7 @@ impl GroupAggregate {
         if slots.is_empty() {
             first.remove();
         }
-        // A group may have gone and come again, or another one may have its slot.
+        // Entries may be stale: a group may have been removed and recreated, or its slot may have been reused.
         over.sort_unstable();
         over.dedup();
         let key = closing.key;

@@ -24,32 +24,32 @@ use crate::operators::aggregate::table::Input;
 /// The counted values of one [`ValueSet`].
 #[derive(Debug)]
 pub(super) struct Counted {
-    /// Keyed by the group's key, the value, and the hash of the group's key, by which snapshots place rows.
+    /// Keyed by the group's key, the value, and the hash of the group's key. Snapshots partition rows by that hash.
     pub(super) entries: KeyTable,
-    /// By filter of the set.
+    /// For each filter of the set, the count of each entry.
     pub(super) counts: Vec<Pages<i64>>,
     /// The entries of each group.
     chains: Chains,
-    /// By filter of the set; none: neither MIN nor MAX asks for it.
+    /// For each filter of the set, the sorted values, or `None` if no MIN or MAX uses the filter.
     orders: Vec<Option<Order>>,
     scratch: Scratch,
 }
 
-/// Lists that are reused from batch to batch.
+/// Buffers that are reused across batches.
 #[derive(Debug, Default)]
 struct Scratch {
     hashes: Vec<u64>,
     rows: Vec<u32>,
     slots: Vec<u32>,
     entries: Vec<u32>,
-    /// Rows whose value has come to a group or gone from it, and the slots of the groups.
+    /// The rows that added the first or removed the last occurrence of a value. `changed_slots` has their groups.
     changed_rows: Vec<u32>,
     changed_slots: Vec<u32>,
-    /// Entries that some filter has stopped counting, with the slots of the groups.
+    /// The entries whose count dropped to zero for some filter, as pairs of group slot and entry.
     left: Vec<(u32, u32)>,
 }
 
-/// The values of all groups in order, by the slot of the group.
+/// The values of all groups, sorted by group slot and then by value.
 #[derive(Debug)]
 enum Order {
     Words { values: BTreeSet<(u32, i64)>, floats: bool },
@@ -57,7 +57,7 @@ enum Order {
     Bytes(BTreeSet<(u32, Arc<[u8]>)>),
 }
 
-/// The key columns of entries.
+/// Returns the key columns for looking up entries.
 fn entry_keys(input: &Input, values: &Values) -> Vec<Values> {
     let hashes = Values { data: Data::Words(input.hashes.iter().map(|&hash| hash as i64).collect()), nulls: None };
     input.keys.iter().chain([values, &hashes]).cloned().collect()
@@ -85,8 +85,8 @@ impl Counted {
         })
     }
 
-    /// Takes in the values of `rows`, which belong to the groups in `slots`, and takes those out again that are `retracted`, by
-    /// row of the batch: each in its turn.
+    /// Applies `rows`, in order, to the groups in `slots`. Each row adds its value, or removes it if it is a
+    /// retraction. `retracted` is indexed by row of the batch.
     pub(super) fn apply(
         &mut self,
         plan: &Plan,
@@ -133,7 +133,7 @@ impl Counted {
         self.sweep()
     }
 
-    /// Chooses the rows whose value counts under some filter.
+    /// Selects the rows that have a non-null value and pass at least one filter.
     fn choose(&mut self, set: &ValueSet, input: &Input, values: &Values, rows: &[u32], slots: &[u32]) {
         let Scratch { rows: chosen_rows, slots: chosen_slots, .. } = &mut self.scratch;
         chosen_rows.clear();
@@ -147,7 +147,7 @@ impl Counted {
         }
     }
 
-    /// Finds the entries of the chosen rows, and makes those that are not there.
+    /// Finds or creates the entries of the selected rows.
     fn find(&mut self, keys: &[Values], hash: impl Fn(usize) -> u64) -> Result<()> {
         let Scratch { hashes, rows, entries, .. } = &mut self.scratch;
         hashes.clear();
@@ -160,8 +160,8 @@ impl Counted {
         Ok(())
     }
 
-    /// Counts the found entries under one filter, and lists the rows whose value has come or gone. Values that are retracted and
-    /// not there are passed over.
+    /// Updates the selected entries' counts for one filter, and collects the rows that add the first or remove the last
+    /// occurrence of a value. Retractions of absent values are ignored.
     fn count(&mut self, bit: usize, passes: impl Fn(u32) -> bool, is_gone: impl Fn(u32) -> bool) {
         let Scratch { rows, slots, entries, changed_rows, changed_slots, left, .. } = &mut self.scratch;
         changed_rows.clear();
@@ -189,7 +189,7 @@ impl Counted {
         }
     }
 
-    /// Removes found entries that nothing counts any more.
+    /// Removes the entries whose counts have all dropped to zero.
     fn sweep(&mut self) -> Result<()> {
         let left = &mut self.scratch.left;
         left.sort_unstable();
@@ -205,7 +205,7 @@ impl Counted {
         Ok(())
     }
 
-    /// Takes back `rows` of a snapshot, which belong to the groups in `slots`; `counts` are by filter, then by row.
+    /// Restores `rows` of a snapshot into the groups in `slots`. `counts` has one column per filter.
     pub(super) fn restore(
         &mut self,
         input: &Input,
@@ -235,7 +235,7 @@ impl Counted {
         Ok(())
     }
 
-    /// Drops the values of a group, which is about to go or has just gone.
+    /// Removes all values of a group. May be called before or after the group itself is removed.
     pub(super) fn drop_group(&mut self, slot: u32) -> Result<()> {
         while let Some(entry) = self.chains.pop(slot) {
             self.counts.iter_mut().for_each(|counts| *counts.get_mut(entry) = 0);
@@ -245,7 +245,7 @@ impl Counted {
         Ok(())
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         let counts: usize = self.counts.iter().map(Pages::bytes).sum();
         self.entries.bytes()
@@ -265,7 +265,7 @@ impl Order {
         }
     }
 
-    /// A value, given in key form, has come to a group, or has gone.
+    /// Adds a value, given in key form, to a group, or removes it if `gone` is true.
     fn change(&mut self, slot: u32, values: &Values, row: usize, gone: bool) {
         fn put<T: Ord>(set: &mut BTreeSet<(u32, T)>, value: (u32, T), gone: bool) {
             if gone {
@@ -281,7 +281,7 @@ impl Order {
             }
             (Self::Wides(set), Data::Wides(wides)) => put(set, (slot, wides[row]), gone),
             (Self::Bytes(set), Data::Bytes(bytes)) => put(set, (slot, Arc::from(bytes.value(row))), gone),
-            // The plan gives every set one type.
+            // Unreachable, because all values of a set have the planned type.
             _ => {}
         }
     }
@@ -327,7 +327,7 @@ impl Order {
         }
     }
 
-    /// Bytes held, the tree's own left out; the bytes of strings are counted where the entries are.
+    /// Returns the memory usage in bytes, excluding the tree's overhead. String contents are counted with the entries.
     fn bytes(&self) -> usize {
         match self {
             Self::Words { values, .. } => values.len() * size_of::<(u32, i64)>(),
@@ -337,7 +337,7 @@ impl Order {
     }
 }
 
-/// The least or the greatest value of a group; `bottom` is the least value of all.
+/// Returns the least or the greatest value of a group. `bottom` is the minimum of `T`.
 fn extreme<T: Ord>(set: &BTreeSet<(u32, T)>, slot: u32, bottom: T, least: bool) -> Option<&T>
 where
     (u32, T): Ord,
@@ -353,7 +353,7 @@ where
     found.filter(|(owner, _)| *owner == slot).map(|(_, value)| value)
 }
 
-/// The bits of a float as an integer that sorts as the float does, NaN last; and back.
+/// Maps the bits of a float to an integer with the same sort order, NaN last. The mapping is its own inverse.
 fn in_order(bits: i64) -> i64 {
     bits ^ (((bits >> 63) as u64) >> 1) as i64
 }

@@ -45,39 +45,40 @@ use changes::{Changes, Touched};
 use closing::Closing;
 use counted::Counted;
 
-/// See the module's documentation.
+/// The `GROUP BY` operator, which emits a changelog of its groups' results.
 #[derive(Debug)]
 pub struct GroupAggregate {
     plan: Plan,
     output: SchemaRef,
     range: KeyRange,
-    /// Whether consumers want the old version of a row that changes.
+    /// Whether downstream operators need `UpdateBefore` rows.
     update_before: bool,
-    /// Every row changes the results of its group, as it is counted.
+    /// Whether every input row changes its group's results, because the input is append-only and a call counts all
+    /// rows.
     always_changes: bool,
     table: GroupTable,
-    /// Rows by group, where rows are retracted.
+    /// The row count of each group. Only for input with retractions.
     rows: Option<Pages<i64>>,
-    /// By [`Plan::sets`], where rows are retracted.
+    /// One entry for each of [`Plan::sets`]. Only for input with retractions.
     counted: Vec<Counted>,
     scratch: Scratch,
-    /// Bytes of the widest results that any group had.
+    /// The largest result size in bytes that any group has had.
     widest: usize,
     touched: Touched,
-    /// Where groups have a time to live.
+    /// Present if the groups have a state TTL.
     aging: Option<Aging>,
-    /// Where groups are of windows.
+    /// Present if the groups belong to windows.
     closing: Option<Closing>,
-    /// Groups whose rows are coming back.
+    /// The restored groups that `finish_restore` still has to process.
     restored: Vec<u32>,
 }
 
 impl GroupAggregate {
-    /// An operator without state. `output` is the planned schema: keys, then aggregates.
+    /// Creates the operator with empty state. `output` is the planned schema: keys, then aggregates.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the schemas do not fit the specification, `UNSUPPORTED` for types that cannot be grouped by or
-    /// aggregated.
+    /// `INVALID_ARGUMENT` if the schemas do not match the specification, `UNSUPPORTED` for types that cannot be grouped
+    /// by or aggregated.
     pub fn new(spec: &GroupAggregateSpec, input: &SchemaRef, output: SchemaRef, range: KeyRange) -> Result<Self> {
         let GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end, combined } = spec;
         let columns = keys.len() + aggregates.len();
@@ -110,7 +111,7 @@ impl GroupAggregate {
         })
     }
 
-    /// Bytes of the texts and lists that the results of a row's group have now.
+    /// Returns the size in bytes of the strings and lists in the current results of a row's group.
     pub(crate) fn result_bytes(&self, hash: u64, keys: &[Values], row: usize) -> usize {
         self.table.keys.find(hash, keys, row).map_or(0, |slot| self.table.group_bytes(slot))
     }
@@ -123,7 +124,7 @@ impl GroupAggregate {
         let input = Input::new(&self.plan, batch.rows.columns(), batch.len())?;
         let start = self.range.start();
         let end = self.range.end();
-        // Without a branch per row, so that it vectorises.
+        // Counting avoids a branch per row, so the loop vectorises.
         let strays = input.hashes.iter().filter(|&&hash| hash < start || hash > end).count();
         if strays > 0 {
             return Err(Error::internal(format!("received {strays} rows outside key range {}", self.range)));
@@ -142,7 +143,7 @@ impl GroupAggregate {
         self.sweep()
     }
 
-    /// Notes how wide the results of touched groups are.
+    /// Updates `widest` with the result sizes of the touched groups.
     fn note_widest(&mut self) {
         if self.table.wide_bytes() > 0 {
             let widest = self.touched.slots.iter().map(|&slot| self.table.group_bytes(slot)).max();
@@ -150,7 +151,7 @@ impl GroupAggregate {
         }
     }
 
-    /// Finds the groups of all rows, and leaves out the rows that do not count.
+    /// Finds or creates the groups of all rows, and removes the rows without effect from `changes`.
     fn touch(&mut self, input: &Input, changes: &mut Changes) -> Result<()> {
         let before = self.table.keys.slots();
         self.table.locate(input, &changes.rows, &mut self.scratch)?;
@@ -169,7 +170,7 @@ impl GroupAggregate {
         Ok(())
     }
 
-    /// Takes in what comes and takes out what is retracted, row by row.
+    /// Applies the inserts and retractions to the accumulators, in order.
     fn take_in(&mut self, input: &Input, changes: &Changes) -> Result<()> {
         self.begin_anew()?;
         let Self { plan, table, counted, scratch, .. } = self;
@@ -197,7 +198,7 @@ impl GroupAggregate {
         Ok(())
     }
 
-    /// Clears the groups that have lost all of their rows within the batch, and have others now.
+    /// Resets the groups that lost all of their rows within the batch and then received new ones.
     fn begin_anew(&mut self) -> Result<()> {
         let Self { table, counted, touched, rows: Some(counts), .. } = self else { return Ok(()) };
         if touched.emptied.is_empty() {
@@ -210,7 +211,7 @@ impl GroupAggregate {
         table.record_removals()
     }
 
-    /// The aggregates of the touched groups as they are now.
+    /// Returns the current aggregate columns of the touched groups.
     fn results(&self) -> Result<Vec<ArrayRef>> {
         let parts = [TableSlice { table: &self.table, slots: Slots::List(&self.touched.slots) }];
         let calls = self.plan.calls.iter().enumerate();
@@ -221,7 +222,8 @@ impl GroupAggregate {
         self.rows.as_ref().is_none_or(|rows| *rows.get(slot) > 0)
     }
 
-    /// Emits how the touched groups differ from `before`; none: there were none of them before.
+    /// Emits the changes of the touched groups. `before` has their previous results, or is `None` if there are none or
+    /// they are not needed.
     fn emit(&self, before: Option<&[ArrayRef]>, out: &mut dyn Collector) -> Result<()> {
         let after = self.results()?;
         let changed = match before {
@@ -249,7 +251,7 @@ impl GroupAggregate {
         out.emit(Output::Main, Batch { rows, ops })
     }
 
-    /// Which versions of the touched groups are emitted, with which ops.
+    /// Chooses the versions of the touched groups to emit, and their row ops.
     fn choose(&self, changed: Option<&BooleanArray>) -> Emitted {
         let touched = self.touched.slots.len();
         let mut emitted = Emitted { touched, ops: Vec::with_capacity(touched), picks: Vec::with_capacity(touched) };
@@ -269,7 +271,7 @@ impl GroupAggregate {
         emitted
     }
 
-    /// Forgets touched groups that have no rows left.
+    /// Removes the touched groups that have no rows left.
     fn sweep(&mut self) -> Result<()> {
         let Some(rows) = &self.rows else { return Ok(()) };
         self.table.record_removals()?;
@@ -281,7 +283,7 @@ impl GroupAggregate {
                 self.table.remove(slot)?;
                 self.counted.iter_mut().try_for_each(|counted| counted.drop_group(slot))?;
             } else {
-                // Nothing was taken in for it, and snapshots know of it what they knew before.
+                // The group never had any state, so snapshots need no tombstone for it.
                 self.table.keys.forget(slot)?;
             }
             if let Some(aging) = &mut self.aging {
@@ -292,7 +294,7 @@ impl GroupAggregate {
     }
 }
 
-/// Whether a call counts every row of a group.
+/// Returns whether a call counts every row of a group.
 fn counts_all(call: &AggregateSpec, input: &SchemaRef) -> bool {
     let is_null = |column: usize| input.fields().get(column).is_none_or(|field| field.is_nullable());
     let all = !call.distinct && call.filter.is_none() && !call.argument.is_some_and(is_null);
@@ -304,7 +306,7 @@ struct Emitted {
     /// Number of touched groups.
     touched: usize,
     ops: Vec<u8>,
-    /// For each row: which touched group it is of, and whether it is what the group is now (1) or was before (0).
+    /// For each row, the version (0 for previous, 1 for current) and the index of the touched group.
     picks: Vec<(usize, usize)>,
 }
 
@@ -314,7 +316,7 @@ impl Emitted {
         self.picks.push((usize::from(after), index));
     }
 
-    /// Whether every touched group is emitted once, as it is now.
+    /// Returns whether every touched group is emitted exactly once, in its current version.
     fn all_after(&self) -> bool {
         self.picks.len() == self.touched && self.picks.iter().all(|(version, _)| *version == 1)
     }
@@ -337,13 +339,13 @@ impl Emitted {
     }
 }
 
-/// Where some column differs; none: without columns, nowhere.
+/// Returns a mask of the rows in which any column differs, or `None` if there are no columns.
 fn differing(before: &[ArrayRef], after: &[ArrayRef]) -> Result<Option<BooleanArray>> {
     let mut differs: Option<BooleanArray> = None;
     for (before, after) in before.iter().zip(after) {
         let column = if before.data_type().is_nested() {
             let order = make_comparator(before, after, SortOptions::default()).map_err(|error| failed(&error))?;
-            // Long lists mostly differ in their lengths, and are not gone through.
+            // Compare lengths first. They usually differ, which avoids scanning long lists.
             let length = |values: &ArrayRef, row| values.as_list_opt::<i32>().map(|lists| lists.value_length(row));
             let differs = |row| length(before, row) != length(after, row) || order(row, row).is_ne();
             (0..before.len()).map(|row| Some(differs(row))).collect()
@@ -377,12 +379,12 @@ impl Operator for GroupAggregate {
         Ok(())
     }
 
-    /// Without a word, as in Flink.
+    /// Removes expired groups without emitting retractions, as in Flink.
     fn forget_old(&mut self) -> Result<Progress> {
         self.forget_old_unless(|_, _, _| false)
     }
 
-    /// As many groups at once as their results fit in memory, as they were and as they are.
+    /// Splits the batch by group, so that the old and new results of each part fit in memory.
     fn portion(&self, batch: &Batch) -> Result<Portion> {
         let rarely_wide = self.widest.saturating_mul(2 * batch.len().min(self.table.keys.len())) <= WIDE_BYTES;
         if rarely_wide || self.closing.is_some() {
@@ -396,7 +398,7 @@ impl Operator for GroupAggregate {
         let mut part = 0;
         let mut room = Room::wide();
         let part_of = |row: usize| {
-            // New groups have little yet.
+            // New groups are small, so they all go into the first part.
             let Some(slot) = self.table.keys.find(hashes[row], &keys, row) else { return 0 };
             *parts.entry(slot).or_insert_with(|| {
                 let bytes = 2 * self.table.group_bytes(slot);

@@ -9,7 +9,7 @@ use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_c
 use crate::operators::aggregate::table::Input;
 
 impl GroupAggregate {
-    /// The same for rows that each are a step of their own, in their order.
+    /// Returns the results of each row's group after that row. Like `run`, with each row as its own step.
     pub(crate) fn run_in_order(&mut self, columns: &[ArrayRef], rows: usize) -> Result<Vec<ArrayRef>> {
         let input = Input::new(&self.plan, columns, rows)?;
         let all: Vec<u32> = (0..rows as u32).collect();
@@ -23,8 +23,10 @@ impl GroupAggregate {
         self.run(columns, &steps)
     }
 
-    /// Takes in rows step by step, and answers the results of each row's group after the step that the row belongs to. `steps`
-    /// has a number for each row; of one group, later rows have none that are lower, and equal ones only if they come together.
+    /// Accumulates rows in steps, and returns for each row the results of its group after the row's step.
+    ///
+    /// `steps` has the step number of each row. Within a group, the numbers must not decrease, and rows with equal
+    /// numbers are accumulated together.
     pub(crate) fn run(&mut self, columns: &[ArrayRef], steps: &[u32]) -> Result<Vec<ArrayRef>> {
         let input = Input::new(&self.plan, columns, steps.len())?;
         let mut rows: Vec<u32> = (0..steps.len() as u32).collect();

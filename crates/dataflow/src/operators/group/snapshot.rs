@@ -64,7 +64,8 @@ impl GroupAggregate {
                     freeze_values(&self.plan, set, entries, counts)?
                 }
                 None => {
-                    // A value does not know its group's key any more once that is gone: what is left is written instead.
+                    // A distinct value cannot get a tombstone once its group's key has expired, so with a TTL all
+                    // remaining values are written.
                     let since = if self.aging.is_some() { Since::Start } else { since };
                     let (table, locate, own) =
                         freeze_distinct(&self.plan, set, &mut [&mut self.table], &keys, since, memory)?;
@@ -91,7 +92,7 @@ impl GroupAggregate {
         }
     }
 
-    /// Makes lists of the values that calls list.
+    /// Rebuilds the calls' lists from their restored values.
     pub(super) fn restore_order(&mut self) {
         for accumulator in &mut self.table.accumulators {
             if let Accumulator::Rows(list) = accumulator {
@@ -100,7 +101,7 @@ impl GroupAggregate {
         }
     }
 
-    /// The schemas of its tables, that of the groups first.
+    /// Returns the names and schemas of the state tables, starting with the table of groups.
     pub(super) fn state_schemas(&self) -> Vec<(String, Schema)> {
         let hash = Field::new(HASH_COLUMN, DataType::UInt64, false);
         let leading = || std::iter::once(hash.clone()).chain(key_fields(&self.plan));
@@ -173,7 +174,7 @@ impl GroupAggregate {
             Some(counted) => {
                 let values = Values::for_key(batch.column(first))?;
                 let counts = batch.columns()[first + 1..].iter().map(Values::new).collect::<Result<Vec<_>>>()?;
-                // Earlier versions left values behind whose groups had gone.
+                // Skip values whose group is missing. Snapshots of earlier releases can contain them.
                 let find = |row: u32| self.table.keys.find(input.hashes[row as usize], &input.keys, row as usize);
                 let known = rows.into_iter().filter_map(|row| Some((row, find(row)?)));
                 let (rows, slots): (Vec<u32>, Vec<u32>) = known.unzip();
@@ -183,7 +184,7 @@ impl GroupAggregate {
     }
 }
 
-/// The table with the values that a call lists.
+/// Returns the name of the table that stores a call's lists.
 fn list_name(call: usize) -> String {
     format!("list{call}")
 }
@@ -192,12 +193,12 @@ fn with_columns(table: FrozenTable, columns: Columns) -> FrozenTable {
     columns.into_iter().fold(table, |table, (field, gather)| table.with_column(field, gather))
 }
 
-/// How many rows a group has.
+/// Returns the field for a group's row count.
 fn rows_field() -> Field {
     state_field("rows", Role::Value, "row_count", DataType::Int64, false)
 }
 
-/// The fields of a set's counted values, behind the keys.
+/// Returns the state fields of a set's counted values, which follow the key fields.
 fn value_fields(plan: &Plan, set: usize) -> Vec<Field> {
     let set = &plan.sets[set];
     let value = state_field("value", Role::MapKey, &set.state_name, set.value_type.clone(), false);
@@ -208,7 +209,7 @@ fn value_fields(plan: &Plan, set: usize) -> Vec<Field> {
     std::iter::once(value).chain((0..set.filters.len()).map(count)).collect()
 }
 
-/// The keys and the value of entries.
+/// Returns the key columns and the value column of `entries`.
 fn entry_columns(plan: &Plan, set: usize, entries: &Arc<Vec<FrozenKeys>>) -> Result<Columns> {
     let mut columns = key_columns(plan, entries, |row| row)?;
     let value = value_fields(plan, set).swap_remove(0);
@@ -217,7 +218,8 @@ fn entry_columns(plan: &Plan, set: usize, entries: &Arc<Vec<FrozenKeys>>) -> Res
     Ok(columns)
 }
 
-/// The hash by which an entry is placed: that of its group's key, the last column.
+/// Returns a function that reads the hash by which an entry is partitioned. This is the hash of its group's key, which
+/// is stored in the last column.
 fn placed_by(plan: &Plan) -> impl Fn(&FrozenKeys, RowRef) -> u64 + Clone + Send + 'static {
     let column = plan.keys.len() + 1;
     move |entries, row| entries.word(column, row.slot) as u64

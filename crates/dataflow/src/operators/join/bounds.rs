@@ -10,54 +10,55 @@ use weir_types::{Error, Result};
 
 use crate::operators::sorted::timer_map_bytes;
 
-/// Rows of an interval join that go within one step of this many go together.
+/// The number of steps into which a join's time range is divided. Rows that expire within one step are removed
+/// together.
 const STEPS: i64 = 64;
 
-/// What event time says about rows.
+/// The way in which event time bounds a join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BoundKind {
-    /// How far two of them may be apart.
+    /// The times of two matching rows must be within an interval of each other.
     Interval,
-    /// Which window they are in: those that are too late for theirs are left out.
+    /// Matching rows must be in the same window. Rows that are late for their window are dropped.
     Window,
-    /// Which row of the right input is the last one at the time of a left one.
+    /// A left row matches the latest version of the right input as of its time.
     Version,
-    /// How long they may match rows that are still to come.
+    /// A row can match future rows only for a limited time.
     Until,
 }
 
-/// See the module's documentation.
+/// The time bounds of a join, which determine when its rows expire.
 #[derive(Debug)]
 pub(super) struct Bounds {
     pub(super) by: BoundKind,
     inputs: [InputTime; 2],
-    /// Rows go when this many milliseconds have passed together.
+    /// The granularity of expiry times.
     step_ms: i64,
-    /// How far behind the watermark the times of emitted rows may be, in ms.
+    /// The maximum time by which an emitted row can be older than the watermark.
     pub(super) delay_ms: i64,
-    /// Rows go within so many ms of their times.
+    /// The maximum time from a row's event time to its expiry.
     reach_ms: i64,
 }
 
-/// The times of an input's rows.
+/// The event-time column of an input, and the retention of its rows.
 #[derive(Debug)]
 struct InputTime {
     column: usize,
     unit: TimeUnit,
-    /// How long after that the last partner may come, in ms; none: for good.
+    /// How long after a row's time a match can still arrive, or `None` if there is no limit.
     wait_ms: Option<i64>,
 }
 
 impl Bounds {
     pub(super) fn new(bounds: &TimeBounds, inputs: [&SchemaRef; 2]) -> Result<Self> {
         let (by, waits_ms, step_ms) = match *bounds {
-            // A window's last instant lies before its end.
+            // A window's last instant is 1 ms before its end.
             TimeBounds::Window { .. } => (BoundKind::Window, [Some(-1); 2], 1),
             TimeBounds::Version { .. } => (BoundKind::Version, [Some(0); 2], 1),
             TimeBounds::Interval { lower_ms, upper_ms, .. } => {
                 let span = upper_ms.checked_sub(lower_ms).filter(|span| *span >= 0);
                 let span = span.ok_or_else(|| Error::invalid("the time bounds of a join can never be satisfied"))?;
-                // Times are rounded down to milliseconds.
+                // Wait 1 ms longer, because times are rounded down to milliseconds.
                 let waits_ms = [upper_ms, lower_ms.saturating_neg()].map(|wait_ms| Some(wait_ms.saturating_add(1)));
                 (BoundKind::Interval, waits_ms, (span / STEPS).max(1))
             }
@@ -80,12 +81,12 @@ impl Bounds {
         Ok(Self { by, inputs: [time(0)?, time(1)?], step_ms, delay_ms, reach_ms })
     }
 
-    /// The column with the times of an input's rows.
+    /// Returns the index of an input's event-time column.
     pub(super) fn column(&self, input: usize) -> usize {
         self.inputs[input].column
     }
 
-    /// A time as an input has it, in milliseconds, rounded down.
+    /// Converts a time from the input's unit to milliseconds, rounding down.
     pub(super) fn in_ms(&self, input: usize, time: i64) -> i64 {
         match self.inputs[input].unit {
             TimeUnit::Second => time.saturating_mul(1000),
@@ -95,12 +96,13 @@ impl Bounds {
         }
     }
 
-    /// Whether event time says when rows of an input go.
+    /// Returns whether the rows of an input expire by event time.
     pub(super) fn goes(&self, input: usize) -> bool {
         self.inputs[input].wait_ms.is_some()
     }
 
-    /// For every row of an input, the watermark at which it goes: at once, where it has no time. None if they stay.
+    /// Returns the watermark at which each row expires, or `None` if the input's rows do not expire. A row with a null
+    /// time expires immediately.
     pub(super) fn ends<'a>(&self, input: usize, column: impl Fn(usize) -> &'a ArrayRef) -> Result<Option<Vec<i64>>> {
         let Some(wait_ms) = self.inputs[input].wait_ms else { return Ok(None) };
         let column = column(self.column(input));
@@ -113,24 +115,24 @@ impl Bounds {
         Ok(Some(times.iter().enumerate().map(end).collect()))
     }
 
-    /// The watermark at which a row of an input goes.
+    /// Returns the watermark at which a row with this time expires.
     pub(super) fn end(&self, input: usize, time: i64) -> i64 {
         self.inputs[input].wait_ms.map_or(i64::MAX, |wait_ms| self.end_after(input, time, wait_ms))
     }
 
     fn end_after(&self, input: usize, time: i64, wait_ms: i64) -> i64 {
         let end = self.in_ms(input, time).saturating_add(wait_ms);
-        // The last instant of the step.
+        // Round up to the last instant of the step.
         end.saturating_add(self.step_ms - 1 - end.rem_euclid(self.step_ms))
     }
 
-    /// Whether a row that goes at this watermark may be late for what its partition had passed before it.
+    /// Returns whether a row that expires at `end` may be late with respect to its partition's watermark `passed`.
     pub(super) fn may_be_late(&self, end: i64, passed: i64) -> bool {
         end <= passed.saturating_add(self.reach_ms)
     }
 }
 
-/// The rows of an input by when they go.
+/// The stored rows of an input, ordered by the watermark at which they expire.
 #[derive(Debug, Default)]
 pub(super) struct Ends {
     rows: BTreeMap<i64, Vec<u32>>,
@@ -138,16 +140,16 @@ pub(super) struct Ends {
 }
 
 impl Ends {
-    /// A row goes at this watermark.
+    /// Schedules a row to expire at the watermark `end`.
     pub(super) fn add(&mut self, end: i64, slot: u32) {
         self.rows.entry(end).or_default().push(slot);
         self.count += 1;
     }
 
-    /// A row that was to go at this watermark does not: it has gone before.
+    /// Cancels the expiry of a row that was removed early.
     pub(super) fn remove(&mut self, end: i64, slot: u32) {
         let Some(rows) = self.rows.get_mut(&end) else { return };
-        // What is taken back has mostly come of late.
+        // Search from the end, because retracted rows are usually recent.
         if let Some(place) = rows.iter().rposition(|&row| row == slot) {
             rows.swap_remove(place);
             self.count -= 1;
@@ -157,7 +159,8 @@ impl Ends {
         }
     }
 
-    /// Takes out some rows that go at or before a watermark, the earliest first, each with its time; none: there are none left.
+    /// Removes up to `rows_max` rows that expire at or before `watermark`, and returns their expiry times and slots,
+    /// earliest first. Returns `None` if no row is due.
     pub(super) fn take(&mut self, watermark: i64, rows_max: usize) -> Option<Vec<(i64, u32)>> {
         let mut taken = Vec::new();
         while taken.len() < rows_max
@@ -175,12 +178,12 @@ impl Ends {
         Some(taken).filter(|taken| !taken.is_empty())
     }
 
-    /// All rows, each behind the watermark at which it goes.
+    /// Returns the expiry watermark and the slot of every row.
     pub(super) fn iter(&self) -> impl Iterator<Item = (i64, u32)> {
         self.rows.iter().flat_map(|(end, slots)| slots.iter().map(|slot| (*end, *slot)))
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         timer_map_bytes(self.rows.len(), self.count)
     }

@@ -18,28 +18,28 @@ use super::ranges::{Term, Value};
 use super::side::NONE;
 use super::tree::{Cut, Span, Tree};
 
-/// Fewer rows are compared as fast as they are searched.
+/// The minimum number of rows for indexing a key. With fewer rows, a scan is as fast as a search.
 const MANY_ROWS: usize = 64;
-/// To go through all rows so many times costs about as much as to put them in order.
+/// The number of full scans that cost about as much as building the index.
 const SCANS_MAX: u8 = 8;
 
 /// The indexes of one input.
 #[derive(Debug, Default)]
 pub(super) struct Indexes {
     by_key: HashMap<u32, Index>,
-    /// How often the rows of a key without an index were gone through while they were many.
+    /// For each unindexed key, the number of scans that covered at least `MANY_ROWS` rows.
     scans: HashMap<u32, u8>,
-    /// Bytes that the indexes hold.
+    /// The memory usage of the indexes in bytes.
     bytes: usize,
 }
 
-/// The rows of one key, but for the newest.
+/// The index of one key. It lacks the rows that were stored after the last search.
 #[derive(Debug, Default)]
 struct Index {
     tree: Tree,
-    /// By slot of the row: its node, if it has one.
+    /// The tree node of each row slot, or `NONE` if the row is not in the tree.
     nodes: HashMap<u32, u32>,
-    /// Rows whose place cannot be computed: they may be in any range.
+    /// Rows whose sort value cannot be computed. Every search returns them.
     unknown: BTreeSet<u32>,
 }
 
@@ -55,7 +55,7 @@ impl Indexes {
         !self.by_key.is_empty() && self.by_key.contains_key(&key)
     }
 
-    /// Notes that so many rows of a key were gone through, and answers whether that has given it an index.
+    /// Records a scan of `rows` rows of a key. Returns whether this created an index for the key.
     #[inline]
     pub(super) fn scanned(&mut self, key: u32, rows: usize) -> bool {
         if rows < MANY_ROWS || self.has(key) {
@@ -93,7 +93,7 @@ impl Indexes {
         });
     }
 
-    /// A row goes, which may be the last of its key.
+    /// Removes a row. Drops the key's index if this is its last row.
     #[inline]
     pub(super) fn remove(&mut self, key: u32, slot: u32, is_last: bool) {
         if self.by_key.is_empty() && self.scans.is_empty() {
@@ -111,14 +111,14 @@ impl Indexes {
         });
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes + self.by_key.allocation_size() + self.scans.allocation_size()
     }
 }
 
 impl Join {
-    /// Puts the rows that have come to these keys of an input into their indexes, where there are any.
+    /// Adds the newly stored rows of input `kept` to the indexes of `keys`. Skips keys without an index.
     pub(super) fn update_indexes(&mut self, kept: usize, keys: &[u32]) -> Result<()> {
         let side = &self.sides[kept];
         let mut slots = Vec::new();
@@ -158,7 +158,8 @@ impl Join {
         term.values(columns.collect::<Result<_>>()?)
     }
 
-    /// Adds the rows that are in the range of a row of the batch, whose key has an index, and answers whether that range is known.
+    /// Searches the index for the stored rows in the range of an input row, and appends them to `slots`. Returns
+    /// `false` if the key has no index or the range is unknown.
     pub(super) fn search(&self, pending: &mut Pending, row: usize, slots: &mut Vec<u32>) -> Result<bool> {
         let kept = 1 - pending.input;
         let index = self.sides[kept].indexes.by_key.get(&pending.keys[row]);
@@ -173,7 +174,7 @@ impl Join {
         let Some([starts, ends]) = ranges.spans(&pending.limits, row) else { return Ok(false) };
         match pending.netted.moved(row).and_then(|twin| ranges.spans(&pending.limits, twin)) {
             None => index.tree.search(starts, ends, slots),
-            // Nothing changes for the rows that are in both ranges.
+            // Skip the rows that are in the ranges of both twins, because their results do not change.
             Some([twin_starts, twin_ends]) => {
                 index.tree.search(Span { from: twin_starts.to, ..starts }, ends, slots);
                 let shared = Span { from: Cut::First, to: starts.to.min(twin_starts.to) };

@@ -12,11 +12,11 @@ use super::pending::{Candidates, Pending};
 use super::side::NONE;
 use crate::operators::sorted::ColumnLocation;
 
-/// By slot of a late row: the event time that its partition had passed before it.
+/// Maps the slot of a late row to the watermark that its partition had reached before the row.
 pub(super) type Passed = HashMap<u32, i64>;
 
 impl Join {
-    /// The event time of a row that is kept, as its input has it.
+    /// Returns the event time of a stored row, in the unit of its input.
     pub(super) fn time_of(&self, input: usize, slot: u32) -> Option<i64> {
         let plan = &self.plan.inputs[input];
         let side = &self.sides[input];
@@ -29,7 +29,8 @@ impl Join {
         }
     }
 
-    /// Leaves no pairs of which one row was over when the other one came, by what the partitions of late rows had passed.
+    /// Removes the candidate pairs in which one row is late and the other had already expired at the late row's
+    /// partition watermark.
     pub(super) fn leave_out_over(&self, pending: &Pending, candidates: &mut Candidates) {
         let kept = 1 - pending.input;
         let late = &self.sides[kept].passed;

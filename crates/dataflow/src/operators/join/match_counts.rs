@@ -7,12 +7,12 @@ use super::pending::{Candidates, LEFT_OUT, Pending};
 use super::side::NONE;
 
 impl Join {
-    /// Goes through rows and their partners in order, where it matters which rows have none.
+    /// Processes matching pairs in order, updating match counts and queuing the output, including unmatched rows.
     pub(super) fn track_matches(&mut self, pending: &mut Pending, pairs: &Candidates) {
         for (index, (&row, &slot)) in pairs.rows.iter().zip(&pairs.slots).enumerate() {
             self.finish_rows_before(pending, row as usize);
             pending.partners = pending.partners.saturating_add(1);
-            // The row with nulls goes before a pair takes its place.
+            // Retract the null-padded row before emitting the pair that replaces it.
             if self.plan.kind.pads(pending.input)
                 && let Some(twin) = pending.netted.take_owed(row as usize)
             {
@@ -30,7 +30,7 @@ impl Join {
         }
     }
 
-    /// A row of the batch matches one that is kept.
+    /// Handles a match between input row `row` and the stored row in `slot`.
     fn match_row(&mut self, pending: &mut Pending, row: u32, slot: u32) {
         let Self { plan, sides, emitted, gone, clock, .. } = self;
         let side = &mut sides[1 - pending.input];
@@ -42,17 +42,17 @@ impl Join {
             return;
         };
         let before = *partners.get(slot);
-        // The row had no partner until now, or has none from now on.
+        // Whether the stored row gains its first match or loses its last one.
         let alone = before == u32::from(!adds);
-        // How many there are matters only if some may go. To count another one renews the row's time to live.
+        // The exact count is needed only if matches can be retracted. Updating the count also restarts the row's TTL.
         if alone || plan.retracting[pending.input] || clock.is_some() {
             *partners.get_mut(slot) = if adds { before.saturating_add(1) } else { before.saturating_sub(1) };
             side.rows.mark(slot);
         }
-        // Where event time bounds the join, rows without partners are emitted when they go.
+        // A time-bounded join emits unmatched rows when they expire.
         let bounded = plan.bounds.is_some();
         if alone && !bounded && !plan.kind.is_filter() && plan.hidden[pending.input] {
-            // With nulls the row is what it is with one partner.
+            // The null-padded row equals the joined row, so the output does not change.
             return;
         }
         let netted = &mut pending.netted;
@@ -80,7 +80,8 @@ impl Join {
         }
     }
 
-    /// All partners of the rows before this one are found.
+    /// Finishes the input rows before `row`, whose matches have all been found: stores their match counts and queues
+    /// the output that depends on them.
     fn finish_rows_before(&mut self, pending: &mut Pending, row: usize) {
         let Self { plan, sides, emitted, gone, .. } = self;
         let Some(counts) = &mut sides[pending.input].partners else {
@@ -103,7 +104,7 @@ impl Join {
             }
             let emits = match plan.kind {
                 JoinKind::Semi => partners > 0,
-                // It may still find partners, if it is kept until event time says that none will come.
+                // A stored row of a time-bounded join can still find a match until it expires.
                 _ => partners == 0 && (plan.bounds.is_none() || kept == NONE),
             };
             let adds = pending.adds(settled);

@@ -57,10 +57,10 @@ use pending::{Candidates, Emitted, LEFT_OUT, Listed, PAIRS_MAX, Pending};
 use plan::JoinPlan;
 use side::{NONE, Side};
 
-/// How many times partners are looked for before the subtask may do something else, even if there is nothing to emit.
+/// The maximum number of probe rounds before the join yields to the task loop, even if it has no output.
 const ROUNDS_MAX: usize = 16;
 
-/// See the module's documentation.
+/// A streaming join of two inputs that are partitioned by the same key.
 #[derive(Debug)]
 pub struct Join {
     plan: JoinPlan,
@@ -72,21 +72,22 @@ pub struct Join {
     listed: Listed,
     candidates: Candidates,
     emitted: Emitted,
-    /// Rows of the left input that are of no use any more; they are read until the batch is done.
+    /// Left rows that are no longer needed. They are removed only after the batch, whose output still reads them.
     gone: Vec<u32>,
-    /// Rows that were to go at this watermark or before it have gone.
+    /// All rows that expire at or before this watermark have been removed.
     expired_until: Horizon,
     late_rows: u64,
     compared_pairs: u64,
-    /// Where rows have a time to live.
+    /// Present if either input has a state TTL.
     clock: Option<Clock>,
 }
 
 impl Join {
-    /// An operator without state, for inputs of these schemas, the left one first.
+    /// Creates the operator with empty state. `inputs` has the left and the right schema.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the schemas do not fit the specification, `UNSUPPORTED` for types that state cannot hold.
+    /// `INVALID_ARGUMENT` if the schemas do not match the specification, `UNSUPPORTED` for types that state cannot
+    /// hold.
     pub fn new(spec: &JoinSpec, inputs: [&SchemaRef; 2], output: SchemaRef, range: KeyRange) -> Result<Self> {
         let plan = JoinPlan::new(spec, inputs, output)?;
         Ok(Self {
@@ -106,10 +107,10 @@ impl Join {
         })
     }
 
-    /// The same join, whose rows have a time to live, by input, unless event time says when they go.
+    /// Sets the state TTL of each input. Has no effect on a time-bounded join.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` for a time of nothing.
+    /// `INVALID_ARGUMENT` if a TTL is zero.
     pub fn with_ttl(mut self, ttls: &[StateTtl; 2]) -> Result<Self> {
         if self.plan.bounds.is_some() {
             return Ok(self);
@@ -123,12 +124,12 @@ impl Join {
         Ok(self)
     }
 
-    /// How many pairs of rows it has looked at: the measure of its work that is the same on every machine.
+    /// Returns the number of row pairs compared so far, which is a machine-independent measure of the join's work.
     pub fn compared_pairs(&self) -> u64 {
         self.compared_pairs
     }
 
-    /// Emits some pairs of the rows that are pending.
+    /// Performs one bounded step of matching and emitting for the pending batch.
     fn step(&mut self, out: &mut dyn Collector) -> Result<Progress> {
         if self.plan.bounds.is_none() {
             out.forget_passed();
@@ -156,7 +157,7 @@ impl Join {
         Ok(Progress::Done)
     }
 
-    /// Emits all that was noted, as [`Join::emit`] does.
+    /// Emits all queued output by calling [`Join::emit`] repeatedly.
     fn emit_all(&mut self, kept: usize, pending: Option<&Pending>, out: &mut dyn Collector) -> Result<()> {
         while !self.emitted.is_empty() {
             self.emit(kept, pending, out)?;
@@ -164,7 +165,7 @@ impl Join {
         Ok(())
     }
 
-    /// Emits a batch of what was noted; `kept` is the input whose rows were found in state, and `pending` has the others.
+    /// Emits one batch of the queued output. The rows of input `kept` come from state, and the others from `pending`.
     fn emit(&mut self, kept: usize, pending: Option<&Pending>, out: &mut dyn Collector) -> Result<()> {
         let plan = &self.plan;
         let keys = &self.keys;
@@ -194,7 +195,7 @@ impl Join {
         Ok(())
     }
 
-    /// Forgets those of these keys that have no rows left.
+    /// Removes those of `keys` that have no rows left in either input.
     fn forget_keys(&mut self, mut keys: Vec<u32>) -> Result<()> {
         keys.sort_unstable();
         keys.dedup();
@@ -203,11 +204,11 @@ impl Join {
         keys.into_iter().try_for_each(|key| self.keys.forget(key))
     }
 
-    /// Lets rows go that can find no partner at this watermark; some at a time.
+    /// Removes a bounded number of rows that can no longer find a match at this watermark.
     fn expire(&mut self, watermark_ms: i64, out: &mut dyn Collector) -> Result<Progress> {
         match self.plan.bounds.as_ref().map(|bounds| bounds.by) {
             Some(BoundKind::Version) => return self.join_versions(watermark_ms, out),
-            // A job that was drained may go on where it ended, with rows that match.
+            // Keep the rows, because a drained job may be resumed and then receive matching rows.
             Some(BoundKind::Until) if watermark_ms == i64::MAX => return Ok(Progress::Done),
             _ => {}
         }

@@ -17,51 +17,51 @@ use super::pending::{LEFT_OUT, adds};
 use super::side::NONE;
 use crate::element::Batch;
 
-/// What is known of a batch that both takes rows back and brings some; of others, nothing.
+/// The result of netting a batch. Empty unless the batch has both retractions and inserts.
 #[derive(Debug, Default)]
 pub(super) struct Netted {
-    /// By row.
+    /// One entry per row of the batch.
     rows: Vec<Row>,
     /// Whether some row has a twin.
     pub(super) has_twins: bool,
-    /// Their slots.
+    /// The slots of the stored rows that are currently orphans.
     pub(super) orphans: HashSet<u32>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Row {
     twin: Option<u32>,
-    /// The condition tells it from its twin by its range alone, and its partners are not counted.
+    /// Whether the row differs from its twin only in the range part of the condition, and its matches are not counted.
     moved: bool,
-    /// A later row of the batch comes to its key.
+    /// Whether a later row of the batch is an insert with the same key.
     followed: bool,
-    /// Its twin was emitted by itself, which is not taken back yet.
+    /// Whether the twin has an unpaired result, such as a null-padded row, that is not retracted yet.
     owes: bool,
 }
 
 impl Netted {
-    /// The row that replaces this one, or is replaced by it.
+    /// Returns the row that replaces this one or is replaced by it.
     #[inline]
     pub(super) fn twin(&self, row: usize) -> Option<u32> {
         self.rows.get(row)?.twin
     }
 
-    /// The same, if nothing needs to be known of the rows that are in the ranges of both.
+    /// Returns the row's twin if a search can skip the stored rows that are in the ranges of both.
     pub(super) fn moved(&self, row: usize) -> Option<usize> {
         self.rows.get(row).filter(|row| row.moved)?.twin.map(|twin| twin as usize)
     }
 
-    /// Whether a later row of the batch comes to the key of this one.
+    /// Returns whether a later row of the batch is an insert with the same key.
     pub(super) fn is_followed(&self, row: usize) -> bool {
         self.rows.get(row).is_some_and(|row| row.followed)
     }
 
-    /// Leaves it to this row to take back what its twin gave by itself.
+    /// Defers the retraction of the twin's unpaired result until `row` is processed.
     pub(super) fn owe(&mut self, row: u32) {
         self.rows[row as usize].owes = true;
     }
 
-    /// The twin whose result this row has to take back or to keep, once.
+    /// Returns the twin whose unpaired result this row must retract or keep. Later calls return `None`.
     #[inline]
     pub(super) fn take_owed(&mut self, row: usize) -> Option<u32> {
         let row = self.rows.get_mut(row)?;
@@ -69,7 +69,7 @@ impl Netted {
     }
 }
 
-/// Some columns of a batch, row by row, as bytes that are equal where the values are.
+/// Selected columns of a batch, encoded by row so that equal rows have equal bytes.
 struct Packed {
     bytes: Vec<u8>,
     starts: Vec<usize>,
@@ -93,7 +93,8 @@ impl Packed {
         &self.bytes[self.starts[row]..self.starts[row + 1]]
     }
 
-    /// Offers each of these rows to `pairs` with the last equal one before it that is still single.
+    /// Calls `pairs` for each of `rows` with the latest earlier row that is equal and still unpaired. The two become a
+    /// pair if it returns true.
     fn pair_off(&self, rows: impl Iterator<Item = usize>, mut pairs: impl FnMut(usize, usize) -> bool) {
         let mut last = HashMap::with_capacity(self.starts.len());
         let mut before = vec![NONE; self.starts.len()];
@@ -109,8 +110,8 @@ impl Packed {
 }
 
 impl Join {
-    /// Nets a batch before any of it is kept: rows that cancel out are marked in `kept`. `keys` are those of its rows, `values` the
-    /// columns that are no keys.
+    /// Nets a batch before it is applied to state, and marks the rows that cancel out in `kept`. `keys` has the key
+    /// slot of each row, and `values` has the non-key columns.
     pub(super) fn net(
         &mut self,
         (input, batch): (usize, &Batch),
@@ -130,7 +131,7 @@ impl Join {
                 return false;
             }
             if comes(second) && keys[first] != NONE {
-                // What has outlived its time, or was never seen, does come.
+                // If the retracted row has expired or was never stored, the insert must still take effect.
                 let Some(slot) = side.find(values, keys[first], first) else { return false };
                 if self.clock.is_some() {
                     side.rows.mark(slot);

@@ -16,43 +16,42 @@ use crate::operators::aggregate::result_columns::collect;
 use crate::operators::sorted::ColumnLocation;
 use crate::select::take;
 
-/// Rows that belong together: one of the input that a batch came from, and one of the other that is kept. [`NONE`] stands
-/// for nulls.
+/// Pairs of a row from an input batch and a stored row of the other input. [`NONE`] represents a row of nulls.
 pub(super) struct Pairs<'a> {
     pub(super) plan: &'a JoinPlan,
     pub(super) keys: &'a KeyTable,
-    /// The input whose rows are kept …
+    /// The input whose rows are read from state.
     pub(super) kept: usize,
     pub(super) side: &'a Side,
-    /// … and those of the other one; none: there are only nulls.
+    /// The rows of the other input, or `None` if that side is null in all pairs.
     pub(super) batch: Option<&'a RecordBatch>,
     pub(super) rows: &'a [u32],
     pub(super) slots: &'a [u32],
 }
 
-/// What several columns need.
+/// Lookups that are computed once and shared by all columns.
 #[derive(Default)]
 pub(super) struct GatherCache<'a> {
-    /// Row numbers; none: they are those of all rows in order.
+    /// The row indices, or `None` if the pairs select all rows of the batch in order.
     indices: OnceCell<Option<UInt32Array>>,
     repeated: OnceCell<Option<Repeated>>,
     packed: OnceCell<Vec<Option<PackedRow<'a>>>>,
 }
 
-/// Rows that are kept, where most are the partners of several: each is unpacked once.
+/// The deduplicated stored rows of pairs in which most rows repeat, so that each row is decoded only once.
 struct Repeated {
     slots: Vec<u32>,
-    /// By pair: which of them it has.
+    /// For each pair, its index into `slots`.
     picks: UInt32Array,
 }
 
 impl Repeated {
-    /// Rows that are remembered at once; one that has been pushed out is unpacked again.
+    /// The size of the deduplication cache. An evicted row is decoded again.
     const REMEMBERED: usize = 2048;
-    /// Fewer pairs are not worth it.
+    /// The minimum number of pairs for which deduplication pays off.
     const PAIRS_MIN: usize = 64;
 
-    /// None unless that spares half of the work.
+    /// Deduplicates the slots. Returns `None` unless that saves at least half of the work.
     fn among(all: &[u32]) -> Option<Self> {
         let (&first, true) = (all.first()?, all.len() >= Self::PAIRS_MIN) else { return None };
         let mut seen = [(first, 0); Self::REMEMBERED];
@@ -74,7 +73,7 @@ impl Repeated {
 }
 
 impl<'a> Pairs<'a> {
-    /// One column of them.
+    /// Builds one column of the pairs.
     pub(super) fn column(
         &self,
         found: &GatherCache<'a>,
@@ -147,7 +146,7 @@ impl<'a> Pairs<'a> {
         data_type: &DataType,
     ) -> Result<ArrayRef> {
         let side = self.side;
-        // Each row is looked up once, whatever number of columns is read of it.
+        // Each row is looked up once, however many of its columns are read.
         let rows = found.packed.get_or_init(|| {
             let rows: Vec<_> = slots.iter().map(|&slot| (slot != NONE).then(|| side.rows.get(slot))).collect();
             PackedRow::prefetch(rows.iter().flatten().copied());

@@ -15,41 +15,42 @@ use super::ranges::Value;
 use super::side::NONE;
 use crate::element::{Batch, RowOp};
 
-/// Pairs that are looked at together, and make a batch …
+/// The maximum number of pairs that are evaluated together or emitted in one batch.
 pub(super) const PAIRS_MAX: usize = 8192;
-/// … unless fewer of them take so many bytes.
+/// The size at which a batch of pairs is full, even with fewer than `PAIRS_MAX` pairs.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 
-/// Where a row is kept that has no effect: it came too late for its window, or another one of its batch undoes it.
+/// The sentinel slot of a row that has no effect, because it is late for its window or another row of its batch cancels
+/// it.
 pub(super) const LEFT_OUT: u32 = NONE - 1;
 
-/// A batch of one input.
+/// An input batch whose matches are being found.
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) input: usize,
     pub(super) batch: Batch,
-    /// By row: how many bytes it takes, about.
+    /// The approximate size of each row in bytes.
     pub(super) bytes: Vec<u32>,
-    /// By row: the first row of the other input with its key.
+    /// For each row, the first stored row of the other input with the same key.
     pub(super) firsts: Vec<u32>,
-    /// By row: where it is kept, or [`NONE`], or [`LEFT_OUT`].
+    /// For each row, the slot in which it is stored, or [`NONE`], or [`LEFT_OUT`].
     pub(super) kept: Vec<u32>,
-    /// By row: its key.
+    /// The key slot of each row.
     pub(super) keys: Vec<u32>,
-    /// By row: the watermark at which it goes, if event time says.
+    /// The watermark at which each row expires, if the input's rows expire by event time.
     pub(super) ends: Option<Vec<i64>>,
-    /// What late rows are judged by.
+    /// The watermark that the batch's partition had reached before it. It determines the matches of late rows.
     pub(super) passed: i64,
     pub(super) netted: Netted,
-    /// By row: the limits of its range, once an index is searched.
+    /// The upper and lower range limits of each row. Computed at the first index search.
     pub(super) limits: [Vec<Value>; 2],
-    /// The row whose partners are looked for …
+    /// The row whose candidates are being listed.
     row: usize,
-    /// … and the next one that may be one.
+    /// The slot of the next candidate for `row`.
     candidate: u32,
-    /// The first row of which not all pairs were looked at.
+    /// The first row that still has unevaluated pairs.
     pub(super) open_row: usize,
-    /// The first row that is not settled, and how many partners it has so far.
+    /// The first row whose match count is not final. `partners` is its count so far.
     pub(super) unsettled: usize,
     pub(super) partners: u32,
 }
@@ -77,12 +78,12 @@ impl Pending {
         }
     }
 
-    /// The same, whose rows go at these watermarks, and of which late ones are judged by what their partition had `passed`.
+    /// Sets the rows' expiry watermarks, and the partition watermark that determines the matches of late rows.
     pub(super) fn judged(self, ends: Option<Vec<i64>>, passed: i64) -> Self {
         Self { ends, passed, ..self }
     }
 
-    /// The same, with what it takes back and brings again.
+    /// Sets the result of netting the batch.
     pub(super) fn with_netted(self, netted: Netted) -> Self {
         Self { netted, ..self }
     }
@@ -91,31 +92,31 @@ impl Pending {
         self.open_row == self.firsts.len()
     }
 
-    /// Whether a row comes; else it is taken back.
+    /// Returns whether a row is an insert rather than a retraction.
     #[inline]
     pub(super) fn adds(&self, row: usize) -> bool {
         adds(&self.batch, row)
     }
 }
 
-/// Whether a row of a batch comes; else it is taken back.
+/// Returns whether a row of `batch` is an insert rather than a retraction.
 #[inline]
 pub(super) fn adds(batch: &Batch, row: usize) -> bool {
     batch.ops.as_ref().is_none_or(|ops| ops[row] == RowOp::Insert as u8 || ops[row] == RowOp::UpdateAfter as u8)
 }
 
-/// Rows to be emitted: each of the batch, of those that are kept, or of both.
+/// The queue of output rows. Each consists of an input row, a stored row, or both.
 #[derive(Debug, Default)]
 pub(super) struct Emitted {
     pub(super) ops: Vec<u8>,
     pub(super) rows: Vec<u32>,
     pub(super) slots: Vec<u32>,
-    /// So many of them have been.
+    /// The number of rows already emitted.
     pub(super) sent: usize,
 }
 
 impl Emitted {
-    /// Whether nothing is left to be emitted.
+    /// Returns whether all queued rows have been emitted.
     pub(super) fn is_empty(&self) -> bool {
         self.sent == self.rows.len()
     }
@@ -139,12 +140,12 @@ impl Emitted {
 pub(super) struct Candidates {
     pub(super) rows: Vec<u32>,
     pub(super) slots: Vec<u32>,
-    /// By pair that matches: whether the twin of its row matches too; empty: none does.
+    /// For each matching pair, whether the input row's twin matches too. Empty means that none does.
     stay: Vec<bool>,
 }
 
 impl Candidates {
-    /// Leaves the pairs for which `keeps` is true.
+    /// Retains only the pairs for which `keeps` returns true.
     pub(super) fn retain(&mut self, mut keeps: impl FnMut(u32, u32) -> bool) {
         let mut left = 0;
         for index in 0..self.rows.len() {
@@ -159,24 +160,24 @@ impl Candidates {
         self.slots.truncate(left);
     }
 
-    /// Whether the result of a pair is there before the batch and after it.
+    /// Returns whether the pair's output row exists both before and after the batch.
     #[inline]
     pub(super) fn stays(&self, pair: usize) -> bool {
         self.stay.get(pair).is_some_and(|stays| *stays)
     }
 }
 
-/// Pairs that are to be looked at: as many as a batch has, or all that a search has found.
+/// Pairs that await evaluation: one batch of them, or more if an index search found more.
 #[derive(Debug, Default)]
 pub(super) struct Listed {
     rows: Vec<u32>,
     slots: Vec<u32>,
-    /// So many of them have been.
+    /// The number of pairs already taken.
     taken: usize,
 }
 
 impl Listed {
-    /// Hands over the next so many.
+    /// Replaces the candidates with the next `count` pairs.
     fn take(&mut self, count: usize, Candidates { rows, slots, stay }: &mut Candidates) {
         stay.clear();
         for (all, some) in [(&mut self.rows, rows), (&mut self.slots, slots)] {
@@ -199,7 +200,7 @@ impl Listed {
 }
 
 impl Join {
-    /// Finds some more partners, and notes what is to be emitted.
+    /// Evaluates the next candidate pairs and queues their output.
     pub(super) fn pair(&mut self, pending: &mut Pending) -> Result<()> {
         let mut candidates = std::mem::take(&mut self.candidates);
         self.next_candidates(pending, &mut candidates)?;
@@ -231,7 +232,7 @@ impl Join {
         Ok(())
     }
 
-    /// The next pairs: no more than a batch has.
+    /// Fills `candidates` with at most one batch of pairs.
     fn next_candidates(&mut self, pending: &mut Pending, candidates: &mut Candidates) -> Result<()> {
         let mut listed = std::mem::take(&mut self.listed);
         if listed.rows.is_empty() {
@@ -249,10 +250,11 @@ impl Join {
         Ok(())
     }
 
-    /// Lists rows of equal keys, until there are enough or no more.
+    /// Lists pairs with equal keys until there are enough for a batch or none remain.
     fn list(&mut self, pending: &mut Pending, Listed { rows, slots, .. }: &mut Listed) -> Result<()> {
         let kept = 1 - pending.input;
-        // Where only keys matter, one row stands for all; a version has been chosen already.
+        // One candidate suffices if only the key's existence matters, or if a temporal join has already chosen the
+        // version.
         let first_only = self.plan.only_keys_of(kept) || self.plan.has_versions();
         let has_ranges = self.plan.ranges[kept].is_some();
         while pending.row < pending.firsts.len() && rows.len() < PAIRS_MAX {
@@ -280,7 +282,7 @@ impl Join {
         Ok(())
     }
 
-    /// Leaves the pairs that fulfil the condition.
+    /// Retains the pairs that satisfy the join condition.
     fn leave_matching(&self, pending: &Pending, Candidates { rows, slots, .. }: &mut Candidates) -> Result<()> {
         let Some(passed) = self.test(pending, rows, slots)? else { return Ok(()) };
         let mut left = 0;
@@ -293,7 +295,7 @@ impl Join {
         Ok(())
     }
 
-    /// Finds out which partners of rows are those of their twins, too.
+    /// Determines for each matching pair whether the stored row also matches the input row's twin.
     fn ask_twins(&mut self, pending: &Pending, Candidates { rows, slots, stay }: &mut Candidates) -> Result<()> {
         let twin = |row: &u32| pending.netted.twin(*row as usize);
         let pairs = rows.iter().zip(&*slots).filter_map(|(row, slot)| Some((twin(row)?, *slot)));
@@ -301,7 +303,7 @@ impl Join {
         self.compared_pairs += twins.len() as u64;
         let mut answers = Vec::with_capacity(twins.len());
         while answers.len() < twins.len() {
-            // A twin may be much longer than its row.
+            // Split by size again, because a twin may be much larger than the original row.
             let twins = &twins[answers.len()..];
             let partners = &partners[answers.len()..];
             let count = self.sides[1 - pending.input].batch_len(&pending.bytes, twins, partners);
@@ -315,7 +317,7 @@ impl Join {
         Ok(())
     }
 
-    /// Which of these pairs fulfil the condition; none: all do.
+    /// Returns a mask of the pairs that satisfy the join condition. `None` means that all do.
     fn test(&self, pending: &Pending, rows: &[u32], slots: &[u32]) -> Result<Option<BooleanBuffer>> {
         let Some(condition) = self.plan.condition.as_ref().filter(|_| !rows.is_empty()) else { return Ok(None) };
         let kept = 1 - pending.input;

@@ -20,35 +20,35 @@ pub(super) struct InputColumn {
     pub(super) column: usize,
 }
 
-/// What rows of equal keys must fulfil.
+/// The condition that rows with equal keys must also satisfy.
 #[derive(Debug)]
 pub(super) struct Condition {
     pub(super) expr: Expr,
     /// The columns that it reads.
     pub(super) reads: Vec<InputColumn>,
-    /// Whether there are columns among them that may be long.
+    /// Whether the condition reads any variable-length column.
     pub(super) reads_texts: bool,
     pub(super) schema: SchemaRef,
 }
 
-/// See the module's documentation.
+/// The execution plan of a join.
 #[derive(Debug)]
 pub(super) struct JoinPlan {
     pub(super) kind: JoinKind,
     pub(super) inputs: [RowPlan; 2],
     pub(super) retracting: [bool; 2],
-    /// By input: the columns in which a retraction may differ from its row.
+    /// For each input, the columns in which a retraction may differ from the row that it retracts.
     pub(super) volatile: [Vec<usize>; 2],
     /// See [`JoinSpec::versions_end`].
     pub(super) versions_end: bool,
     pub(super) nulls_equal: Vec<bool>,
     pub(super) condition: Option<Condition>,
-    /// By input: how its rows are found by ranges, if the condition has any.
+    /// For each input, the range predicates by which its stored rows can be searched, if any.
     pub(super) ranges: [Option<Ranges>; 2],
     pub(super) output: Vec<InputColumn>,
-    /// By input: its keys and its columns in the output, if rows that are equal in these can be twins.
+    /// For each input, its key and output columns, in which twins must be equal. `None` if the input cannot have twins.
     pub(super) shown: [Option<Vec<usize>>; 2],
-    /// By input: whether the output has none of its columns.
+    /// For each input, whether none of its columns is in the output.
     pub(super) hidden: [bool; 2],
     pub(super) schema: SchemaRef,
     pub(super) bounds: Option<Bounds>,
@@ -94,7 +94,7 @@ impl JoinPlan {
         }
         let bounds = spec.bounds.map(|bounds: TimeBounds| Bounds::new(&bounds, inputs)).transpose()?;
         let logical = spec.condition.as_ref().map(decode_logical).transpose()?;
-        // A version is chosen before the condition is asked.
+        // A temporal join chooses the version before it evaluates the condition, so it uses no ranges.
         let ranged = logical.as_ref().filter(|_| !has_versions);
         let ranges = ranged.map_or([None, None], |condition| Ranges::of(condition, &joined, width));
         let is_volatile = logical.is_some_and(|condition| condition.is_volatile());
@@ -123,33 +123,34 @@ impl JoinPlan {
         })
     }
 
-    /// Whether all that matters about the rows of an input is which keys there are: a filter's right input, as long as
-    /// nothing else is asked of its rows and none of them goes.
+    /// Returns whether only the set of an input's keys matters. This holds for the append-only right input of a semi or
+    /// anti join that has no further condition and no time bounds.
     pub(super) fn only_keys_of(&self, input: usize) -> bool {
         self.kind.is_filter() && input == 1 && !self.retracting[1] && self.condition.is_none() && self.bounds.is_none()
     }
 
-    /// Whether a row of the left input is of no use any more once it has matched.
+    /// Returns whether a left row can be removed as soon as it has matched.
     pub(super) fn forgets_matched(&self) -> bool {
         self.kind.is_filter() && self.retracting == [false; 2] && self.bounds.is_none()
     }
 
-    /// Whether rows of the right input are versions.
+    /// Returns whether this is a temporal join, whose right rows are versions.
     pub(super) fn has_versions(&self) -> bool {
         self.bounds.as_ref().is_some_and(|bounds| bounds.by == BoundKind::Version)
     }
 
-    /// Whether what a late row is paired with depends on what its partition had passed before it.
+    /// Returns whether the matches of a late row depend on the watermark that its partition had reached before it.
     pub(super) fn judges_late_rows(&self) -> bool {
         self.bounds.as_ref().is_some_and(|bounds| matches!(bounds.by, BoundKind::Interval | BoundKind::Until))
     }
 
-    /// Whether rows of an input are taken back as they were. A version is not: it ends.
+    /// Returns whether an input has retractions that remove the equal stored row. In a temporal join, a retraction on
+    /// the right ends a version instead.
     pub(super) fn retracts_rows(&self, input: usize) -> bool {
         self.retracting[input] && !(input == 1 && self.has_versions())
     }
 
-    /// Whether rows of an input may go before the join does.
+    /// Returns whether stored rows of an input can be removed, other than by state TTL.
     pub(super) fn rows_go(&self, input: usize) -> bool {
         let by_time = self.bounds.as_ref().is_some_and(|bounds| bounds.goes(input));
         self.retracting[input] || by_time || (input == 0 && self.forgets_matched())

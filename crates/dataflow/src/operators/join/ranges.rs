@@ -19,7 +19,7 @@ use super::paired_columns::failed;
 use super::tree::{Cut, Point, Span};
 use crate::operators::calc::Expr;
 
-/// Decimals of so many digits fit into a word.
+/// The maximum precision of a decimal that fits in an `i64`.
 const WORD_DIGITS: u8 = 18;
 
 /// An expression over the rows of one input.
@@ -34,48 +34,49 @@ pub(super) struct Term {
     schema: SchemaRef,
 }
 
-/// What a term is for a row.
+/// The value of a term for one row.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
     Point(Point),
-    /// NULL or NaN, which are neither less nor more than anything.
+    /// NULL or NaN, for which no comparison is true.
     Unordered,
-    /// It cannot be computed.
+    /// The evaluation failed.
     Unknown,
 }
 
-/// `less < more`, or `less <= more`, of different inputs.
+/// A conjunct `less < more` or `less <= more` whose terms read different inputs.
 #[derive(Debug)]
 struct Comparison {
     less: Term,
     more: Term,
     strict: bool,
-    /// Its place among the conjuncts.
+    /// The index of this conjunct in the condition.
     conjunct: usize,
 }
 
-/// How far a row that looks for partners lets a value of theirs go.
+/// A bound that a probing row sets on a value of the stored rows that it can match.
 #[derive(Debug)]
 pub(super) struct Limit {
     pub(super) term: Term,
     strict: bool,
 }
 
-/// How the rows of one input are ordered, and found by those of the other: they start no later than one limit, and end no earlier than
-/// another.
+/// The range predicates for searching the stored rows of one input. Each stored row has a start and an end. A row of
+/// the other input sets an upper limit on the start and a lower limit on the end.
 #[derive(Debug)]
 pub(super) struct Ranges {
     pub(super) start: Term,
-    /// None: rows end as they start.
+    /// `None` if each row's end equals its start.
     pub(super) end: Option<Term>,
-    /// The latest start and the earliest end.
+    /// The upper limit on the start and the lower limit on the end.
     pub(super) limits: [Option<Limit>; 2],
     /// The columns of the other input that the rest of the condition reads.
     pub(super) rest_reads: Vec<usize>,
 }
 
 impl Ranges {
-    /// By the input whose rows are to be found, for a condition over `joined`, whose first `width` columns are the left input's.
+    /// Extracts the ranges for searching each input. `condition` refers to `joined`, whose first `width` columns are
+    /// those of the left input.
     pub(super) fn of(condition: &Logical, joined: &SchemaRef, width: usize) -> [Option<Self>; 2] {
         let mut all = Vec::new();
         add_conjuncts(condition, &mut all);
@@ -110,7 +111,8 @@ impl Ranges {
         })
     }
 
-    /// Where the partners of a row start and end, given what the limits are for all rows of its batch; none: that is not known.
+    /// Returns the spans in which the starts and the ends of a row's matches must lie, or `None` if a limit is unknown.
+    /// `values` has the limits for all rows of the batch.
     pub(super) fn spans<'a>(&self, values: &'a [Vec<Value>; 2], row: usize) -> Option<[Span<'a>; 2]> {
         let cut = |limit: usize| {
             let (upper, [open, closed]) =
@@ -126,8 +128,8 @@ impl Ranges {
     }
 }
 
-/// The comparisons that limit values of an input from above and from below. Two that are about one value, of either input, leave the
-/// fewest pairs.
+/// Chooses the comparisons that bound input `kept` from above and from below. Prefers two that share a term of either
+/// input, because they are the most selective.
 fn choose(comparisons: &[Comparison], kept: usize) -> (Option<&Comparison>, Option<&Comparison>) {
     let uppers = || comparisons.iter().filter(|comparison| comparison.less.input == kept);
     let lowers = || comparisons.iter().filter(|comparison| comparison.more.input == kept);
@@ -140,7 +142,7 @@ fn choose(comparisons: &[Comparison], kept: usize) -> (Option<&Comparison>, Opti
     }
 }
 
-/// Adds what must all be true for a condition to be.
+/// Appends the conjuncts of `condition` to `all`.
 fn add_conjuncts(condition: &Logical, all: &mut Vec<Logical>) {
     match condition {
         Logical::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => {
@@ -151,7 +153,8 @@ fn add_conjuncts(condition: &Logical, all: &mut Vec<Logical>) {
             all.push(Logical::clone(expr).gt_eq(Logical::clone(low)));
             all.push(Logical::clone(expr).lt_eq(Logical::clone(high)));
         }
-        // So plans say that what can fail is computed only for rows that have passed what stands before it.
+        // The planner encodes an AND as such a CASE, so that a fallible conjunct is evaluated only for rows that
+        // satisfy the preceding ones.
         Logical::Case(Case { expr: None, when_then_expr, else_expr: Some(last) })
             if when_then_expr.iter().all(|(when, then)| guard(when, then).is_some()) =>
         {
@@ -165,7 +168,7 @@ fn add_conjuncts(condition: &Logical, all: &mut Vec<Logical>) {
     }
 }
 
-/// The condition of `WHEN condition IS NOT TRUE THEN FALSE`.
+/// Returns `condition` if the branch has the form `WHEN condition IS NOT TRUE THEN FALSE`.
 fn guard<'a>(when: &'a Logical, then: &Logical) -> Option<&'a Logical> {
     match (when, then) {
         (Logical::IsNotTrue(condition), Logical::Literal(ScalarValue::Boolean(Some(false)), _)) => Some(condition),
@@ -174,7 +177,7 @@ fn guard<'a>(when: &'a Logical, then: &Logical) -> Option<&'a Logical> {
 }
 
 impl Term {
-    /// None unless it reads one input, and is the same each time, of a type with an order.
+    /// Returns `None` unless the expression reads exactly one input, is deterministic, and has an ordered type.
     fn new(logical: &Logical, joined: &SchemaRef, width: usize) -> Option<Self> {
         let physical = decode_expr(&encode_expr(logical, String::new()).ok()?, joined).ok()?;
         let data_type = physical.data_type(joined).ok()?;
@@ -189,7 +192,7 @@ impl Term {
         Some(Self { logical: logical.clone(), input, data_type, expr, reads, schema })
     }
 
-    /// What it is for rows, of which `columns` are those that it reads.
+    /// Evaluates the term for each row. `columns` are the columns that it reads.
     pub(super) fn values(&self, columns: Vec<ArrayRef>) -> Result<Vec<Value>> {
         let rows = RecordBatch::try_new(SchemaRef::clone(&self.schema), columns).map_err(|error| failed(&error))?;
         let mut values = Vec::with_capacity(rows.num_rows());
@@ -221,7 +224,7 @@ impl Term {
             Data::Words(words) => Point::Word(words[row]),
             Data::Floats(floats) if floats[row].is_nan() => return Value::Unordered,
             Data::Floats(floats) => {
-                // Both zeros are one point.
+                // Positive and negative zero map to the same point.
                 let size = floats[row].abs().to_bits() as i64;
                 Point::Word(if floats[row] < 0.0 { -size } else { size })
             }

@@ -15,30 +15,30 @@ use super::plan::JoinPlan;
 use crate::operators::sorted::Identity;
 use crate::operators::ttl::FORGOTTEN_MAX;
 
-/// No row, no key: the end of a list.
+/// The sentinel for a missing row or key, and for the end of a list.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// See the module's documentation.
+/// The stored rows of one join input.
 #[derive(Debug)]
 pub(super) struct Side {
     pub(super) rows: RowTable,
-    /// By slot of the key: its newest row.
+    /// The newest row of each key slot.
     first: Pages<u32>,
-    /// By slot of the row: the next older one of its key.
+    /// For each row slot, the next older row with the same key.
     next: Pages<u32>,
-    /// By slot of the row: the next newer one; none if no row ever goes.
+    /// For each row slot, the next newer row with the same key. `None` if rows are never removed.
     previous: Option<Pages<u32>>,
-    /// Finds rows that are taken back.
+    /// The index that finds the stored row for a retraction.
     identity: Option<Identity>,
-    /// By slot of the row: how many rows of the other input it matches, where that matters.
+    /// For each row slot, its number of matches in the other input. `None` if the join does not count them.
     pub(super) partners: Option<Pages<u32>>,
-    /// By slot of the row: whether it says that its key has no version any more, where one can end.
+    /// For each row slot, whether it is a delete marker that ends its key's version. `None` if versions cannot end.
     pub(super) deleted: Option<Pages<bool>>,
-    /// When rows go, if event time says.
+    /// The expiry watermarks of the rows, in a time-bounded join.
     pub(super) ends: Ends,
-    /// What late rows are judged by.
+    /// The partition watermarks of the stored late rows.
     pub(super) passed: Passed,
-    /// The rows of frequent keys in order, where the condition has ranges.
+    /// The range indexes of hot keys, if the condition has range predicates.
     pub(super) indexes: Indexes,
 }
 
@@ -61,24 +61,24 @@ impl Side {
         }
     }
 
-    /// Makes room for so many keys.
+    /// Allocates list heads for `keys` key slots.
     pub(super) fn reserve(&mut self, keys: usize) {
         self.first.grow(keys, &NONE);
     }
 
-    /// The newest row of a key.
+    /// Returns the newest row of a key.
     #[inline]
     pub(super) fn first(&self, key: u32) -> u32 {
         *self.first.get(key)
     }
 
-    /// The next older row of the same key.
+    /// Returns the next older row with the same key.
     #[inline]
     pub(super) fn next(&self, slot: u32) -> u32 {
         *self.next.get(slot)
     }
 
-    /// Keeps a row of a batch, of which `values` are the columns that are no keys.
+    /// Stores a row of a batch and returns its slot. `values` has the non-key columns.
     pub(super) fn add(&mut self, values: &[Values], key: u32, row: usize) -> Result<u32> {
         let slot = self.rows.insert(key, values, row)?;
         self.link(key, slot);
@@ -88,7 +88,7 @@ impl Side {
         Ok(slot)
     }
 
-    /// Takes back a row that a snapshot had.
+    /// Restores a row from a snapshot and returns its slot.
     pub(super) fn restore(
         &mut self,
         values: &[Values],
@@ -124,17 +124,18 @@ impl Side {
         }
     }
 
-    /// Whether a row says that its key has no version any more.
+    /// Returns whether a row is a delete marker that ends its key's version.
     pub(super) fn is_deleted(&self, slot: u32) -> bool {
         self.deleted.as_ref().is_some_and(|deleted| *deleted.get(slot))
     }
 
-    /// A row that equals one of a batch, where rows are taken back.
+    /// Finds a stored row that equals a row of a batch. Always returns `None` for an input without retractions.
     pub(super) fn find(&mut self, values: &[Values], key: u32, row: usize) -> Option<u32> {
         self.identity.as_mut()?.find(&self.rows, values, key, row)
     }
 
-    /// Forgets a row that equals one of a batch, which goes at the watermark `end` if event time says; answers whether there was one.
+    /// Removes a stored row that equals a row of a batch, and returns whether one existed. `end` is the row's expiry
+    /// watermark in a time-bounded join.
     pub(super) fn retract(
         &mut self,
         keys: &KeyTable,
@@ -152,7 +153,7 @@ impl Side {
         Ok(true)
     }
 
-    /// Forgets a row that goes by itself.
+    /// Removes a row for a reason other than a retraction, such as expiry.
     pub(super) fn forget(&mut self, keys: &KeyTable, slot: u32) -> Result<()> {
         if let Some(identity) = &mut self.identity {
             identity.forget(slot);
@@ -160,7 +161,7 @@ impl Side {
         self.remove(keys, slot)
     }
 
-    /// Forgets a row that is not to be found any more.
+    /// Unlinks and deletes a row that is no longer in `identity`.
     fn remove(&mut self, keys: &KeyTable, slot: u32) -> Result<()> {
         if !self.passed.is_empty() {
             self.passed.remove(&slot);
@@ -181,7 +182,7 @@ impl Side {
         self.rows.remove(slot, keys)
     }
 
-    /// Lets rows go that were written longer ago than their time to live.
+    /// Sets the state TTL, which counts from a row's last write.
     pub(super) fn with_ttl(&mut self, expiry: Option<Expiry>) {
         if expiry.is_some() {
             self.previous.get_or_insert_with(Pages::new);
@@ -189,7 +190,8 @@ impl Side {
         self.rows.set_expiry(expiry);
     }
 
-    /// Forgets some of the rows whose time is over, and answers their keys; none: all have gone.
+    /// Removes a bounded number of rows whose TTL has expired and returns their key slots, or `None` if no expired rows
+    /// remain.
     pub(super) fn expire(&mut self, keys: &KeyTable, now_ms: i64) -> Result<Option<Vec<u32>>> {
         self.rows.set_time(now_ms);
         let Some(gone) = self.rows.expired(now_ms, FORGOTTEN_MAX) else { return Ok(None) };
@@ -198,7 +200,8 @@ impl Side {
         Ok(Some(owners))
     }
 
-    /// How many of these pairs, of rows here and rows of a batch that take so many `bytes` each, make the next batch: one at least.
+    /// Returns how many of the pairs of input `rows` and stored `slots` fit in the next batch. The first pair always
+    /// fits. `bytes` has the size of each input row.
     pub(super) fn batch_len(&self, bytes: &[u32], rows: &[u32], slots: &[u32]) -> usize {
         let mut sum = 0;
         let mut pairs = rows.iter().zip(slots).take(PAIRS_MAX);
@@ -211,12 +214,12 @@ impl Side {
         full.unwrap_or(rows.len().min(PAIRS_MAX))
     }
 
-    /// How many rows make a batch on average.
+    /// Returns the number of stored rows of average size that fit in a batch.
     pub(super) fn batch_rows(&self) -> usize {
         (BATCH_BYTES / self.rows.mean_row_bytes().max(1)).clamp(1, PAIRS_MAX)
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         let links = self.first.bytes() + self.next.bytes() + self.previous.as_ref().map_or(0, Pages::bytes);
         let identity = self.identity.as_ref().map_or(0, Identity::bytes);

@@ -23,7 +23,7 @@ use crate::operators::aggregate::state::check_rows;
 use crate::operators::sorted::ColumnLocation;
 use crate::operators::sorted::snapshot::written_ms;
 
-/// What the tables are called.
+/// The names of the state tables.
 pub(super) const TABLES: [&str; 2] = ["left", "right"];
 
 impl Join {
@@ -32,7 +32,7 @@ impl Join {
         if self.pending.is_some() {
             return Err(Error::internal("a barrier arrived while rows were being joined"));
         }
-        // Keys are written with their rows, never by themselves.
+        // Keys are written only as part of their rows, so their own changes need no tracking.
         let keys = self.keys.freeze(Since::Start, memory);
         let mut tables = Vec::with_capacity(2);
         for ((side, plan), name) in self.sides.iter_mut().zip(&self.plan.inputs).zip(TABLES) {
@@ -107,7 +107,7 @@ impl Join {
         Ok(())
     }
 
-    /// The columns of the table of an input's rows.
+    /// Returns the schema of an input's state table.
     fn state_schema(&self, input: usize) -> Schema {
         let rows = self.plan.inputs[input].state_schema();
         let partners = self.plan.kind.counts(input).then(|| Arc::new(partners_field()));
@@ -115,7 +115,7 @@ impl Join {
         Schema::new(rows.fields().iter().cloned().chain(partners).chain(deleted).collect::<Vec<_>>())
     }
 
-    /// When restored rows go.
+    /// Returns the expiry watermarks of restored rows.
     fn ends_of(&self, input: usize, batch: &RecordBatch) -> Result<Option<Vec<i64>>> {
         let Some(bounds) = &self.plan.bounds else { return Ok(None) };
         let plan = &self.plan.inputs[input];
@@ -126,17 +126,17 @@ impl Join {
     }
 }
 
-/// What restored rows that were late are judged by, if the snapshot says so.
+/// Returns the column with the partition watermarks of late rows, if the snapshot has it.
 fn passed_ms(batch: &RecordBatch) -> Option<&TimestampMillisecondArray> {
     let passed = passed_field();
     let column = batch.schema_ref().fields().iter().position(|field| columns::id(field) == columns::id(&passed))?;
     batch.column(column).as_primitive_opt::<TimestampMillisecondType>()
 }
 
-/// The hashes of restored keys.
+/// Computes the hashes of restored keys.
 ///
 /// # Errors
-/// `CORRUPT` if they are not those that are stored with them.
+/// `CORRUPT` if they differ from the stored hashes.
 fn checked_hashes(batch: &RecordBatch, keys: &[Values]) -> Result<Vec<u64>> {
     let mut hashes = Vec::new();
     hash_values(keys, batch.num_rows(), &mut hashes);

@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::side::NONE;
 
-/// A value that is no null, in a form that sorts as it does. Only those of one type are compared.
+/// A non-null value in an order-preserving encoding. Only points of the same type are compared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Point {
     Word(i64),
@@ -23,7 +23,7 @@ impl Point {
     }
 }
 
-/// A place between values: just before a point, or just behind it.
+/// A boundary between values: just before a point or, with `behind`, just after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cut<'a> {
     First,
@@ -45,7 +45,7 @@ pub(super) struct Span<'a> {
 }
 
 impl Span<'_> {
-    /// Whether some value from `least` to `most` may be in it.
+    /// Returns whether the span may overlap the range from `least` to `most`.
     fn meets(self, least: &Point, most: &Point) -> bool {
         !self.from.is_behind(most) && self.to.is_behind(least)
     }
@@ -57,19 +57,19 @@ struct Node {
     slot: u32,
     left: u32,
     right: u32,
-    /// The nodes with the least and the greatest end, of this one and those below it.
+    /// The node with the least end in this subtree. `most` is the node with the greatest end.
     least: u32,
     most: u32,
 }
 
-/// See the module's documentation.
+/// An interval tree of row slots, ordered by start.
 #[derive(Debug)]
 pub(super) struct Tree {
     nodes: Vec<Node>,
-    /// By node; empty where every row ends as it starts.
+    /// The end of each node. Empty if every row's end equals its start.
     ends: Vec<Point>,
     root: u32,
-    /// The first node that is not in use; it leads to the others by `left`.
+    /// The head of the free list, which is linked through `left`.
     free: u32,
     heap_bytes: usize,
 }
@@ -81,7 +81,7 @@ impl Default for Tree {
 }
 
 impl Tree {
-    /// Adds a row, and answers its node. Either all rows have an end of their own, or none has.
+    /// Adds a row and returns its node. `end` must be given for all rows or for none.
     pub(super) fn insert(&mut self, slot: u32, start: Point, end: Option<Point>) -> u32 {
         self.heap_bytes += start.heap_bytes() + end.as_ref().map_or(0, Point::heap_bytes);
         let id = if self.free == NONE { self.nodes.len() as u32 } else { self.free };
@@ -99,7 +99,7 @@ impl Tree {
         id
     }
 
-    /// Takes out a node.
+    /// Removes a node.
     pub(super) fn remove(&mut self, id: u32) {
         self.root = self.remove_below(self.root, id);
         let node = &mut self.nodes[id as usize];
@@ -109,7 +109,7 @@ impl Tree {
         }
     }
 
-    /// Adds the slots of the rows that start and end within these spans, in the order of their starts.
+    /// Appends the slots of the rows whose start is in `starts` and whose end is in `ends`, ordered by start.
     pub(super) fn search<'a>(&self, mut starts: Span<'a>, ends: Span<'a>, slots: &mut Vec<u32>) {
         if self.ends.is_empty() {
             starts = Span { from: starts.from.max(ends.from), to: starts.to.min(ends.to) };
@@ -119,7 +119,7 @@ impl Tree {
         }
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.nodes.capacity() * size_of::<Node>() + self.ends.capacity() * size_of::<Point>() + self.heap_bytes
     }
@@ -159,7 +159,7 @@ impl Tree {
         }
     }
 
-    /// Gives a node these children, and answers it.
+    /// Sets a node's children, recomputes its least and greatest end, and returns the node.
     fn link(&mut self, id: u32, left: u32, right: u32) -> u32 {
         let mut least = id;
         let mut most = id;
@@ -197,7 +197,7 @@ impl Tree {
         self.link(root, left, right)
     }
 
-    /// The nodes that are before one, and the others.
+    /// Splits a subtree into the nodes that precede `at` and the rest.
     fn split(&mut self, root: u32, at: u32) -> (u32, u32) {
         if root == NONE {
             return (NONE, NONE);
@@ -212,7 +212,7 @@ impl Tree {
         }
     }
 
-    /// One tree of two, of which the first has the nodes that come first.
+    /// Merges two subtrees. All nodes of `first` must precede those of `second`.
     fn merge(&mut self, first: u32, second: u32) -> u32 {
         if first == NONE || second == NONE {
             return first.min(second);
@@ -227,7 +227,8 @@ impl Tree {
     }
 }
 
-/// As good as drawn by lot, whatever the values are: so the tree is as deep as the logarithm of its size.
+/// Returns a pseudo-random priority that is independent of the values, so the expected depth of the tree is
+/// logarithmic.
 fn priority(id: u32) -> u64 {
     xxh3_64(&id.to_le_bytes())
 }

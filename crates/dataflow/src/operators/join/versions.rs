@@ -13,11 +13,12 @@ use super::side::NONE;
 use crate::element::Batch;
 use crate::operator::{Collector, Progress};
 
-/// The time of a version, its number, and where it is. One without a time is no row's.
+/// The time, sequence number and slot of a version. A version with a null time matches no row.
 type Version = (i64, i64, u32);
 
 impl Join {
-    /// Joins left rows whose time has come, then lets versions go that are no row's any more; some at a time.
+    /// Joins the left rows that are due, and then removes the versions that no row can match any more. Each call does
+    /// one bounded step.
     pub(super) fn join_versions(&mut self, watermark_ms: i64, out: &mut dyn Collector) -> Result<Progress> {
         let rows_max = self.sides[0].batch_rows();
         if let Some(due) = self.sides[0].ends.take(watermark_ms, rows_max) {
@@ -27,7 +28,8 @@ impl Join {
             let version = |(&(due_ms, slot), &key): (&(i64, u32), &u32)| {
                 let versions = known.entry(key).or_insert_with(|| self.versions(key));
                 let time_ms = self.time_ms(0, slot);
-                // Where all versions stay, a late row finds the one that will be found again when it is taken back.
+                // If left rows can be retracted, all versions are kept, and a late row must use the version that its
+                // retraction will find.
                 let due_ms = if self.plan.retracting[0] { time_ms } else { due_ms };
                 self.version(versions, due_ms, time_ms)
             };
@@ -46,10 +48,11 @@ impl Join {
         if self.plan.retracting[0] {
             return Ok(Progress::More);
         }
-        // No left row before these times is left: of each key, the last of them is the first that is of use.
+        // All left rows before these times have been joined, so each key's latest due version is the oldest that is
+        // still needed.
         let rows = &self.sides[1].rows;
         let mut firsts = HashMap::new();
-        // A late one may have gone before, and another row be in its place, whose time has not come.
+        // A late version may already have been removed, and its slot reused by a row that is not yet due.
         let is_due = |&(due_ms, slot): &(i64, u32)| {
             let passed = self.sides[1].passed.get(&slot).copied().unwrap_or(i64::MIN);
             rows.row_bytes(slot) > 0 && self.time_ms(1, slot).max(passed) == due_ms
@@ -61,7 +64,7 @@ impl Join {
         let mut ended = Vec::new();
         for (key, first) in firsts {
             for (at, number, version) in self.versions(key) {
-                // Where nothing has followed the end of a version, its key may as well not be known.
+                // If the latest due version is a delete marker, remove it too: it is equivalent to having no version.
                 let is_over = (at, number) < first || ((at, number) == first && self.sides[1].is_deleted(version));
                 if !is_over {
                     break;
@@ -74,25 +77,25 @@ impl Join {
         Ok(Progress::More)
     }
 
-    /// The version that a left row of this time was joined with.
+    /// Returns the version with which a left row of this key and time was joined.
     pub(super) fn version_at(&self, key: u32, time_ms: i64) -> u32 {
         self.version(&self.versions(key), time_ms, time_ms)
     }
 
-    /// The last of a key's versions at the time of a left row, which is due at `due_ms`; of those of one instant, the one that came
-    /// last.
+    /// Returns the latest of a key's `versions` for a left row that has time `time_ms` and is due at `due_ms`. Among
+    /// versions with equal times, the last to arrive wins.
     fn version(&self, versions: &[Version], due_ms: i64, time_ms: i64) -> u32 {
         let late = &self.sides[1].passed;
-        // For a late version, rows of times that its partition had passed before it are joined already.
+        // A late version does not apply to rows that were already due at its partition's watermark.
         let counts = |version: &&Version| late.get(&version.2).is_none_or(|passed| *passed < due_ms);
         let until = versions.partition_point(|(at, _, _)| *at <= due_ms);
         let last = versions[..until].iter().rfind(counts);
-        // A late row finds what was there when it came: versions that later ones have replaced by then are gone.
+        // A late row sees the state as of its arrival, so it cannot match a version that was superseded by then.
         let last = last.filter(|(at, _, _)| *at > i64::MIN && *at <= time_ms);
         last.map(|(_, _, version)| *version).filter(|version| !self.sides[1].is_deleted(*version)).unwrap_or(NONE)
     }
 
-    /// The versions of a key in their order.
+    /// Returns the versions of a key, sorted by time and then by arrival.
     fn versions(&self, key: u32) -> Vec<Version> {
         let side = &self.sides[1];
         let mut versions = Vec::new();
@@ -105,13 +108,13 @@ impl Join {
         versions
     }
 
-    /// The event time of a row that is kept, in ms.
+    /// Returns the event time of a stored row in milliseconds.
     fn time_ms(&self, input: usize, slot: u32) -> i64 {
         let time = self.plan.bounds.as_ref().zip(self.time_of(input, slot));
         time.map_or(i64::MIN, |(bounds, time)| bounds.in_ms(input, time))
     }
 
-    /// All columns of left rows that are kept.
+    /// Builds a batch with all columns of the stored left rows in `slots`.
     fn left_rows(&self, slots: &[u32]) -> Result<RecordBatch> {
         let schema = SchemaRef::clone(&self.plan.inputs[0].input);
         let plan = &self.plan;

@@ -8,10 +8,11 @@ use hashbrown::{HashMap, HashTable};
 use weir_types::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// No row.
+/// The sentinel for a missing row.
 pub(super) const NONE: u32 = u32::MAX;
 
-/// See the module's documentation. A key with a null has no rows, as nothing equals NULL.
+/// A map from each key to its last inserted row. A key that contains a null matches no row, because nothing equals
+/// NULL.
 pub(super) enum Finder {
     /// One column of integers, dates or times.
     Words(Words),
@@ -19,18 +20,18 @@ pub(super) enum Finder {
     Encoded(Encoded),
 }
 
-/// Rows by an integer.
+/// Row numbers by integer key.
 #[derive(Default)]
 pub(super) struct Words {
     map: HashMap<i64, u32>,
-    /// The same as `map`, which is empty then, where the keys lie close to each other: by key less the smallest one.
+    /// Replaces `map` if the keys are dense: the smallest key, and the rows indexed by their key's offset from it.
     dense: Option<(i64, Vec<u32>)>,
 }
 
-/// Rows by their keys' bytes.
+/// Row numbers by encoded key.
 pub(super) struct Encoded {
     converter: RowConverter,
-    /// The keys of all rows, by their number.
+    /// The encoded keys, indexed by row number.
     rows: Rows,
     table: HashTable<u32>,
 }
@@ -52,7 +53,7 @@ impl Finder {
         Ok(Self::Encoded(Encoded { converter, rows, table: HashTable::new() }))
     }
 
-    /// For every row of `keys` the last row under its key, or [`NONE`].
+    /// Fills `found` with the last inserted row for each of `keys`, or [`NONE`] if there is none.
     pub(super) fn find(&self, keys: &[ArrayRef], found: &mut Vec<u32>) -> Result<()> {
         found.clear();
         match self {
@@ -78,7 +79,7 @@ impl Finder {
         Ok(())
     }
 
-    /// Puts rows in, numbered from `first`; `former` has for each the row that was the last one under its key.
+    /// Inserts rows numbered from `first`. Fills `former` with the previous last row of each row's key.
     pub(super) fn insert(&mut self, keys: &[ArrayRef], first: u32, former: &mut Vec<u32>) -> Result<()> {
         former.clear();
         let numbered = |row: usize| first + row as u32;
@@ -115,14 +116,14 @@ impl Finder {
         Ok(())
     }
 
-    /// Makes finding faster, once many rows are in.
+    /// Speeds up lookups after a bulk load, by switching to an array if the keys are dense.
     pub(super) fn build_index(&mut self) {
         if let Self::Words(words) = self {
             words.condense();
         }
     }
 
-    /// Bytes held, about.
+    /// Returns the approximate memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Words(Words { map, dense }) => {

@@ -13,38 +13,38 @@ use weir_types::{Code, Error, Result};
 use super::finder::{Finder, NONE};
 use crate::element::row_bytes;
 
-/// Rows of so many bytes make no batch too large.
+/// The row size in bytes up to which rows cannot make a batch too large.
 const NARROW: u32 = 256;
 
-/// See the module's documentation.
+/// An in-memory copy of a lookup table, indexed by the lookup key.
 pub struct Index {
     schema: SchemaRef,
-    /// Columns of the key.
+    /// The columns of the lookup key.
     keys: Vec<usize>,
-    /// Columns by which a new row takes the place of an old one; none: all rows stay.
+    /// The columns by which a new row replaces an old one. If empty, all rows are kept.
     primary_key: Vec<usize>,
-    /// Rows, with the number of each chunk's first.
+    /// Chunks of rows, each with the number of its first row.
     chunks: Vec<(u32, RecordBatch)>,
     /// The memory that the chunks keep alive.
     chunk_bytes: usize,
     finder: Finder,
-    /// The row before each one under the same key.
+    /// For each row, the previous row with the same lookup key.
     before: Vec<u32>,
-    /// Bytes of each row.
+    /// The size of each row in bytes.
     bytes: Vec<u32>,
-    /// Bytes of the widest row that there ever was.
+    /// The size in bytes of the largest row ever added.
     widest: u32,
     /// Whether any key has several rows.
     several: bool,
-    /// The key that is asked for is the primary one: only the last row under it counts.
+    /// Whether the lookup key is the primary key, so that only the last row of each key is live.
     unique: bool,
     replaced: Option<Replaced>,
     scratch: Vec<u32>,
-    /// How far the offsets of a column reach: chunks that have more together are not joined.
+    /// The largest offset that a column can hold. Chunks that would exceed it together are not concatenated.
     pub(super) offset_max: usize,
 }
 
-/// Which rows others have taken the place of.
+/// The record of which rows have been replaced by a newer row with the same primary key.
 struct Replaced {
     latest: Finder,
     dead: Vec<bool>,
@@ -56,7 +56,7 @@ fn failed(error: ArrowError) -> Error {
 }
 
 impl Index {
-    /// An index without rows.
+    /// Creates an empty index.
     ///
     /// # Errors
     /// `INTERNAL` for a key that cannot be compared.
@@ -90,7 +90,7 @@ impl Index {
         })
     }
 
-    /// Puts rows in.
+    /// Adds rows to the index.
     ///
     /// # Errors
     /// `UNSUPPORTED` beyond 2^32 rows.
@@ -123,7 +123,7 @@ impl Index {
         Ok(())
     }
 
-    /// Joins chunks so that there are few, and leaves out rows that are mostly replaced.
+    /// Concatenates chunks to keep their number low. If most rows have been replaced, rebuilds the index without them.
     fn merge(&mut self) -> Result<()> {
         if let Some(replaced) = &self.replaced
             && replaced.count > 1024
@@ -142,7 +142,7 @@ impl Index {
         Ok(())
     }
 
-    /// Whether every column of two chunks can be one array.
+    /// Returns whether two chunks can be concatenated without overflowing the offsets of any column.
     fn fit(&self, left: &RecordBatch, right: &RecordBatch) -> bool {
         let mut columns = left.columns().iter().zip(right.columns());
         columns.all(|(left, right)| extent(&left.to_data()) + extent(&right.to_data()) <= self.offset_max)
@@ -167,28 +167,29 @@ impl Index {
         Ok(())
     }
 
-    /// Makes lookups faster, once a table has been read.
+    /// Optimises the index for lookups. Call this after the table has been loaded.
     pub fn build_index(&mut self) {
         self.finder.build_index();
     }
 
-    /// Rows that others have not taken the place of.
+    /// Returns the number of rows that have not been replaced.
     pub fn len(&self) -> usize {
         self.before.len() - self.replaced.as_ref().map_or(0, |replaced| replaced.count)
     }
 
-    /// Whether there are no rows.
+    /// Returns whether there are no rows.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub fn bytes(&self) -> u64 {
         let latest = self.replaced.as_ref().map_or(0, |replaced| replaced.latest.bytes() + replaced.dead.len());
         (self.chunk_bytes + self.finder.bytes() + latest + self.before.len() * 8) as u64
     }
 
-    /// Bytes of a row, about. Where no row is wide, none is looked at.
+    /// Returns the approximate size of a row in bytes. If all rows are small, returns the largest size to avoid a
+    /// lookup.
     #[inline]
     pub(super) fn row_bytes(&self, row: u32) -> usize {
         if self.widest <= NARROW {
@@ -197,17 +198,17 @@ impl Index {
         self.bytes.get(row as usize).map_or(0, |bytes| *bytes as usize)
     }
 
-    /// Looks for the rows under the key of every row of `keys`. [`Index::list`] says which they are.
+    /// Looks up each row of `keys`. [`Index::list`] then lists the matching pairs.
     ///
     /// # Errors
-    /// `INTERNAL` if the keys are of other types than the table's.
+    /// `INTERNAL` if the key types differ from those of the table.
     pub(super) fn find(&self, keys: &[ArrayRef], outer: bool, found: &mut Matches) -> Result<()> {
         let Matches { last, next, asked, rows, emitted, aligned } = found;
         (*next, *emitted) = (0, 0);
         asked.clear();
         last.clear();
         self.finder.find(keys, rows)?;
-        // Each row has one match at most, and none is left out: what was asked stays as it is.
+        // If each input row yields exactly one output row, the input columns can be reused unchanged.
         *aligned = self.is_single() && (outer || !rows.contains(&NONE));
         if !*aligned {
             std::mem::swap(last, rows);
@@ -215,13 +216,13 @@ impl Index {
         Ok(())
     }
 
-    /// Whether there is one row under a key at most.
+    /// Returns whether every key is known to have at most one live row.
     fn is_single(&self) -> bool {
         self.unique || (!self.several && self.replaced.is_none())
     }
 
-    /// Lists pairs until `count` wait to be emitted, or there are no more. Rows under one key are listed together, in the order
-    /// in which they came: they take a part of what the table takes.
+    /// Lists pairs until `count` are waiting to be emitted or none remain. All matches of one input row are listed at
+    /// once, in insertion order; their memory is only a fraction of the table's.
     pub(super) fn list(&self, outer: bool, count: usize, found: &mut Matches) {
         let Matches { last, next, asked, rows, emitted, aligned } = found;
         if *aligned || rows.len() - *emitted >= count {
@@ -250,10 +251,10 @@ impl Index {
         }
     }
 
-    /// A column of these rows; null where there is none.
+    /// Gathers a column of the given rows, with null for `NONE`.
     ///
     /// # Errors
-    /// `INTERNAL` if it cannot be gathered.
+    /// `INTERNAL` if the column cannot be gathered.
     pub(super) fn gather(&self, column: usize, rows: &[u32]) -> Result<ArrayRef> {
         let nulls = rows.contains(&NONE);
         match self.chunks.as_slice() {
@@ -286,7 +287,7 @@ impl Index {
     }
 }
 
-/// Up to where the offsets of an array may point, or those of an array in it: bytes of text, elements of lists.
+/// Returns the largest offset that an array or any nested array needs, in bytes for strings and in elements for lists.
 fn extent(data: &ArrayData) -> usize {
     let text = match data.data_type() {
         DataType::Utf8 | DataType::Binary => {
@@ -299,25 +300,25 @@ fn extent(data: &ArrayData) -> usize {
     data.child_data().iter().map(|child| extent(child).max(child.len())).fold(text, usize::max)
 }
 
-/// Pairs of a row that was asked for and one that was found.
+/// Pairs of an input row and a matching table row.
 #[derive(Debug, Default)]
 pub(super) struct Matches {
-    /// By row that was asked for: the last one under its key; empty if `aligned`.
+    /// For each input row, the last table row with its key. Empty if `aligned`.
     last: Vec<u32>,
-    /// The first row that was asked for whose pairs are not listed.
+    /// The first input row whose pairs have not been listed.
     next: usize,
-    /// By pair; empty if `aligned`.
+    /// The input row of each pair. Empty if `aligned`.
     pub(super) asked: Vec<u32>,
-    /// By pair.
+    /// The table row of each pair.
     pub(super) rows: Vec<u32>,
-    /// So many of the pairs have been emitted.
+    /// The number of listed pairs already emitted.
     pub(super) emitted: usize,
-    /// There is one pair for every row that was asked for.
+    /// Whether there is exactly one pair per input row.
     pub(super) aligned: bool,
 }
 
 impl Matches {
-    /// Whether all pairs have been listed and emitted.
+    /// Returns whether all pairs have been listed and emitted.
     pub(super) fn is_done(&self) -> bool {
         self.emitted == self.rows.len() && self.next == self.last.len()
     }

@@ -31,22 +31,22 @@ use crate::operator::{Collector, Frozen, Operator, Progress};
 use crate::operators::portion::Room;
 use crate::warnings::SourceWarnings;
 
-/// What has happened to a table.
+/// An update from the reader of a lookup table.
 pub enum Change {
-    /// It was read, for the first time or anew.
+    /// The whole table was loaded or reloaded.
     Read(Box<Index>),
-    /// Rows have come to it.
+    /// Rows were appended to the table.
     Added(RecordBatch),
 }
 
-/// What the reader of a table is made from.
+/// The parameters for creating the reader of a lookup table.
 #[derive(Clone, Debug)]
 pub struct LookupContext {
-    /// The join.
+    /// The specification of the join.
     pub spec: LookupJoinSpec,
-    /// Where files and network are read.
+    /// The runtime for file and network I/O.
     pub io: tokio::runtime::Handle,
-    /// The stream store.
+    /// The address of the stream store.
     pub store_address: StoreAddress,
     /// Name for logs.
     pub name: String,
@@ -57,13 +57,13 @@ pub struct LookupContext {
 /// Changes of a table, the first of which is a [`Change::Read`].
 pub type Changes = mpsc::Receiver<Result<Change>>;
 
-/// The operator.
+/// An operator that joins each row with the current contents of a lookup table.
 pub struct LookupJoin {
     spec: LookupJoinSpec,
     schema: SchemaRef,
     index: Index,
     changes: Changes,
-    /// What is being joined, and how many bytes each row takes.
+    /// The batch that is being joined, and the size of each of its rows in bytes.
     pending: Option<(Batch, Vec<u32>)>,
     matches: Matches,
     batch_rows: usize,
@@ -74,10 +74,10 @@ fn failed(error: ArrowError) -> Error {
 }
 
 impl LookupJoin {
-    /// Waits until the table has been read.
+    /// Creates the operator after waiting for the initial load of the table.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the table cannot be read.
     pub async fn new(spec: LookupJoinSpec, schema: SchemaRef, mut changes: Changes, batch_rows: usize) -> Result<Self> {
         let index = match changes.recv().await {
             Some(change) => match change? {
@@ -92,9 +92,9 @@ impl LookupJoin {
         Ok(Self { spec, schema, index, changes, pending, matches, batch_rows })
     }
 
-    /// Takes in what has changed until now.
+    /// Applies the table changes that have arrived so far.
     fn update(&mut self) -> Result<()> {
-        // A reader that has ended has nothing more to tell.
+        // A closed channel is not an error: the reader has finished and has no more changes.
         while let Ok(change) = self.changes.try_recv() {
             match change? {
                 Change::Read(index) => self.index = *index,
@@ -126,7 +126,7 @@ impl LookupJoin {
         Ok(Progress::More)
     }
 
-    /// Some of the pairs that are listed.
+    /// Builds the output batch for the listed pairs `start..end`.
     fn joined(&self, batch: &Batch, start: usize, end: usize) -> Result<Batch> {
         let rows = &self.matches.rows[start..end];
         let input = batch.rows.slice(

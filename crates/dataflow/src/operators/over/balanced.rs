@@ -13,13 +13,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::frames::{Anew, Slide};
 use super::queue::{FrameState, PartialAggregate, join};
 
-/// Frames over rows that have these numbers.
+/// Frames that are aggregated over a treap of their rows.
 pub(super) struct Balanced<'a> {
     frames: &'a [Range<usize>],
     root: Option<usize>,
-    /// By row: those below it, to its left and to its right.
+    /// The left and right child of each row.
     children: Vec<[Option<usize>; 2]>,
-    /// All rows, each behind those below it.
+    /// All rows in bottom-up order: each row follows its descendants.
     upwards: Vec<usize>,
 }
 
@@ -28,7 +28,7 @@ impl<'a> Balanced<'a> {
         let priority = |row: usize| xxh3_64(&numbers[row].to_le_bytes());
         let mut children = vec![[None; 2]; numbers.len()];
         let mut upwards = Vec::with_capacity(numbers.len());
-        // The rows on the way from the root to the last one.
+        // The right spine: the path from the root to the last row added.
         let mut spine: Vec<usize> = Vec::new();
         for row in 0..numbers.len() {
             while let Some(lower) = spine.pop_if(|last| priority(*last) < priority(row)) {
@@ -45,7 +45,7 @@ impl<'a> Balanced<'a> {
     }
 }
 
-/// What the rows below each row come to, with it.
+/// The aggregate of each row's subtree, including the row itself.
 struct Totals<'a, T, V, C> {
     children: &'a [[Option<usize>; 2]],
     totals: Vec<Option<T>>,
@@ -58,7 +58,7 @@ impl<T: PartialAggregate, V: Fn(usize) -> Option<T>, C: Fn(T, T) -> T> Totals<'_
         join(join(left, (self.value)(row), &self.combine), right, &self.combine)
     }
 
-    /// Those of them that are from `start` on and before `end`; none: there is no such limit among them.
+    /// Aggregates the rows of a subtree that are in `start..end`. `None` means that the bound does not cut the subtree.
     fn within(&self, row: Option<usize>, start: Option<usize>, end: Option<usize>) -> Option<T> {
         let (row, [left, right]) = (row?, self.children[row?]);
         match (start, end) {

@@ -9,7 +9,7 @@ use super::frame_bounds::FrameBounds;
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{Input, Sorted};
 
-/// A row that was not there before a batch, or is not there after it.
+/// A row that a batch inserted or removed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change {
     pub(super) key: u32,
@@ -18,7 +18,7 @@ pub(super) struct Change {
 }
 
 impl Change {
-    /// Those of a batch, by key and in the order of the rows.
+    /// Returns the changes of a batch, sorted by key and then in row order.
     pub(super) fn all(sorted: &Sorted, [came, gone]: [&[u32]; 2]) -> Vec<Self> {
         let change = |row: u32, came| {
             let entry = Entry { lead: sorted.plan.order.lead(sorted.rows.get(row)), row };
@@ -29,40 +29,40 @@ impl Change {
         all.sort_unstable_by(|a, b| {
             a.key.cmp(&b.key).then_with(|| sorted.compare_with_age(&nothing, a.entry, b.entry))
         });
-        // What has come and gone again is there twice.
+        // A row that was inserted and removed in the same batch occurs twice. Drop both occurrences.
         all.chunk_by(|a, b| a.entry.row == b.entry.row).filter(|same| same.len() == 1).map(|same| same[0]).collect()
     }
 }
 
-/// Rows of some keys whose results may have changed.
+/// The rows whose results may have changed, for one or more keys.
 #[derive(Debug, Default)]
 pub(super) struct Compared {
     pub(super) before: Side,
     pub(super) after: Side,
-    /// By row: its places before and after.
+    /// For each row, its index in `before` and in `after`, if it exists there.
     pub(super) rows: Vec<(Option<usize>, Option<usize>)>,
-    /// The first of them whose results are not computed.
+    /// The first of `rows` whose results have not been computed.
     pub(super) next: usize,
 }
 
-/// The same rows before the batch, or after it.
+/// The affected rows, either before or after the batch.
 #[derive(Debug, Default)]
 pub(super) struct Side {
-    /// The rows, and those that their frames reach.
+    /// The affected rows and all rows in their frames.
     pub(super) members: Vec<Entry>,
-    /// By place of a row: where it is among the members, …
+    /// The index in `members` of each affected row.
     pub(super) own: Vec<usize>,
-    /// … and where its frame is.
+    /// The frame of each affected row, as a range of `members`.
     pub(super) frames: Vec<Range<usize>>,
 }
 
 impl Side {
-    /// The slot of the row in a place.
+    /// Returns the slot of the affected row at index `place`.
     pub(super) fn row(&self, place: usize) -> u32 {
         self.members[self.own[place]].row
     }
 
-    /// Gives frames to the members from `base` on, but for so many at the start and at the end.
+    /// Computes the frames of the members from `base` on, skipping `margins` members at the start and at the end.
     fn add_frames(&mut self, sorted: &Sorted, reach: FrameBounds, base: usize, margins: (usize, usize)) {
         let wanted = margins.0..self.members.len() - base - margins.1;
         self.own.extend(base + wanted.start..base + wanted.end);
@@ -71,16 +71,16 @@ impl Side {
     }
 }
 
-/// Changes that are so close to each other that their rows are read together. Ranks are those after the batch.
+/// Neighbouring changes whose surrounding rows are read together. Ranks refer to the order after the batch.
 struct Cluster {
     read: Range<usize>,
     affected: Range<usize>,
-    /// Each with the rank that it has, or would have.
+    /// Each change with the rank of its row. For a removed row, this is the rank that it would have.
     changes: Vec<(usize, Change)>,
 }
 
 impl Compared {
-    /// Adds the rows that the changes of one key bear on.
+    /// Adds the rows that the changes of one key affect.
     pub(super) fn add(&mut self, sorted: &Sorted, reach: FrameBounds, changes: &[Change]) {
         let Some(first) = changes.first() else { return };
         let list = &sorted.lists[first.key as usize];
@@ -120,7 +120,7 @@ impl Compared {
         }
     }
 
-    /// Finds each row on both sides, once all keys are added. What has gone comes first.
+    /// Matches the rows of `before` with those of `after`, listing removed rows first. Call this after adding all keys.
     pub(super) fn pair_off(&mut self) {
         let Self { before, after, rows, .. } = self;
         let mut places: HashMap<u32, usize> = (0..before.own.len()).map(|place| (before.row(place), place)).collect();

@@ -7,13 +7,13 @@ use weir_state::values::{Data, Values};
 use super::queue::FrameState;
 use crate::operators::aggregate::accumulator::Mean;
 
-/// See the module's documentation.
+/// The distinct values of one frame, with their occurrence counts.
 #[derive(Debug, Default)]
 pub(super) struct DistinctValues {
     values: HashTable<Counted>,
-    /// All rows, those without a value included.
+    /// The number of rows in the frame, including those that contribute no value.
     rows: usize,
-    /// Of the distinct ones, where they are integers.
+    /// The sum of the distinct values, if they are integers.
     sum: i64,
     heap_bytes: usize,
 }
@@ -62,7 +62,7 @@ impl Value {
 }
 
 impl DistinctValues {
-    /// A row comes, and its value if that `counts`. `values` and their hashes are those of the rows, in key form.
+    /// Adds a row to the frame, and its value if `counts` is true. `values` must be in key form.
     pub(super) fn add(&mut self, (values, hashes): &(Values, Vec<u64>), row: usize, counts: bool) {
         self.rows += 1;
         if !counts {
@@ -80,7 +80,7 @@ impl DistinctValues {
         }
     }
 
-    /// A row goes that has come.
+    /// Removes a previously added row from the frame.
     pub(super) fn remove(&mut self, (values, hashes): &(Values, Vec<u64>), row: usize, counts: bool) {
         self.rows -= 1;
         if !counts {
@@ -95,7 +95,7 @@ impl DistinctValues {
         }
     }
 
-    /// The sum of the values, and how many there are.
+    /// Returns the sum and the number of the distinct values.
     pub(super) fn total(&self) -> Mean<i64> {
         Mean { sum: self.sum, count: self.values.len() as i64 }
     }

@@ -14,7 +14,7 @@ use crate::element::Batch;
 use crate::operators::portion::Room;
 
 impl Ordered {
-    /// Bytes of the results that a row has beside what it adds to them itself.
+    /// Estimates how many bytes the existing state of a row's key contributes to the row's results.
     fn kept_bytes(&self, hash: u64, keys: &[Values], row: usize) -> usize {
         if let Some(totals) = &self.totals {
             return totals.result_bytes(hash, keys, row);
@@ -24,7 +24,7 @@ impl Ordered {
         self.framed(rows).saturating_mul(self.sorted.rows.mean_row_bytes())
     }
 
-    /// Of how many rows a result has values, if there are so many before its own.
+    /// Returns how many of the `rows` preceding rows have their values in a result.
     fn framed(&self, rows: usize) -> usize {
         match self.frame {
             _ if !self.calls.make_lists() => rows.min(1),
@@ -33,7 +33,8 @@ impl Ordered {
         }
     }
 
-    /// What a row's results take, where those before it had `kept`, which grow by the row.
+    /// Estimates the size of an output row whose input row has `own` bytes. `kept` is the size of the previous results,
+    /// and is updated to include this row.
     fn result_bytes(&self, kept: &mut usize, own: usize) -> usize {
         if self.calls.are_wide() {
             *kept = if self.calls.make_lists() { kept.saturating_add(own) } else { own.max(*kept) };
@@ -41,7 +42,7 @@ impl Ordered {
         own.saturating_add(*kept)
     }
 
-    /// How many of the first rows of a batch make one with their results, in the order of processing time.
+    /// Returns how many leading rows of `batch` fit in one output batch with their results, in processing-time mode.
     pub(super) fn first_rows(&self, batch: &Batch) -> Result<usize> {
         let keys = self.sorted.plan.keys.iter().map(|&key| Values::for_key(batch.rows.column(key)));
         let keys = keys.collect::<Result<Vec<_>>>()?;
@@ -55,7 +56,8 @@ impl Ordered {
         Ok(Room::default().take_some(bytes))
     }
 
-    /// How many rows of a key go into a batch that has so much room: of those behind the first `emitted` ones, up to the word `until`.
+    /// Returns how many of a key's due rows fit in `room`. These are the rows after the first `emitted` whose sort
+    /// prefix (`lead`) is at most `until`.
     pub(super) fn fill(&self, key: u32, emitted: usize, until: u64, room: &mut Room) -> usize {
         let keys = &self.sorted.keys;
         let text = |column| if let KeyValue::Bytes(text) = keys.key(column, key) { text.len() } else { 0 };

@@ -9,7 +9,7 @@ use weir_types::graph::Frame;
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{Input, Sorted};
 
-/// The rows from one offset to another, as in [`Frame::Between`].
+/// The start and end of a frame as offsets from the current row, as in [`Frame::Between`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FrameBounds {
     rows: bool,
@@ -17,11 +17,11 @@ pub(super) struct FrameBounds {
     end: Option<i128>,
 }
 
-/// Whether an entry comes before some place in the order.
+/// A predicate that tests whether an entry precedes a given position in the sort order.
 pub(super) type IsBefore<'a> = &'a dyn Fn(Entry) -> bool;
 
 impl FrameBounds {
-    /// The rows that the order leaves equal.
+    /// The peers of a row: all rows that are equal to it in the sort order.
     pub(super) const PEERS: Self = Self { rows: false, start: Some(0), end: Some(0) };
 
     pub(super) fn of(frame: Frame) -> Self {
@@ -35,24 +35,28 @@ impl FrameBounds {
         }
     }
 
-    /// Whether all frames begin with the first row.
+    /// Returns whether every frame starts at the first row of its key.
     pub(super) fn begins_with_first(self) -> bool {
         self.start.is_none()
     }
 
-    /// Around a row that comes or goes: the rows whose frames may change. One between a row and its frame moves that frame.
+    /// Returns the bounds, relative to an inserted or removed row, of the rows whose frames may change. A change
+    /// between a row and its frame counts too, because it shifts the frame.
     pub(super) fn affected(self) -> Self {
         Self { start: self.end.map(|end| -end.max(0)), end: self.start.map(|start| -start.min(0)), ..self }
     }
 
-    /// Around a row that comes or goes: the rows whose frames may change, and all that are in those.
+    /// Returns the bounds, relative to an inserted or removed row, that cover the affected rows and all of their
+    /// frames.
     pub(super) fn read(self) -> Self {
         let width = self.start.zip(self.end).map(|(start, end)| end.max(0) - start.min(0));
         Self { start: width.map(|width| -width), end: width, ..self }
     }
 
-    /// The ranks that it reaches, among `len` rows, from an entry that has a rank or would have it. `find` answers the rank of the
-    /// first entry that is not before the start (0), or before the end (1).
+    /// Returns the ranks that the bounds cover around `entry`, which has or would have `rank` among `len` rows.
+    ///
+    /// `find` returns the rank of the first entry for which the predicate is false. Its first argument is 0 for the
+    /// start of the range and 1 for the end.
     pub(super) fn around(
         self,
         sorted: &Sorted,
@@ -65,7 +69,7 @@ impl FrameBounds {
                 return ((rank + edge) as i128 + offset).clamp(0, len as i128) as usize;
             }
             let limit = if edge == 0 { Ordering::Equal } else { Ordering::Greater };
-            // No value is at any distance from a null: other nulls stand for them.
+            // A distance from null is undefined, so the bound of a null row is that of its peers, the other nulls.
             let nothing = Input::default();
             if offset == 0 || is_null(entry) {
                 find(edge, &|other| sorted.compare(&nothing, other, entry) < limit)
@@ -80,14 +84,14 @@ impl FrameBounds {
         start..self.end.map_or(len, |offset| edge(1, offset)).max(start)
     }
 
-    /// What it reaches from each of the entries in `wanted`, all of one key and in order.
+    /// Returns the frame of each entry in `wanted`. `entries` must be sorted and belong to one key.
     pub(super) fn each<'a>(
         self,
         sorted: &'a Sorted,
         entries: &'a [Entry],
         wanted: Range<usize>,
     ) -> impl Iterator<Item = Range<usize>> + 'a {
-        // Both edges only move on.
+        // Both edges only move forward.
         let mut edges = [0; 2];
         wanted.map(move |rank| {
             self.around(sorted, (entries[rank], rank), entries.len(), |edge, is_before| {

@@ -20,8 +20,10 @@ use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::aggregate::variance::{Moments, Sums};
 use crate::operators::sorted::list::Entry;
 
-/// Adds the frames of the entries in `wanted`, all of one key and in order, of which `equal` tells what the order leaves equal.
-/// In the frames, the first entry has the number `base`. They are those that end with their rows.
+/// Appends the frames of the entries in `wanted` to `frames`. Supports only frames that end at the current row.
+///
+/// `entries` must be sorted and belong to one key, and `equal` tests whether two of them are peers. In the frames, the
+/// first entry has the index `base`.
 pub(super) fn add_frames(
     frame: Frame,
     entries: &[Entry],
@@ -58,10 +60,10 @@ pub(super) fn add_frames(
     }
 }
 
-/// As many rows of frames are counted out at a time, about.
+/// The approximate number of frame rows that are aggregated at once when frames are recomputed in full.
 const MEMBERS_MAX: usize = 1 << 18;
 
-/// Aggregate calls over stretches of rows.
+/// Aggregate calls that are evaluated over ranges of rows.
 #[derive(Debug)]
 pub(crate) struct Calls {
     pub(super) plan: Plan,
@@ -70,7 +72,7 @@ pub(crate) struct Calls {
 }
 
 impl Calls {
-    /// `outputs` are the planned columns of the calls.
+    /// Plans the calls. `outputs` are their planned output columns.
     pub(crate) fn new(aggregates: &[AggregateSpec], input: &SchemaRef, outputs: &[FieldRef]) -> Result<Self> {
         let mut columns: Vec<usize> =
             aggregates.iter().flat_map(|call| [call.argument, call.filter]).flatten().collect();
@@ -88,30 +90,33 @@ impl Calls {
         Ok(Self { plan, columns })
     }
 
-    /// Whether results are more than a few words.
+    /// Returns whether any result has a variable size, such as a string or a list.
     pub(super) fn are_wide(&self) -> bool {
         let wide = |call: &Call| matches!(call.kind, Kind::Value(Form::Bytes) | Kind::List(_) | Kind::Rows(_));
         self.plan.calls.iter().any(wide)
     }
 
-    /// Whether a result has all values of its frame.
+    /// Returns whether any result contains all values of its frame.
     pub(super) fn make_lists(&self) -> bool {
         self.plan.calls.iter().any(|call| call.fold.function == AggregateFunction::ArrayAgg)
     }
 
-    /// The results over each frame. `columns` are those that calls read, of `rows` rows, to which the frames refer. Frames that
-    /// only ever move on cost no more than a few steps per row, however long they are; what does not [slide](slides) counts every frame
-    /// out.
+    /// Returns one column per call, with the result for each frame. `columns` are the columns that the calls read. They
+    /// have `rows` rows, which the frames index.
+    ///
+    /// Frames that only move forward cost amortised constant time per row, regardless of their length. A call that
+    /// cannot [slide](slides) is recomputed in full for every frame.
     pub(crate) fn over(&self, columns: &[ArrayRef], rows: usize, frames: &[Range<usize>]) -> Result<Vec<ArrayRef>> {
         self.over_numbered(columns, rows, frames, None)
     }
 
-    /// Whether some result depends on how the values of its frame are bracketed.
+    /// Returns whether any result depends on the order in which floating-point additions are grouped.
     pub(super) fn are_rounded(&self) -> bool {
         self.plan.calls.iter().any(is_rounded)
     }
 
-    /// The same as [`Calls::over`]. Given the `numbers` of the rows, what is rounded depends on nothing but those of its frame.
+    /// Like [`Calls::over`]. If the rows' sequence `numbers` are given, the rounding of each floating-point result
+    /// depends only on the rows of its own frame.
     pub(super) fn over_numbered(
         &self,
         columns: &[ArrayRef],
@@ -153,7 +158,7 @@ impl Calls {
             };
         }
         if slide.contains(&false) {
-            // All rows of all frames, each for its result; what slides has its results already.
+            // Accumulate every row of every frame into that frame's slot. Sliding calls keep the results from above.
             let mut scratch = Scratch::default();
             let mut counted = GroupTable::new(&self.plan, 0)?;
             counted.accumulators.iter_mut().for_each(|accumulator| accumulator.grow(frames.len()));
@@ -175,9 +180,9 @@ impl Calls {
     }
 }
 
-/// Goes over frames with what is known of the rows in them. `put` gets what those of each frame come to, in their order.
+/// A strategy for aggregating a sequence of frames. `put` receives the aggregate of each frame, in order.
 pub(super) trait Slide {
-    /// Combines the values of rows, where what they come to can be put together from parts.
+    /// Aggregates each frame by combining partial results.
     fn over<T: queue::PartialAggregate>(
         &mut self,
         value: impl Fn(usize) -> Option<T>,
@@ -185,7 +190,7 @@ pub(super) trait Slide {
         put: impl FnMut(u32, Option<T>),
     ) -> Result<()>;
 
-    /// Adds the rows that come to a frame, and removes those that leave it.
+    /// Aggregates each frame by adding the rows that enter it and removing those that leave it.
     fn moving<S: FrameState>(
         &mut self,
         add: impl Fn(&mut S, usize),
@@ -194,7 +199,7 @@ pub(super) trait Slide {
     ) -> Result<()>;
 }
 
-/// Frames over rows that are all there.
+/// Frames that are computed from scratch, with all of their rows in the input.
 pub(super) struct Anew<'a>(pub(super) &'a [Range<usize>]);
 
 impl Slide for Anew<'_> {
@@ -231,7 +236,7 @@ impl Slide for Anew<'_> {
     }
 }
 
-/// Whether a call adds up floating-point numbers.
+/// Returns whether a call sums floating-point numbers.
 fn is_rounded(call: &Call) -> bool {
     match call.kind {
         Kind::Value(Form::Float) => call.fold.function == AggregateFunction::Sum,
@@ -239,7 +244,7 @@ fn is_rounded(call: &Call) -> bool {
     }
 }
 
-/// Whether frames can move on over a call, so that [`slide_call`] computes it.
+/// Returns whether [`slide_call`] can compute a call incrementally as the frame slides.
 pub(super) fn slides(call: &Call) -> bool {
     use AggregateFunction::{Avg, Count, FirstValue, LastValue, Max, Min, Sum};
     let function = call.fold.function;
@@ -256,7 +261,7 @@ pub(super) fn slides(call: &Call) -> bool {
     }
 }
 
-/// Computes a call, given by its plan and number, over all frames, if it [slides](slides).
+/// Computes call `index` of the plan over all frames. Returns `false` if the call cannot [slide](slides).
 pub(super) fn slide_call(
     (plan, index): (&Plan, usize),
     input: &Input,
@@ -344,7 +349,7 @@ fn added<T>(add: impl Fn(T, T) -> T) -> impl Fn(Mean<T>, Mean<T>) -> Mean<T> {
     move |a, b| Mean { sum: add(a.sum, b.sum), count: a.count + b.count }
 }
 
-/// Puts a count, or a sum of integers and how many it is of, where the results of a call are.
+/// Stores a count, or an integer sum with its count, in a slot of a call's accumulator.
 pub(super) fn put_total(results: &mut Accumulator, slot: u32, total: Mean<i64>) -> Result<()> {
     match results {
         Accumulator::Count(pages) => *pages.get_mut(slot) = total.count,
@@ -355,15 +360,15 @@ pub(super) fn put_total(results: &mut Accumulator, slot: u32, total: Mean<i64>) 
     Ok(())
 }
 
-/// Combines the values of every frame, in order. A frame is put together from the rest of a stretch whose tails were combined
-/// before, and what has come behind it.
+/// Combines the values of each frame in order, with the two-stack algorithm. A frame's result combines a precomputed
+/// suffix aggregate of the older rows with the running aggregate of the newer rows.
 fn slide<T: Clone>(
     frames: &[Range<usize>],
     value: impl Fn(usize) -> Option<T>,
     combine: impl Fn(T, T) -> T,
     mut put: impl FnMut(u32, Option<T>),
 ) {
-    // The stretch is `start..middle`, what has come behind it `middle..end`.
+    // `tails` has the suffix aggregates of `start..middle`, and `behind` is the aggregate of `middle..end`.
     let mut tails = Vec::<Option<T>>::new();
     let mut start = 0;
     let mut middle = 0;

@@ -21,41 +21,42 @@ use crate::operators::sorted::list::{Entry, List};
 use crate::operators::sorted::{EventTime, Input, Picked, ROWS, RowPlan, Sorted, keep, units_per_ms};
 use crate::operators::ttl::StateTtl;
 
-/// How long a key outlives its frame of processing time. A row gets that time upstream, and may be delayed on its way here.
+/// How long a key is kept beyond its processing-time frame. Rows get their processing time upstream and may be delayed
+/// before they arrive.
 const ROW_DELAY_MAX_MS: u64 = 60_000;
 
-/// See the module's documentation.
+/// The `OVER` operator for append-only input in event-time or processing-time order.
 #[derive(Debug)]
 pub(super) struct Ordered {
     output: SchemaRef,
     range: KeyRange,
     pub(super) frame: Frame,
-    /// Rows that wait, and behind them those that frames may still reach.
+    /// The rows that wait for the watermark, and the emitted rows that later frames may still include.
     pub(super) sorted: Sorted,
-    /// How many columns the input has.
+    /// The number of input columns.
     width: usize,
-    /// The event time, where it is a key: rows that are kept have it once more, behind the others.
+    /// The event-time column, if it is also a key. Stored rows then have a copy of it as their last column.
     time_key: Option<usize>,
     pub(super) calls: Calls,
-    /// What calls have come to, where frames can move on.
+    /// The incremental aggregates, if frames are bounded and all calls can slide.
     running: Option<Running>,
-    /// Sums so far, where frames begin with the first row.
+    /// The cumulative aggregates, if frames start at the first row.
     pub(super) totals: Option<GroupAggregate>,
-    /// None: in the order of processing time.
+    /// `None` in processing-time mode.
     event_time: Option<EventTime>,
 }
 
-/// Rows to be emitted with their results, and what they are computed from.
+/// The rows that are due, and the inputs for computing their results.
 #[derive(Default)]
 struct Due {
     /// The rows to be emitted.
     rows: Vec<u32>,
-    /// For sums so far: the step of each, see [`GroupAggregate::run`].
+    /// The step of each row, for cumulative aggregates. See [`GroupAggregate::run`].
     steps: Vec<u32>,
-    /// The rows that frames reach; where these move on, only what comes to them and leaves them.
+    /// The rows in the frames. With incremental aggregates, only the rows that enter or leave them.
     members: Vec<u32>,
     frames: Vec<Range<usize>>,
-    /// What frames move over.
+    /// The part of `members` that belongs to each key, for incremental aggregates.
     stretches: Vec<Stretch>,
 }
 
@@ -116,7 +117,7 @@ impl Ordered {
         Ok(Self { output, range, frame: spec.frame, sorted, width, time_key, calls, running, totals, event_time })
     }
 
-    /// Rows with all columns that are kept.
+    /// Converts a batch to the stored schema, which has a copy of the time column if that is a key.
     fn kept(&self, batch: Batch) -> Result<Batch> {
         let Some(time) = self.time_key else { return Ok(batch) };
         let time = ArrayRef::clone(batch.rows.column(time));
@@ -126,7 +127,7 @@ impl Ordered {
         Ok(Batch { rows, ..batch })
     }
 
-    /// Keeps rows of a batch in their order.
+    /// Stores `rows` of a batch in sort order, and returns their key slots.
     fn take(&mut self, input: &Input, rows: &[u32]) -> Result<Vec<u32>> {
         let mut keys = Vec::new();
         self.sorted.locate(input, rows, &mut keys)?;
@@ -141,7 +142,7 @@ impl Ordered {
                     self.sorted.lists[key as usize].insert(spot, entry);
                 }
                 None => {
-                    // The clocks of several machines may differ a little: time never runs backwards here.
+                    // The clocks of upstream machines may be skewed, so force time to be monotonic within a key.
                     let list = &mut self.sorted.lists[key as usize];
                     entry.lead = entry.lead.max(list.last().map_or(0, |last| last.lead));
                     list.insert(list.end(), entry);
@@ -151,7 +152,8 @@ impl Ordered {
         Ok(keys)
     }
 
-    /// Adds a key's rows behind the first `emitted` ones up to the word `until`, all of which are due.
+    /// Adds a key's due rows to `due`: the rows after the first `emitted` whose sort prefix (`lead`) is at most
+    /// `until`.
     fn add_due(&self, key: u32, emitted: usize, until: u64, due: &mut Due) {
         let nothing = Input::default();
         let equal = |a, b| self.sorted.compare(&nothing, a, b).is_eq();
@@ -170,7 +172,7 @@ impl Ordered {
             }
             return;
         }
-        // The rows in between are in all frames, and counted.
+        // Emitted rows that stay in all frames need not be read if the incremental aggregates already include them.
         let last = emitted.checked_sub(1).and_then(|last| list.get(list.spot(last)));
         let number = |entry: Entry| self.sorted.rows.number(entry.row);
         let counted = self.running.as_ref().zip(last).is_some_and(|(running, last)| running.knows(key, number(last)));
@@ -232,7 +234,8 @@ impl Ordered {
         emit_columns(&self.output, all, out)
     }
 
-    /// How many rows of a key there are up to the word `until`, and how many of them no later frame reaches.
+    /// Returns the number of a key's rows with a sort prefix up to `until`, and how many of them no later frame
+    /// includes.
     fn reached(&self, key: u32, until: u64) -> (usize, usize) {
         let list = &self.sorted.lists[key as usize];
         let emitted = list.rank(list.find(|entry| entry.lead <= until));
@@ -248,8 +251,8 @@ impl Ordered {
         (emitted, out_of_reach)
     }
 
-    /// Forgets the rows of a key that no frame reaches any more, of those up to the word `until`. What is left has to be looked
-    /// at again when event time has come to the answer, in ms.
+    /// Removes a key's rows with a sort prefix up to `until` that no later frame includes. Returns the event time in
+    /// milliseconds at which the remaining rows must be pruned again, if any.
     fn prune(&mut self, key: u32, until: u64) -> Result<Option<i64>> {
         let (emitted, out_of_reach) = self.reached(key, until);
         let list = &mut self.sorted.lists[key as usize];
@@ -270,7 +273,7 @@ impl Ordered {
         })
     }
 
-    /// Rows in the order of processing time: their results are due at once.
+    /// Processes rows in processing-time mode, in which their results are emitted immediately.
     fn pass(&mut self, input: &Input, out: &mut dyn Collector) -> Result<()> {
         let first_number = self.sorted.rows.next_number();
         let rows: Vec<u32> = (0..input.rows as u32).collect();
@@ -293,14 +296,15 @@ impl Ordered {
     }
 }
 
-/// How long an idle key is kept whose frames reach `range_ms` back in processing time. A time to live only reduces the allowance for delays.
+/// Returns the TTL of an idle key whose frames extend `range_ms` back in processing time. A configured TTL can only
+/// reduce the allowance for delayed rows.
 fn ttl_of_range(range_ms: u64, ttl: &StateTtl) -> StateTtl {
     let longest_ms = range_ms.saturating_add(ROW_DELAY_MAX_MS);
     let ttl_ms = ttl.ttl_ms.unwrap_or(longest_ms).clamp(range_ms.saturating_add(1), longest_ms);
     StateTtl { ttl_ms: Some(ttl_ms.min(i64::MAX.unsigned_abs())), clock: ttl.clock.clone() }
 }
 
-/// Emits inserts.
+/// Emits `columns` as a batch of inserts.
 fn emit_columns(schema: &SchemaRef, columns: Vec<ArrayRef>, out: &mut dyn Collector) -> Result<()> {
     let rows = RecordBatch::try_new(SchemaRef::clone(schema), columns)
         .map_err(|error| Error::internal("results do not fit the schema").with_detail(error.to_string()))?;
@@ -311,7 +315,7 @@ impl Operator for Ordered {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
         match &mut self.totals {
             Some(totals) if state.table != ROWS => totals.restore(state),
-            // At the end of event time all rows were emitted; what comes behind it has no frames in common with them.
+            // After the final watermark, all stored rows have been emitted, and new rows share no frames with them.
             _ if state.table == ROWS && state.horizon.ended() && self.event_time.is_some() => Ok(()),
             _ => self.sorted.restore(&state, |_, _, _, _| {}),
         }
@@ -332,7 +336,7 @@ impl Operator for Ordered {
         Ok(())
     }
 
-    /// But for keys with rows that wait for the watermark.
+    /// Removes expired keys, except those with rows that wait for the watermark.
     fn forget_old(&mut self) -> Result<Progress> {
         let Self { sorted, totals, running, event_time, .. } = self;
         if let Some(totals) = totals {
@@ -364,7 +368,7 @@ impl Operator for Ordered {
         }
         while self.forget_old()? == Progress::More {}
         if let (None, Some(totals)) = (&self.event_time, &mut self.totals) {
-            // Every row is its key's last one when it comes: none needs to be kept.
+            // Each arriving row is the latest of its key, so no row needs to be stored.
             let mut columns = batch.rows.columns().to_vec();
             columns.extend(totals.run_in_order(&columns, batch.len())?);
             return emit_columns(&self.output, columns, out);
@@ -398,7 +402,7 @@ impl Operator for Ordered {
             let emitted = list.rank(list.find(|entry| entry.lead <= since));
             let some = self.fill(key, emitted, until, &mut room);
             let left = list.get(list.spot(emitted + some)).is_some_and(|next| next.lead <= until);
-            // Rows of one instant stay together, as frames may have them all.
+            // Do not split rows with equal timestamps across batches, because a frame may include all of them.
             let reached = match some.checked_sub(1).and_then(|last| list.get(list.spot(emitted + last))) {
                 None if left => break,
                 Some(last) if left => last.lead,

@@ -36,11 +36,11 @@ use crate::operators::ttl::StateTtl;
 use inserts::Ordered;
 use updates::Updating;
 
-/// The operator that aggregates as this specification says.
+/// Creates the `OVER` operator for a specification.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the schemas do not fit the specification, `UNSUPPORTED` for types that state cannot hold or that
-/// cannot be aggregated.
+/// `INVALID_ARGUMENT` if the schemas do not match the specification, `UNSUPPORTED` for types that state cannot hold or
+/// that cannot be aggregated.
 pub fn build(
     spec: &OverSpec,
     input: &SchemaRef,

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use weir_types::graph::Positional;
 
-/// In which of so many parts the row of this rank is, from 1. Where they cannot be equal, the first ones have a row more.
+/// Returns the 1-based bucket of the row at `rank` when `rows` rows are divided into `parts` buckets. If the division
+/// is uneven, the first buckets get one extra row.
 pub(super) fn ntile(rank: usize, rows: usize, parts: u64) -> i64 {
     let parts = usize::try_from(parts).unwrap_or(usize::MAX);
     let size = rows / parts;
@@ -17,7 +18,7 @@ pub(super) fn ntile(rank: usize, rows: usize, parts: u64) -> i64 {
     part as i64 + 1
 }
 
-/// PERCENT_RANK or CUME_DIST of rows that have these ranks together.
+/// Returns PERCENT_RANK or CUME_DIST for the peer rows that occupy the ranks `peers`.
 pub(super) fn share(function: Positional, peers: &Range<usize>, rows: usize) -> f64 {
     match function {
         Positional::PercentRank => peers.start as f64 / (rows.max(2) - 1) as f64,

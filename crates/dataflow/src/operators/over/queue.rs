@@ -13,15 +13,16 @@ use hashbrown::HashMap;
 use crate::operators::aggregate::accumulator::Mean;
 use crate::operators::aggregate::variance::{Moments, Sums};
 
-/// Keys with fewer rows in their frames are counted anew each time: that costs as little, and they may be very many.
+/// The minimum frame length for which a key's frame state is cached. Shorter frames are as cheap to recompute, and
+/// there may be very many such keys.
 pub(super) const LONG: usize = 32;
 
-/// What has held more is not kept for the next key.
+/// The maximum size of a frame state that is kept for reuse by the next key.
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
-/// What the values of some rows come to.
+/// The aggregate of a run of consecutive rows.
 pub(super) trait PartialAggregate: Clone + Debug + 'static {
-    /// Bytes that it points to, unless its neighbour points to the same.
+    /// Returns the size of the heap allocation in bytes, or 0 if it is shared with the neighbour.
     fn heap_bytes(&self, _neighbour: Option<&Self>) -> usize {
         0
     }
@@ -40,25 +41,26 @@ impl PartialAggregate for Arc<[u8]> {
     }
 }
 
-/// What is known of the frame of one key.
+/// The incremental state of one call over one key's frame.
 pub(super) trait FrameState: Debug + Default + 'static {
-    /// Forgets all rows.
+    /// Removes all rows.
     fn clear(&mut self);
 
-    /// How many rows there are in it, those without a value included: as many as in the frames of other calls.
+    /// Returns the number of rows in the frame. Rows without a value are included, so the number is the same for all
+    /// calls.
     fn len(&self) -> usize;
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     fn bytes(&self) -> usize;
 }
 
-/// See the module's documentation.
+/// A two-stack queue that maintains the aggregate of its values.
 #[derive(Debug)]
 pub(super) struct Queue<T> {
-    /// The first value comes last.
+    /// The suffix aggregates of the older values, with that of the oldest value last.
     front: Vec<Option<T>>,
     back: Vec<Option<T>>,
-    /// What all of those come to.
+    /// The aggregate of all values in `back`.
     behind: Option<T>,
     heap_bytes: usize,
 }
@@ -97,14 +99,14 @@ impl<T: PartialAggregate> FrameState for Queue<T> {
 }
 
 impl<T: PartialAggregate> Queue<T> {
-    /// Puts a value, or a row without one, behind the others.
+    /// Appends a row's value, which is `None` if the row contributes none.
     pub(super) fn push(&mut self, value: Option<T>, combine: impl Fn(T, T) -> T) {
         self.heap_bytes += heap_bytes(value.as_ref(), None);
         self.behind = join(self.behind.take(), value.clone(), combine);
         self.back.push(value);
     }
 
-    /// Takes off the first one.
+    /// Removes the oldest row.
     pub(super) fn pop(&mut self, combine: impl Fn(T, T) -> T) {
         if self.front.is_empty() {
             (self.behind, self.heap_bytes) = (None, 0);
@@ -120,24 +122,25 @@ impl<T: PartialAggregate> Queue<T> {
         }
     }
 
-    /// What all of them come to.
+    /// Returns the aggregate of all values.
     pub(super) fn total(&self, combine: impl Fn(T, T) -> T) -> Option<T> {
         join(self.front.last().cloned().flatten(), self.behind.clone(), combine)
     }
 }
 
-/// What is known of one call's frames, by key.
+/// The cached frame states of one call, by key.
 #[derive(Debug, Default)]
 pub(super) struct ByKey<S> {
     long: HashMap<u32, S>,
-    /// Bytes that those hold.
+    /// The memory usage of the states in `long`, in bytes.
     bytes: usize,
-    /// For a key of which nothing is known.
+    /// A reusable state for keys that have no cached one.
     spare: S,
 }
 
 impl<S: FrameState> ByKey<S> {
-    /// Lets `move_on` have the frame of a key, which is empty if it is to be filled `anew`, and keeps it if it is long then.
+    /// Calls `move_on` with a key's frame state, which is cleared first if `anew` is true. Caches the state afterwards
+    /// if the frame is long.
     pub(super) fn with(&mut self, key: u32, anew: bool, move_on: impl FnOnce(&mut S)) {
         let mut frame = match self.long.remove(&key) {
             Some(frame) => {
@@ -159,15 +162,15 @@ impl<S: FrameState> ByKey<S> {
     }
 }
 
-/// [`ByKey`], whatever is known.
+/// A [`ByKey`] whose state type is erased.
 pub(super) trait AnyFrames: Any + Debug {
-    /// Whether the frame of a key is known.
+    /// Returns whether a key's frame state is cached.
     fn know(&self, key: u32) -> bool;
 
-    /// Forgets keys that are gone.
+    /// Evicts the states of removed keys.
     fn forget(&mut self, keys: &[u32]);
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     fn bytes(&self) -> usize;
 }
 

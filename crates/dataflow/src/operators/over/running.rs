@@ -19,26 +19,26 @@ use crate::operators::aggregate::plan::Call;
 use crate::operators::aggregate::result_columns::{self, Slots, aggregate_column};
 use crate::operators::aggregate::table::{GroupTable, Input};
 
-/// See the module's documentation.
+/// The incremental aggregates of all calls, by key.
 #[derive(Debug)]
 pub(super) struct Running {
-    /// By key: the number of the last row that was counted.
+    /// For each key, the sequence number of the last row that its aggregates include.
     last: Vec<Option<i64>>,
-    /// By call: over the rows that were emitted and are kept.
+    /// For each call, the aggregates of the rows that have been emitted and are still stored.
     totals: Vec<Totals>,
 }
 
-/// What a call has come to.
+/// The incremental state of one call.
 #[derive(Debug)]
 enum Totals {
-    /// By key.
+    /// The sum and count of each key.
     Sums(Vec<Mean<i64>>),
-    /// None: there were no rows yet.
+    /// The cached frame states, or `None` before the first row.
     Frames(Option<Box<dyn AnyFrames>>),
 }
 
 impl Totals {
-    /// None if frames cannot move on over the call.
+    /// Creates the empty state for a call, or returns `None` if the call cannot slide.
     fn of(call: &Call) -> Option<Self> {
         let sums = match call.kind {
             Kind::Count => true,
@@ -58,37 +58,38 @@ impl Totals {
     }
 }
 
-/// Rows of a key that are read: first some that were emitted before, then those that are due.
+/// The rows that are read for one key: previously emitted rows, followed by the due rows.
 #[derive(Debug)]
 pub(super) struct Stretch {
     pub(super) key: u32,
-    /// The place of the first one among the rows that are read.
+    /// The index of the first row among the rows read for all keys.
     pub(super) start: usize,
-    /// So many were emitted before.
+    /// The number of previously emitted rows.
     pub(super) emitted: usize,
-    /// Whether these are all that are kept, and were not counted.
+    /// Whether the key's aggregates must be rebuilt. If so, all of its stored emitted rows are read.
     pub(super) anew: bool,
-    /// So many are of no use to later frames.
+    /// The number of leading rows that later frames no longer include.
     pub(super) leaving: usize,
-    /// The frames of those that are due.
+    /// The indices of the due rows' frames.
     pub(super) frames: Range<usize>,
-    /// The number of the last row.
+    /// The sequence number of the last row.
     pub(super) last: i64,
 }
 
 impl Running {
-    /// None if there is a call over which frames cannot move on.
+    /// Creates empty aggregates, or returns `None` if any call cannot slide.
     pub(super) fn new(calls: &Calls) -> Option<Self> {
         let totals: Option<Vec<Totals>> = calls.plan.calls.iter().map(Totals::of).collect();
         totals.map(|totals| Self { last: Vec::new(), totals })
     }
 
-    /// Whether the rows of a key are counted up to the one with this number.
+    /// Returns whether a key's aggregates include its rows up to the sequence number `last`.
     pub(super) fn knows(&self, key: u32, last: i64) -> bool {
         self.last.get(key as usize).copied().flatten() == Some(last)
     }
 
-    /// The results over each frame. `columns` are those that calls read, of `rows` rows, to which stretches and frames refer.
+    /// Returns one column per call, with the result for each frame. `columns` are the columns that the calls read. They
+    /// have `rows` rows, which `stretches` and `frames` index.
     pub(super) fn over(
         &mut self,
         calls: &Calls,
@@ -137,7 +138,7 @@ impl Running {
         calls.plan.calls.iter().enumerate().map(|(index, call)| aggregate_column(&parts, index, call)).collect()
     }
 
-    /// Forgets what the keys in these slots had come to: they are gone, or others are there.
+    /// Invalidates the aggregates of key slots that were freed or reused.
     pub(super) fn forget(&mut self, keys: &[u32]) {
         for &key in keys {
             self.last.get_mut(key as usize).map(Option::take);
@@ -149,7 +150,7 @@ impl Running {
         }
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         let bytes = |totals: &Totals| match totals {
             Totals::Sums(totals) => totals.len() * size_of::<Mean<i64>>(),
@@ -159,7 +160,7 @@ impl Running {
     }
 }
 
-/// Frames that go on from where those of earlier rows have ended.
+/// Frames that continue from the cached state of earlier frames.
 struct Onward<'a> {
     known: &'a mut Option<Box<dyn AnyFrames>>,
     stretches: &'a [Stretch],
@@ -167,10 +168,10 @@ struct Onward<'a> {
 }
 
 impl Onward<'_> {
-    /// Goes over the stretches with what is known of their keys' frames.
+    /// Calls `move_on` for each stretch with the frame state of its key.
     fn each<S: FrameState>(&mut self, mut move_on: impl FnMut(&Stretch, &mut S) -> Result<()>) -> Result<()> {
         let known = self.known.get_or_insert_with(|| Box::<ByKey<S>>::default());
-        // A call always has the same.
+        // The downcast cannot fail, because a call always uses the same state type.
         let Some(known) = (known.as_mut() as &mut dyn Any).downcast_mut::<ByKey<S>>() else { return Ok(()) };
         let mut result = Ok(());
         for stretch in self.stretches {
@@ -218,7 +219,8 @@ impl Slide for Onward<'_> {
     }
 }
 
-/// What a row that a call counts changes its sum by, as it comes or goes.
+/// Returns a function that applies `change` to a sum with a row's value, unless the value is null or the call's filter
+/// rejects the row.
 fn changes_sum<'a>(
     call: &'a Call,
     input: &'a Input,
@@ -233,8 +235,8 @@ fn changes_sum<'a>(
     }
 }
 
-/// Moves a frame over the rows of a key, of which nothing is known if it is to be counted anew. `put` gets what it comes to for each
-/// row that is due.
+/// Slides a frame over one key's rows, and calls `put` with the state for each due row. `state` must be empty if
+/// `stretch.anew` is set.
 fn move_on<S>(
     stretch: &Stretch,
     frames: &[Range<usize>],

@@ -28,46 +28,46 @@ use crate::operators::portion::Room;
 use crate::operators::sorted::{Changing, Input, Picked, RowPlan, Sorted};
 use crate::operators::ttl::StateTtl;
 
-/// See the module's documentation.
+/// The `OVER` operator that updates its results when rows are inserted or removed.
 #[derive(Debug)]
 pub(super) struct Updating {
     output: SchemaRef,
     range: KeyRange,
     reach: FrameBounds,
     update_before: bool,
-    /// Those that aggregate values.
+    /// The calls that aggregate values.
     calls: Calls,
-    /// The others, each with its place among all and its argument.
+    /// The positional calls, each with its index among all calls and its argument.
     positional: Vec<(usize, Positional, Option<usize>)>,
     sorted: Sorted,
     changing: Changing<()>,
     pending: Option<Pending>,
 }
 
-/// Rows of as many keys are compared at once as have about so many in their frames.
+/// The approximate number of frame rows at which no more keys are added to a comparison.
 const MEMBERS_MAX: usize = 1 << 16;
 
-/// What a batch has changed, while it is being emitted.
+/// The changes of a batch whose output is still being emitted.
 #[derive(Debug, Default)]
 struct Pending {
     changes: Vec<Change>,
-    /// The first of the touched keys that is not compared with what it was.
+    /// The first touched key that has not been compared yet.
     next_key: usize,
     compared: Option<Compared>,
     results: Option<Results>,
 }
 
-/// What is to be emitted of the results of some rows.
+/// Computed results, and the changelog rows to emit for them.
 #[derive(Debug, Default)]
 struct Results {
-    /// By call.
+    /// The results before the batch, one column per call.
     before: Vec<ArrayRef>,
     after: Vec<ArrayRef>,
     ops: Vec<u8>,
     rows: Vec<u32>,
-    /// For each: whether it is what was before (0) or what is after (1), and its place there.
+    /// For each output row, the source of its results (0 for `before`, 1 for `after`) and the index there.
     picks: Vec<(usize, usize)>,
-    /// So many have been emitted.
+    /// The number of rows already emitted.
     sent: usize,
 }
 
@@ -104,13 +104,14 @@ impl Updating {
         Ok(Self { output, range, reach, update_before, calls, positional, sorted, changing, pending: None })
     }
 
-    /// The same, whose keys have a time to live.
+    /// Enables state TTL for idle keys.
     pub(super) fn with_ttl(mut self, ttl: &StateTtl) -> Result<Self> {
         self.sorted = self.sorted.with_idle_ttl(ttl)?;
         Ok(self)
     }
 
-    /// Compares the rows of some more keys with those before the batch; none: there are no more keys.
+    /// Collects the affected rows of the next touched keys, before and after the batch. Returns `None` if no keys
+    /// remain.
     fn compare(&self, changes: &[Change], next_key: &mut usize) -> Option<Compared> {
         let mut compared = Compared::default();
         while compared.before.members.len() + compared.after.members.len() < MEMBERS_MAX
@@ -124,7 +125,7 @@ impl Updating {
         (!compared.rows.is_empty()).then_some(compared)
     }
 
-    /// The results of some more rows: of as many as they fit in memory.
+    /// Computes the results of as many of the next rows as fit in memory.
     fn next_results(&self, compared: &mut Compared) -> Result<Results> {
         let Compared { before, after, rows, next } = compared;
         let before = &*before;
@@ -168,7 +169,7 @@ impl Updating {
         Ok(results)
     }
 
-    /// The results of rows in these places.
+    /// Computes the results of the affected rows at the indices `places`.
     fn results(&self, side: &Side, places: impl Iterator<Item = usize>) -> Result<Vec<ArrayRef>> {
         let places: Vec<usize> = places.collect();
         let mut results = self.aggregated(side, &places)?;
@@ -179,7 +180,7 @@ impl Updating {
     }
 
     fn aggregated(&self, side: &Side, places: &[usize]) -> Result<Vec<ArrayRef>> {
-        // Neighbours often have the same frame.
+        // Adjacent rows often have the same frame, so compute it only once.
         let (mut frames, mut of_place): (Vec<Range<usize>>, _) = (Vec::new(), Vec::with_capacity(places.len()));
         for frame in places.iter().map(|place| &side.frames[*place]) {
             if frames.last() != Some(frame) {
@@ -192,7 +193,7 @@ impl Updating {
         frames.iter_mut().for_each(|frame| *frame = frame.start - first..frame.end - first);
         let rows: Vec<u32> = side.members[first..end].iter().map(|member| member.row).collect();
         let columns = self.columns(&rows, &mut self.calls.columns.iter().copied())?;
-        // From the first row on, terms are added one after the other anyway.
+        // Frames that start at the first row are always summed sequentially, which is already reproducible.
         let numbers = (self.calls.are_rounded() && !self.reach.begins_with_first())
             .then(|| rows.iter().map(|row| self.sorted.rows.number(*row)).collect::<Vec<_>>());
         let results = self.calls.over_numbered(&columns, rows.len(), &frames, numbers.as_deref())?;
@@ -210,7 +211,7 @@ impl Updating {
         function: Positional,
         argument: Option<usize>,
     ) -> Result<ArrayRef> {
-        // Each row's frame, and its rank in it where the frame has all rows.
+        // Each row's frame and its offset in it. The offset is the row's rank if the frame covers the whole partition.
         let framed = places.iter().map(|&place| {
             let frame = &side.frames[place];
             (&side.members[frame.clone()], side.own[place].saturating_sub(frame.start))
@@ -250,7 +251,7 @@ impl Updating {
         picked.some_columns(columns)
     }
 
-    /// Emits a batch of what has changed, and answers whether there was anything left.
+    /// Emits one batch of changes. Returns `false` if there was nothing left to emit.
     fn emit(&self, pending: &mut Pending, out: &mut dyn Collector) -> Result<bool> {
         loop {
             if let Some(results) = pending.results.as_mut().filter(|results| results.sent < results.ops.len()) {
@@ -284,7 +285,7 @@ impl Updating {
     }
 }
 
-/// For each pair of places, whether some result differs.
+/// Returns, for each pair of indices into `old` and `new`, whether any result differs.
 fn differing(old: &[ArrayRef], new: &[ArrayRef], pairs: &[(usize, usize)]) -> Result<Vec<bool>> {
     let mut differs = vec![false; pairs.len()];
     let left: UInt32Array = pairs.iter().map(|(left, _)| *left as u32).collect();
@@ -316,7 +317,7 @@ impl Operator for Updating {
         Ok(())
     }
 
-    /// Without a word, as in Flink.
+    /// Removes expired keys without emitting retractions, as in Flink.
     fn forget_old(&mut self) -> Result<Progress> {
         let changing = &mut self.changing;
         let gone = self.sorted.expire_keys(|_| false, |row| changing.forget(row))?;

@@ -28,41 +28,42 @@ use paths::Paths;
 use search::{Limit, PatternMatches, Scratch, Search};
 use values::{Values, column};
 
-/// See the module's documentation.
+/// The `MATCH_RECOGNIZE` operator.
 #[derive(Debug)]
 pub struct Matches {
     keys: Vec<usize>,
     output: SchemaRef,
     range: KeyRange,
     sorted: Sorted,
-    /// When rows are due, and too old; none: at once, and never.
+    /// The timers at which rows become due and expire. If `None`, rows are due immediately and never expire.
     time: Option<EventTime>,
-    /// Rows are in the order of event time, and not in that in which they come.
+    /// Whether rows are matched in event-time order rather than in arrival order.
     by_event_time: bool,
     search: Search,
     values: Values,
-    /// By key.
+    /// The partial match of each key slot.
     begun: Vec<Begun>,
     paths_bytes: usize,
     scratch: Scratch,
-    /// Keys that have something to look at.
+    /// The keys whose search must be advanced.
     due: VecDeque<u32>,
 }
 
-/// What is known of the first match that the rows of a key may still make.
+/// The state of a key's earliest partial match.
 #[derive(Debug, Default)]
 struct Begun {
-    /// What the rows from the first one on can be.
+    /// The possible assignments of the rows examined so far to the pattern's variables.
     paths: Paths,
-    /// When the first one is too old, if that is noted.
+    /// The time at which the start row expires, if a timer is registered for it.
     expires_ms: Option<i64>,
 }
 
 impl Matches {
-    /// The operator that finds what the specification says.
+    /// Creates the operator for a specification.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the schemas do not fit it, `UNSUPPORTED` for types that state cannot hold.
+    /// `INVALID_ARGUMENT` if the schemas do not match the specification, `UNSUPPORTED` for types that state cannot
+    /// hold.
     pub fn new(spec: &PatternSpec, input: &SchemaRef, output: SchemaRef, range: KeyRange) -> Result<Self> {
         let sorted = Sorted::new(RowPlan::new(&spec.keys, &spec.order, input, true)?);
         let time = spec.time.map(|time| EventTime::new(time, &sorted.plan, range)).transpose()?;
@@ -87,7 +88,7 @@ impl Matches {
         })
     }
 
-    /// Keeps rows of a batch in their order.
+    /// Stores `rows` of a batch in order, and schedules their keys for searching.
     fn take(&mut self, input: &Input, rows: &[u32]) -> Result<()> {
         let mut keys = Vec::new();
         self.sorted.locate(input, rows, &mut keys)?;
@@ -112,13 +113,13 @@ impl Matches {
         Ok(())
     }
 
-    /// Keys about which something is to be done at this time.
+    /// Queues the keys whose timers are due at `until_ms`.
     fn note_due(&mut self, until_ms: i64) {
         let Some(time) = &mut self.time else { return };
         self.due.extend(time.take_due(until_ms));
     }
 
-    /// Looks at some of the keys that are due, and emits what is found.
+    /// Searches the due keys for one bounded step, and emits the matches found.
     fn fire(&mut self, limit: Limit, out: &mut dyn Collector) -> Result<Progress> {
         let mut found = PatternMatches::new(&self.search);
         let mut gone = Vec::new();
@@ -137,7 +138,7 @@ impl Matches {
             if let (Some(time), Some(at_ms)) = (&mut self.time, reached.expires_ms)
                 && expires_ms.replace(at_ms) != Some(at_ms)
             {
-                // Behind a watermark, rows come with later times only.
+                // An event-time timer can fire 1 ms early, because all rows after a watermark have later times.
                 time.visit(key, at_ms.saturating_sub(i64::from(self.by_event_time)));
             }
             if !reached.done {
@@ -172,13 +173,13 @@ impl Matches {
         out.emit(Output::Main, Batch::inserts(rows))
     }
 
-    /// For rows that come: all are due, and none says that time has passed.
+    /// The limit for arriving rows in processing-time mode: all rows are due, and the clock does not advance.
     const AT_ONCE: Limit = Limit { lead: u64::MAX, next_ms: i64::MIN };
 }
 
 impl Operator for Matches {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
-        // At the end of event time nothing more can come to what was begun.
+        // After the final watermark, partial matches can never complete, so their rows are dropped.
         if state.horizon.ended() && self.by_event_time {
             return Ok(());
         }
@@ -194,7 +195,7 @@ impl Operator for Matches {
         for key in keys {
             match &mut self.time {
                 Some(time) if self.by_event_time => time.visit_restored(&self.sorted, key),
-                // Looked at when the clock is, or when there is another row.
+                // The key is searched at the next clock tick, or when it receives a row.
                 Some(time) => time.visit(key, i64::MIN),
                 None => {}
             }

@@ -14,13 +14,13 @@ use hashbrown::hash_table::Entry;
 use weir_types::graph::PatternVariable;
 use weir_types::{Code, Error, Result};
 
-/// Most ways that are followed from one row.
+/// The maximum number of concurrent paths from one start row.
 const PATHS_MAX: usize = 1 << 16;
 
-/// Spreads what is hashed over all bits.
+/// The multiplier that mixes the bits of a hash.
 const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// How often a variable takes rows.
+/// The quantifier of a pattern variable.
 #[derive(Clone, Copy, Debug)]
 struct Rule {
     rows_min: u32,
@@ -28,63 +28,63 @@ struct Rule {
     greedy: bool,
 }
 
-/// See the module's documentation.
+/// The quantifiers of a pattern's variables, which determine how paths advance.
 #[derive(Debug)]
 pub(super) struct Rules {
     rules: Vec<Rule>,
-    /// By variable: whether some condition depends on where its rows end.
+    /// For each variable, whether any condition depends on where its rows end.
     matters: Vec<bool>,
 }
 
-/// The ways that lead up to a row, those that are preferred first.
+/// The active paths from one start row, in order of preference.
 #[derive(Debug, Default)]
 pub(super) struct Paths {
-    /// So many rows were taken.
+    /// The number of rows consumed.
     pub(super) rows: u32,
-    /// The variable that each has come to.
+    /// The current variable of each path.
     variables: Vec<u32>,
-    /// For each, where the rows of every variable before that one end.
+    /// For each path, the end offsets of the variables before its current one.
     ends: Vec<u32>,
 }
 
-/// One of them.
+/// A view of one path.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Path<'a> {
-    /// The variable that it has come to.
+    /// The current variable.
     pub(super) variable: usize,
-    /// Where the rows of those before it end.
+    /// The end offsets of the preceding variables.
     pub(super) ends: &'a [u32],
-    /// So many rows were taken.
+    /// The number of rows consumed.
     pub(super) rows: u32,
 }
 
 impl Path<'_> {
-    /// Where the rows of every variable end if one takes the next row.
+    /// Returns the end offsets that the first `variables` variables have if `taker` matches the next row.
     pub(super) fn ends_with(&self, taker: usize, variables: usize) -> impl Iterator<Item = u32> + '_ {
         let behind = move |variable| if variable < taker { self.rows } else { self.rows + 1 };
         self.ends.iter().copied().chain((self.variable..variables).map(behind))
     }
 
-    /// The first row of the variable that it has come to.
+    /// Returns the offset of the current variable's first row.
     fn start(&self) -> u32 {
         self.ends.last().copied().unwrap_or(0)
     }
 }
 
 impl Paths {
-    /// Whether nothing was looked at yet.
+    /// Returns whether there are no paths, because the search has not started or all paths have failed.
     pub(super) fn is_new(&self) -> bool {
         self.variables.is_empty()
     }
 
-    /// Begins with another first row.
+    /// Resets the paths for a new start row.
     pub(super) fn clear(&mut self) {
         self.rows = 0;
         self.variables.clear();
         self.ends.clear();
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         (self.variables.capacity() + self.ends.capacity()) * size_of::<u32>()
     }
@@ -95,11 +95,11 @@ impl Paths {
     }
 }
 
-/// The ways behind the next row, as they are found.
+/// A buffer in which the paths that include the next row are built.
 #[derive(Debug, Default)]
 pub(super) struct Next {
     paths: Paths,
-    /// Which of them differ in what is still to come, with hashes of that.
+    /// The index of each path with the hash of its `Rules::future`, for discarding equivalent paths.
     known: HashTable<(u64, u32)>,
     key: Vec<u32>,
     other: Vec<u32>,
@@ -115,7 +115,7 @@ impl Rules {
         let mut matters = vec![false; variables.len()];
         let conditions = variables.iter().filter_map(|variable| variable.condition.as_ref());
         for value in conditions.flat_map(|condition| &condition.values) {
-            // The rows of a variable begin where those before it end.
+            // The previous variable's end matters too, because this variable's rows start there.
             if let Some(variable) = value.variable {
                 matters[variable] = true;
                 if variable > 0 {
@@ -126,13 +126,15 @@ impl Rules {
         Self { rules: variables.iter().map(rule).collect(), matters }
     }
 
-    /// How many variables there are.
+    /// Returns the number of variables.
     pub(super) fn len(&self) -> usize {
         self.rules.len()
     }
 
-    /// Takes the next row in all ways that there are. `test` says whether a variable could take it. Answers where the variables end
-    /// if that completes a match; no ways are left if none can come of the first row.
+    /// Advances all paths by one row. `test` returns whether a variable's condition holds for that row.
+    ///
+    /// Returns the end offsets of the variables if the row completes a match. Leaves `paths` empty if no match is
+    /// possible from the start row.
     pub(super) fn step(
         &self,
         paths: &mut Paths,
@@ -156,7 +158,7 @@ impl Rules {
         Ok(None)
     }
 
-    /// Follows one way. Answers the variable that takes the last row of a match.
+    /// Advances one path. If that completes a match, returns the variable that matches its last row.
     fn follow(
         &self,
         path: Path<'_>,
@@ -182,7 +184,7 @@ impl Rules {
         }
     }
 
-    /// Whether nothing has to follow once a variable has taken the row, its `count`th.
+    /// Returns whether the match is complete once `variable` has matched the row as its `count`th.
     fn completes(
         &self,
         path: Path<'_>,
@@ -205,7 +207,7 @@ impl Rules {
         Ok(true)
     }
 
-    /// A way that leads on, unless a better one leads to the same.
+    /// Adds the path on which `taker` matches the next row, unless an equivalent, preferred path exists.
     fn add(&self, path: Path<'_>, taker: usize, next: &mut Next) -> Result<()> {
         let Next { paths, known, key, other } = next;
         let first = paths.ends.len();
@@ -244,7 +246,8 @@ impl Rules {
         ))
     }
 
-    /// What is still to come depends on this: the variable, how many rows it has as far as there is a limit, and what conditions read.
+    /// Writes the state that determines how a path can continue: its current variable, that variable's row count as far
+    /// as the quantifier distinguishes it, and the end offsets that conditions read.
     fn future(&self, path: Path<'_>, into: &mut Vec<u32>) {
         into.clear();
         let rule = self.rules[path.variable];

@@ -14,26 +14,26 @@ use crate::operators::portion::Room;
 use crate::operators::sorted::list::{Entry, List};
 use crate::operators::sorted::{ColumnLocation, EventTime, Sorted};
 
-/// After so many rows others get their turn.
+/// The number of examined or matched rows after which the search yields to the task loop.
 const ROWS_MAX: usize = 1 << 18;
 
-/// A condition is computed for so many rows at once at first, and then for twice as many each time.
+/// The initial number of rows for which a condition is evaluated ahead. It doubles with each further evaluation.
 const AHEAD_MIN: u32 = 16;
 const AHEAD_MAX: u32 = 1024;
 
-/// Ways whose results are remembered.
+/// The maximum number of cached `Line`s of condition results.
 const LINES_MAX: usize = 32;
 
-/// What a variable asks of a row.
+/// The conditions that a row must satisfy to match a pattern variable.
 #[derive(Debug)]
 struct Taker {
     name: String,
-    /// The value of the row that must be true.
+    /// The index of a boolean value column that must be true.
     value: Option<usize>,
     condition: Option<Condition>,
 }
 
-/// A pattern, and how it is looked for.
+/// A compiled pattern with its skip strategy and its time limit.
 #[derive(Debug)]
 pub(super) struct Search {
     rules: Rules,
@@ -42,23 +42,23 @@ pub(super) struct Search {
     within_ms: Option<i64>,
 }
 
-/// How far it may go.
+/// The point up to which a search may proceed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limit {
-    /// The word of the last row that is due.
+    /// The greatest sort prefix of a due row.
     pub(super) lead: u64,
-    /// No row comes any more whose time is before this.
+    /// The earliest time that a future row can have.
     pub(super) next_ms: i64,
 }
 
-/// How far it went.
+/// The progress that a search has made for one key.
 #[derive(Debug)]
 pub(super) struct Reached {
-    /// So many rows are of no use any more.
+    /// The number of leading rows that are no longer needed.
     pub(super) gone: usize,
-    /// All rows that are due were looked at.
+    /// Whether all due rows were examined.
     pub(super) done: bool,
-    /// When the first row that is left is too old for a match.
+    /// The time at which the first remaining row becomes too old to start a match.
     pub(super) expires_ms: Option<i64>,
 }
 
@@ -67,7 +67,7 @@ pub(super) struct Reached {
 pub(super) struct PatternMatches {
     /// All rows of all matches.
     pub(super) rows: Vec<u32>,
-    /// The first row of each.
+    /// The first row of each match.
     pub(super) first_rows: Vec<u32>,
     pub(super) taken: Taken,
     pub(super) room: Room,
@@ -91,20 +91,20 @@ impl PatternMatches {
         self.room.take(self.rows[first..].iter().map(|row| rows.kept.rows.row_bytes(*row)).sum());
     }
 
-    /// Whether others get their turn.
+    /// Returns whether the search must emit its matches and yield to the task loop.
     pub(super) fn is_full(&self) -> bool {
         self.room.is_full() || self.rows.len() >= ROWS_MAX || self.looked_at >= ROWS_MAX
     }
 }
 
-/// What is used again for every key.
+/// Buffers that are reused across keys.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
     next: Next,
     lines: Vec<Line>,
 }
 
-/// The results of a condition for rows side by side, while a way stays with its variable.
+/// The cached results of a condition for consecutive rows. They are valid while the path stays on the same variable.
 #[derive(Debug)]
 struct Line {
     taker: usize,
@@ -120,7 +120,7 @@ impl Line {
     }
 }
 
-/// Rows of a key, from the first one of a match that is looked for.
+/// A view of a key's rows from the current start row onward.
 #[derive(Clone, Copy)]
 struct Rows<'a> {
     kept: &'a Sorted,
@@ -130,17 +130,17 @@ struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    /// The row so far behind the first one, if it is due.
+    /// Returns the row at offset `row` from the start row, if it is due.
     fn get(&self, row: usize) -> Option<Entry> {
         self.list.get(self.list.spot(self.start + row)).filter(|entry| entry.lead <= self.lead)
     }
 
-    /// The same, where there is one.
+    /// Returns the slot of the row at offset `row`, which must exist.
     fn slot(&self, row: usize) -> u32 {
         self.list.get(self.list.spot(self.start + row)).map_or(0, |entry| entry.row)
     }
 
-    /// How many are due behind this one.
+    /// Counts the due rows from offset `row` onward, up to `most`.
     fn behind(&self, row: u32, most: u32) -> u32 {
         let spot = self.list.spot(self.start + row as usize);
         self.list.iter_from(spot).take(most as usize).take_while(|entry| entry.lead <= self.lead).count() as u32
@@ -171,7 +171,7 @@ impl Search {
         })
     }
 
-    /// Goes on with the rows of a key.
+    /// Resumes the search in the rows of a key.
     pub(super) fn go_on(
         &self,
         (kept, time): (&Sorted, Option<&EventTime>),
@@ -215,7 +215,7 @@ impl Search {
         Ok(Reached { gone: rows.start, done: true, expires_ms: None })
     }
 
-    /// Whether a variable could take the next row.
+    /// Returns whether the next row satisfies the conditions of the variable `taker`.
     fn takes(&self, rows: Rows<'_>, next: Entry, path: Path<'_>, taker: usize, lines: &mut Vec<Line>) -> Result<bool> {
         let Taker { value, condition, .. } = &self.takers[taker];
         if value.is_some_and(|value| rows.kept.rows.get(next.row).word(value) != Some(1)) {
@@ -240,7 +240,8 @@ impl Search {
             condition.holds(rows.kept, &|row| rows.slot(row), &taken)
         };
         let count = rows.behind(path.rows, ahead);
-        // Rows that never come to this condition may be none that it can be computed for.
+        // Evaluating ahead can fail for a row that would never reach this condition, so retry with only the current
+        // row.
         let results = if count > 1 { compute(count).or_else(|_| compute(1))? } else { compute(1)? };
         let result = results.first() == Some(&true);
         if lines.len() >= LINES_MAX {
@@ -250,7 +251,7 @@ impl Search {
         Ok(result)
     }
 
-    /// How far behind its first row a match leaves the search.
+    /// Returns the offset from a match's first row at which the search resumes (`AFTER MATCH SKIP`).
     fn skipped(&self, ends: &[u32]) -> Result<usize> {
         let (variable, last) = match self.skip {
             SkipTo::PastLastRow => return Ok(ends.last().copied().unwrap_or(1) as usize),

@@ -13,7 +13,7 @@ use crate::operators::calc::Expr;
 use crate::operators::over::frames::Calls;
 use crate::operators::sorted::{Input, Picked, Sorted};
 
-/// Stretches of rows, divided among the variables of a pattern: one for each result.
+/// A list of complete or partial matches. Each is a range of rows, divided among the pattern's variables.
 #[derive(Debug, Default)]
 pub(super) struct Taken {
     variables: usize,
@@ -26,7 +26,7 @@ impl Taken {
         Self { variables, starts: Vec::new(), ends: Vec::new() }
     }
 
-    /// Rows from `start` on; those of each variable end that much further on.
+    /// Adds a match that begins at `start`. `ends` has the end of each variable, relative to `start`.
     pub(super) fn push(&mut self, start: usize, ends: impl Iterator<Item = u32>) {
         self.starts.push(start);
         self.ends.extend(ends.map(|end| start + end as usize));
@@ -36,7 +36,7 @@ impl Taken {
         self.starts.len()
     }
 
-    /// The rows of a variable, or all.
+    /// Returns the rows of `variable` in a match, or all of its rows for `None`.
     fn rows(&self, stretch: usize, variable: Option<usize>) -> Range<usize> {
         let start = self.starts[stretch];
         let ends = &self.ends[stretch * self.variables..][..self.variables];
@@ -48,7 +48,7 @@ impl Taken {
     }
 }
 
-/// A column of a single row of each stretch.
+/// A value that is read from a single row of each match, as with `FIRST` and `LAST`.
 #[derive(Debug)]
 struct Single {
     place: usize,
@@ -59,7 +59,7 @@ struct Single {
 }
 
 impl Single {
-    /// The row that is meant, if there is one.
+    /// Returns the referenced row, or `None` if there are too few rows.
     fn row(&self, taken: &Taken, stretch: usize) -> Option<usize> {
         let rows = taken.rows(stretch, self.variable);
         if self.offset >= rows.len() {
@@ -77,7 +77,7 @@ struct Group {
     calls: Calls,
 }
 
-/// Values, each a column.
+/// The values to compute from each match, one column per value.
 #[derive(Debug)]
 pub(super) struct Values {
     singles: Vec<Single>,
@@ -86,7 +86,7 @@ pub(super) struct Values {
 }
 
 impl Values {
-    /// `fields` are the columns that they make.
+    /// Plans the values. `fields` are their output columns.
     pub(super) fn new(values: &[PatternValue], input: &SchemaRef, fields: &[FieldRef]) -> Result<Self> {
         let mut singles = Vec::new();
         let mut aggregates = Vec::<(Option<usize>, Vec<usize>, Vec<_>)>::new();
@@ -116,7 +116,7 @@ impl Values {
         Ok(Self { singles, groups, width: values.len() })
     }
 
-    /// The values of all stretches; `slot` finds the rows that are kept by their places in them.
+    /// Computes the values for all matches in `taken`. `slot` maps a row position to the slot of the stored row.
     pub(super) fn columns(&self, kept: &Sorted, slot: &dyn Fn(usize) -> u32, taken: &Taken) -> Result<Vec<ArrayRef>> {
         let mut columns: Vec<Option<ArrayRef>> = vec![None; self.width];
         for single in &self.singles {
@@ -148,7 +148,7 @@ impl Values {
     }
 }
 
-/// A column of rows that are kept.
+/// Builds one column of the given stored rows.
 pub(super) fn column(kept: &Sorted, rows: &[u32], column: usize) -> Result<ArrayRef> {
     let input = Input::default();
     let picked = Picked { plan: &kept.plan, input: &input, kept: (&kept.keys, &kept.rows), rows };
@@ -159,7 +159,7 @@ fn failed(error: ArrowError) -> Error {
     Error::internal("values of a pattern do not fit its schema").with_detail(error.to_string())
 }
 
-/// What must hold of a row that a variable takes, given those that were taken before.
+/// The condition of a pattern variable that can refer to previously matched rows.
 #[derive(Debug)]
 pub(super) struct Condition {
     values: Values,
@@ -177,7 +177,7 @@ impl Condition {
         })
     }
 
-    /// Whether it holds for the last row of every stretch.
+    /// Evaluates the condition for the last row of each partial match in `taken`.
     pub(super) fn holds(&self, kept: &Sorted, slot: &dyn Fn(usize) -> u32, taken: &Taken) -> Result<Vec<bool>> {
         let columns = self.values.columns(kept, slot, taken)?;
         let options = RecordBatchOptions::new().with_row_count(Some(taken.len()));

@@ -33,7 +33,7 @@ use crate::operators::sorted::{FRESH, Input, Picked, ROWS, RowPlan, Touched};
 use crate::operators::ttl::{FORGOTTEN_MAX, StateTtl};
 use crate::select::take_rows;
 
-/// See the module's documentation.
+/// An operator that keeps the first row of each key in a given order.
 #[derive(Debug)]
 pub struct Deduplicate {
     plan: RowPlan,
@@ -42,32 +42,32 @@ pub struct Deduplicate {
     update_before: bool,
     newest: bool,
     keys: KeyTable,
-    /// By slot of the key.
+    /// The stored row of each key slot.
     rows: PackedRows,
     touched: Touched<Standing>,
     slots: Vec<u32>,
     clock: Clock,
-    /// Where rows have a time to live.
+    /// Present if rows have a state TTL.
     expiry: Option<Expiry>,
 }
 
-/// The first row of a key so far.
+/// The current winner of a key.
 #[derive(Clone, Copy, Debug)]
 struct Standing {
     lead: u64,
-    /// In the batch; none: the one that is kept stands.
+    /// The winner's index in the batch, or `None` if the stored row still wins.
     row: Option<u32>,
-    /// The key had a row before.
+    /// Whether the key had a row before the batch.
     existed: bool,
 }
 
-/// What a batch has changed.
+/// The keys whose winner a batch has changed.
 #[derive(Default)]
 struct Changes {
-    /// The rows of the batch that have come to stand, and the keys that they stand for.
+    /// The winning rows of the batch. `keys` has their key slots.
     rows: Vec<u32>,
     keys: Vec<u32>,
-    /// For each, whether the key had a row before.
+    /// For each winner, whether its key had a row before the batch.
     existed: Vec<bool>,
 }
 
@@ -95,7 +95,7 @@ impl Deduplicate {
         })
     }
 
-    /// Forgets some of the keys whose time is over: without a word, as in Flink.
+    /// Removes a bounded number of expired keys without emitting retractions, as in Flink.
     fn expire(&mut self, now_ms: i64) -> Result<Progress> {
         let gone = self.expiry.as_mut().and_then(|expiry| expiry.take_some(now_ms, FORGOTTEN_MAX));
         let Some(gone) = gone else { return Ok(Progress::Done) };
@@ -106,12 +106,12 @@ impl Deduplicate {
         Ok(Progress::More)
     }
 
-    /// What time it is, if that matters.
+    /// Returns the current processing time, or 0 if there is no TTL.
     fn now_ms(&self) -> i64 {
         self.expiry.as_ref().map_or(0, |_| self.clock.now_ms())
     }
 
-    /// Whether a row comes to stand before the one that stands for its key.
+    /// Returns whether a row beats the current winner of its key.
     fn wins(&self, input: &Input, row: u32, standing: &Standing, key: u32) -> bool {
         let fresh = |row: u32| View::Fresh(&input.values, row as usize);
         let other = || standing.row.map_or_else(|| View::Kept(self.rows.get(key)), fresh);
@@ -122,7 +122,7 @@ impl Deduplicate {
         }
     }
 
-    /// Lets the rows of a batch compete.
+    /// Determines the winner of each key in a batch.
     fn compete(&mut self, input: &Input) -> Result<Changes> {
         let all: Vec<u32> = (0..input.rows as u32).collect();
         let mut slots = std::mem::take(&mut self.slots);
@@ -155,7 +155,7 @@ impl Deduplicate {
         Ok(changes)
     }
 
-    /// The rows to be emitted, before any is kept.
+    /// Builds the output batch. Call this before the winners overwrite the stored rows.
     fn output(&self, batch: &Batch, input: &Input, changes: &Changes) -> Result<Batch> {
         let failed = |error: arrow_schema::ArrowError| {
             Error::internal("rows do not fit the schema").with_detail(error.to_string())
@@ -215,7 +215,7 @@ impl Operator for Deduplicate {
         self.expire(self.now_ms())
     }
 
-    /// As many rows at once as fit in memory with those whose places they may take.
+    /// Limits the number of input rows, so that the stored rows that they may retract fit in memory.
     fn portion(&self, batch: &Batch) -> Result<Portion> {
         if !self.update_before || self.rows.widest().saturating_mul(batch.len()) <= WIDE_BYTES {
             return Ok(Portion::All);

@@ -17,7 +17,7 @@ use crate::operators::portion::Room;
 use crate::operators::sorted::{FRESH, Input, Picked, Sorted};
 use crate::runtime::exchange::BatchLimits;
 
-/// Rows to be emitted.
+/// The queue of output rows.
 #[derive(Debug)]
 pub(super) struct Emitted {
     schema: SchemaRef,
@@ -25,7 +25,7 @@ pub(super) struct Emitted {
     ops: Vec<u8>,
     rows: Vec<u32>,
     ranks: Vec<i64>,
-    /// So many of them have been.
+    /// The number of rows already emitted.
     sent: usize,
 }
 
@@ -42,17 +42,18 @@ impl Emitted {
         }
     }
 
-    /// Whether nothing is left to be emitted.
+    /// Returns whether all queued rows have been emitted.
     pub(super) fn is_empty(&self) -> bool {
         self.sent == self.rows.len()
     }
 
-    /// Whether there are enough rows for a batch, unless they are wide.
+    /// Returns whether enough rows are queued to fill a batch by row count.
     pub(super) fn is_full(&self) -> bool {
         self.rows.len() - self.sent >= BatchLimits::default().rows
     }
 
-    /// Emits a batch of the rows. Those of the batch that has led to them are no more than that.
+    /// Emits one batch of the queued rows. Rows from `input` do not count towards the size limit, because they already
+    /// fit in one batch.
     pub(super) fn flush(&mut self, sorted: &Sorted, input: &Input, out: &mut dyn Collector) -> Result<()> {
         let bytes = |&row: &u32| if row < FRESH { sorted.rows.row_bytes(row) } else { 0 };
         let some = self.sent..self.sent + Room::default().take_some(self.rows[self.sent..].iter().map(bytes));
@@ -83,7 +84,7 @@ impl Emitted {
 }
 
 impl Rank {
-    /// Emits a batch of how the rows that pass differ from before.
+    /// Emits one batch of the differences between the old and the new Top-N results.
     pub(super) fn emit(&mut self, pending: &mut Pending, out: &mut dyn Collector) -> Result<()> {
         let mut after = Vec::new();
         while !self.emitted.is_full()
@@ -101,7 +102,7 @@ impl Rank {
         self.emitted.flush(&self.sorted, &pending.input, out)
     }
 
-    /// What has become of each place.
+    /// Queues an insert, update or delete for each position whose row has changed.
     fn update_places(&mut self, (start, end): Places, after: &[Ranked]) {
         let before = &self.before[start..end];
         for place in 0..before.len().max(after.len()) {
@@ -120,7 +121,8 @@ impl Rank {
         }
     }
 
-    /// Which rows have gone, and which have come. Both lists have the same order, so that one walk finds out.
+    /// Queues deletes for the rows that left the result, then inserts for those that entered it. Both lists are sorted,
+    /// so one merge pass finds them.
     fn exchange_rows(&mut self, input: &Input, (start, end): Places, after: &[Ranked]) {
         let mut old = start;
         let mut new = 0;
@@ -154,7 +156,7 @@ impl Rank {
         come.iter().for_each(|row| self.emitted.push(RowOp::Insert, row));
     }
 
-    /// Whether two rows are one, or as good as that: a row may be taken back only to come again.
+    /// Returns whether two rows are the same or have equal contents, as when a row is retracted and inserted again.
     fn are_same(&self, before: &Ranked, after: &Ranked) -> bool {
         let before = before.entry.row;
         let after = after.entry.row;

@@ -10,7 +10,7 @@ use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{FRESH, Input, Sorted, keep};
 
 impl Rank {
-    /// Puts the rows of a batch in their places, as far as they may pass. They are not kept yet.
+    /// Inserts the rows of a batch that may be in the result into the sorted lists, without copying them to state yet.
     pub(super) fn take_inserts(&mut self, input: &Input, passed: Watermark) -> Result<()> {
         let rows = match &mut self.windows {
             Some(windows) => windows.in_time(input, passed),
@@ -54,7 +54,7 @@ impl Rank {
         }
     }
 
-    /// Forgets rows whose ranks have come to lie beyond the last, where several rows may share one.
+    /// Removes the rows whose rank now exceeds the limit, for rank functions that allow ties.
     fn trim(&mut self, input: &Input) {
         for &(key, _) in self.touched.iter() {
             let within = self.ranks.within(&self.sorted, input, key);
@@ -69,7 +69,7 @@ impl Rank {
         }
     }
 
-    /// Notes which rows of a key cannot pass, whatever has become of those that are kept.
+    /// Recomputes a key's entry in `worst` from its stored rows.
     pub(super) fn note_worst(&mut self, key: u32) {
         let Some(worst) = self.worst.get_mut(key as usize) else { return };
         let taken = self.ranks.are_taken(&self.sorted, &Input::default(), key);
@@ -77,7 +77,7 @@ impl Rank {
         *worst = last.map_or(u64::MAX, |last| last.lead);
     }
 
-    /// Keeps the rows of a batch that have stayed in their lists, and forgets those that they have displaced.
+    /// Copies the batch's rows that are still in their lists to state, and deletes the rows that they displaced.
     pub(super) fn keep_fresh(&mut self, input: &Input) -> Result<()> {
         let Self { sorted: Sorted { keys, rows, lists, .. }, touched, gone, .. } = self;
         for &(key, _) in touched.iter() {

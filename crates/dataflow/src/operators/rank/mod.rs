@@ -33,49 +33,50 @@ use emit::Emitted;
 use ranks::{Ranked, Ranks};
 use windows::Windows;
 
-/// From the first up to, not including, the second.
+/// A half-open range of indices into `Rank::before`.
 type Places = (usize, usize);
 
-/// A batch whose changes are being emitted: in steps, so that no number of ranks that change fills the memory.
+/// A batch whose changes are being emitted. They are emitted in steps, so that many rank changes cannot exhaust memory.
 #[derive(Debug)]
 struct Pending {
     input: Input,
     touched: Vec<(u32, Places)>,
-    /// The first of those that is not compared with what it was.
+    /// The first key in `touched` whose result has not been compared with its previous one.
     next: usize,
 }
 
-/// See the module's documentation.
+/// The general Top-N operator.
 #[derive(Debug)]
 pub struct Rank {
     ranks: Ranks,
-    /// Each place is updated; else rows come and go.
+    /// Whether changes are emitted as updates of positions rather than as inserts and deletes of rows.
     by_place: bool,
     /// See [`RankSpec::is_newest`].
     is_newest: bool,
-    /// What a row was is emitted before what it has become.
+    /// Whether each update is preceded by an `UpdateBefore` row.
     update_before: bool,
     range: KeyRange,
     sorted: Sorted,
-    /// Where rows are also updated and deleted.
+    /// Present if the input has updates or deletes.
     changing: Option<Changing<Places>>,
-    /// By slot of the key: the word of the last row, where no row behind it can pass.
+    /// For each key slot, the sort prefix beyond which a row cannot enter the result. `u64::MAX` until the result is
+    /// full.
     worst: Vec<u64>,
     windows: Option<Windows>,
-    /// The keys of this batch, with the places of their rows in `before`.
+    /// The keys that this batch touched, with the ranges of their rows in `before`.
     touched: Touched<Places>,
-    /// The rows that passed before this batch.
+    /// The rows that were in the result before this batch.
     before: Vec<Ranked>,
-    /// Rows that this batch has taken out; they are read until it is emitted.
+    /// The rows that this batch displaced. They stay readable until its output has been emitted.
     gone: Vec<u32>,
     emitted: Emitted,
     pending: Option<Pending>,
 }
 
-/// The operator that ranks rows as this specification says.
+/// Creates the Top-N or deduplication operator for a specification.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the schemas do not fit the specification, `UNSUPPORTED` for types that state cannot hold.
+/// `INVALID_ARGUMENT` if the schemas do not match the specification, `UNSUPPORTED` for types that state cannot hold.
 pub fn build(
     spec: &RankSpec,
     input: &SchemaRef,
@@ -100,7 +101,7 @@ impl Rank {
     fn new(spec: &RankSpec, input: &SchemaRef, output: SchemaRef, range: KeyRange, ttl: &StateTtl) -> Result<Self> {
         let plan = RowPlan::new(&spec.keys, &spec.order, input, true)?;
         let sorted = Sorted::new(plan).newest_first(spec.newest_first);
-        // Windows forget their rows by themselves.
+        // Windows need no TTL, because their rows are removed when they fire.
         let sorted = if spec.window_end.is_none() { sorted.with_ttl(ttl)? } else { sorted };
         let changing = (spec.input != RowChanges::Inserts).then(|| Changing::new(&sorted, &spec.input));
         let windows = spec.window_end.map(|column| Windows::new(column, &sorted.plan, range)).transpose()?;
@@ -122,14 +123,14 @@ impl Rank {
         })
     }
 
-    /// Notes that the rows of a key are about to change.
+    /// Records a key's current result before its first change in this batch.
     fn touch(&mut self, input: &Input, key: u32) {
         let Self { touched, before, ranks, sorted, windows, .. } = self;
         touched.entry(key, || if windows.is_some() { (0, 0) } else { ranks.add(sorted, input, key, before) });
     }
 }
 
-/// Refuses updates and deletes.
+/// Returns an error if the batch has updates or deletes.
 fn only_inserts(batch: &Batch) -> Result<()> {
     if batch.ops.as_ref().is_none_or(|ops| ops.iter().all(|&op| op == RowOp::Insert as u8)) {
         return Ok(());
@@ -159,7 +160,7 @@ impl Operator for Rank {
         Ok(())
     }
 
-    /// Without a word, as in Flink.
+    /// Removes expired rows without emitting retractions, as in Flink.
     fn forget_old(&mut self) -> Result<Progress> {
         let changing = &mut self.changing;
         let keys = self.sorted.expire(|row| {

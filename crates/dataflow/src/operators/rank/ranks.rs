@@ -7,14 +7,14 @@ use weir_types::graph::RankFunction;
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{Input, Sorted};
 
-/// A row that passes.
+/// A row with its rank.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ranked {
     pub(super) entry: Entry,
     pub(super) rank: u64,
 }
 
-/// The ranks that pass: from the first, which is 1 or more, to the last.
+/// The rank function and the range of ranks in the result, `from..=to`. Ranks start at 1.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ranks {
     pub(super) function: RankFunction,
@@ -23,19 +23,19 @@ pub(super) struct Ranks {
 }
 
 impl Ranks {
-    /// Whether every row has a rank of its own.
+    /// Returns whether every row has a distinct rank (`ROW_NUMBER`).
     pub(super) fn are_places(&self) -> bool {
         self.function == RankFunction::RowNumber
     }
 
-    /// Adds the rows of a key that pass, and answers where they are.
+    /// Appends a key's result rows to `into`, and returns the range that they occupy.
     pub(super) fn add(&self, sorted: &Sorted, input: &Input, key: u32, into: &mut Vec<Ranked>) -> (usize, usize) {
         let start = into.len();
         self.list(sorted, input, key, into);
         (start, into.len())
     }
 
-    /// Lists the rows of a key that pass.
+    /// Appends a key's result rows to `into`.
     pub(super) fn list(&self, sorted: &Sorted, input: &Input, key: u32, into: &mut Vec<Ranked>) {
         let list = &sorted.lists[key as usize];
         if self.are_places() {
@@ -50,7 +50,7 @@ impl Ranks {
         into.extend(ranked.skip_while(|ranked| ranked.rank < self.from));
     }
 
-    /// How many rows of a key have a rank that is not beyond the last.
+    /// Returns the number of a key's rows whose rank is at most `to`.
     pub(super) fn within(&self, sorted: &Sorted, input: &Input, key: u32) -> usize {
         let list = &sorted.lists[key as usize];
         if self.are_places() {
@@ -59,7 +59,7 @@ impl Ranks {
         self.ranked(sorted, input, list.iter()).take_while(|ranked| ranked.rank <= self.to).count()
     }
 
-    /// Whether a row behind all of a key would have a rank beyond the last.
+    /// Returns whether a row that sorts after all rows of the key would have a rank above `to`.
     pub(super) fn are_taken(&self, sorted: &Sorted, input: &Input, key: u32) -> bool {
         let list = &sorted.lists[key as usize];
         match self.function {
@@ -71,7 +71,7 @@ impl Ranks {
         }
     }
 
-    /// The ranks of rows that may share them.
+    /// Assigns ranks to sorted entries, for rank functions that allow ties.
     fn ranked(
         &self,
         sorted: &Sorted,

@@ -17,15 +17,15 @@ use crate::operators::sorted::{Input, RowPlan};
 /// The windows that have rows, and whether they have fired.
 #[derive(Debug)]
 pub(super) struct Windows {
-    /// Which of the key columns is the window's end …
+    /// The index of the window end among the key columns.
     key: usize,
-    /// … and how many of its units make a millisecond.
+    /// The number of units of the window end per millisecond.
     per_ms: i64,
     /// The keys of windows that have not fired, by the windows' last instants in ms.
     open: BTreeMap<i64, Vec<u32>>,
-    /// Keys of windows that have fired, to be emitted …
+    /// The keys of fired windows whose rows have not been queued for output yet.
     fired: VecDeque<u32>,
-    /// … and those some of whose rows have been.
+    /// The keys whose rows are queued for output. They are removed when the queue is empty.
     emitting: Vec<u32>,
     /// Windows whose last instant is at or before this have fired.
     pub(super) fired_until: Horizon,
@@ -33,7 +33,7 @@ pub(super) struct Windows {
 }
 
 impl Windows {
-    /// Whose ends are in this column of the input, which is one of the keys.
+    /// Creates an empty set of windows. `column` is the input column with the window end, and must be a key.
     pub(super) fn new(column: usize, plan: &RowPlan, range: KeyRange) -> Result<Self> {
         let key = plan.keys.iter().position(|key| *key == column);
         let key = key.ok_or_else(|| Error::invalid("the window end is not a key column"))?;
@@ -49,12 +49,13 @@ impl Windows {
         Ok(Self { key, per_ms, open, fired, emitting, fired_until: Horizon::new(range), late_rows: 0 })
     }
 
-    /// The last instant of a window that ends here.
+    /// Returns the last millisecond of the window that ends at `end`.
     fn last_instant(&self, end: i64) -> i64 {
         end.div_euclid(self.per_ms).saturating_sub(1)
     }
 
-    /// The rows whose window has not fired, nor was over for their partition before them; the others are counted as late.
+    /// Returns the rows that are not late, and counts the others. A row is late if its window has fired or was already
+    /// passed by its partition's watermark.
     pub(super) fn in_time(&mut self, input: &Input, passed: Watermark) -> Vec<u32> {
         let ends = &input.keys[self.key];
         let Data::Words(words) = &ends.data else { return Vec::new() };
@@ -67,14 +68,14 @@ impl Windows {
         rows
     }
 
-    /// A key has got its first row.
+    /// Registers a key under its window when the key receives its first row.
     pub(super) fn open(&mut self, keys: &KeyTable, key: u32) {
         if let KeyValue::Word(end) = keys.key(self.key, key) {
             self.open.entry(self.last_instant(end)).or_default().push(key);
         }
     }
 
-    /// Keys, with the watermark at which each is emitted.
+    /// Returns each key slot with the watermark at which its result is emitted.
     pub(super) fn timers(&self) -> impl Iterator<Item = (u32, i64)> {
         self.open.iter().flat_map(|(last, keys)| keys.iter().map(|key| (*key, *last)))
     }

@@ -12,19 +12,20 @@ use super::list::Entry;
 use super::{Input, Sorted, Touched, keep};
 use crate::element::RowOp;
 
-/// Applies changes to the rows of keys. Of every key that a batch touches it notes a `T` from before.
+/// Applies a changelog to sorted rows. For each key that a batch touches, it records a `T` that describes the key
+/// before the batch.
 #[derive(Debug)]
 pub(crate) struct Changing<T> {
-    /// None: rows only come.
+    /// The index that finds the stored row for a change. `None` for append-only input.
     identity: Option<Identity>,
-    /// A row takes the place of the one with the same identity.
+    /// Whether a new row replaces the row with the same identity.
     upserts: bool,
     touched: Touched<T>,
-    /// Rows that the batch has brought.
+    /// The slots of the rows that the batch inserted.
     came: Vec<u32>,
-    /// Rows that the batch has taken out. They are there until it is swept.
+    /// The slots of the rows that the batch removed. They stay readable until `sweep`.
     gone: Vec<u32>,
-    /// Rows of the batch that take back what is not there, of keys without any row.
+    /// The batch's retractions whose key had no rows.
     strays: Vec<u32>,
 }
 
@@ -40,8 +41,8 @@ impl<T> Changing<T> {
         Self { identity, upserts, touched: Touched::default(), came: Vec::new(), gone: Vec::new(), strays: Vec::new() }
     }
 
-    /// Applies the changes of a batch, one after the other. A row that is taken back and is not there is passed over, as in
-    /// Flink. `before` is asked about a key before its first change.
+    /// Applies the changes of a batch in order. A retraction of a missing row is ignored, as in Flink. Calls `before`
+    /// for each key before its first change.
     pub(crate) fn apply(
         &mut self,
         sorted: &mut Sorted,
@@ -89,7 +90,7 @@ impl<T> Changing<T> {
         Ok(())
     }
 
-    /// Takes out the row that a row of the batch is about; whether it was there.
+    /// Removes the stored row that a row of the batch identifies, and returns whether it existed.
     fn take_out(
         &mut self,
         sorted: &mut Sorted,
@@ -106,27 +107,27 @@ impl<T> Changing<T> {
         Ok(true)
     }
 
-    /// The keys that the batch has touched, and how they were.
+    /// Returns the keys that the batch touched, each with its value from before the batch.
     pub(crate) fn touched(&self) -> impl Iterator<Item = &(u32, T)> {
         self.touched.iter()
     }
 
-    /// One of these, by its place among them.
+    /// Returns the touched key at index `place`.
     pub(crate) fn touched_at(&self, place: usize) -> Option<&(u32, T)> {
         self.touched.get(place)
     }
 
-    /// The rows that the batch has brought, and those that it has taken out; some may be among both.
+    /// Returns the rows that the batch inserted and those that it removed. A row can be in both lists.
     pub(crate) fn came_and_gone(&self) -> [&[u32]; 2] {
         [&self.came, &self.gone]
     }
 
-    /// Rows of the batch that take back what is not there, while their key had no row at all.
+    /// Returns the batch's retractions whose key had no rows.
     pub(crate) fn strays(&self) -> &[u32] {
         &self.strays
     }
 
-    /// Forgets what the batch has taken out.
+    /// Deletes the rows that the batch removed, and the keys that are left empty.
     pub(crate) fn sweep(&mut self, sorted: &mut Sorted) -> Result<()> {
         for row in mem::take(&mut self.gone) {
             sorted.rows.remove(row, &sorted.keys)?;
@@ -139,14 +140,14 @@ impl<T> Changing<T> {
         Ok(())
     }
 
-    /// A row that is kept is about to go by itself.
+    /// Removes a stored row that is about to expire from the identity index.
     pub(crate) fn forget(&mut self, row: u32) {
         if let Some(identity) = &mut self.identity {
             identity.forget(row);
         }
     }
 
-    /// Takes back rows of a snapshot; see [`Sorted::restore`].
+    /// Restores rows from a snapshot. See [`Sorted::restore`].
     pub(crate) fn restore(&mut self, sorted: &mut Sorted, state: &RestoredRows) -> Result<()> {
         sorted.restore(state, |sorted, input, slot, row| {
             if let Some(identity) = &mut self.identity {
@@ -155,7 +156,7 @@ impl<T> Changing<T> {
         })
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.touched.bytes() + self.identity.as_ref().map_or(0, Identity::bytes)
     }

@@ -12,19 +12,20 @@ use weir_types::{Code, Error, Result};
 use super::{Input, RowPlan, Sorted};
 use crate::element::Watermark;
 
-/// What waits for the watermark.
+/// The timers of keys whose rows wait for the watermark.
 #[derive(Debug)]
 pub(crate) struct EventTime {
-    /// Among the columns that are no keys.
+    /// The index of the time column among the non-key columns.
     value: usize,
     name: String,
     units_per_ms: i64,
-    /// Keys by an event time, in ms, at which something is to be done about them.
+    /// Key slots by the event time, in milliseconds, at which they must be processed.
     due: BTreeMap<i64, Vec<u32>>,
     /// The number of keys in all lists of `due`.
     due_count: usize,
     pub(crate) firing: VecDeque<u32>,
-    /// The word up to which rows of the first of these have been emitted; 0: none has, for this watermark.
+    /// The sort prefix up to which the first key in `firing` has been emitted, or 0 if none of its rows has been
+    /// emitted for this watermark.
     pub(crate) fired_lead: u64,
     /// Rows up to this event time have been emitted.
     pub(crate) emitted_until: Horizon,
@@ -50,7 +51,8 @@ impl EventTime {
         })
     }
 
-    /// The rows that are not behind the watermark, nor behind what their partition had passed before them.
+    /// Returns the rows whose time is after both the operator's watermark and their partition's. Counts the others as
+    /// late.
     pub(crate) fn in_time(&mut self, input: &Input, passed: Watermark) -> Result<Vec<u32>> {
         let times = &input.values[self.value];
         let Data::Words(words) = &times.data else { return Err(Error::internal("event times are not timestamps")) };
@@ -68,12 +70,12 @@ impl EventTime {
         Ok(rows)
     }
 
-    /// The time of a row that is kept, in ms.
+    /// Returns the time of a stored row in milliseconds.
     pub(crate) fn of(&self, row: PackedRow<'_>) -> i64 {
         row.word(self.value).map_or(i64::MIN, |word| word.div_euclid(self.units_per_ms))
     }
 
-    /// When a row with this word is due, in ms.
+    /// Returns the time in milliseconds at which a row with the sort prefix `lead` is due.
     pub(crate) fn due_ms(&self, lead: u64) -> i64 {
         word_of(lead).div_euclid(self.units_per_ms)
     }
@@ -86,7 +88,7 @@ impl EventTime {
         }
     }
 
-    /// The earliest time at which a key is due.
+    /// Returns the earliest time at which a key is due.
     pub(crate) fn next_due_ms(&self) -> Option<i64> {
         self.due.first_key_value().map(|(due_ms, _)| *due_ms)
     }
@@ -103,12 +105,12 @@ impl EventTime {
         keys
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         timer_map_bytes(self.due.len(), self.due_count) + self.firing.capacity() * size_of::<u32>()
     }
 
-    /// Notes when to look at a key whose rows have come back.
+    /// Registers the timers of a restored key.
     pub(crate) fn visit_restored(&mut self, sorted: &Sorted, key: u32) {
         let next_ms = self.emitted_until.of(sorted.keys.hash(key)).saturating_add(1);
         self.visit(key, next_ms);
@@ -117,7 +119,7 @@ impl EventTime {
 
     /// See [`crate::operator::Keyed::timers`].
     pub(crate) fn timers(&self, sorted: &Sorted, show: &mut dyn FnMut(u64, i64)) {
-        // Only the earliest time of a key counts, and a frequent key has one for nearly every row.
+        // Report only the earliest timer of each key. It suffices, and a hot key has a timer for nearly every row.
         let mut is_shown = vec![false; sorted.keys.slots()];
         for (due_ms, keys) in &self.due {
             for &key in keys {
@@ -128,14 +130,14 @@ impl EventTime {
         }
     }
 
-    /// The greatest word of a row that is due at this event time.
+    /// Returns the greatest sort prefix of a row that is due at `until_ms`.
     pub(crate) fn last_lead(&self, until_ms: i64) -> u64 {
         let next = until_ms.saturating_add(1).saturating_mul(self.units_per_ms);
         lead_of(next.saturating_sub(1))
     }
 }
 
-/// The units of a timestamp type in a millisecond; `None` for other types.
+/// Returns the number of a timestamp type's units per millisecond, or `None` for unsupported types.
 pub(crate) fn units_per_ms(data_type: &DataType) -> Option<i64> {
     match data_type {
         DataType::Timestamp(TimeUnit::Millisecond, _) => Some(1),
@@ -151,7 +153,7 @@ pub(crate) fn timer_map_bytes(times: usize, slots: usize) -> usize {
     times * 2 * size_of::<(i64, Vec<u32>)>() + (slots * 3 / 2).max(times * 4) * size_of::<u32>()
 }
 
-/// Words of timestamps, which sort as unsigned numbers; see [`super::order::Order`].
+/// Converts a sort prefix, which compares as an unsigned number, back to its timestamp. See [`super::order::Order`].
 fn word_of(lead: u64) -> i64 {
     (lead ^ (1 << 63)) as i64
 }

@@ -7,30 +7,31 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::RowPlan;
 
-/// No row.
+/// The sentinel for a missing row.
 const NONE: u32 = u32::MAX;
 
-/// See the module's documentation.
+/// A hash index of stored rows by the columns that identify them.
 #[derive(Debug)]
 pub(crate) struct Identity {
-    /// The values that tell rows of a key apart, and how they are packed; none: all of them, and rows may be equal.
+    /// The value columns that identify a row within its key, and their packed layout. If `None`, all columns are
+    /// compared and duplicates are allowed.
     columns: Option<(Vec<usize>, Layout)>,
     index: HashTable<u32>,
-    /// By slot of the row.
+    /// The hash of each row slot.
     hashes: Vec<u64>,
-    /// By slot of the row: another one that is equal, …
+    /// For each row slot, the next row in its chain of equal rows.
     next: Vec<u32>,
-    /// … and the one that leads to it.
+    /// For each row slot, the previous row in its chain of equal rows.
     previous: Vec<u32>,
     packed: Vec<u8>,
-    /// Several rows may be equal in `columns`.
+    /// Whether several rows may be equal in `columns`.
     has_duplicates: bool,
     /// Indexes the same rows without their volatile columns, for retractions that equal no row.
     fallback: Option<Box<Identity>>,
 }
 
 impl Identity {
-    /// By these columns of the input, or by all.
+    /// Creates an index on the given input columns, or on all columns for `None`.
     pub(crate) fn new(plan: &RowPlan, columns: Option<&[usize]>) -> Self {
         let value = |column: &usize| plan.values.binary_search(column).ok();
         let columns = columns.map(|columns| {
@@ -53,7 +54,8 @@ impl Identity {
         }
     }
 
-    /// By all columns, or failing that by all but the `volatile` ones, which a retraction may have recomputed.
+    /// Creates an index on all columns, with a fallback that ignores the `volatile` ones, which a retraction may have
+    /// recomputed.
     pub(crate) fn with_volatile(plan: &RowPlan, volatile: &[usize]) -> Self {
         let stable: Vec<usize> = plan.values.iter().copied().filter(|column| !volatile.contains(column)).collect();
         let fallback = (stable.len() < plan.values.len())
@@ -61,7 +63,7 @@ impl Identity {
         Self { fallback, ..Self::new(plan, None) }
     }
 
-    /// Packs what tells a row apart, and hashes it.
+    /// Packs a row's identifying columns into `self.packed` and returns their hash.
     fn hash(&mut self, rows: &RowTable, values: &[Values], key: u32, row: usize) -> u64 {
         self.packed.clear();
         match &self.columns {
@@ -74,7 +76,7 @@ impl Identity {
         xxh3_64_with_seed(&self.packed, key.into())
     }
 
-    /// Takes out a row that a row of the batch is about, if there is one.
+    /// Removes the stored row that a row of the batch identifies from the index, and returns its slot if it exists.
     pub(crate) fn take(&mut self, rows: &RowTable, values: &[Values], key: u32, row: usize) -> Option<u32> {
         let equal = self.take_equal(rows, values, key, row);
         let Some(fallback) = &mut self.fallback else { return equal };
@@ -112,13 +114,13 @@ impl Identity {
         Some(slot)
     }
 
-    /// A row that equals one of the batch in all columns, if there is one. It stays.
+    /// Finds a stored row that equals a row of the batch in all columns, without removing it.
     pub(crate) fn find(&mut self, rows: &RowTable, values: &[Values], key: u32, row: usize) -> Option<u32> {
         let hash = self.hash(rows, values, key, row);
         self.index.find(hash, |&slot| rows.owner(slot) == key && rows.get(slot).content() == self.packed).copied()
     }
 
-    /// Notes that a row of the batch is kept in a slot.
+    /// Indexes a row of the batch that has been stored in `slot`.
     pub(crate) fn add(&mut self, rows: &RowTable, values: &[Values], slot: u32, row: usize) {
         if let Some(fallback) = &mut self.fallback {
             fallback.add(rows, values, slot, row);
@@ -166,7 +168,7 @@ impl Identity {
         index.insert_unique(hash, slot, |&other| hashes[other as usize]);
     }
 
-    /// A row that is kept is about to go by itself.
+    /// Removes a row from the index by slot, for example before it expires.
     pub(crate) fn forget(&mut self, slot: u32) {
         if let Some(fallback) = &mut self.fallback {
             fallback.unlink(slot);
@@ -181,7 +183,7 @@ impl Identity {
         if before != NONE {
             next[before as usize] = behind;
         } else if let Ok(mut entry) = index.find_entry(hashes[slot as usize], |&first| first == slot) {
-            // The first of its likes is in the index, and leads to the others.
+            // The hash table holds only the head of each chain of equal rows.
             if behind == NONE {
                 entry.remove();
             } else {
@@ -193,14 +195,14 @@ impl Identity {
         }
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let fallback = self.fallback.as_ref().map_or(0, |fallback| fallback.bytes());
         fallback + self.index.allocation_size() + self.hashes.len() * (size_of::<u64>() + 2 * size_of::<u32>())
     }
 }
 
-/// Whether a row that is kept has the value that a row of the batch has.
+/// Returns whether a stored row and a row of the batch are equal in one column.
 fn same(rows: &RowTable, slot: u32, values: &Values, column: usize, row: usize) -> bool {
     use weir_state::values::Data;
     let kept = rows.get(slot);

@@ -6,37 +6,37 @@
 use std::mem;
 use std::ops::Range;
 
-/// A run that is longer than this is cut in two.
+/// The maximum length of a run. A longer run is split in two.
 const RUN_MAX: usize = 512;
 
-/// A row. Without padding: there is one for each that is kept.
+/// A reference to a row in a sorted list. It is packed to save memory, because every stored row has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C, packed(4))]
 pub(crate) struct Entry {
-    /// The word by which it is compared first.
+    /// The sort prefix, which is compared before the columns.
     pub(crate) lead: u64,
-    /// Where it is.
+    /// The slot of a stored row, or `FRESH` plus the index of an input row.
     pub(crate) row: u32,
 }
 
-/// A place in a list: the run, and the place in it.
+/// A position in a list: a run and an index within it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Spot {
     run: usize,
     at: usize,
 }
 
-/// See the module's documentation.
+/// A sorted list of entries, split into runs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct List {
     first: Vec<Entry>,
-    /// None is empty, and `first` is not while there are others.
+    /// The runs after `first`. None of them is empty, and `first` is non-empty if there are any.
     rest: Vec<Vec<Entry>>,
     len: usize,
 }
 
 impl List {
-    /// Of entries that are in order.
+    /// Creates a list from sorted entries.
     pub(crate) fn of_sorted(entries: Vec<Entry>) -> Self {
         let len = entries.len();
         if len <= RUN_MAX {
@@ -78,14 +78,15 @@ impl List {
         self.first.iter_mut().chain(self.rest.iter_mut().flatten())
     }
 
-    /// The entries from a place on.
+    /// Returns the entries from `spot` onward.
     pub(crate) fn iter_from(&self, spot: Spot) -> impl Iterator<Item = Entry> + '_ {
         let run = self.run(spot.run);
         let rest = self.rest.get(spot.run..).unwrap_or_default();
         run[spot.at.min(run.len())..].iter().chain(rest.iter().flatten()).copied()
     }
 
-    /// The place of the first entry for which `before` is false: it is true for some from the start on, and then for none.
+    /// Returns the position of the first entry for which `before` is false. `before` must be true for a prefix of the
+    /// list and false for the rest.
     pub(crate) fn find(&self, mut before: impl FnMut(Entry) -> bool) -> Spot {
         let mut run = 0;
         if !self.rest.is_empty() {
@@ -99,12 +100,12 @@ impl List {
         Spot { run, at: self.run(run).partition_point(|&entry| before(entry)) }
     }
 
-    /// How many entries are before a place.
+    /// Returns the number of entries before `spot`.
     pub(crate) fn rank(&self, spot: Spot) -> usize {
         (0..spot.run).map(|run| self.run(run).len()).sum::<usize>() + spot.at
     }
 
-    /// The same entries, of which many are to be found by their ranks.
+    /// Returns a view that is efficient for many lookups by rank.
     pub(crate) fn ranked(&self) -> Ranked<'_> {
         let mut rank = 0;
         let ends = (0..self.rest.len()).map(|run| {
@@ -114,7 +115,7 @@ impl List {
         Ranked { list: self, starts: ends.collect() }
     }
 
-    /// The place behind so many entries.
+    /// Returns the position after the first `rank` entries.
     pub(crate) fn spot(&self, mut rank: usize) -> Spot {
         let mut run = 0;
         while run < self.rest.len() && rank >= self.run(run).len() {
@@ -124,12 +125,12 @@ impl List {
         Spot { run, at: rank }
     }
 
-    /// The place behind all entries.
+    /// Returns the position after the last entry.
     pub(crate) fn end(&self) -> Spot {
         Spot { run: self.rest.len(), at: self.run(self.rest.len()).len() }
     }
 
-    /// Whether a place is behind all entries.
+    /// Returns whether `spot` is the position after the last entry.
     pub(crate) fn is_end(&self, spot: Spot) -> bool {
         spot == self.end()
     }
@@ -140,13 +141,13 @@ impl List {
         run.insert(spot.at, entry);
         if run.len() > RUN_MAX {
             let second = run.split_off(RUN_MAX / 2);
-            // Rows in the order of time never come to the first half again.
+            // Release the spare capacity, because rows that arrive in time order never go into the first half.
             run.shrink_to_fit();
             self.rest.insert(spot.run, second);
         }
     }
 
-    /// Takes out the entry in a place that has one.
+    /// Removes and returns the entry at `spot`, which must exist.
     pub(crate) fn remove(&mut self, spot: Spot) -> Entry {
         self.len -= 1;
         let run = self.run_mut(spot.run);
@@ -171,7 +172,7 @@ impl List {
         Some(entry)
     }
 
-    /// Takes out the first so many entries.
+    /// Removes and returns the first `count` entries.
     pub(crate) fn take_first(&mut self, count: usize) -> Vec<Entry> {
         let taken: Vec<Entry> = self.iter().take(count).collect();
         if taken.len() == self.len {
@@ -188,21 +189,21 @@ impl List {
         taken
     }
 
-    /// Puts the entries in order, after any were added at the end.
+    /// Sorts the list after entries were appended with `push`.
     pub(crate) fn sort(&mut self, compare: impl FnMut(&Entry, &Entry) -> std::cmp::Ordering) {
         let mut entries = if self.rest.is_empty() { mem::take(&mut self.first) } else { self.iter().collect() };
         entries.sort_unstable_by(compare);
         *self = Self::of_sorted(entries);
     }
 
-    /// Adds an entry at the end, in order or not; see [`List::sort`].
+    /// Appends an entry, possibly out of order. See [`List::sort`].
     pub(crate) fn push(&mut self, entry: Entry) {
         self.len += 1;
         self.rest.last_mut().unwrap_or(&mut self.first).push(entry);
     }
 }
 
-/// A list that knows where its runs begin.
+/// A view of a list with the precomputed start rank of each run.
 pub(crate) struct Ranked<'a> {
     list: &'a List,
     /// The ranks of the first entries of all runs but the first.
@@ -210,13 +211,13 @@ pub(crate) struct Ranked<'a> {
 }
 
 impl Ranked<'_> {
-    /// The rank of what [`List::find`] finds.
+    /// Like [`List::find`], but returns a rank.
     pub(crate) fn find(&self, before: impl FnMut(Entry) -> bool) -> usize {
         let Spot { run, at } = self.list.find(before);
         self.start(run) + at
     }
 
-    /// The entries of these ranks.
+    /// Returns the entries in a range of ranks.
     pub(crate) fn range(&self, ranks: Range<usize>) -> impl Iterator<Item = Entry> + '_ {
         let run = self.starts.partition_point(|start| *start <= ranks.start);
         self.list.iter_from(Spot { run, at: ranks.start - self.start(run) }).take(ranks.len())

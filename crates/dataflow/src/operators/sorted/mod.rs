@@ -35,31 +35,31 @@ use order::View;
 pub(crate) use plan::{ColumnLocation, RowPlan};
 pub(crate) use row_columns::Picked;
 
-/// Rows of a batch have numbers from here on, where rows that are kept have their slots.
+/// The offset that marks a row number as an index into the input batch. Smaller numbers are slots of stored rows.
 pub(crate) const FRESH: u32 = 1 << 31;
 
-/// The table that rows are written to in snapshots.
+/// The name of the snapshot table that holds the rows.
 pub(crate) const ROWS: &str = "rows";
 
-/// The columns of a batch as state wants them.
+/// A batch's columns, converted to the forms that state stores.
 #[derive(Debug, Default)]
 pub(crate) struct Input {
     pub(crate) rows: usize,
     pub(crate) hashes: Vec<u64>,
     pub(crate) keys: Vec<Values>,
-    /// The columns that are no keys.
+    /// The non-key columns.
     pub(crate) values: Vec<Values>,
-    /// The words by which rows are compared first.
+    /// The sort prefix of each row.
     pub(crate) leads: Vec<u64>,
-    /// All columns as they have come; none if the rows are not of a batch.
+    /// The original columns. Empty if the rows do not come from an input batch.
     pub(crate) columns: Vec<ArrayRef>,
 }
 
 impl Input {
-    /// The columns of a batch.
+    /// Converts the columns of a batch.
     ///
     /// # Errors
-    /// `INTERNAL` if a row is of another key range.
+    /// `INTERNAL` if a row's key is outside `range`.
     pub(crate) fn new(plan: &RowPlan, batch: &Batch, range: KeyRange) -> Result<Self> {
         let columns = batch.rows.columns();
         let rows = batch.len();
@@ -74,11 +74,11 @@ impl Input {
     }
 }
 
-/// Refuses rows that another subtask owns.
+/// Returns an error if any row belongs to another subtask's key range.
 pub(crate) fn check_range(range: KeyRange, hashes: &[u64]) -> Result<()> {
     let start = range.start();
     let end = range.end();
-    // Without a branch per row, so that it vectorises.
+    // Counting avoids a branch per row, so the loop vectorises.
     let strays = hashes.iter().filter(|&&hash| hash < start || hash > end).count();
     if strays == 0 {
         return Ok(());
@@ -86,22 +86,22 @@ pub(crate) fn check_range(range: KeyRange, hashes: &[u64]) -> Result<()> {
     Err(Error::internal(format!("received {strays} rows outside key range {range}")))
 }
 
-/// See the module's documentation.
+/// The stored rows of all keys, with a sorted list for each key.
 #[derive(Debug)]
 pub(crate) struct Sorted {
     pub(crate) plan: RowPlan,
     pub(crate) keys: KeyTable,
     pub(crate) rows: RowTable,
-    /// By slot of the key.
+    /// The sorted rows of each key slot.
     pub(crate) lists: Vec<List>,
-    /// Of rows that the order leaves equal the newer ones come first, not the older ones.
+    /// Whether newer rows precede older ones among rows that compare equal.
     newest_first: bool,
-    /// When rows came to each key or went from it, where keys go as a whole.
+    /// The time of each key's last change, if keys expire as a whole.
     idle: Option<Expiry>,
-    /// Where rows or keys have a time to live.
+    /// Present if rows or keys have a state TTL.
     clock: Option<Clock>,
     now_ms: i64,
-    /// Keys whose rows are coming back, and are not in order yet.
+    /// The keys whose rows are being restored and are not sorted yet.
     restored: Vec<u32>,
 }
 
@@ -122,12 +122,12 @@ impl Sorted {
         }
     }
 
-    /// The same, where of equal rows the newest comes first.
+    /// Sets whether newer rows precede older ones among rows that compare equal.
     pub(crate) fn newest_first(self, newest_first: bool) -> Self {
         Self { newest_first, ..self }
     }
 
-    /// The same, whose rows have a time to live.
+    /// Enables state TTL for individual rows.
     pub(crate) fn with_ttl(mut self, ttl: &StateTtl) -> Result<Self> {
         self.rows.set_expiry(ttl.expiry()?);
         self.clock = ttl.ttl_ms.map(|_| ttl.clock.clone());
@@ -135,22 +135,22 @@ impl Sorted {
         Ok(self)
     }
 
-    /// The same, whose keys go with all their rows when none of them has changed for a time to live.
+    /// Enables state TTL for whole keys. A key expires with all of its rows if none of them has changed within the TTL.
     pub(crate) fn with_idle_ttl(mut self, ttl: &StateTtl) -> Result<Self> {
         self.idle = ttl.expiry()?;
-        // Snapshots say of rows when they were written.
+        // Track write times per row as well, because snapshots store them per row.
         self.with_ttl(ttl)
     }
 
-    /// Rows of these keys have changed.
+    /// Restarts the TTL of keys whose rows have changed.
     pub(crate) fn renew(&mut self, keys: &[u32]) {
         if let Some(idle) = &mut self.idle {
             idle.touch(keys, self.now_ms);
         }
     }
 
-    /// Forgets some of the keys whose time is over, but for those that are `busy`. `gone` is told of each row while it is still
-    /// there. Answers the keys that have gone; none: all have.
+    /// Removes a bounded number of expired keys, except those that are `busy`. Calls `gone` for each row before
+    /// removing it. Returns the removed keys, or `None` if no expired keys remain.
     pub(crate) fn expire_keys(
         &mut self,
         busy: impl Fn(&List) -> bool,
@@ -176,7 +176,7 @@ impl Sorted {
         Ok(Some(keys))
     }
 
-    /// Looks at the clock, if anything depends on it.
+    /// Reads the clock if there is a TTL.
     fn tick(&mut self) {
         if let Some(clock) = &self.clock {
             self.now_ms = clock.now_ms();
@@ -184,8 +184,8 @@ impl Sorted {
         }
     }
 
-    /// Forgets some of the rows whose time is over. `gone` is told of each while it is still there. Answers the keys that have lost
-    /// some; none: all have gone.
+    /// Removes a bounded number of expired rows. Calls `gone` for each row before removing it. Returns the affected
+    /// keys, or `None` if no expired rows remain.
     pub(crate) fn expire(&mut self, mut gone: impl FnMut(u32)) -> Result<Option<Vec<u32>>> {
         self.tick();
         let Some(rows) = self.rows.expired(self.now_ms, FORGOTTEN_MAX) else { return Ok(None) };
@@ -209,14 +209,14 @@ impl Sorted {
         Ok(Some(keys))
     }
 
-    /// Finds the keys of all `rows` of a batch, and makes room for new ones.
+    /// Finds or allocates the key slots of `rows`, and writes them to `slots`.
     pub(crate) fn locate(&mut self, input: &Input, rows: &[u32], slots: &mut Vec<u32>) -> Result<()> {
         self.keys.lookup_or_insert(&input.hashes, &input.keys, rows, slots)?;
         self.lists.resize_with(self.keys.slots(), List::default);
         Ok(())
     }
 
-    /// A row that is kept, or one of the batch.
+    /// Returns a view of a stored row or of an input row.
     #[inline]
     pub(crate) fn view<'a>(&'a self, input: &'a Input, row: u32) -> View<'a> {
         match row.checked_sub(FRESH) {
@@ -225,13 +225,13 @@ impl Sorted {
         }
     }
 
-    /// How two rows of a key compare; older ones are no less than others here.
+    /// Compares two rows of a key by the sort columns, ignoring arrival order.
     #[inline]
     pub(crate) fn compare(&self, input: &Input, a: Entry, b: Entry) -> Ordering {
         self.plan.order.compare((a.lead, || self.view(input, a.row)), (b.lead, || self.view(input, b.row)))
     }
 
-    /// The same, but that rows of different age are never equal.
+    /// Compares two rows of a key by the sort columns, and breaks ties by arrival order.
     pub(crate) fn compare_with_age(&self, input: &Input, a: Entry, b: Entry) -> Ordering {
         let age = |row: u32| match row.checked_sub(FRESH) {
             Some(row) => self.rows.next_number().saturating_add(row.into()),
@@ -241,16 +241,16 @@ impl Sorted {
         self.compare(input, a, b).then_with(by_age)
     }
 
-    /// The place of a new row: behind all that are equal, or before them.
+    /// Returns the position at which to insert a new row: after all equal rows, or before them with `newest_first`.
     pub(crate) fn place(&self, input: &Input, key: u32, entry: Entry) -> Spot {
         let first = if self.newest_first { Ordering::Equal } else { Ordering::Greater };
         self.lists[key as usize].find(|other| self.compare(input, other, entry) < first)
     }
 
-    /// The place of a row that is kept.
+    /// Returns the position of a stored row in its key's list.
     ///
     /// # Errors
-    /// `INTERNAL` if it is not in its list.
+    /// `INTERNAL` if the row is not in the list.
     pub(crate) fn spot(&self, input: &Input, row: u32) -> Result<Spot> {
         let entry = Entry { lead: self.plan.order.lead(self.rows.get(row)), row };
         let list = &self.lists[self.rows.owner(row) as usize];
@@ -261,7 +261,7 @@ impl Sorted {
         }
     }
 
-    /// Forgets a key that has no rows left.
+    /// Removes a key that has no rows left.
     pub(crate) fn forget(&mut self, key: u32) -> Result<()> {
         self.lists[key as usize] = List::default();
         if let Some(idle) = &mut self.idle {
@@ -270,7 +270,7 @@ impl Sorted {
         self.keys.forget(key)
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         // A list has capacity for at least four entries, and is two thirds full on average.
         let entries = (self.rows.len() * 3 / 2).max(self.keys.len() * 4) * size_of::<Entry>();
@@ -279,7 +279,7 @@ impl Sorted {
     }
 }
 
-/// Keeps a row of the batch for a key.
+/// Stores a row of the batch under `key` and returns its slot.
 pub(crate) fn keep(rows: &mut RowTable, input: &Input, key: u32, row: usize) -> Result<u32> {
     let slot = rows.insert(key, &input.values, row)?;
     if slot < FRESH {
@@ -293,7 +293,7 @@ pub(crate) fn keep(rows: &mut RowTable, input: &Input, key: u32, row: usize) -> 
 #[derive(Debug)]
 pub(crate) struct Touched<T> {
     list: Vec<(u32, T)>,
-    /// By slot of the key: where it is in the list, if it is there.
+    /// The index in `list` of each key slot. Stale for keys that the batch has not touched.
     marks: Vec<u32>,
 }
 
@@ -304,13 +304,13 @@ impl<T> Default for Touched<T> {
 }
 
 impl<T> Touched<T> {
-    /// Forgets the last batch; there are `slots` slots.
+    /// Starts a batch for a table with `slots` key slots.
     pub(crate) fn begin(&mut self, slots: usize) {
         self.list.clear();
         self.marks.resize(slots.max(self.marks.len()), 0);
     }
 
-    /// What is known of a key; `first` says what, if the batch has not touched it yet.
+    /// Returns a key's value, which `first` creates when the batch first touches the key.
     #[inline]
     pub(crate) fn entry(&mut self, key: u32, first: impl FnOnce() -> T) -> &mut T {
         let mark = self.marks[key as usize] as usize;
@@ -333,7 +333,7 @@ impl<T> Touched<T> {
         self.list.get(index)
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.marks.len() * size_of::<u32>()
     }

@@ -7,12 +7,12 @@ use weir_state::rows::PackedRow;
 use weir_state::values::{Data, Form, Values};
 use weir_types::graph::SortColumn;
 
-/// A row as it comes, or as it is kept: the columns that are no keys.
+/// The non-key columns of an input row or of a stored row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum View<'a> {
-    /// Of a batch.
+    /// A row of the input batch.
     Fresh(&'a [Values], usize),
-    /// Of the state.
+    /// A stored row.
     Kept(PackedRow<'a>),
 }
 
@@ -61,7 +61,7 @@ impl<'a> View<'a> {
 /// A column that rows are sorted by.
 #[derive(Clone, Copy, Debug)]
 struct Column {
-    /// Among the columns that are no keys.
+    /// The index among the non-key columns.
     value: usize,
     form: Form,
     descending: bool,
@@ -69,7 +69,8 @@ struct Column {
 }
 
 impl Column {
-    /// The word of a value that is `up` among those of its column. The ends are left to nulls.
+    /// Returns the sort prefix of a value whose ascending encoding is `up`. The two extreme prefixes are reserved for
+    /// nulls.
     fn lead(&self, up: u64) -> u64 {
         self.directed(up).clamp(LEAST, GREATEST)
     }
@@ -94,21 +95,21 @@ impl Column {
     }
 }
 
-/// The least and the greatest word of a value. Several values may share them.
+/// The least and the greatest sort prefix of a non-null value. Several values may share each of them.
 const LEAST: u64 = 1;
 const GREATEST: u64 = u64::MAX - 1;
 
-/// See the module's documentation.
+/// The sort order of the rows within a key.
 #[derive(Debug)]
 pub(crate) struct Order {
     columns: Vec<Column>,
-    /// Rows with equal words are equal, but for the ends.
+    /// Whether equal sort prefixes imply equal rows, except at `LEAST` and `GREATEST`.
     exact: bool,
 }
 
 impl Order {
-    /// By these columns of the input; `value` finds each among the columns that are no keys, with its form. Keys do not matter:
-    /// only rows of one key are compared.
+    /// Creates the order for the given input columns. `value` returns a column's index among the non-key columns, and
+    /// its form. Key columns are ignored, because only rows of the same key are compared.
     pub(crate) fn new(columns: &[SortColumn], value: impl Fn(usize) -> Option<(usize, Form)>) -> Self {
         let column = |sort: &SortColumn| {
             let (value, form) = value(sort.column)?;
@@ -119,7 +120,7 @@ impl Order {
         Self { columns, exact }
     }
 
-    /// The words of all rows of a batch.
+    /// Computes the sort prefixes of all rows of a batch.
     pub(crate) fn leads(&self, values: &[Values], rows: usize, into: &mut Vec<u64>) {
         into.clear();
         let Some(column) = self.columns.first() else {
@@ -138,7 +139,7 @@ impl Order {
         }
     }
 
-    /// The word of a row that is kept.
+    /// Returns the sort prefix of a stored row.
     pub(crate) fn lead(&self, row: PackedRow<'_>) -> u64 {
         let Some(column) = self.columns.first() else { return 0 };
         let up = match column.form {
@@ -150,8 +151,9 @@ impl Order {
         up.map_or(column.null(), |up| column.lead(up))
     }
 
-    /// The exact position of a row's integer or time in the direction of the order; NULLs are beyond all values. It differs from
-    /// the row's word only at the two ends, where neighbouring values share a word.
+    /// Returns the exact position of a row's integer or time in the direction of the order. NULLs are beyond all
+    /// values. The position differs from the sort prefix only at the two extremes, where adjacent values share a
+    /// prefix.
     #[inline]
     pub(crate) fn position<'a>(&self, lead: u64, view: impl FnOnce() -> View<'a>) -> i128 {
         match (lead, self.columns.first()) {
@@ -164,13 +166,13 @@ impl Order {
         }
     }
 
-    /// Whether rows that have this word are equal.
+    /// Returns whether all rows with this sort prefix compare equal.
     #[inline]
     pub(crate) fn implies_equality(&self, lead: u64) -> bool {
         self.exact && lead != LEAST && lead != GREATEST
     }
 
-    /// Compares two rows by their words, and if need be by their columns.
+    /// Compares two rows by their sort prefixes and, if necessary, by their columns.
     #[inline]
     pub(crate) fn compare<'a>(
         &self,
@@ -200,12 +202,12 @@ impl Order {
     }
 }
 
-/// Words that sort as the signed ones do.
+/// Maps a signed integer to an unsigned one, preserving order.
 fn unsigned(word: i64) -> u64 {
     word as u64 ^ (1 << 63)
 }
 
-/// Both zeros are equal, NaN is the greatest value.
+/// Encodes a float in ascending order. Both zeros are equal, and NaN is the greatest value.
 fn float_up(float: f64) -> u64 {
     let bits = if float == 0.0 {
         0
@@ -217,7 +219,7 @@ fn float_up(float: f64) -> u64 {
     unsigned(bits ^ (((bits >> 63) as u64) >> 1) as i64)
 }
 
-/// Decimals beyond 64 bits share the ends.
+/// Encodes a decimal in ascending order, saturating at 64 bits.
 fn wide_up(wide: i128) -> u64 {
     unsigned(wide.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
 }

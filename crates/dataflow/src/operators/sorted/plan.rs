@@ -9,36 +9,37 @@ use weir_types::{Error, Result};
 use super::ROWS;
 use super::order::Order;
 
-/// Where a column of the input is kept.
+/// The location of an input column in state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ColumnLocation {
-    /// This column of the keys.
+    /// An index among the key columns.
     Key(usize),
-    /// This column of the values.
+    /// An index among the value columns.
     Value(usize),
 }
 
-/// See the module's documentation.
+/// The storage layout and sort order of an operator's input rows.
 #[derive(Debug)]
 pub(crate) struct RowPlan {
     pub(crate) input: SchemaRef,
     pub(crate) keys: Vec<usize>,
     pub(crate) key_forms: Vec<Form>,
-    /// The columns that are no keys.
+    /// The non-key columns.
     pub(crate) values: Vec<usize>,
     pub(crate) value_forms: Vec<Form>,
-    /// By column of the input.
+    /// The location of each input column.
     pub(crate) places: Vec<ColumnLocation>,
     pub(crate) order: Order,
-    /// The columns of state.
+    /// The fields of the state table.
     pub(crate) fields: RowFields,
 }
 
 impl RowPlan {
-    /// For rows of `input` that are kept by `keys` in this order; `several` to a key, or one.
+    /// Plans the storage of `input` rows, grouped by `keys` and sorted by `order`. `several` specifies whether a key
+    /// can have more than one row.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if there is no such column, `UNSUPPORTED` for types that state cannot hold.
+    /// `INVALID_ARGUMENT` if a column does not exist, `UNSUPPORTED` for types that state cannot hold.
     pub(crate) fn new(keys: &[usize], order: &[SortColumn], input: &SchemaRef, several: bool) -> Result<Self> {
         let width = input.fields().len();
         if let Some(column) = keys.iter().chain(order.iter().map(|sort| &sort.column)).find(|column| **column >= width)
@@ -70,12 +71,12 @@ impl RowPlan {
         })
     }
 
-    /// The columns of the state table that rows are kept in …
+    /// Returns the schema of the state table that stores the rows.
     pub(crate) fn state_schema(&self) -> Schema {
         self.fields.schema()
     }
 
-    /// … which is the only one of an operator that keeps nothing else.
+    /// Returns the state tables of an operator that stores only these rows.
     pub(crate) fn state_tables(&self) -> [(String, Schema); 1] {
         [(ROWS.to_owned(), self.state_schema())]
     }

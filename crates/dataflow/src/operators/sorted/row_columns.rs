@@ -14,15 +14,15 @@ use super::{FRESH, Input, RowPlan};
 use crate::operators::aggregate::result_columns::collect;
 use crate::select::interleave;
 
-/// Rows that are kept, by slot.
+/// Read access to stored rows by slot.
 pub(crate) trait Kept {
-    /// One column of a row's key.
+    /// Returns one column of a row's key.
     fn key(&self, column: usize, row: u32) -> KeyValue<'_>;
-    /// The columns of a row that are no keys.
+    /// Returns the non-key columns of a row.
     fn values(&self, row: u32) -> PackedRow<'_>;
 }
 
-/// Any number of rows to a key.
+/// Storage with any number of rows per key.
 impl Kept for (&KeyTable, &RowTable) {
     fn key(&self, column: usize, row: u32) -> KeyValue<'_> {
         self.0.key(column, self.1.owner(row))
@@ -33,7 +33,7 @@ impl Kept for (&KeyTable, &RowTable) {
     }
 }
 
-/// One row to a key, in the key's slot.
+/// Storage with one row per key, in the key's slot.
 impl Kept for (&KeyTable, &PackedRows) {
     fn key(&self, column: usize, row: u32) -> KeyValue<'_> {
         self.0.key(column, row)
@@ -44,7 +44,7 @@ impl Kept for (&KeyTable, &PackedRows) {
     }
 }
 
-/// Some rows: those from [`FRESH`] on are of the batch, the others are kept.
+/// A selection of rows. Numbers from [`FRESH`] on refer to the input batch, and smaller ones to stored rows.
 pub(crate) struct Picked<'a, K> {
     pub(crate) plan: &'a RowPlan,
     pub(crate) input: &'a Input,
@@ -53,12 +53,12 @@ pub(crate) struct Picked<'a, K> {
 }
 
 impl<K: Kept> Picked<'_, K> {
-    /// The columns of the input.
+    /// Builds all input columns for the selected rows.
     pub(crate) fn columns(&self) -> Result<Vec<ArrayRef>> {
         self.some_columns(0..self.plan.input.fields().len())
     }
 
-    /// Some of them.
+    /// Builds the given input columns for the selected rows.
     pub(crate) fn some_columns(&self, columns: impl IntoIterator<Item = usize>) -> Result<Vec<ArrayRef>> {
         let mut kept = Vec::new();
         let mut picks = Vec::with_capacity(self.rows.len());
@@ -69,7 +69,7 @@ impl<K: Kept> Picked<'_, K> {
                 (1, kept.len() - 1)
             }
         }));
-        // Each row is looked up once, whatever number of columns is read of it.
+        // Each row is looked up once, however many of its columns are read.
         let found_kept = OnceCell::new();
         let found_all = OnceCell::new();
         let column = |column: usize| match self.as_it_came(column).filter(|_| kept.len() < self.rows.len()) {
@@ -83,7 +83,8 @@ impl<K: Kept> Picked<'_, K> {
         columns.into_iter().map(column).collect()
     }
 
-    /// A column of the batch, unless state would give its values back otherwise: those are taken back as they were passed on.
+    /// Returns the original column of the batch, or `None` if state would normalise its values. Such values must be
+    /// emitted in normalised form, so that a later retraction equals them.
     fn as_it_came(&self, column: usize) -> Option<&ArrayRef> {
         let data_type = self.plan.input.field(column).data_type();
         let is_key = matches!(self.plan.places[column], ColumnLocation::Key(_));
@@ -91,7 +92,7 @@ impl<K: Kept> Picked<'_, K> {
         self.input.columns.get(column).filter(|fresh| is_same && fresh.data_type() == data_type)
     }
 
-    /// One column of some rows, value by value.
+    /// Builds one column of `rows`, value by value.
     fn column<'s>(&'s self, (rows, found): (&[u32], &OnceCell<Vec<Row<'s>>>), column: usize) -> Result<ArrayRef> {
         let data_type = self.plan.input.field(column).data_type();
         let find = |&row: &u32| match row.checked_sub(FRESH) {
@@ -112,7 +113,7 @@ impl<K: Kept> Picked<'_, K> {
     fn key_column(&self, rows: &[u32], column: usize, data_type: &DataType) -> Result<ArrayRef> {
         let values = &self.input.keys;
         let kept = |row| self.kept.key(column, row);
-        // Without a batch, all rows are kept.
+        // `None` if there is no input batch, in which case all rows come from state.
         let fresh = values.get(column);
         let present = |row| fresh.filter(|values| !values.is_null(row)).map(|values| &values.data);
         match self.plan.key_forms[column] {
@@ -138,7 +139,7 @@ impl<K: Kept> Picked<'_, K> {
     }
 
     fn value_column(&self, rows: &[Row<'_>], column: usize, data_type: &DataType) -> Result<ArrayRef> {
-        // Without a batch, all rows are kept.
+        // `None` if there is no input batch, in which case all rows come from state.
         let fresh = self.input.values.get(column);
         if fresh.is_none() && self.rows.iter().any(|&row| row >= FRESH) {
             return Err(Error::internal("a row refers to a missing input batch"));
@@ -169,7 +170,7 @@ impl<K: Kept> Picked<'_, K> {
     }
 }
 
-/// The values of rows, given how to find those of the batch and those that are kept.
+/// Returns the values of `rows`, reading input rows with `fresh` and stored rows with `kept`.
 fn pick<T>(rows: &[u32], fresh: impl Fn(usize) -> T, kept: impl Fn(u32) -> T) -> impl Iterator<Item = T> {
     rows.iter().map(move |&row| match row.checked_sub(FRESH) {
         Some(row) => fresh(row as usize),
@@ -177,7 +178,7 @@ fn pick<T>(rows: &[u32], fresh: impl Fn(usize) -> T, kept: impl Fn(u32) -> T) ->
     })
 }
 
-/// Where the values of a row are.
+/// The location of a row's values.
 enum Row<'a> {
     Fresh(usize),
     Kept(PackedRow<'a>),

@@ -16,15 +16,15 @@ use super::{FRESH, Input, ROWS, RowPlan, Sorted};
 use crate::operators::aggregate::state::check_rows;
 
 impl Sorted {
-    /// The synchronous part of a snapshot.
+    /// Performs the synchronous part of a snapshot.
     pub(crate) fn freeze(&mut self, since: Since, memory: &Memory) -> Result<FrozenTable> {
-        // Keys are written with their rows, never by themselves.
+        // Keys are written only as part of their rows, so their own changes need no tracking.
         let keys = self.keys.freeze(Since::Start, memory);
         self.rows.freeze(since, memory).into_table(ROWS, keys, &self.plan.fields)
     }
 
-    /// Takes back rows of a snapshot; [`Sorted::put_in_order`] has to follow. Shows each with its slot, and where it is
-    /// in the input.
+    /// Restores rows from a snapshot, and calls `show` with each row's slot and its index in the input. Call
+    /// [`Sorted::put_in_order`] afterwards.
     pub(crate) fn restore(
         &mut self,
         state: &RestoredRows,
@@ -60,7 +60,7 @@ impl Sorted {
         Ok(())
     }
 
-    /// Puts the rows of keys in order, once all are back, and answers these keys.
+    /// Sorts the rows of the restored keys and returns those keys. All of their rows must have been restored.
     pub(crate) fn put_in_order(&mut self) -> Vec<u32> {
         let keys = std::mem::take(&mut self.restored);
         let nothing = Input::default();
@@ -73,7 +73,7 @@ impl Sorted {
     }
 }
 
-/// When the rows of a snapshot were written, if it says so.
+/// Returns the last write times of a snapshot's rows, if the snapshot stores them.
 pub(crate) fn written_ms(batch: &RecordBatch) -> Result<Option<ScalarBuffer<i64>>> {
     let column = batch.schema_ref().fields().iter().position(|field| columns::id(field) == WRITTEN);
     let Some(column) = column else { return Ok(None) };
@@ -83,10 +83,10 @@ pub(crate) fn written_ms(batch: &RecordBatch) -> Result<Option<ScalarBuffer<i64>
     }
 }
 
-/// Rows as read back, whose values begin at column `first`.
+/// Converts restored rows to an `Input`. Their value columns start at index `first`.
 ///
 /// # Errors
-/// `CORRUPT` if keys do not have the hashes that are stored with them.
+/// `CORRUPT` if the keys do not match their stored hashes.
 pub(crate) fn restored(plan: &RowPlan, batch: &RecordBatch, first: usize) -> Result<Input> {
     let columns = batch.columns();
     let rows = batch.num_rows();

@@ -13,7 +13,8 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Groups rows by the slices of their times; neighbours mostly fall into the same one.
+    /// Groups rows by the slices of their times. Optimised for consecutive rows in the same slice, which is the common
+    /// case.
     pub(crate) fn fill(&mut self, timeline: &Timeline, times: &[i64]) {
         self.by_start.clear();
         let mut current = 0;
@@ -44,7 +45,7 @@ impl Groups {
         group
     }
 
-    /// The slices, each with its rows.
+    /// Returns the start and the rows of each slice.
     pub(crate) fn used(&self) -> &[(i64, Vec<u32>)] {
         &self.list[..self.by_start.len()]
     }

@@ -12,7 +12,7 @@ use super::WindowAggregate;
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 
-/// Slices by the end of the first window that their rows count for, and by start.
+/// The held slices, keyed by the end of the first window that their rows count toward, and then by slice start.
 #[derive(Debug, Default)]
 pub(super) struct OpenSlices {
     slices: BTreeMap<(i64, i64), GroupTable>,
@@ -20,34 +20,36 @@ pub(super) struct OpenSlices {
 }
 
 impl OpenSlices {
-    /// The end of the first window that any of them counts for.
+    /// Returns the end of the earliest window that any held slice counts toward.
     pub(super) fn first_end(&self) -> Option<i64> {
         self.slices.first_key_value().map(|((end, _), _)| *end)
     }
 
-    /// The slices, each with the end of the first window that it counts for.
+    /// Returns each slice with the end of the first window that it counts toward.
     pub(super) fn by_first_end(&self) -> impl Iterator<Item = (i64, &GroupTable)> {
         self.slices.iter().map(|((end, _), slice)| (*end, slice))
     }
 
-    /// The slices, for a snapshot.
+    /// Returns the slices, for freezing them in a snapshot.
     pub(super) fn slices_mut(&mut self) -> &mut BTreeMap<(i64, i64), GroupTable> {
         &mut self.slices
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 }
 
 impl WindowAggregate {
-    /// Takes rows of a slice that count for the window that ends at `end` and later ones.
+    /// Accumulates rows in a held slice. `place` is the end of the first window that they count toward, and the slice
+    /// start.
     pub(super) fn hold(&mut self, place: (i64, i64), input: &Input, rows: &[u32]) -> Result<()> {
         self.with_held(place, |slice, plan, scratch| slice.update(plan, input, rows, scratch))
     }
 
-    /// Changes the slice with the rows that count for the window that ends at `end` and later ones, and start at `start`.
+    /// Applies `change` to the held slice that starts at `start` and counts toward the windows that end at or after
+    /// `end`. Creates the slice if necessary.
     pub(super) fn with_held(
         &mut self,
         (end, start): (i64, i64),
@@ -65,14 +67,14 @@ impl WindowAggregate {
         Ok(())
     }
 
-    /// Joins the rows with those of their slices that count for the window that ends at `end`.
+    /// Merges the held slices that count toward the window ending at `end` into their regular slices.
     pub(super) fn admit_held(&mut self, end: i64) -> Result<()> {
         while let Some(entry) = self.held.slices.first_entry().filter(|entry| entry.key().0 <= end) {
             let ((_, start), held) = entry.remove_entry();
             self.held.bytes -= held.bytes();
             let slice = Self::slice(&mut self.slices, &mut self.state_bytes, &self.plan, start, 0)?;
             slice.merge(&self.plan, &held, &mut self.scratch)?;
-            // The next checkpoint has them with their slice.
+            // Mark the groups as changed, so that the next checkpoint writes them with their regular slice.
             slice.keys.mark(&self.scratch.slots);
             self.state_bytes += slice.bytes();
             self.forget_merged(start);

@@ -52,42 +52,42 @@ use premerged::{Premerged, Slices};
 use start_end_columns::{Rows, window_column};
 use time::Timeline;
 
-/// Room for keys that a new slice starts with, at most.
+/// The maximum initial key capacity of a new slice.
 const CAPACITY_MAX: usize = 1 << 20;
 
-/// With more open slices than these, new ones start small.
+/// The number of open slices from which new slices are no longer preallocated.
 const SLICES_FEW: usize = 16;
 
-/// See the module's documentation.
+/// The aggregation operator for tumbling, hopping and cumulating windows.
 #[derive(Debug)]
 pub struct WindowAggregate {
     plan: Plan,
     window: WindowPlan,
     timeline: Timeline,
-    /// The column of slices in snapshots.
+    /// The field of the slice start column in snapshots.
     slice_field: Field,
     clock: Clock,
     output: SchemaRef,
     range: KeyRange,
     batch_rows: usize,
     emit_late_rows: bool,
-    /// Where rows are combined: the column that says of how many.
+    /// For pre-aggregated input, the column with the number of original rows in each row.
     row_counts: Option<usize>,
     /// Slices of windows that have not fired, by start.
     slices: BTreeMap<i64, GroupTable>,
-    /// Many slices as one, where windows overlap.
+    /// Cached merges of several slices, for overlapping windows.
     premerged: Premerged,
-    /// Rows that count for some windows of their slices only.
+    /// Rows that count toward only some of their slice's windows.
     held: OpenSlices,
-    /// What a growing window has come to, which has fired and will again.
+    /// The merged state of the last fired cumulating window, which the next one extends.
     grown: Option<GrownWindow>,
-    /// Windows that have fired and are not emitted to the end.
+    /// Windows that have fired but are not completely emitted.
     fired: VecDeque<FiredWindow>,
     /// Windows whose last instant is at or before this have fired.
     fired_until: Horizon,
     late_rows: u64,
     state_bytes: usize,
-    /// How many keys the last window had: a guess at the next one's.
+    /// The number of keys in the last window, used as an estimate for the next one.
     keys_expected: usize,
     groups: Groups,
     scratch: Scratch,
@@ -97,41 +97,42 @@ pub struct WindowAggregate {
 struct FiredWindow {
     window: (i64, i64),
     slice: GroupTable,
-    /// The keys that it is still to be emitted for; none: all of them.
+    /// The key slots to emit, or `None` to emit all of them.
     left: Option<Vec<u32>>,
     emitted: usize,
     bytes: usize,
-    /// A longer window grows out of it.
+    /// Whether a longer cumulating window extends this one.
     grows_on: bool,
 }
 
 impl FiredWindow {
-    /// How many rows it has.
+    /// Returns the number of output rows.
     fn rows(&self) -> usize {
         self.left.as_ref().map_or(self.slice.keys.slots(), Vec::len)
     }
 
-    /// Where its rows from the first up to, not including, the second are.
+    /// Returns the slots of the output rows `from..to`.
     fn slots(&self, from: usize, to: usize) -> Slots<'_> {
         self.left.as_ref().map_or(Slots::Range(from, to), |left| Slots::List(&left[from..to]))
     }
 }
 
-/// The slices of a growing window as one, so that each is merged once. Snapshots have the slices.
+/// The merged slices of a cumulating window, cached so that each slice is merged only once. Snapshots store the
+/// individual slices instead.
 #[derive(Debug)]
 struct GrownWindow {
     start: i64,
-    /// It holds the slices up to here.
+    /// The end of the last merged slice.
     end: i64,
     slice: GroupTable,
 }
 
 impl WindowAggregate {
-    /// An operator without state. `output` is the planned schema: keys, aggregates, window columns.
+    /// Creates the operator with empty state. `output` is the planned schema: keys, aggregates, window columns.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the schemas do not fit the specification, `UNSUPPORTED` for types that cannot be grouped by or
-    /// aggregated.
+    /// `INVALID_ARGUMENT` if the schemas do not match the specification, `UNSUPPORTED` for types that cannot be grouped
+    /// by or aggregated.
     pub fn new(
         spec: &WindowAggregateSpec,
         input: SchemaRef,
@@ -170,13 +171,14 @@ impl WindowAggregate {
         })
     }
 
-    /// The same operator, which reads processing time off another clock.
+    /// Sets the clock that provides processing time.
     #[must_use]
     pub fn with_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 
-    /// The slice that starts at `start`, with its bytes taken off the account until [`Self::state_bytes`] gets them back.
+    /// Finds or creates the slice that starts at `start`, and excludes its size from [`Self::state_bytes`]. The caller
+    /// must add the new size after changing the slice.
     fn slice<'a>(
         slices: &'a mut BTreeMap<i64, GroupTable>,
         state_bytes: &mut usize,
@@ -194,7 +196,7 @@ impl WindowAggregate {
         }
     }
 
-    /// Counts late rows, and sends them to the side output if asked for.
+    /// Counts late rows, and emits them on the side output if the job requests that.
     fn late(&mut self, batch: &Batch, rows: Vec<u32>, out: &mut dyn Collector) -> Result<()> {
         self.late_rows += match self.row_counts {
             None => rows.len() as u64,
@@ -215,15 +217,16 @@ impl WindowAggregate {
         out.emit(Output::Late, Batch::inserts(late))
     }
 
-    /// Fires the window that ends first, if its end is reached, and answers how many rows it has. Its slices that no
-    /// later window needs are freed.
+    /// Fires the earliest window if the watermark has reached its end, and returns its number of rows. Frees the slices
+    /// that no later window needs.
     fn fire_next(&mut self, watermark: i64) -> Result<Option<usize>> {
         if self.fired.back().is_some_and(|fired| fired.grows_on) {
             return Ok(None);
         }
         let Some(end) = self.next_end().filter(|end| end - 1 <= watermark) else { return Ok(None) };
         if self.held.first_end() == Some(end) {
-            // No window before this one is left: so the rows count for none of them.
+            // No earlier window is pending. Mark them all as fired, so that the admitted rows count toward none of
+            // them.
             self.fired_until.advance(end.saturating_sub(2));
             self.admit_held(end)?;
         }
@@ -244,7 +247,7 @@ impl WindowAggregate {
             None => self.merge(start, end)?,
         };
         self.keys_expected = slice.keys.len().min(CAPACITY_MAX);
-        // Some keys may have been further before a restore, and have had it.
+        // Skip restored keys whose previous subtask had a higher watermark and has already emitted this window.
         let left = (self.fired_until.greatest_ms() >= end - 1).then(|| {
             let waits = |slot: &u32| self.fired_until.of(slice.keys.hash(*slot)) < end - 1;
             (0..slice.keys.slots() as u32).filter(waits).collect()
@@ -280,7 +283,7 @@ impl WindowAggregate {
         Ok(merged)
     }
 
-    /// A slice has changed: what it is part of is put together anew.
+    /// Invalidates the cached merges that include the changed slice at `start`.
     fn forget_merged(&mut self, start: i64) {
         self.premerged.forget(start);
         if let Some(grown) = self.grown.take_if(|grown| (grown.start..grown.end).contains(&start)) {
@@ -341,21 +344,21 @@ impl WindowAggregate {
         if !self.fired.is_empty() || self.next_end().is_some_and(|end| end - 1 <= until) {
             return Ok(Progress::More);
         }
-        // The end of all input says nothing about the clock.
+        // The final watermark does not advance processing time.
         if !self.window.by_clock() || until != i64::MAX {
             self.fired_until.advance(until);
         }
         Ok(Progress::Done)
     }
 
-    /// End of the window that ends first.
+    /// Returns the end of the earliest pending window.
     fn next_end(&self) -> Option<i64> {
         let first = self.slices.first_key_value();
         let end = first.map(|(&first, _)| self.timeline.next_end(first, self.fired_until.least_ms()));
         end.into_iter().chain(self.held.first_end()).min()
     }
 
-    /// Rows that wait to be emitted, of windows that have fired.
+    /// Returns the number of rows of fired windows that have not been emitted yet.
     fn rows_fired(&self) -> usize {
         self.fired.iter().map(|window| window.rows() - window.emitted).sum()
     }
@@ -367,7 +370,8 @@ impl Operator for WindowAggregate {
     }
 
     fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
-        // Rows would have said whether it is the clock that had come so far.
+        // Restored rows have already set the horizon. Without rows, it is unknown whether the horizon is in processing
+        // time, so only event-time windows adopt it.
         if self.slices.is_empty() && !self.window.by_clock() {
             self.fired_until = horizon;
         }
@@ -379,14 +383,14 @@ impl Operator for WindowAggregate {
             return Err(Error::internal("a window aggregate got an update; the planner allows inserts only"));
         }
         let columns = batch.rows.columns();
-        // A clock that goes back does not make rows late.
+        // A clock that moves backwards must not make rows late.
         let open_ms = self.fired_until.greatest_ms().saturating_add(1);
         let now_ms = if self.window.by_clock() { self.clock.now_ms().max(open_ms) } else { 0 };
         let times = self.window.times(columns, batch.len(), now_ms)?;
         let input = Input::new(&self.plan, columns, batch.rows.num_rows())?;
         let start = self.range.start();
         let end = self.range.end();
-        // Without a branch per row, so that it vectorises.
+        // Counting avoids a branch per row, so the loop vectorises.
         let strays = input.hashes.iter().filter(|&&hash| hash < start || hash > end).count();
         if strays > 0 {
             return Err(Error::internal(format!("received {strays} rows outside key range {}", self.range)));
@@ -416,7 +420,7 @@ impl Operator for WindowAggregate {
                 self.hold((next, *start), &input, rows)?;
                 continue;
             }
-            // Many open slices are small ones.
+            // If many slices are open, each is likely to be small.
             let capacity = if self.slices.len() < SLICES_FEW { self.keys_expected } else { 0 };
             let slice = Self::slice(&mut self.slices, &mut self.state_bytes, &self.plan, *start, capacity)?;
             slice.update(&self.plan, &input, rows, &mut self.scratch)?;
@@ -425,7 +429,8 @@ impl Operator for WindowAggregate {
             if let Some(grown) = self.grown.as_mut().filter(|grown| (grown.start..grown.end).contains(start)) {
                 self.state_bytes -= grown.slice.bytes();
                 if self.plan.is_ordered() {
-                    // In the slices, which a restore goes on from, the rows stand before later ones: they are merged anew.
+                    // These rows must precede those of later slices, as they would after a restore, so the slices are
+                    // merged again.
                     self.grown = None;
                 } else {
                     grown.slice.update(&self.plan, &input, rows, &mut self.scratch)?;
@@ -459,7 +464,8 @@ impl Operator for WindowAggregate {
     fn horizon(&self) -> Option<Horizon> {
         let mut horizon = self.fired_until.clone();
         if self.window.by_clock() {
-            // Windows before the first slice have no rows, and get none: nobody is to look for them after a restore.
+            // Windows before the first slice are empty and will stay so. Mark them as fired, so that a restored job
+            // skips them.
             horizon.advance(self.slices.keys().next()? - 1);
         }
         Some(horizon)
@@ -491,7 +497,7 @@ impl Keyed for WindowAggregate {
         let fired = self.fired_until.least_ms();
         let slices = self.slices.iter().map(|(&start, slice)| (self.timeline.next_end(start, fired), slice));
         for (end, slice) in slices.chain(self.held.by_first_end()) {
-            // The clock has to have left the last instant.
+            // A processing-time window fires only after the clock has passed its last instant.
             let due_ms = if self.window.by_clock() { end } else { end - 1 };
             slice.keys.held().for_each(|slot| show(slice.keys.hash(slot), due_ms));
         }

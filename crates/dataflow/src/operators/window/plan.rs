@@ -13,10 +13,10 @@ use crate::operator::Timing;
 use crate::operators::aggregate::names;
 use crate::operators::aggregate::plan::field;
 
-/// See the module's documentation.
+/// The time attribute and the window output columns of a window aggregate.
 #[derive(Debug)]
 pub(crate) struct WindowPlan {
-    /// The column with the event time, and its name; none: windows are of processing time.
+    /// The index and name of the event-time column, or `None` for processing-time windows.
     time: Option<(usize, String)>,
     pub(crate) window_columns: Vec<WindowColumn>,
 }
@@ -47,17 +47,17 @@ impl WindowPlan {
         Ok(Self { time, window_columns: spec.window_columns.clone() })
     }
 
-    /// Whether windows end by the clock.
+    /// Returns whether the windows use processing time.
     pub(crate) fn by_clock(&self) -> bool {
         self.time.is_none()
     }
 
-    /// What makes windows fire.
+    /// Returns the kind of time that fires the windows.
     pub(crate) fn timing(&self) -> Timing {
         if self.by_clock() { Timing::ClockOrEnd } else { Timing::EventTime }
     }
 
-    /// The times of a batch's rows, in ms: of event time, or else all the same.
+    /// Returns the time of each row in milliseconds: its event time, or `now_ms` for processing-time windows.
     ///
     /// # Errors
     /// As [`event_times`].
@@ -69,7 +69,7 @@ impl WindowPlan {
     }
 }
 
-/// The column of slices: an instant, and how long the slice is that starts there.
+/// Returns the state field for the slice start. Its metadata records the slice length.
 pub(super) fn slice_field(window: &WindowSpec, timeline: &Timeline, by_clock: bool) -> Field {
     let span = timeline.slice_size();
     let data_type = DataType::Timestamp(TimeUnit::Millisecond, None);

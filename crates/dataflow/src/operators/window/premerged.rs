@@ -13,22 +13,22 @@ use super::time::Timeline;
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::table::{GroupTable, Scratch};
 
-/// So many blocks, or slices, make one of the next level.
+/// The number of slices or blocks that form one block of the next level.
 const FAN_IN: i64 = 8;
-/// As many blocks of the highest level as these are in a window, at least.
+/// The minimum number of top-level blocks that a window spans.
 const BLOCKS_MIN: i64 = 4;
 
-/// See the module's documentation.
+/// A cache of merged blocks of slices, in levels of increasing length.
 #[derive(Debug)]
 pub(super) struct Premerged {
-    /// Start of some slice, and the length of each.
+    /// The start of an arbitrary slice, and the slice length.
     slices: (i64, i64),
-    /// By level: blocks by their start; none: it is not worth keeping.
+    /// For each level, the blocks by start. `None` marks a block that was not worth keeping.
     levels: Vec<BTreeMap<i64, Option<GroupTable>>>,
     bytes: usize,
 }
 
-/// What blocks are made of.
+/// The slices from which blocks are built.
 pub(super) struct Slices<'a> {
     pub(super) plan: &'a Plan,
     pub(super) tables: &'a BTreeMap<i64, GroupTable>,
@@ -47,7 +47,7 @@ impl Premerged {
         Self { slices: (timeline.slice_of(0), slice), levels, bytes: 0 }
     }
 
-    /// The block of a level that a slice lies in: its start and its end.
+    /// Returns the start and end of the block at `level` that contains a slice.
     fn block_of(&self, level: usize, slice: i64) -> (i64, i64) {
         let (first, length) = self.slices;
         let size = (0..=level).fold(length, |size, _| size * FAN_IN);
@@ -55,12 +55,13 @@ impl Premerged {
         (start, start + size)
     }
 
-    /// Puts what the slices from one instant up to another come to into `table`, in their order.
+    /// Merges the slices in the half-open time range `span` into `table`, in time order.
     pub(super) fn merge(&mut self, of: &mut Slices<'_>, span: (i64, i64), table: &mut GroupTable) -> Result<()> {
         self.merge_below(self.levels.len(), of, span, table).map(drop)
     }
 
-    /// The same with blocks of so many levels. Answers the bytes of all that was merged.
+    /// Like `merge`, but uses only blocks of the lowest `levels` levels. Returns the total size in bytes of the merged
+    /// parts.
     fn merge_below(
         &mut self,
         levels: usize,
@@ -100,7 +101,7 @@ impl Premerged {
         Ok(())
     }
 
-    /// Rows have come to a slice: its blocks are made anew.
+    /// Invalidates the blocks that contain a changed slice.
     pub(super) fn forget(&mut self, slice: i64) {
         for level in 0..self.levels.len() {
             let (start, _) = self.block_of(level, slice);
@@ -108,7 +109,7 @@ impl Premerged {
         }
     }
 
-    /// No window that is to come starts before this.
+    /// Evicts the blocks that begin before `start`, the earliest start of any future window.
     pub(super) fn forget_before(&mut self, start: i64) {
         for level in 0..self.levels.len() {
             while let Some(first) = self.levels[level].keys().next().copied().filter(|first| *first < start) {
@@ -122,7 +123,7 @@ impl Premerged {
         self.bytes -= gone.map_or(0, |block| block.bytes());
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

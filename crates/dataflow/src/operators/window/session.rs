@@ -41,7 +41,7 @@ use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_c
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::portion::Room;
 
-/// No session, or no key.
+/// The sentinel for a missing session or key.
 const NONE: u32 = u32::MAX;
 
 /// The session in a slot.
@@ -49,7 +49,7 @@ const NONE: u32 = u32::MAX;
 struct Session {
     start: i64,
     end: i64,
-    /// When its timer goes off; other timers for this slot are those of sessions that are gone.
+    /// The time of the session's timer. Other timers for this slot are stale: they belong to removed sessions.
     timer: i64,
     /// The slot of the key.
     key: u32,
@@ -59,7 +59,7 @@ impl Cell for Session {}
 
 const VACANT: Session = Session { start: 0, end: 0, timer: i64::MIN, key: NONE };
 
-/// See the module's documentation.
+/// The aggregation operator for session windows.
 #[derive(Debug)]
 pub struct SessionAggregate {
     plan: Plan,
@@ -70,34 +70,34 @@ pub struct SessionAggregate {
     range: KeyRange,
     batch_rows: usize,
     emit_late_rows: bool,
-    /// Keys with open sessions, not in snapshots.
+    /// The keys with open sessions. This table is not part of snapshots.
     keys: KeyTable,
-    /// By key: its latest session …
+    /// The latest session of each key.
     latest: Vec<u32>,
-    /// … and by key and start all others.
+    /// All other sessions, by key and start.
     earlier: BTreeMap<(u32, i64), u32>,
-    /// The accumulators of every session, told apart by key and number.
+    /// The accumulators of all sessions, identified by key and session number.
     table: GroupTable,
     sessions: Pages<Session>,
     timers: BinaryHeap<Reverse<(i64, u32)>>,
-    /// Greater than that of any session.
+    /// The next session number, which is greater than all existing ones.
     next_number: i64,
     /// Sessions whose end is at or before this have fired.
     fired_until: Horizon,
-    /// What late rows of the batch are judged by.
+    /// The partition watermark that determines which rows of the current batch are late.
     passed: i64,
     late_rows: u64,
     scratch: Scratch,
-    /// Rows of the batch whose session is known and that are not folded in yet; their sessions are in `scratch`.
+    /// The rows of the batch that are assigned to a session but not accumulated yet. Their sessions are in `scratch`.
     pending: Vec<u32>,
 }
 
 impl SessionAggregate {
-    /// An operator without state. `output` is the planned schema: keys, aggregates, window columns.
+    /// Creates the operator with empty state. `output` is the planned schema: keys, aggregates, window columns.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if the schemas do not fit the specification, `UNSUPPORTED` for types that cannot be grouped by or
-    /// aggregated.
+    /// `INVALID_ARGUMENT` if the schemas do not match the specification, `UNSUPPORTED` for types that cannot be grouped
+    /// by or aggregated.
     pub fn new(
         spec: &WindowAggregateSpec,
         input: &SchemaRef,
@@ -136,13 +136,13 @@ impl SessionAggregate {
         })
     }
 
-    /// The same operator, which reads processing time off another clock.
+    /// Sets the clock that provides processing time.
     #[must_use]
     pub fn with_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 
-    /// Finds the session of every row, in the order of the rows; answers the late ones.
+    /// Assigns each row to a session, in row order. Returns the late rows.
     fn assign(&mut self, input: &Input, times: &[i64], keys: &[u32]) -> Result<Vec<u32>> {
         let numbers = (0..times.len() as i64).map(|row| self.next_number + row).collect();
         self.next_number += times.len() as i64;
@@ -171,10 +171,11 @@ impl SessionAggregate {
         Ok(late)
     }
 
-    /// The session of a row that does not lie within the latest of its key; none if it is late.
+    /// Finds, creates or merges the session for a row outside its key's latest session. Returns `None` if the row is
+    /// late.
     fn place(&mut self, input: &Input, named: &[Values], (row, time): (usize, i64), key: u32) -> Result<Option<u32>> {
         let end = time + self.gap_ms;
-        // Others behind it start too late to have to do with the row.
+        // Find the last session that starts at or before `end`. Later ones cannot touch the row.
         let mut found = self.latest[key as usize];
         if found != NONE && self.sessions.get(found).start > end {
             found = self.earlier_until(key, end);
@@ -192,7 +193,7 @@ impl SessionAggregate {
         if self.sessions.get(found).end.max(end) <= self.passed {
             return Ok(None);
         }
-        // A row joins two sessions at most: one between them would be shorter than a gap.
+        // A row merges at most two sessions, because a session between them would have to be shorter than the gap.
         let start = self.sessions.get(found).start;
         if time < start {
             let mut first = time;
@@ -213,12 +214,12 @@ impl SessionAggregate {
         Ok(Some(found))
     }
 
-    /// The last session of a key that starts at `until` or before it, the latest one aside.
+    /// Returns the last session of a key that starts at or before `until`, excluding the key's latest session.
     fn earlier_until(&self, key: u32, until: i64) -> u32 {
         self.earlier.range((key, i64::MIN)..=(key, until)).next_back().map_or(NONE, |(_, &slot)| slot)
     }
 
-    /// Makes a session known.
+    /// Registers a session under its key and sets its timer.
     fn open(&mut self, slot: u32) {
         let Session { start, end, key, .. } = *self.sessions.get(slot);
         self.timers.push(Reverse((end, slot)));
@@ -234,7 +235,7 @@ impl SessionAggregate {
         self.latest[key as usize] = slot;
     }
 
-    /// Folds in the rows whose sessions are known.
+    /// Accumulates the rows that have been assigned to sessions.
     fn fold(&mut self, input: &Input) -> Result<()> {
         self.table.grow();
         self.table.keys.mark(&self.scratch.slots);
@@ -244,7 +245,7 @@ impl SessionAggregate {
         Ok(())
     }
 
-    /// Forgets keys that late rows alone have brought.
+    /// Removes the keys that were created only for late rows.
     fn forget_strays(&mut self, keys: &[u32], late: &[u32]) -> Result<()> {
         let mut strays: Vec<u32> = late.iter().map(|&row| keys[row as usize]).collect();
         strays.sort_unstable();
@@ -253,7 +254,7 @@ impl SessionAggregate {
         strays.into_iter().try_for_each(|key| self.keys.forget(key))
     }
 
-    /// Counts late rows, and sends them to the side output if asked for.
+    /// Counts late rows, and emits them on the side output if the job requests that.
     fn late(&mut self, batch: &Batch, rows: Vec<u32>, out: &mut dyn Collector) -> Result<()> {
         self.late_rows += rows.len() as u64;
         if !self.emit_late_rows {
@@ -264,7 +265,7 @@ impl SessionAggregate {
         out.emit(Output::Late, Batch::inserts(late))
     }
 
-    /// Fires the sessions whose end is at `until` or before it, a batch of rows at most.
+    /// Fires up to one batch of the sessions that end at or before `until`.
     fn fire_until(&mut self, until: i64, out: &mut dyn Collector) -> Result<Progress> {
         let mut fired = Vec::new();
         let mut room = Room::new(self.batch_rows);
@@ -297,7 +298,7 @@ impl SessionAggregate {
         if self.timers.peek().is_some_and(|Reverse((time, _))| *time <= until) {
             return Ok(Progress::More);
         }
-        // The end of all input says nothing about the clock.
+        // The final watermark does not advance processing time.
         if !self.window.by_clock() || until != i64::MAX {
             self.fired_until.advance(until);
         }
@@ -324,7 +325,7 @@ impl SessionAggregate {
         out.emit(Output::Main, Batch::inserts(rows))
     }
 
-    /// Forgets a session that has fired, and its key if it was the last.
+    /// Removes a fired session, and its key if that has no other session.
     fn close(&mut self, slot: u32) -> Result<()> {
         let Session { start, key, .. } = std::mem::replace(self.sessions.get_mut(slot), VACANT);
         if self.latest[key as usize] != slot {
@@ -359,13 +360,13 @@ impl Operator for SessionAggregate {
             return Err(Error::internal("a session aggregate got an update; the planner allows inserts only"));
         }
         let columns = batch.rows.columns();
-        // A clock that goes back does not make rows late.
+        // A clock that moves backwards must not make rows late.
         let now_ms = if self.window.by_clock() { self.clock.now_ms().max(self.fired_until.least_ms()) } else { 0 };
         let times = self.window.times(columns, batch.len(), now_ms)?;
         let input = Input::new(&self.plan, columns, batch.len())?;
         let start = self.range.start();
         let end = self.range.end();
-        // Without a branch per row, so that it vectorises.
+        // Counting avoids a branch per row, so the loop vectorises.
         let strays = input.hashes.iter().filter(|&&hash| hash < start || hash > end).count();
         if strays > 0 {
             return Err(Error::internal(format!("received {strays} rows outside key range {}", self.range)));

@@ -35,14 +35,15 @@ use crate::operators::aggregate::state::{
 };
 use crate::operators::aggregate::table::{GroupTable, Input};
 
-/// Instants that tell the slices of a table apart, in columns.
+/// The time columns that identify a table's slices, each with one value per slice.
 type Instants = Vec<(Field, Arc<Vec<i64>>)>;
 
-/// Rows by their slice, before which stands the end of the first window that they count for, if they are late for others.
+/// Row indices grouped by `(first_end, slice_start)`. `first_end` is the end of the first window that partly late rows
+/// count toward, and 0 for other rows.
 type RowsBySlice = Vec<((i64, i64), Vec<u32>)>;
 
-/// What a table is called: the groups of slices, or one of their sets of distinct values. Those of rows that count for some windows of
-/// their slices only have tables of their own.
+/// Returns the name of the table of groups, or of the table of one `set` of distinct values. `late` selects the tables
+/// for rows that count toward only some of their slice's windows.
 fn table_name(late: bool, set: Option<usize>) -> String {
     match (late, set) {
         (false, None) => GROUPS.to_owned(),
@@ -52,7 +53,7 @@ fn table_name(late: bool, set: Option<usize>) -> String {
     }
 }
 
-/// The reverse of [`table_name`].
+/// The inverse of [`table_name`].
 fn of_table_name(name: &str) -> (bool, Option<usize>) {
     let late = name.strip_prefix(LATE);
     let set = late.map_or(name, |name| name.trim_start_matches('_')).strip_prefix("distinct");
@@ -70,7 +71,7 @@ impl WindowAggregate {
         if let Some(&live_from) = self.slices.keys().next() {
             let starts = Arc::new(self.slices.keys().copied().collect::<Vec<i64>>());
             let slices = (vec![(self.slice_field.clone(), starts)], self.slices.values_mut().collect());
-            // Slices go in the order of their starts: whatever was kept of lower ones has fired.
+            // Slices are removed in order of their starts, so all stored rows of earlier slices are obsolete.
             let slices = freeze_slices(plan, false, slices, since, memory)?.into_iter();
             tables.extend(slices.map(|table| table.with_live_from(live_from)));
         }
@@ -80,7 +81,7 @@ impl WindowAggregate {
             let ends = places(|place| place.0);
             let starts = places(|place| place.1);
             let instants = vec![(self.slice_field.clone(), starts), (first_end_field(), ends)];
-            // They are few, and written whole.
+            // Held rows are few, so they are always written in full.
             tables.extend(freeze_slices(plan, true, (instants, held.values_mut().collect()), Since::Start, memory)?);
         }
         Ok(Frozen::of(tables))
@@ -90,7 +91,7 @@ impl WindowAggregate {
     pub(super) fn restore_rows(&mut self, state: &RestoredRows) -> Result<()> {
         check_rows(state, &self.state_schemas())?;
         let (late, set) = of_table_name(&state.table);
-        // Older snapshots do not say how far the clock had come.
+        // Older snapshots do not store a processing-time horizon.
         let of_clock = state.rows.schema_ref().fields().iter().any(|field| field.metadata().contains_key(CLOCK));
         if set.is_none() && self.window.by_clock() == of_clock {
             self.fired_until = state.horizon.clone();
@@ -133,7 +134,7 @@ impl WindowAggregate {
         Ok(())
     }
 
-    /// The schemas of its tables.
+    /// Returns the names and schemas of the state tables.
     pub(super) fn state_schemas(&self) -> Vec<(String, Schema)> {
         let tables = |late| {
             let instants = self.instant_fields(late);
@@ -152,12 +153,13 @@ impl WindowAggregate {
         tables(false).chain(late.into_iter().flatten()).collect()
     }
 
-    /// The columns that tell slices apart.
+    /// Returns the fields that identify a slice.
     fn instant_fields(&self, late: bool) -> Vec<Field> {
         std::iter::once(self.slice_field.clone()).chain(late.then(first_end_field)).collect()
     }
 
-    /// The keys of restored rows, and the rows by slice: for late ones, by the end of the first window that they count for, too.
+    /// Returns the keys of restored rows, and the rows grouped by slice. Late rows are also grouped by the end of the
+    /// first window that they count toward.
     fn restored_rows(&self, late: bool, batch: &RecordBatch) -> Result<(Input, RowsBySlice)> {
         let input = restored_keys(&self.plan, batch, 1 + self.instant_fields(late).len())?;
         let starts = match Values::new(batch.column(1))?.data {
@@ -182,7 +184,7 @@ impl WindowAggregate {
     }
 }
 
-/// The tables of some slices.
+/// Freezes slices into a table of groups and one table per set of distinct values.
 fn freeze_slices(
     plan: &Plan,
     late: bool,
@@ -204,7 +206,7 @@ fn freeze_slices(
     Ok(tables)
 }
 
-/// The columns after the key hash that every table begins with; `locate` finds the group that a row belongs to.
+/// Returns the columns that follow the key hash in every table. `locate` maps a row to its group.
 fn leading_columns(
     plan: &Plan,
     instants: &Instants,

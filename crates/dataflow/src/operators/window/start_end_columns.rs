@@ -8,13 +8,13 @@ use weir_types::{Error, Result};
 
 use super::time::in_unit;
 
-/// So many rows of a fired window, whose start and end are given in ms.
+/// A fired window's start and end in milliseconds, and its number of rows in an output batch.
 pub(crate) struct Rows {
     pub(crate) window: (i64, i64),
     pub(crate) count: usize,
 }
 
-/// A column of window borders.
+/// Builds a column of window starts, ends or times.
 pub(crate) fn window_column(parts: &[Rows], column: WindowColumn, data_type: &DataType) -> Result<ArrayRef> {
     let DataType::Timestamp(unit, _) = data_type else {
         return Err(Error::internal(format!("a window bound was planned as {data_type}")));
@@ -31,7 +31,7 @@ pub(crate) fn window_column(parts: &[Rows], column: WindowColumn, data_type: &Da
     Values::words_to_array(data_type, times, None)
 }
 
-/// One unit before the window's end.
+/// Returns the timestamp one unit before the window's end.
 fn last_instant(end: i64, unit: TimeUnit) -> Result<i64> {
     in_unit(end, unit).map(|end| end - 1)
 }

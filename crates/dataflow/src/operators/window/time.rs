@@ -13,16 +13,16 @@ use arrow::datatypes::{
 use weir_types::graph::WindowSpec;
 use weir_types::{Code, Error, Result};
 
-/// Event times beyond ±275 760 years are refused, so that no window border overflows.
+/// Event times beyond ±275 760 years are rejected, so that no window boundary overflows.
 pub(crate) const TIME_MS_MAX: i64 = 8_640_000_000_000_000;
 
-/// How time is cut.
+/// The division of time into windows and slices.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeline {
     size: i64,
-    /// Distance of ends.
+    /// The distance between consecutive window ends.
     slide: i64,
-    /// Distance of starts.
+    /// The distance between consecutive window starts.
     period: i64,
     offset: i64,
     slice: i64,
@@ -52,57 +52,57 @@ impl Timeline {
         Ok(Self { size, slide, period, offset, slice })
     }
 
-    /// Whether windows that start together grow out of one another.
+    /// Returns whether the windows are cumulating, so that several of them share a start.
     pub(super) fn grows(&self) -> bool {
         self.period != self.slide
     }
 
-    /// The slice that an instant lies in, by its start.
+    /// Returns the start of the slice that contains `time`.
     #[inline]
     pub(super) fn slice_of(&self, time: i64) -> i64 {
         time - (time - self.offset).rem_euclid(self.slice)
     }
 
-    /// Whether several windows may hold a row.
+    /// Returns whether a row can belong to several windows.
     pub(super) fn overlaps(&self) -> bool {
         self.size != self.slide
     }
 
-    /// Length of a window, of the longest one where they grow.
+    /// Returns the window length, or the maximum length for cumulating windows.
     pub(super) fn window_size(&self) -> i64 {
         self.size
     }
 
-    /// Length of a slice.
+    /// Returns the slice length.
     #[inline]
     pub(super) fn slice_size(&self) -> i64 {
         self.slice
     }
 
-    /// Whether a slice may start at this instant.
+    /// Returns whether `time` is a valid slice start.
     pub(super) fn is_slice_start(&self, time: i64) -> bool {
         time.unsigned_abs() <= TIME_MS_MAX.unsigned_abs() * 2 && self.slice_of(time) == time
     }
 
-    /// End of the last window that a slice is part of: the slice's state is of no use after it.
+    /// Returns the end of the last window that contains a slice. The slice is not needed after that.
     #[inline]
     pub(super) fn last_end(&self, slice: i64) -> i64 {
         slice - (slice - self.offset).rem_euclid(self.period) + self.size
     }
 
-    /// End of the first window that a slice is part of and that ends (its last instant) after `fired`.
+    /// Returns the end of the first window that contains a slice and whose last instant is after `fired`.
     pub(super) fn next_end(&self, slice: i64, fired: i64) -> i64 {
         let bound = (slice + self.slice).max(fired.saturating_add(2));
         bound.saturating_add((self.offset + self.size).wrapping_sub(bound).rem_euclid(self.slide))
     }
 
-    /// Start of the window with this end.
+    /// Returns the start of the window that ends at `end`.
     pub(super) fn start_of(&self, end: i64) -> i64 {
         if self.grows() { end - 1 - (end - 1 - self.offset).rem_euclid(self.period) } else { end - self.size }
     }
 }
 
-/// Event times in milliseconds, rounded down.
+/// Converts a column of event times to milliseconds, rounding down.
 ///
 /// # Errors
 /// `MALFORMED_RECORD` for a null or a time that is out of range.
@@ -129,7 +129,7 @@ pub(crate) fn event_times(column: &ArrayRef, name: &str) -> Result<ScalarBuffer<
         }
         other => return Err(Error::internal(format!("event time column \"{name}\" is of type {other}"))),
     };
-    // Without a branch per row, so that it vectorises.
+    // Folding avoids a branch per row, so the loop vectorises.
     let (least, greatest) =
         times.iter().fold((0, 0), |(least, greatest): (i64, i64), &time| (least.min(time), greatest.max(time)));
     if least < -TIME_MS_MAX || greatest > TIME_MS_MAX {
@@ -139,7 +139,7 @@ pub(crate) fn event_times(column: &ArrayRef, name: &str) -> Result<ScalarBuffer<
     Ok(times)
 }
 
-/// A time in milliseconds as a timestamp of `unit`, rounded down.
+/// Converts a time in milliseconds to `unit`, rounding down.
 pub(crate) fn in_unit(time_ms: i64, unit: TimeUnit) -> Result<i64> {
     let converted = match unit {
         TimeUnit::Second => Some(time_ms.div_euclid(1000)),

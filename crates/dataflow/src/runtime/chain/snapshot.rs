@@ -15,29 +15,30 @@ use crate::operator::{Frozen, Progress, Settled};
 use crate::runtime::memory::SnapshotAccount;
 use crate::sink::Prepared;
 
-/// What one operator hands over in the synchronous part of a snapshot.
+/// One operator's result of the synchronous part of a snapshot.
 pub struct FrozenOperator {
-    /// The operator.
+    /// The uid of the operator.
     pub uid: OperatorUid,
-    /// Its event time, or of one that goes by the clock how far that had come.
+    /// The operator's watermark or, for a processing-time operator, the time up to which it has fired.
     pub watermark: Watermark,
-    /// Up to where the results of its keys were released, if they wait for a time.
+    /// The times up to which the results of its keys have been emitted. Empty if its results do not wait for a time.
     pub released: Vec<Released>,
-    /// Its state.
+    /// The frozen state.
     pub state: Frozen,
-    /// A sink's part that is still under way.
+    /// A sink's prepare phase, which is still in flight.
     pub prepared: Option<Prepared>,
     /// A source's positions.
     pub splits: Vec<SplitPosition>,
-    /// Counts what the snapshot holds of it in memory; none for what nobody counts.
+    /// The account for the memory that the snapshot holds for this operator, or `None` if it is not tracked.
     pub memory: Option<Arc<SnapshotAccount>>,
 }
 
 impl Node {
-    /// Gives the operator rows of its state back, before anything else.
+    /// Restores rows of the operator's state. Must be called before any input is processed.
     ///
     /// # Errors
-    /// The operator's, with its name; `RESOURCE_EXHAUSTED` if what it holds by now does not fit into memory.
+    /// The operator's error, prefixed with its name; `RESOURCE_EXHAUSTED` if the state restored so far does not fit in
+    /// memory.
     pub async fn restore(&mut self, state: RestoredRows) -> Result<()> {
         let Stage::Operator(operator) = &mut self.stage else { return Ok(()) };
         operator.restore(state).map_err(|error| named(&self.name, error))?;
@@ -61,7 +62,7 @@ impl Node {
             || self.links.iter().any(|(_, link)| matches!(link, Link::Node(node) if node.defers_watermarks()))
     }
 
-    /// One step of getting ready for a barrier, here and behind.
+    /// Performs one step of preparing this node and its downstream nodes for a barrier.
     fn prepare_freeze(&mut self) -> Result<Progress> {
         let mut progress = Progress::Done;
         if let Stage::Operator(operator) = &mut self.stage {
@@ -82,8 +83,8 @@ impl Node {
         Ok(progress)
     }
 
-    /// All rows are back, and so is the event time that the operator had reached: what it released must not be opened
-    /// again by a snapshot that is taken before event time is here anew.
+    /// Completes the restore and reinstates the operator's event time. Otherwise, a snapshot taken before the next
+    /// watermark would reopen results that were already emitted.
     ///
     /// # Errors
     /// As [`Node::restore`].
@@ -95,7 +96,7 @@ impl Node {
         self.account_state()
     }
 
-    /// Counts what snapshots hold in memory beside the state, those that it is restored from included.
+    /// Returns the account for the memory that snapshots hold in addition to the state, including during a restore.
     pub fn memory(&self) -> Memory {
         Arc::clone(&self.snapshots) as Memory
     }
@@ -107,20 +108,20 @@ impl OperatorChain {
         self.root.defers_watermarks()
     }
 
-    /// Forgets some of the state whose time to live is over, and spills what has to be; a barrier has to wait, and there has to be
-    /// room again, while it answers [`Progress::More`].
+    /// Performs one step of removing expired state and spilling before a snapshot. While it returns [`Progress::More`],
+    /// the caller must hold the barrier, wait for capacity and call it again.
     ///
     /// # Errors
-    /// Any operator's, with its name.
+    /// An operator's error, prefixed with its name.
     pub fn prepare_freeze(&mut self) -> Result<Progress> {
         self.root.prepare_freeze()
     }
 
-    /// The synchronous part of a snapshot: every operator freezes its state and tells what has changed `since`, every sink
-    /// begins to prepare.
+    /// Performs the synchronous part of a snapshot. Each operator freezes its state and reports its changes relative to
+    /// `since`, and each sink starts its prepare phase.
     ///
     /// # Errors
-    /// The first operator's that cannot; the snapshot is to be declined.
+    /// The error of the first operator that fails. The caller must then decline the snapshot.
     pub fn freeze(&mut self, barrier: &Barrier, since: Since) -> Result<Vec<FrozenOperator>> {
         let mut frozen = Vec::new();
         self.root.visit(&mut |Visited { uid, mut watermark, stage, snapshots, .. }| {
@@ -153,10 +154,10 @@ impl OperatorChain {
         Ok(frozen)
     }
 
-    /// What a snapshot that is frozen now has to wait for.
+    /// Returns the signals that a snapshot frozen now must wait for before it completes.
     ///
     /// # Errors
-    /// None of its own.
+    /// This method does not fail.
     pub fn settling(&mut self) -> Result<Vec<Settled>> {
         let mut open = Vec::new();
         self.root.visit(&mut |Visited { stage, .. }| {

@@ -28,15 +28,15 @@ use crate::runtime::channel::ChannelSender;
 use partition::Partitioner;
 use target::Target;
 
-/// At most this often a watermark is sent, unless something else calls for it.
+/// The minimum interval between watermarks, except when one must be sent immediately.
 pub const WATERMARK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// When rows leave.
+/// The thresholds at which buffered rows are sent.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchLimits {
-    /// Rows of a full batch.
+    /// The number of rows in a full batch.
     pub rows: usize,
-    /// Bytes of a full batch.
+    /// The size of a full batch in bytes.
     pub bytes: usize,
     /// How long rows may wait for a batch to be filled.
     pub timeout: Duration,
@@ -58,7 +58,7 @@ enum Routing {
 struct EdgeOutput {
     routing: Routing,
     targets: Vec<Target>,
-    /// The latest, and whether it still has to be sent.
+    /// The latest watermark. `watermark_due` is true until it has been sent.
     watermark: Watermark,
     watermark_due: bool,
     watermark_sent: Option<Instant>,
@@ -72,16 +72,16 @@ pub struct Outputs {
 }
 
 impl Outputs {
-    /// No edges yet.
+    /// Creates outputs without any edges.
     pub fn new(limits: BatchLimits) -> Self {
         Self { edges: Vec::new(), limits }
     }
 
-    /// Adds an edge with one sender per subtask on the other side, in order of their indices; for a forward exchange,
-    /// the one opposite. Returns the edge's number here.
+    /// Adds an edge and returns its index. `senders` has one sender per downstream subtask, in subtask order. A forward
+    /// exchange has only the sender to the subtask with the same index.
     ///
     /// # Errors
-    /// `INTERNAL` if the number of senders does not fit.
+    /// `INTERNAL` if the number of senders does not match the exchange.
     pub fn add(&mut self, exchange: &Exchange, senders: Vec<ChannelSender>) -> Result<usize> {
         let count = u32::try_from(senders.len()).unwrap_or(u32::MAX);
         let routing = match exchange {
@@ -104,7 +104,7 @@ impl Outputs {
         Ok(self.edges.len() - 1)
     }
 
-    /// Routes rows of an edge; `passed` is what late ones among them are judged by, as in [`Element::Late`].
+    /// Routes a batch to the channels of an edge. `passed` determines lateness, as in [`Element::Late`].
     ///
     /// # Errors
     /// `UNAVAILABLE` if a receiver is gone.
@@ -112,18 +112,19 @@ impl Outputs {
         let limits = self.limits;
         let edge = self.edge(edge)?;
         if std::mem::take(&mut edge.idle) {
-            // All channels are active again, also those that get none of the rows.
+            // Reactivate all channels with a watermark, including those that receive none of these rows.
             edge.watermark_due = true;
             edge.send_watermark(now)?;
         }
         if passed > Watermark::MIN && edge.watermark_due {
-            // What is over for late rows must be over behind the exchange, too.
+            // Send the pending watermark first, so that windows that are closed for these late rows are closed
+            // downstream too.
             edge.send_watermark(now)?;
         }
         edge.route((batch, passed), &limits, now)
     }
 
-    /// Advances event time of an edge.
+    /// Advances the watermark of an edge.
     ///
     /// # Errors
     /// As [`Outputs::emit`].
@@ -142,7 +143,7 @@ impl Outputs {
         Ok(())
     }
 
-    /// Tells every edge that no rows come for now.
+    /// Flushes all edges and marks them as idle.
     ///
     /// # Errors
     /// As [`Outputs::emit`].
@@ -155,7 +156,7 @@ impl Outputs {
         Ok(())
     }
 
-    /// Sends a barrier down every channel, behind everything emitted so far.
+    /// Sends a barrier on every channel, after everything emitted so far.
     ///
     /// # Errors
     /// As [`Outputs::emit`].
@@ -163,7 +164,7 @@ impl Outputs {
         self.close_with(&Element::Barrier(barrier.clone()), now)
     }
 
-    /// Ends every channel, behind everything emitted so far.
+    /// Ends every channel, after everything emitted so far.
     ///
     /// # Errors
     /// As [`Outputs::emit`].
@@ -179,7 +180,7 @@ impl Outputs {
         Ok(())
     }
 
-    /// Sends what has waited long enough.
+    /// Sends the buffered rows and watermarks whose deadline has passed.
     ///
     /// # Errors
     /// As [`Outputs::emit`].
@@ -197,14 +198,14 @@ impl Outputs {
         Ok(())
     }
 
-    /// When [`Outputs::flush_due`] has something to do next.
+    /// Returns the next time at which [`Outputs::flush_due`] must be called.
     pub fn deadline(&self) -> Option<Instant> {
         let rows = self.edges.iter().flat_map(|edge| &edge.targets).filter_map(Target::since).min();
         let watermark = self.edges.iter().filter_map(EdgeOutput::watermark_deadline).min();
         [rows.map(|since| since + self.limits.timeout), watermark].into_iter().flatten().min()
     }
 
-    /// Ready when every channel has room.
+    /// Returns `Ready` when every channel has capacity.
     ///
     /// # Errors
     /// As [`Outputs::emit`].

@@ -31,7 +31,7 @@ impl Partitioner {
         Self { keys, parallelism, hashes: Vec::new(), owners: Vec::new(), ends: Vec::new() }
     }
 
-    /// Calls `part` with each owner that has rows and its rows, in order of owners.
+    /// Calls `part` with each subtask index and the rows that it owns, in subtask order. Skips subtasks without rows.
     pub(super) fn partition(&mut self, batch: &Batch, mut part: impl FnMut(usize, Batch) -> Result<()>) -> Result<()> {
         if self.keys.is_empty() || self.parallelism == Parallelism::ONE {
             return part(0, batch.clone());
@@ -50,7 +50,7 @@ impl Partitioner {
         Ok(())
     }
 
-    /// Sets `owners` by row, and `ends` to where each owner's rows end once sorted.
+    /// Fills `owners` with the owner of each row, and `ends` with the end of each owner's rows in sorted order.
     fn find_owners(&mut self, batch: &Batch) -> Result<()> {
         let columns: Vec<ArrayRef> =
             self.keys.iter().filter_map(|key| batch.rows.columns().get(*key)).cloned().collect();
@@ -83,7 +83,7 @@ impl Partitioner {
         (self.range(owner).len() == rows).then_some(owner)
     }
 
-    /// Row numbers sorted by owner, those of one owner in order.
+    /// Returns the row numbers, stably sorted by owner.
     fn sorted_rows(&self) -> UInt32Array {
         let mut next: Vec<u32> = std::iter::once(0).chain(self.ends.iter().copied()).collect();
         let mut rows = vec![0u32; self.owners.len()];

@@ -12,7 +12,7 @@ use crate::runtime::channel::ChannelSender;
 pub(super) struct Target {
     sender: ChannelSender,
     waiting: Vec<Batch>,
-    /// What late rows among them are judged by.
+    /// The partition watermark that determines the lateness of the buffered rows.
     passed: Watermark,
     rows: usize,
     bytes: usize,
@@ -24,13 +24,13 @@ impl Target {
         Self { sender, waiting: Vec::new(), passed: Watermark::MIN, rows: 0, bytes: 0, since: None }
     }
 
-    /// Since when rows have been waiting; none: no rows wait.
+    /// Returns the time at which the oldest buffered row was added, or `None` if the buffer is empty.
     pub(super) fn since(&self) -> Option<Instant> {
         self.since
     }
 
-    /// Adds rows behind those that wait, and sends them if there are enough. A batch that is at least half full is not
-    /// copied together with others.
+    /// Appends rows to the buffer, and flushes it when it is full. A batch that is at least half full and finds the
+    /// buffer empty is sent without being concatenated with others.
     pub(super) fn add(
         &mut self,
         (batch, passed): (Batch, Watermark),
@@ -55,7 +55,7 @@ impl Target {
     fn add_piece(&mut self, piece: Batch, limits: &BatchLimits, now: Instant) -> Result<()> {
         let rows = piece.len();
         let bytes = piece.bytes();
-        // Rows that wait here do not count as backpressure, so they are bounded like those in the channel.
+        // Buffered rows cause no backpressure, so they get the same row limit as the channel.
         let rows_max = limits.rows.min(self.sender.batch_rows());
         if self.rows + rows > rows_max || self.bytes + bytes > limits.bytes {
             self.flush()?;
@@ -71,7 +71,7 @@ impl Target {
         Ok(())
     }
 
-    /// Sends the rows that wait.
+    /// Sends the buffered rows.
     pub(super) fn flush(&mut self) -> Result<()> {
         let batch = match self.waiting.len() {
             0 => return Ok(()),
@@ -86,7 +86,7 @@ impl Target {
         }
     }
 
-    /// Sends anything but rows, behind the rows that wait.
+    /// Sends the buffered rows, followed by a control element.
     pub(super) fn send(&mut self, element: Element) -> Result<()> {
         self.flush()?;
         self.sender.push(element)

@@ -16,30 +16,30 @@ use weir_types::key_range::KeyRange;
 use super::space::{Job, Share};
 use crate::operator::Keyed;
 
-/// With so many runs, no other is made before a merge has ended.
+/// The number of runs at which the operator waits for a merge before it writes another run.
 const RUNS_MAX: usize = 40;
 
-/// See the module's documentation.
+/// The spilled tables of one operator, with their background jobs.
 pub(super) struct Disk {
-    /// All tables together, or that of each input; none while a job has them.
+    /// One entry for all tables, or one per input. Empty while the tables are lent to a job.
     tables: Vec<SpilledTables>,
     job: Option<Job<(Vec<SpilledTables>, Vec<Loaded>)>>,
-    /// With the place of its tables.
+    /// The running merge. Its result includes the index of its entry in `tables`.
     merge: Option<Job<(usize, Merged)>>,
     waits_for_merge: bool,
-    /// A merge goes on as long as this is there.
+    /// Dropping this cancels the running merge.
     alive: Arc<()>,
-    /// As of when the tables were here last.
+    /// The statistics as of the last time that a job returned the tables.
     pub(super) summary: Summary,
 }
 
-/// What there is on the disk.
+/// Statistics of the spilled state.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Summary {
     pub(super) disk_bytes: u64,
-    /// Memory that stays.
+    /// The memory of the indexes, which cannot be spilled.
     pub(super) index_bytes: u64,
-    /// When the first key may have to be looked at.
+    /// The earliest time at which a spilled key may have a due timer.
     pub(super) due_ms: Option<i64>,
     pub(super) largest_key_bytes: u64,
     /// Whether the operator has only a part of a large key.
@@ -74,12 +74,12 @@ impl Disk {
         self.merge.is_some()
     }
 
-    /// Memory that goes with the operator's own.
+    /// Returns the bookkeeping memory that is released when the operator's in-memory state is spilled.
     pub(super) fn resident_bytes(&self) -> u64 {
         self.tables.iter().map(|tables| tables.resident_bytes() as u64).sum()
     }
 
-    /// The name and the columns of every table on the disk.
+    /// Returns the name and the schema of every spilled table.
     pub(super) fn schemas(&self) -> impl Iterator<Item = (String, SchemaRef)> {
         self.tables.iter().flat_map(SpilledTables::schemas)
     }
@@ -97,7 +97,8 @@ impl Disk {
         }
     }
 
-    /// The keys that a job has brought back, if one has ended. If a large key is incomplete, the job for its next part is started.
+    /// Returns the keys that the job loaded, if it has finished. If a large key is incomplete, starts the job for its
+    /// next part.
     pub(super) fn collect(&mut self, share: &Share, now_ms: impl Fn() -> i64) -> Result<Option<Vec<Loaded>>> {
         let Some((tables, loaded)) = Job::take_if_done(&mut self.job)? else { return Ok(None) };
         self.tables = tables;
@@ -115,7 +116,7 @@ impl Disk {
         Ok(Some(loaded))
     }
 
-    /// Begins a merge, if one is due and none is under way.
+    /// Starts a merge if one is due and none is running.
     pub(super) fn start_merge(&mut self, share: &Share, now_ms: i64) {
         if self.merge.is_some() {
             return;
@@ -130,7 +131,8 @@ impl Disk {
         });
     }
 
-    /// Has a job adopt what a merge has come to, if one has ended; waits for it, if there are too many runs.
+    /// Starts a job that installs the result of a finished merge. If there are too many runs, makes the operator wait
+    /// for the running merge.
     pub(super) fn adopt_merged(&mut self, share: &Share) -> Result<()> {
         if let Some((place, merged)) = Job::take_if_done(&mut self.merge)? {
             self.start(share, move |tables, limits| {
@@ -152,15 +154,17 @@ impl Disk {
         self.job = Some(share.space.start(move || work(&mut tables, limits).map(|loaded| (tables, loaded))));
     }
 
-    /// Begins to write what the operator has given up.
+    /// Starts writing the state that the operator has evicted.
     pub(super) fn evict(&mut self, share: &Share, mut evicted: Evicted) {
         self.start(share, move |tables, limits| {
             tables.iter_mut().try_for_each(|tables| tables.evict(&mut evicted, limits)).map(|()| Vec::new())
         });
     }
 
-    /// For how many of the first rows of an input, which have these hashes, the operator has what it needs. If that is not for all of
-    /// them and it is `allowed`, the others are fetched, and the answer is none.
+    /// Returns the number of leading rows whose state is in memory. `hashes` has the key hash of each row.
+    ///
+    /// If any state is missing and loading is `allowed`, or if the first row's state is missing, starts loading the
+    /// missing keys and returns 0.
     pub(super) fn fetch(&mut self, share: &Share, input: usize, hashes: &[u64], allowed: bool) -> usize {
         let mut ready = hashes.len();
         let mut missing = vec![Vec::new(); self.tables.len()];
@@ -187,19 +191,19 @@ impl Disk {
         0
     }
 
-    /// Begins to fetch some keys that are due behind one time and until another.
+    /// Starts loading some of the keys whose timers are due after `span.0` and at or before `span.1`.
     pub(super) fn fetch_due(&mut self, share: &Share, span: (i64, i64)) {
         self.start(share, move |tables, limits| {
             tables.iter_mut().map(|tables| tables.load_due(span, limits)).collect()
         });
     }
 
-    /// Begins to fetch everything.
+    /// Starts loading all spilled state.
     pub(super) fn fetch_all(&mut self, share: &Share) {
         self.start(share, |tables, _| tables.iter_mut().map(SpilledTables::load_all).collect());
     }
 
-    /// The synchronous part of a snapshot; none if nothing is on the disk.
+    /// Performs the synchronous part of a snapshot. Returns `None` if nothing is spilled.
     pub(super) fn freeze(&mut self, since: Since, memory: &Memory) -> Option<Vec<FrozenSpill>> {
         if self.is_empty() {
             self.tables.iter_mut().for_each(SpilledTables::clear);

@@ -41,50 +41,52 @@ pub use space::SpillSpace;
 use space::{LargeKeyTurn, Share};
 use sweep::Sweep;
 
-/// How often a large operator without input looks whether others need its memory.
+/// The interval at which a large operator without input checks whether it must spill to free memory for others.
 const LOOK_INTERVAL_MS: i64 = 1000;
-/// State takes at most so many times as much in memory as on the disk, but for odd cases.
+/// The assumed maximum ratio of state's size in memory to its size on disk. It is rarely exceeded.
 const EXPANSION: u64 = 8;
 
-/// Makes an operator without state.
+/// A factory for empty instances of a keyed operator.
 pub type Make = Box<dyn Fn() -> Result<Box<dyn Keyed>>>;
 
-/// See the module's documentation.
+/// A wrapper that spills a keyed operator's state to disk and reloads keys on demand.
 pub struct Spilling {
     operator: Box<dyn Keyed>,
     make: Make,
-    /// What the operator has: nothing, unless it has been given rows or keys.
+    /// Whether the current instance has received input or restored keys. If not, it has no state.
     is_used: bool,
-    /// A key that it got back and that has much: giving that up would gain nothing.
+    /// A large key that was reloaded from disk. Spilling it again would gain nothing.
     large: Option<LargeKey>,
     /// Bytes that the operator has received so far of a large key that is being read from the disk.
     loading_bytes: u64,
     share: Share,
     disk: Disk,
-    /// Bytes of the operator before this one, while they are being written.
+    /// The memory of the previous instance, while its state is being written to disk.
     evicting_bytes: u64,
-    /// Set by an eviction, until the next look at a lazy restore.
+    /// Set by an eviction, and cleared when the lazy restore is next polled.
     has_just_evicted: bool,
-    /// Keys have been fetched for the rows that wait: they stay until these are processed.
+    /// Whether keys were loaded for the waiting rows. They must not be evicted until those rows are processed.
     has_fetched: bool,
-    /// Everything has been fetched for the barrier that waits.
+    /// Whether all spilled state was already loaded for the waiting barrier.
     has_fetched_all: bool,
-    /// Up to where all keys have been seen to, wherever they are.
+    /// The time up to which the timers of all keys have fired, whether in memory or on disk.
     horizon: Horizon,
     sweep: Option<Sweep>,
     /// No timer of a key on the disk is at or before this time.
     swept_ms: i64,
-    /// The horizon of a snapshot, from the time that rows of it are restored until the operator is told that their keys are complete.
+    /// The snapshot's horizon. It is set when rows are restored, and cleared when the operator is told that their keys
+    /// are complete.
     restored_from: Option<Horizon>,
     incomplete: Option<IncompleteKeys>,
     turn: LargeKeyTurn,
     /// The lazy restore that is in progress.
     restoring: Option<Restoring>,
-    /// Whether the tables of the snapshot that is being restored have other columns than the operator's.
+    /// Whether the columns of the snapshot that is being restored differ from the operator's.
     has_other_columns: bool,
     /// Whether the last snapshot has copied unrestored keys. No checkpoint can build on such a snapshot.
     has_frozen_in_restore: bool,
-    /// Whether the operator itself was frozen for the checkpoint that the last one built on, and for the last one.
+    /// Whether the current instance was frozen for the last checkpoint's base, and for the last checkpoint. It can
+    /// report its changes only relative to a checkpoint for which it was frozen.
     knows_changes: (bool, bool),
     clock: Clock,
     looked_ms: i64,
@@ -100,7 +102,7 @@ struct LargeKey {
 }
 
 impl Spilling {
-    /// An operator without state, and what makes others like it.
+    /// Wraps an empty operator. `make` creates its replacement after each spill.
     pub fn new(
         operator: Box<dyn Keyed>,
         make: Make,
@@ -139,13 +141,13 @@ impl Spilling {
         }
     }
 
-    /// The same, which reads processing time off another clock.
+    /// Sets the clock that provides processing time.
     #[must_use]
     pub fn with_clock(self, clock: Clock) -> Self {
         Self { clock, ..self }
     }
 
-    /// Takes over the results of work on the disk. Returns whether there is nothing to wait for.
+    /// Applies the results of finished disk jobs. Returns `true` if there is no job to wait for.
     fn collect(&mut self) -> Result<bool> {
         if let Some(loaded) = self.disk.collect(&self.share, || self.clock.now_ms())? {
             self.evicting_bytes = 0;
@@ -159,7 +161,7 @@ impl Spilling {
         Ok(!self.disk.is_busy())
     }
 
-    /// Passes rows from the disk to the operator.
+    /// Restores rows that were loaded from disk into the operator.
     fn take_back(&mut self, all: Vec<Loaded>) -> Result<()> {
         let before = self.operator.state_bytes();
         let large_hash = all.iter().find_map(|loaded| loaded.large);
@@ -195,7 +197,7 @@ impl Spilling {
         if !self.collect()? || self.turn.is_waiting()? {
             return Ok(Progress::More);
         }
-        // If every delivery of the scan filled the memory again, rows would never have their turn.
+        // Pause the scan after an eviction. Otherwise it could refill the memory every time and starve the input.
         let has_just_evicted = std::mem::take(&mut self.has_just_evicted);
         self.collect_restored(if has_just_evicted { ScanMode::Paused } else { mode })?;
         if let Some(keys) = self.incomplete {
@@ -214,16 +216,17 @@ impl Spilling {
         self.share.set(self.state_bytes(), !self.disk.is_empty());
     }
 
-    /// Whether the operator has to give up its memory.
+    /// Returns whether the operator must spill.
     fn is_crowded(&self) -> bool {
         let bytes = self.operator.state_bytes() + self.disk.resident_bytes();
         let gains = self.large.is_none_or(|key| bytes > key.bytes + key.bytes / 4 || self.share.is_over_budget());
-        // Other keys cannot be spilled while a large one is being read, so they leave room for it beforehand.
+        // Reserve memory for the largest spilled key, because other keys cannot be spilled while it is being loaded.
         let reserve = if self.large.is_some() { 0 } else { self.disk.summary.largest_key_bytes };
         self.is_used && gains && self.share.is_crowded(bytes, reserve)
     }
 
-    /// Has all that the operator holds written to the disk, where nothing is due until `seen_until_ms`, and goes on with a new one.
+    /// Starts writing the operator's state to disk, and replaces the operator with an empty instance. The stored timers
+    /// are all later than `seen_until_ms`.
     fn evict(&mut self, seen_until_ms: i64) -> Result<()> {
         let mut timers = Vec::new();
         if let Some(earliest_ms) = seen_until_ms.checked_add(1) {
@@ -260,8 +263,8 @@ impl Operator for Spilling {
         self.make_room_while(ScanMode::Running)
     }
 
-    /// What has been spilled once is frozen on the disk, so that a snapshot has one source. Unless it has become so little that it is
-    /// better off in memory.
+    /// If any state is spilled, spills the rest too, so that the snapshot has a single source. If the spilled state has
+    /// become small, loads all of it back into memory instead.
     fn prepare_freeze(&mut self) -> Result<Progress> {
         let mode = if self.has_other_columns { ScanMode::Running } else { ScanMode::Paused };
         if self.make_room_while(mode)? == Progress::More {
@@ -288,7 +291,7 @@ impl Operator for Spilling {
     }
 
     fn fetch(&mut self, input: usize, batch: &Batch, out: &mut dyn Collector) -> Result<usize> {
-        // Rows may come while the clock is being seen to.
+        // Rows can arrive during a processing-time sweep, which must finish first.
         if self.sweep_on(out)? == Progress::More || self.make_room()? == Progress::More {
             return Ok(0);
         }
@@ -365,7 +368,7 @@ impl Operator for Spilling {
             return Some(i64::MIN);
         }
         let interval_ms = match self.restoring {
-            // As soon as input has had its turn.
+            // Continue the restore as soon as pending input has been handled.
             Some(_) => Some(1),
             None => (self.share.is_large(self.state_bytes()) || self.disk.is_merging()).then_some(LOOK_INTERVAL_MS),
         };

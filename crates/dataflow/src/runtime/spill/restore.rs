@@ -1,10 +1,12 @@
-//! How the rows of a snapshot get into an operator that spills, before its first row or [lazily](super::restoring).
+//! Restores a snapshot into a spilling operator, either before the first input row or [lazily](super::restoring).
 //!
-//! Any state that an operator could run with can be restored:
+//! Any state that an operator could run with can also be restored:
 //!
-//! - A join can hold a key that exceeds the budget, because it adds rows without reading the key. It is spilled in the middle of a key.
-//! - Any other operator has had each key in memory as a whole. It is spilled between keys, and the key that is being restored counts as
-//!   spillable. Only one operator at a time restores a large key, because the job need not have held two of them at once.
+//! - A join can have a key that exceeds the budget, because it appends rows without reading the key. A join can
+//!   therefore spill in the middle of a key.
+//! - Every other operator has held each key in memory as a whole. It spills only between keys, and the key that is
+//!   being restored counts as spillable. Only one operator at a time restores a large key, because the original job may
+//!   never have held two at once.
 
 use weir_state::memory::{Memory, uncounted};
 use weir_state::spill::key_too_large;
@@ -22,15 +24,17 @@ const KEY_EXCESS_MAX: u64 = 64 << 20;
 /// Keys of which only some rows have been restored.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct IncompleteKeys {
-    /// The hash of the last row. It is the only one whose rows of one table can be incomplete.
+    /// The key hash of the last restored row. Within one table, only the rows with this hash can be incomplete.
     last_hash: u64,
-    /// Bytes that the operator holds of them.
+    /// The memory that the operator uses for these keys.
     bytes: u64,
 }
 
 impl Spilling {
-    /// Whether a lazy restore is possible and worthwhile. Timers of processing time are due at once, and need all keys. After the end
-    /// of event time, operators drop a part of the snapshot, which therefore cannot be copied into the next one.
+    /// Returns whether a lazy restore is possible and worthwhile.
+    ///
+    /// It is impossible with processing-time timers, which are due immediately and need all keys. It is also impossible
+    /// after the end of event time: operators then drop part of the snapshot, so it cannot be copied into the next one.
     pub(crate) fn can_restore_lazily(&self, stored: &StoredState) -> bool {
         let is_possible = match self.operator.timing() {
             Timing::Never => true,
@@ -40,10 +44,10 @@ impl Spilling {
         is_possible && self.share.are_many(stored.rows())
     }
 
-    /// Begins to restore state while rows are processed. Blocks that are read ahead are counted in `memory`.
+    /// Starts restoring state concurrently with processing. Blocks that are read ahead are charged to `memory`.
     ///
     /// # Errors
-    /// `NOT_FOUND` or `CORRUPT` for a file of the snapshot.
+    /// `NOT_FOUND` or `CORRUPT` if a file of the snapshot is missing or damaged.
     pub async fn restore_lazily(&mut self, stored: StoredState, memory: Memory) -> Result<()> {
         self.restored_from = Some(Horizon::restored(&stored.parts, stored.range));
         self.restoring = Some(Restoring::open(stored, &self.share.space, memory).await?);
@@ -67,7 +71,7 @@ impl Spilling {
         Ok(())
     }
 
-    /// Passes on the rows that the readers of a lazy restore have ready.
+    /// Passes the rows that the readers of a lazy restore have read to the operator.
     pub(super) fn collect_restored(&mut self, mode: ScanMode) -> Result<()> {
         let Some(restoring) = &mut self.restoring else { return Ok(()) };
         let batches = restoring.take(mode)?;
@@ -89,7 +93,7 @@ impl Spilling {
         self.operator.input_tables().is_some()
     }
 
-    /// [`Spilling::make_room_while`] for the time in which keys are incomplete.
+    /// The part of [`Spilling::make_room_while`] that runs while some keys are only partly restored.
     pub(super) fn make_room_mid_key(&mut self, keys: IncompleteKeys, mode: ScanMode) -> Result<Progress> {
         self.count();
         if self.can_split_keys() {
@@ -101,13 +105,13 @@ impl Spilling {
         } else if self.share.is_large_key(keys.bytes) && !self.turn.acquire(&self.share.space) {
             return Ok(Progress::More);
         }
-        // A lazy restore brings the rest by itself. Otherwise the caller does.
+        // A lazy restore reads the remaining rows itself. In an eager restore, the caller delivers them.
         let Some(restoring) = &mut self.restoring else { return Ok(Progress::Done) };
         restoring.wait(mode);
         Ok(Progress::More)
     }
 
-    /// Tells the operator that the keys are complete that it has received from a snapshot.
+    /// Tells the operator that all keys restored so far are complete.
     pub(super) fn end_restore(&mut self) -> Result<()> {
         self.incomplete = None;
         if let Some(horizon) = self.restored_from.take() {
@@ -125,7 +129,8 @@ impl Spilling {
         }
     }
 
-    /// Whether a snapshot can copy the keys that are not restored yet. If not, its barrier waits for the end of the restore.
+    /// Returns whether a snapshot can copy the keys that are not restored yet. If not, its barrier waits for the end of
+    /// the restore.
     pub(super) fn can_copy_unrestored(&mut self) -> Result<bool> {
         let Some(restoring) = &mut self.restoring else { return Ok(true) };
         if self.has_other_columns {

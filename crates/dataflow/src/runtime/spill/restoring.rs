@@ -1,8 +1,11 @@
-//! The readers of a lazy restore: a scan goes through the snapshot, and a lookup reads the keys that rows need before the scan has
-//! reached them.
+//! The two readers of a lazy restore. The scan reads the snapshot sequentially, and the lookup reads the keys that
+//! input rows need before the scan reaches them.
 //!
-//! Invariants: every key is delivered once, and completely before any of its rows is processed. Both readers deliver a bounded number
-//! of batches at a time. While one of them has delivered a part of a key, the other one waits.
+//! Invariants:
+//!
+//! - Each key is delivered once, and is complete before any input row for it is processed.
+//! - Each reader delivers a bounded number of batches at a time.
+//! - While one reader has delivered only part of a key, the other waits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,34 +27,35 @@ use weir_types::{Code, Error, Result};
 use super::space::{Job, SpillSpace};
 use crate::operator::Unrestored;
 
-/// Keys that are looked up at once, at most; each takes reading a block of every file.
+/// The maximum number of keys in one lookup. Each key requires reading one block of every file.
 const KEYS_AT_ONCE: usize = 16;
 /// The scan reads at least this many batches at a time.
 const BATCHES_MIN: usize = 4;
-/// Neither reader reads more batches at a time, even if that leaves keys incomplete.
+/// The maximum number of batches that either reader reads at a time, even if that leaves keys incomplete.
 const BATCHES_MAX: usize = 12;
 
-/// What a snapshot has of an operator.
+/// The location of an operator's state in a snapshot.
 #[derive(Debug)]
 pub struct StoredState {
     /// The snapshot's directory.
     pub directory: String,
-    /// The operator.
+    /// The uid of the operator.
     pub uid: OperatorUid,
-    /// Of each of its former subtasks.
+    /// The part of each subtask that took the snapshot.
     pub parts: Vec<OperatorSnapshot>,
-    /// The keys that are wanted.
+    /// The key range to restore.
     pub range: KeyRange,
 }
 
 impl StoredState {
-    /// The same error of reading it; if the snapshot is at fault it says so, and an older one is tried.
+    /// Marks a read error as `StateUnreadable` if the snapshot is missing or corrupt, so that recovery falls back to an
+    /// older one.
     pub(crate) fn blame(&self, error: Error) -> Error {
         let facts = Facts::StateUnreadable { directory: self.directory.clone(), operator: Some(self.uid.clone()) };
         if matches!(error.code, Code::Corrupt | Code::NotFound) { error.with_facts(facts) } else { error }
     }
 
-    /// How many rows have to be read.
+    /// Returns the number of rows that must be read.
     pub(super) fn rows(&self) -> u64 {
         let blocks = self.parts.iter().flat_map(|part| &part.files).flat_map(|file| &file.blocks);
         blocks.filter(|block| block.hashes.overlaps(self.range)).fold(0, |rows, block| rows.saturating_add(block.rows))
@@ -67,16 +71,16 @@ impl StoredState {
 /// Whether the caller wants the scan to advance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ScanMode {
-    /// It delivers whatever it has read.
+    /// The scan delivers everything that it has read.
     Running,
-    /// It only completes the keys that it has begun, so that a barrier is not held up.
+    /// The scan only completes partly delivered keys, so that it does not delay a barrier.
     Paused,
 }
 
 /// The reader that looks up keys.
 struct Lookup {
     reader: StateReader,
-    /// The hashes that it has not begun to read.
+    /// The key hashes that have not been looked up yet.
     hashes: BTreeSet<u64>,
     is_mid_key: bool,
 }
@@ -97,10 +101,11 @@ impl Lookup {
     }
 }
 
-/// Returns whether one read of the scan ends after so many batches, the last of which may complete its keys.
+/// Returns whether a read of the scan ends after `batches` batches. `completes_keys` is true if the last one ends at a
+/// key boundary.
 ///
-/// A read that began in the middle of a key ends at the first opportunity. Otherwise, with some numbers of tables, every read would end
-/// in the middle of a key, and the operator could never spill.
+/// A read that began in the middle of a key ends at the first boundary. Otherwise, for certain numbers of tables, every
+/// read would end in the middle of a key, and the operator could never spill.
 fn ends_scan_read(batches: usize, began_mid_key: bool, completes_keys: bool) -> bool {
     batches >= BATCHES_MAX || (completes_keys && (began_mid_key || batches >= BATCHES_MIN))
 }
@@ -122,7 +127,7 @@ pub(super) struct Restoring {
     scan: Option<Job<(StateReader, Vec<RestoredRows>)>>,
     /// All keys up to this hash have been delivered.
     scanned_through: Option<u64>,
-    /// Exactly one of these two has the lookup's reader.
+    /// The lookup reader while it is idle. Exactly one of `idle_lookup` and `lookup` is set.
     idle_lookup: Option<Lookup>,
     lookup: Option<Job<(Lookup, Vec<RestoredRows>)>>,
     /// The hashes after `scanned_through` that were given to the lookup.
@@ -135,7 +140,8 @@ pub(super) struct Restoring {
 }
 
 impl Restoring {
-    /// Opens the files, so that a missing one is noticed at once. Blocks that are read ahead are counted in `memory`.
+    /// Starts the restore. Opens all files first, so that a missing one is detected immediately. Blocks that are read
+    /// ahead are charged to `memory`.
     pub(super) async fn open(stored: StoredState, space: &Arc<SpillSpace>, memory: Memory) -> Result<Self> {
         let started = Instant::now();
         let stored = Arc::new(stored);
@@ -237,7 +243,7 @@ impl Restoring {
         Ok(())
     }
 
-    /// Whether some key has been delivered in part.
+    /// Returns whether any key has been delivered only in part.
     pub(super) fn is_mid_key(&self) -> bool {
         self.mid_key.is_some()
     }
@@ -259,7 +265,8 @@ impl Restoring {
         }
     }
 
-    /// Returns how many of the first `hashes` have been delivered. If that is none, a lookup is started.
+    /// Returns the number of leading `hashes` whose keys have been delivered. If that is zero, starts a lookup unless
+    /// one is running.
     pub(super) fn fetch(&mut self, hashes: &[u64]) -> usize {
         let Some(mut lookup) = self.idle_lookup.take() else { return 0 };
         let is_missing = |hash: &u64| Some(*hash) > self.scanned_through && !self.looked_up.contains(hash);
@@ -268,7 +275,7 @@ impl Restoring {
             self.idle_lookup = Some(lookup);
             return ready;
         }
-        // The first result waits for one key alone.
+        // Start with a single key, to minimise the time to the first result.
         let count = KEYS_AT_ONCE.min(1 + self.looked_up.len());
         lookup.hashes = hashes.iter().copied().filter(is_missing).take(count).collect();
         self.looked_up.extend(&lookup.hashes);
@@ -281,7 +288,8 @@ impl Restoring {
         self.tables.adopt_schema(table, current)
     }
 
-    /// The keys that have not been delivered, for a snapshot. No key may be incomplete, and no lookup in progress.
+    /// Returns the undelivered keys, for copying into a snapshot. No key may be incomplete, and no lookup may be in
+    /// progress.
     pub(super) fn unrestored(&mut self, memory: &Memory) -> Result<Unrestored> {
         let first = self.scanned_through.map_or(0, |hash| hash.saturating_add(1));
         let range = self.stored.range.common(KeyRange::new(first, u64::MAX)?);

@@ -19,36 +19,38 @@ use weir_types::{Error, Result};
 
 use crate::runtime::memory::MemoryBudget;
 
-/// Merges under way, at most: the other threads are there for keys that somebody waits for.
+/// The maximum number of concurrent merges. The other threads stay available for loading keys that operators wait for.
 const MERGES_MAX: usize = 4;
-/// Less memory than this is not worth dividing.
+/// The lower bound for the memory limits and thresholds that are derived from the budget.
 const BYTES_MIN: u64 = 256 << 10;
-/// The most that is read from the disk in one step. It is not counted, and is in memory twice while it is decoded.
+/// The maximum number of bytes loaded in one step. They are not charged to the budget, and are in memory twice during
+/// decoding.
 const LOAD_BYTES_MAX: u64 = 16 << 20;
 /// The longest wait for a [`LargeKeyTurn`]. Its holder may be backpressured by the operator that waits.
 const TURN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Fewer rows are restored in a blink.
+/// The number of rows up to which an eager restore is so fast that a lazy one is not worthwhile.
 const ROWS_AT_ONCE: u64 = 250_000;
 
-/// See the module's documentation.
+/// The memory, disk and I/O threads that a TaskManager's keyed operators share for spilling.
 #[derive(Debug)]
 pub struct SpillSpace {
     memory: u64,
-    /// Where state goes.
+    /// The disk that stores spilled state.
     pub disk: Arc<SpillDisk>,
     threads: Handle,
     merges: Arc<Semaphore>,
     /// See [`LargeKeyTurn`].
     large_keys: Arc<Semaphore>,
-    /// Bytes of memory that all hold, how many they are, and how many of them have state on the disk.
+    /// The memory that all operators hold. `holders` counts the operators, and `spilled` counts those with state on
+    /// disk.
     held: AtomicU64,
     holders: AtomicU64,
     spilled: AtomicU64,
 }
 
 impl SpillSpace {
-    /// State by key may take so many bytes of memory, as far as the budget has them. The disk is worked on by the blocking threads of
-    /// a runtime.
+    /// Creates a space in which keyed state may use up to `memory` bytes, subject to the memory budget. Disk I/O runs
+    /// on the blocking threads of `threads`.
     pub fn new(memory: u64, disk: Arc<SpillDisk>, threads: Handle) -> Self {
         let (held, holders, spilled) = Default::default();
         let merges = Arc::new(Semaphore::new(MERGES_MAX));
@@ -60,7 +62,7 @@ impl SpillSpace {
         Job(maybe_done(self.threads.spawn_blocking(work)))
     }
 
-    /// The same for a merge, which waits for its turn.
+    /// Starts a merge job, which first waits for one of the `MERGES_MAX` permits.
     pub(super) fn start_merge<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T> + Send + 'static) -> Job<T> {
         let merges = Arc::clone(&self.merges);
         Job(maybe_done(self.threads.spawn(async move {
@@ -70,7 +72,7 @@ impl SpillSpace {
     }
 }
 
-/// Work on another thread.
+/// The handle of a background job.
 pub(super) struct Job<T>(MaybeDone<JoinHandle<Result<T>>>);
 
 impl<T> Job<T> {
@@ -84,7 +86,7 @@ impl<T> Job<T> {
         Self::take_if_done(&mut Some(self))?.ok_or_else(|| Error::internal("a spill task returned no result"))
     }
 
-    /// Takes away a job that has ended, and answers what has come of it.
+    /// If the job has finished, removes it and returns its result.
     pub(super) fn take_if_done(job: &mut Option<Self>) -> Result<Option<T>> {
         let done = job.take_if(|job| job.poll(&mut Context::from_waker(Waker::noop())).is_ready());
         let output = done.and_then(|mut job| Pin::new(&mut job.0).take_output());
@@ -96,7 +98,7 @@ fn cut_short(error: tokio::task::JoinError) -> Error {
     Error::internal("a spill task was interrupted").with_detail(error.to_string())
 }
 
-/// The right to restore a key that takes much of the budget, which one operator of a TaskManager has at a time.
+/// The permit to restore a key that needs a large part of the budget. One operator per TaskManager holds it at a time.
 #[derive(Default)]
 pub(super) struct LargeKeyTurn {
     request: Option<Job<Option<OwnedSemaphorePermit>>>,
@@ -105,7 +107,7 @@ pub(super) struct LargeKeyTurn {
 }
 
 impl LargeKeyTurn {
-    /// Returns whether the operator has the turn, and asks for it if not.
+    /// Returns whether the operator may proceed, and requests the permit if not.
     pub(super) fn acquire(&mut self, space: &SpillSpace) -> bool {
         if self.grant.is_none() && self.request.is_none() {
             let large_keys = Arc::clone(&space.large_keys);
@@ -117,7 +119,7 @@ impl LargeKeyTurn {
         self.grant.is_some()
     }
 
-    /// Whether the turn was asked for and has not come yet.
+    /// Returns whether a request for the permit is still pending.
     pub(super) fn is_waiting(&mut self) -> Result<bool> {
         if let Some(permit) = Job::take_if_done(&mut self.request)? {
             self.grant = Some(permit);
@@ -148,7 +150,7 @@ impl Share {
         Self { space: Arc::clone(space), budget: Arc::clone(budget), held: 0, is_spilled: false }
     }
 
-    /// The operator holds so many bytes, and has some state on the disk or none.
+    /// Records the operator's memory usage and whether it has spilled state.
     pub(super) fn set(&mut self, held: u64, is_spilled: bool) {
         if held != self.held {
             self.space.held.fetch_add(held.wrapping_sub(self.held), Relaxed);
@@ -159,40 +161,42 @@ impl Share {
         (self.held, self.is_spilled) = (held, is_spilled);
     }
 
-    /// What all may hold if nothing else needs memory. An eighth of the budget is left to snapshots.
+    /// Returns the limit for all keyed state if nothing else needs memory. An eighth of the budget is reserved for
+    /// snapshots.
     fn memory(&self) -> u64 {
         self.space.memory.min(self.budget.limit() / 8 * 7)
     }
 
-    /// What all hold, and what they may.
+    /// Returns the current memory usage of all operators, and their current limit.
     fn held_and_room(&self) -> (u64, u64) {
         let held = self.space.held.load(Relaxed);
         let left = (self.budget.limit() / 8 * 7).saturating_sub(self.budget.used().saturating_sub(held));
         (held, self.memory().min(left).max(self.memory() / 16))
     }
 
-    /// Whether an operator that can give up so many bytes has to, if `reserve` bytes are to stay free. A large one does while there is
-    /// room left to sort them.
+    /// Returns whether an operator that could release `bytes` must spill, if `reserve` bytes are to stay free. A large
+    /// operator spills early, while there is still enough memory to sort its state.
     pub(super) fn is_crowded(&self, bytes: u64, reserve: u64) -> bool {
         let (held, room) = self.held_and_room();
         let mean = || held / self.space.holders.load(Relaxed).max(1);
-        // Snapshots of spilled state hold next to nothing; those of this state would be declined one after the other.
+        // Also spill if snapshots do not fit, or they would be declined repeatedly. Snapshots of spilled state need
+        // almost no memory.
         let is_tight = held.saturating_add(reserve) > room / 8 * 7 || self.budget.is_crowded();
         is_tight && (bytes >= room / 4 || (held > room && bytes >= mean() / 2))
     }
 
-    /// Whether so many bytes are missed by others, even while their operator has nothing to do.
+    /// Returns whether `bytes` is enough memory to be worth reclaiming even from an idle operator.
     pub(super) fn is_large(&self, bytes: u64) -> bool {
         bytes >= (self.memory() / 16).max(BYTES_MIN)
     }
 
-    /// Whether so many more bytes would leave most of the room that there is.
+    /// Returns whether `bytes` more would use less than half of the free memory.
     pub(super) fn has_room_for(&self, bytes: u64) -> bool {
         let (held, room) = self.held_and_room();
         bytes < room.saturating_sub(held) / 2
     }
 
-    /// Whether a key of this size needs a [`LargeKeyTurn`].
+    /// Returns whether a key of this size needs a [`LargeKeyTurn`].
     pub(super) fn is_large_key(&self, bytes: u64) -> bool {
         bytes > (self.budget.limit() / 8).max(LOAD_BYTES_MAX)
     }
@@ -201,12 +205,12 @@ impl Share {
         self.budget.limit()
     }
 
-    /// Whether the TaskManager holds more than it may at all.
+    /// Returns whether the TaskManager exceeds its whole memory budget.
     pub(super) fn is_over_budget(&self) -> bool {
         self.budget.used() > self.budget.limit()
     }
 
-    /// For each of an operator's spilled tables, which are so many.
+    /// Returns the memory limits for each of an operator's `tables` spilled tables.
     pub(super) fn limits(&self, tables: usize) -> Limits {
         let others = self.space.spilled.load(Relaxed).saturating_sub(self.is_spilled.into());
         let each = self.memory() / (others + 1);
@@ -218,7 +222,7 @@ impl Share {
         }
     }
 
-    /// Whether so many rows take long to restore, or more memory than there is.
+    /// Returns whether restoring `rows` rows would take long or exceed the available memory.
     pub(super) fn are_many(&self, rows: u64) -> bool {
         rows > ROWS_AT_ONCE.min(self.memory())
     }

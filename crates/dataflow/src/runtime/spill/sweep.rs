@@ -11,13 +11,13 @@ use super::Spilling;
 use crate::element::Watermark;
 use crate::operator::{Collector, Operator, Progress, Timing};
 
-/// A time that is being come to.
+/// An advance of event time or processing time that is in progress.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sweep {
     time: Time,
-    /// Up to where timers go off; none: they are of another time.
+    /// The time up to which timers fire, or `None` if the operator's timers use the other kind of time.
     until_ms: Option<i64>,
-    /// The operator has been told, and has more to emit.
+    /// Whether the operator has received the new time and still has output pending.
     is_firing: bool,
 }
 
@@ -43,7 +43,7 @@ impl Spilling {
         matches!(self.operator.timing(), Timing::Clock | Timing::ClockOrEnd)
     }
 
-    /// Begins a sweep, unless one is under way, and takes a step of it.
+    /// Starts a sweep unless one is in progress, and performs one step.
     pub(super) fn sweep_to(&mut self, sweep: Sweep, out: &mut dyn Collector) -> Result<Progress> {
         if self.sweep.is_none() {
             if self.make_room()? == Progress::More {
@@ -54,7 +54,7 @@ impl Spilling {
         self.sweep_on(out)
     }
 
-    /// Takes a step of the sweep that is under way, if one is.
+    /// Performs one step of the sweep in progress, if any.
     pub(super) fn sweep_on(&mut self, out: &mut dyn Collector) -> Result<Progress> {
         let Some(sweep) = self.sweep else { return Ok(Progress::Done) };
         if !sweep.is_firing {
@@ -79,7 +79,7 @@ impl Spilling {
             return self.evict(until_ms).map(|()| Progress::More);
         }
         self.sweep = None;
-        // The end of all input says nothing about the clock, nor is anything left that waits for it.
+        // The final watermark does not advance processing time, and leaves no timers pending.
         self.swept_ms =
             sweep.until_ms.filter(|until_ms| *until_ms < i64::MAX).map_or(self.swept_ms, |ms| ms.max(self.swept_ms));
         if let Some(released) = self.operator.released() {
@@ -88,7 +88,7 @@ impl Spilling {
         Ok(Progress::Done)
     }
 
-    /// Until when timers go off in a sweep, if some on the disk do.
+    /// Returns the time up to which the sweep fires timers, if any spilled key has a timer due by then.
     fn due_on_disk(&self, sweep: Sweep) -> Option<i64> {
         sweep.until_ms.filter(|until_ms| self.disk.summary.due_ms.is_some_and(|due_ms| due_ms <= *until_ms))
     }

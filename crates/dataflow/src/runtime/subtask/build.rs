@@ -109,7 +109,7 @@ fn cut_short(error: &tokio::task::JoinError) -> Error {
     Error::internal("reading the snapshot was interrupted").with_detail(error.to_string())
 }
 
-/// The channels that were handed in, in the plan's order.
+/// Sorts `channels` into the order of the plan's `endpoints`. Fails if a channel is missing or unexpected.
 fn in_order<T>(what: &str, endpoints: &[Endpoint], channels: Vec<(ChannelId, T)>) -> Result<Vec<(ChannelId, T)>> {
     let mut channels: BTreeMap<ChannelId, T> = channels.into_iter().collect();
     let ordered = endpoints.iter().map(|Endpoint { channel, .. }| {
@@ -146,7 +146,7 @@ impl<'a> Builder<'a> {
         self.plan.graph.operator(id).ok_or_else(|| Error::internal(format!("operator {id} is not in the graph")))
     }
 
-    /// The node of an operator with everything behind it in the chain.
+    /// Builds the node of an operator and all of its downstream nodes in the chain.
     fn node(&mut self, operator: &'a Operator) -> futures::future::LocalBoxFuture<'_, Result<Node>> {
         Box::pin(async move {
             let make = keyed::maker(&self.plan.graph, operator, self.plan.key_range, &Clock::Machine);
@@ -179,7 +179,7 @@ impl<'a> Builder<'a> {
         self.outputs.add(exchange, mine.into_iter().map(|(_, sender)| sender).collect())
     }
 
-    /// What an operator does that keeps no state by key.
+    /// Builds the stage of an operator without keyed state.
     async fn stage(&self, operator: &Operator) -> Result<Stage> {
         let input = || keyed::input_schema(&self.plan.graph, operator, 0);
         Ok(match &operator.spec {
@@ -232,7 +232,7 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// The calc that knows how rows of its input may go again.
+    /// Configures a calc for the way in which its input retracts or replaces rows.
     fn over_changes(&self, operator: &Operator, calc: Calc, input: &SchemaRef) -> Calc {
         let graph = &self.plan.graph;
         let inputs: Vec<_> = graph.inputs(operator.id).collect();
@@ -243,7 +243,7 @@ impl<'a> Builder<'a> {
         if !changes.update_after || changes.update_before {
             return calc.over_changes(input, None, Clock::Machine);
         }
-        // Updates come without what they replace: it is known by its key.
+        // The input has no `UpdateBefore` rows, so a replaced row must be identified by its key.
         match inputs.as_slice() {
             [edge] => match graph.operator(edge.from).map(|operator| &operator.spec) {
                 Some(OperatorSpec::GroupAggregate(group)) => {
@@ -255,7 +255,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// The node of an operator that keeps state by key, with that state.
+    /// Builds the node of a keyed operator and restores its state.
     async fn keyed_node(&self, operator: &Operator, make: Make) -> Result<Node> {
         let node = |stage| Node::new(&operator.name, operator.uid.clone(), Stage::Operator(stage), self.memory);
         let first = make().map_err(|error| named(&operator.name, error))?;
@@ -264,7 +264,8 @@ impl<'a> Builder<'a> {
             None => node(first),
             Some(space) => {
                 let mut spilling = Spilling::new(first, make, self.plan.key_range, space, self.memory);
-                // A copy that turns out to be damaged could not be passed over any more.
+                // Do not restore lazily with local copies: it would be too late to fall back from a copy that turns out
+                // to be damaged.
                 if let Some(stored) =
                     stored.take_if(|stored| !self.copies.is_on() && spilling.can_restore_lazily(stored))
                 {
@@ -285,7 +286,7 @@ impl<'a> Builder<'a> {
         Ok(node)
     }
 
-    /// What the snapshot has of an operator, if the job starts from one that has some.
+    /// Returns the location of an operator's state, if the job starts from a snapshot that has state for it.
     async fn stored(&self, operator: &Operator) -> Result<Option<StoredState>> {
         let Some((restore, uid)) = self.plan.restore.as_ref().zip(operator.uid.clone()) else { return Ok(None) };
         let parts: Vec<_> = restore.operators.iter().filter(|snapshot| snapshot.uid == uid).cloned().collect();
@@ -299,12 +300,14 @@ impl<'a> Builder<'a> {
         Ok(Some(StoredState { directory, uid, parts, range: self.plan.key_range }))
     }
 
-    /// Gives an operator its state back. A thread beside the slot's reads while it is taken in here, a few batches ahead at most:
-    /// little of it lies in memory twice. It may wait for this one, as no other slot needs it, nor any snapshot that is written.
+    /// Restores an operator's state eagerly.
+    ///
+    /// A blocking thread reads at most a few batches ahead of the slot's thread, so little state is in memory twice.
+    /// That thread may safely block on this one, because no other slot and no snapshot writer needs it.
     async fn restore(&self, operator: &Operator, stored: StoredState, node: &mut Node) -> Result<()> {
         let horizon = Horizon::restored(&stored.parts, stored.range);
         let watermark = match &operator.spec {
-            // What windows of processing time have in its place is no event time.
+            // The horizon of a processing-time window is not a watermark.
             OperatorSpec::WindowAggregate(spec) if spec.time_column.is_none() => Watermark::MIN,
             _ => Watermark(horizon.least_ms()),
         };
@@ -313,14 +316,14 @@ impl<'a> Builder<'a> {
         let copies = Arc::clone(self.copies);
         let memory = node.memory();
         let reading = tokio::task::spawn_blocking(move || {
-            // Nobody takes what is left of the state of a subtask that has failed or was cancelled.
+            // The send fails, which stops the read, if the subtask has failed or was cancelled.
             let take = |rows| sender.blocking_send(rows).is_ok();
             read_state(&copies, &stored.directory, &stored.parts, stored.range, &memory, take)
                 .map_err(|error| stored.blame(error))
         });
         while let Some(rows) = batches.recv().await {
             node.restore(rows).await?;
-            // The other subtasks of the slot go on meanwhile.
+            // Let the other subtasks of the slot run.
             tokio::task::yield_now().await;
         }
         let read = reading.await.unwrap_or_else(|error| Err(cut_short(&error)));

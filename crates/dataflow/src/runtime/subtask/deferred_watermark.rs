@@ -1,7 +1,7 @@
 //! Postpones watermarks while an operator with event-time timers is restored lazily.
 //!
-//! Timers cannot fire before all keys are restored, and rows would wait with a watermark that is ahead of them in the queue. A watermark
-//! may always be processed later than it arrived, except in three cases, in which the subtask waits for the restore:
+//! Timers cannot fire until all keys are restored, so a watermark would block the rows that are queued after it.
+//! Postponing a watermark is safe except in three cases, in which the subtask waits for the restore:
 //!
 //! - before it reports that it is idle, because downstream subtasks then advance without it;
 //! - before the barrier of a stop, after which it must not emit results;

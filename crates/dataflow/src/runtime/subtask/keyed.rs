@@ -19,15 +19,16 @@ use crate::operators::{over, rank};
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::spill::Make;
 
-/// The schema of one of an operator's inputs.
+/// Returns the schema of one of an operator's inputs.
 pub(super) fn input_schema<'g>(graph: &'g JobGraph, operator: &Operator, input: usize) -> Result<&'g SchemaRef> {
     graph.input_schema(operator.id, input).ok_or_else(|| Error::internal("the operator has no input schema"))
 }
 
-/// What makes an operator for a range of keys, with a clock to read processing time off; none if it keeps no state by key.
+/// Returns a factory that creates the operator for a key range, or `None` if the operator has no keyed state. `clock`
+/// provides processing time.
 ///
 /// # Errors
-/// `INTERNAL` if it has no input.
+/// `INTERNAL` if the operator has no input.
 pub fn maker(graph: &JobGraph, operator: &Operator, range: KeyRange, clock: &Clock) -> Result<Option<Make>> {
     let rows = BatchLimits::default().rows;
     let uid = operator.uid.as_deref().unwrap_or_default();
@@ -51,7 +52,7 @@ pub fn maker(graph: &JobGraph, operator: &Operator, range: KeyRange, clock: &Clo
             }
         }
         OperatorSpec::GroupAggregate(spec) => {
-            // Event time says when groups of windows go.
+            // Window groups need no TTL, because the watermark removes them.
             let ttl = ttl(graph.options.state_ttl_ms(uid).filter(|_| spec.window_end.is_none()));
             let spec = spec.clone();
             let input = input(0)?;

@@ -10,20 +10,21 @@ use weir_state::{Runs, Since};
 use weir_types::ids::SnapshotId;
 use weir_types::snapshot::Barrier;
 
-/// What the operators of a chain consist of, in their order.
+/// The runs that make up the state of each operator of a chain, in chain order.
 pub(super) type ChainRuns = Arc<Vec<Runs>>;
 
-/// See the module's documentation.
+/// The checkpoints on which a subtask's next incremental checkpoint can build.
 #[derive(Debug, Default)]
 pub(super) struct Lineage {
-    /// What changes are told since.
+    /// The checkpoint relative to which operators report their changes.
     base: Option<(SnapshotId, ChainRuns)>,
     /// The last snapshot that was frozen, with its runs as soon as they are written; savepoints have none.
     last: Option<(SnapshotId, Option<ChainRuns>)>,
 }
 
 impl Lineage {
-    /// What the snapshot of this barrier is compared with. It is frozen next, or else all is [forgotten](Self::forget).
+    /// Selects the base for the snapshot of `barrier`. The caller must then freeze the state, or call
+    /// [`forget`](Self::forget).
     pub(super) fn follow(&mut self, barrier: &Barrier) -> Since {
         let last = self.last.replace((barrier.snapshot.clone(), None));
         let completed = last.and_then(|(snapshot, runs)| Some((snapshot, runs?)));
@@ -40,12 +41,12 @@ impl Lineage {
         }
     }
 
-    /// What the snapshot that was frozen last builds on; nothing, if it is compared with nothing.
+    /// Returns the runs on which the last frozen snapshot builds. Empty for a full snapshot.
     pub(super) fn base(&self) -> ChainRuns {
         self.base.as_ref().map(|(_, runs)| Arc::clone(runs)).unwrap_or_default()
     }
 
-    /// A checkpoint is written: others may build on it, if it completes.
+    /// Records the runs of a written checkpoint, so that later checkpoints can build on it if it completes.
     pub(super) fn written(&mut self, snapshot: &SnapshotId, runs: ChainRuns) {
         if let Some((last, written)) = &mut self.last
             && last == snapshot
@@ -54,7 +55,8 @@ impl Lineage {
         }
     }
 
-    /// A freeze has failed half way: operators no longer agree on what changes are told since.
+    /// Discards all bases after a freeze failed partway, because the operators no longer track changes from the same
+    /// checkpoint.
     pub(super) fn forget(&mut self) {
         *self = Self::default();
     }

@@ -55,54 +55,55 @@ use deferred_watermark::DeferredWatermark;
 pub use keyed::maker as keyed_maker;
 use snapshot::Snapshots;
 
-/// What a subtask is told.
+/// A command to a subtask.
 #[derive(Clone, Debug)]
 pub enum Control {
-    /// Let a barrier in. Only sources heed it: to all others it comes with the data.
+    /// Injects a barrier. Only sources handle this; other subtasks receive barriers through their inputs.
     Trigger(Barrier),
     /// A snapshot has ended.
     Outcome {
         /// Its barrier.
         barrier: BarrierId,
-        /// Why it failed; none: it completed.
+        /// The reason why the snapshot failed, or `None` if it completed.
         failure: Option<Error>,
     },
-    /// Splits have come to the source's table.
+    /// New splits were discovered for the source's table.
     AddSplits {
-        /// Those that this subtask reads; it may have been told before.
+        /// The splits assigned to this subtask. They may include splits that were sent before.
         splits: Vec<SplitPosition>,
-        /// Event time waits for them, and they are not read yet.
+        /// Whether the splits only hold back the watermark and must not be read yet.
         are_held: bool,
     },
-    /// Every source subtask of the attempt is drained: end.
+    /// Ends the subtask, because every source subtask of the attempt is drained.
     Finish,
-    /// Stop at once.
+    /// Stops the subtask immediately.
     Cancel,
 }
 
-/// What a subtask reports while it runs.
+/// An event that a running subtask reports.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SubtaskEvent {
-    /// A source subtask has nothing more to read; see the module's documentation.
+    /// A source subtask has read all of its splits. It keeps acknowledging barriers until it receives
+    /// `Control::Finish`.
     Drained(SubtaskId),
     /// The subtask's part of a snapshot is durable.
     SnapshotAcked(SubtaskSnapshot),
-    /// The subtask takes no part in a snapshot.
+    /// The subtask has declined a snapshot.
     SnapshotDeclined(SnapshotDeclined),
 }
 
-/// How a subtask ended well.
+/// The result of a subtask that ended without an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// All inputs have ended and all output is durable. These transactions still have to be committed.
     Finished(Vec<SinkTransaction>),
-    /// It was told to stop.
+    /// The subtask was cancelled.
     Cancelled,
 }
 
-/// What a subtask is built from.
+/// The plan and the resources from which a subtask is built.
 pub struct SubtaskContext<'a> {
-    /// What to run.
+    /// The plan of the subtask.
     pub plan: SubtaskPlan,
     /// Builds its connectors.
     pub factory: &'a dyn ConnectorFactory,
@@ -110,23 +111,23 @@ pub struct SubtaskContext<'a> {
     pub inputs: Vec<(ChannelId, ChannelReceiver)>,
     /// One sender for each of the plan's outputs.
     pub outputs: Vec<(ChannelId, ChannelSender)>,
-    /// What it is told.
+    /// The channel on which the subtask receives commands.
     pub control: mpsc::Receiver<Control>,
-    /// What it reports.
+    /// The channel on which the subtask reports events.
     pub events: mpsc::Sender<SubtaskEvent>,
-    /// Where connectors run network and file work.
+    /// The runtime for the connectors' network and file I/O.
     pub io: Handle,
-    /// Where snapshot files are written.
+    /// The runtime that writes snapshot files.
     pub files: Handle,
-    /// What snapshots may write.
+    /// The grants that limit how many bytes snapshots may write.
     pub grants: Arc<SnapshotGrants>,
-    /// Files of checkpoints that are kept on this machine.
+    /// The local copies of checkpoint files.
     pub copies: Arc<LocalCopies>,
     /// Its counters.
     pub metrics: Arc<SubtaskMetrics>,
-    /// The TaskManager's memory.
+    /// The TaskManager's memory budget.
     pub memory: Arc<MemoryBudget>,
-    /// Bounds the batches of its source and the buffers of its sinks in time.
+    /// The debloating target, which limits source batches and sink buffers by the time needed to process them.
     pub debloat: DebloatTarget,
 }
 
@@ -146,67 +147,68 @@ pub struct Subtask {
     deferred_watermark: DeferredWatermark,
 }
 
-/// Where a chain's rows come from.
+/// The input of a chain.
 #[expect(clippy::large_enum_variant, reason = "a subtask has one, and asks it for every batch")]
 enum Input {
     Gate(InputGate),
     Source(SourceReader),
 }
 
-/// What is to be done to the chain, in order.
+/// An item in the ordered queue of work for a chain.
 #[derive(Debug)]
 pub enum Work {
-    /// Rows of one of the head's inputs to process.
+    /// Process a batch from one input of the head operator.
     Rows {
-        /// Which input.
+        /// The index of the input.
         input: usize,
         /// The rows.
         batch: Batch,
-        /// What late ones are judged by, see [`Collector::passed`](crate::operator::Collector::passed).
+        /// The partition watermark that determines lateness. See
+        /// [`Collector::passed`](crate::operator::Collector::passed).
         passed: Watermark,
     },
-    /// More to emit of what the last rows have led to.
+    /// Emit more output for the last batch.
     More,
-    /// Small batches to process as one, and what late rows are judged by.
+    /// Concatenate small batches and process them as one. The watermark determines lateness.
     Join(Vec<Batch>, Watermark),
-    /// Event time to advance.
+    /// Advance the watermark.
     Watermark(Watermark),
-    /// Operators to tell that the clock has come to what they waited for.
+    /// Fire the due processing-time timers.
     Clock,
-    /// No rows come for now.
+    /// Mark the outputs as idle.
     Idle,
-    /// A snapshot to take.
+    /// Take a snapshot.
     Barrier(AlignedBarrier),
-    /// A snapshot that the subtask takes no part in.
+    /// Decline a snapshot.
     Decline(Barrier, Error),
-    /// The source is read to its end.
+    /// Report that the source has read all of its splits.
     Drained,
-    /// Nothing follows.
+    /// Finish the subtask. No work follows.
     End,
 }
 
-/// Whether a source may be read.
+/// The phase of a subtask, which determines whether its source may be read.
 #[derive(Debug)]
 enum Phase {
-    /// Yes, if it has not ended.
+    /// The source is read until it ends.
     Reading,
-    /// Not before the outcome of this stop is known.
+    /// Reading is paused until the outcome of this stop barrier's snapshot is known.
     Stopping(Barrier),
-    /// No more.
+    /// Reading has stopped permanently.
     Ending,
 }
 
 impl Subtask {
-    /// Which subtask.
+    /// Returns the id of the subtask.
     pub fn id(&self) -> &SubtaskId {
         &self.id
     }
 
-    /// Builds the chain, its connectors and its exchanges, and takes back state, which a blocking thread of the present
-    /// runtime reads.
+    /// Builds the chain, its connectors and its exchanges, and restores its state. A blocking thread of the current
+    /// runtime reads the snapshot.
     ///
     /// # Errors
-    /// If a connector refuses its options, an expression does not decode, channels are missing, or state is damaged.
+    /// If a connector rejects its options, an expression does not decode, channels are missing, or state is damaged.
     pub async fn build(context: SubtaskContext<'_>) -> Result<Self> {
         build::build(context).await
     }

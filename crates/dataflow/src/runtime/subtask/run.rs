@@ -1,7 +1,8 @@
-//! The task loop.
+//! The task loop, which drives one subtask.
 //!
-//! Every turn takes one step of work if there is any and room for it, else it waits for the first of: a control message,
-//! the end of a snapshot, room, input, a timer. After a step it yields, so that the subtasks of a slot share its thread.
+//! Each iteration performs one step of queued work if there is downstream capacity. It then waits for the first of
+//! these events: a control message, the end of a snapshot, downstream capacity, input, or a timer. The loop yields
+//! after each step, so that the subtasks of a slot share its thread.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -21,20 +22,20 @@ use crate::operator::Progress;
 use crate::runtime::input_gate::{AlignedBarrier, GateEvent};
 use crate::runtime::source_reader::ReaderEvent;
 
-/// The clock is looked at again after this long, in case that it was set.
+/// The longest sleep before the wall clock is read again, in case it was adjusted.
 const TIMER_MS_MAX: i64 = 60_000;
 
-/// What the task loop woke up for.
+/// The event that woke the task loop.
 enum Wake {
     Control(Option<Control>),
     SnapshotEnded,
     Room,
     Gate(GateEvent),
-    ReaderEvent(ReaderEvent),
+    Reader(ReaderEvent),
     Timer,
 }
 
-/// Whether the task loop goes on.
+/// Whether the task loop continues, finishes or is cancelled.
 enum Turn {
     On,
     Finish,
@@ -42,7 +43,7 @@ enum Turn {
 }
 
 impl Subtask {
-    /// Waits until every sink can take rows: whatever wrote there before, an older attempt of the job, is fenced then.
+    /// Waits until every sink accepts rows. By then, the writers of earlier attempts are fenced.
     ///
     /// # Errors
     /// If a sink cannot start.
@@ -53,7 +54,7 @@ impl Subtask {
     /// Runs until the input has ended or the subtask is cancelled.
     ///
     /// # Errors
-    /// Whatever fails the job: an operator's error, a broken channel.
+    /// Any error that fails the job, such as an operator's error or a failed channel.
     pub async fn run(mut self) -> Result<Outcome> {
         if let Input::Source(reader) = &mut self.input {
             reader.start(&mut self.work);
@@ -90,7 +91,7 @@ impl Subtask {
                     self.count_wait(stepped_at, scheduled_at);
                 }
                 Wake::Gate(event) => self.on_gate(event),
-                Wake::ReaderEvent(found) => {
+                Wake::Reader(found) => {
                     if let Input::Source(reader) = &mut self.input {
                         let started = Instant::now();
                         reader.on_found(found, started, &mut self.work)?;
@@ -103,14 +104,14 @@ impl Subtask {
         }
     }
 
-    /// Waits for whatever comes first; with room and no work, for input too.
+    /// Waits for the next event. Reads input only if there is downstream capacity and no queued work.
     async fn wake(&mut self, room: bool) -> Result<Wake> {
         let deadline = self.deadline(room);
         let listening = room && self.work.is_empty() && self.is_reading();
         if let Input::Source(reader) = &mut self.input
             && self.work.is_empty()
         {
-            // Nothing may come for long.
+            // Publish the metrics now, because the wait may be long.
             reader.report(&self.metrics);
         }
         let timer = async {
@@ -122,7 +123,7 @@ impl Subtask {
         let input = async {
             match &mut self.input {
                 Input::Gate(gate) => gate.next().await.map(Wake::Gate),
-                Input::Source(reader) => reader.next().await.map(Wake::ReaderEvent),
+                Input::Source(reader) => reader.next().await.map(Wake::Reader),
             }
         };
         let chain = async { if room { Err(self.chain.broken().await) } else { self.chain.room().await } };
@@ -191,7 +192,7 @@ impl Subtask {
         });
     }
 
-    /// Takes the first step of the work that waits.
+    /// Performs one step of the first queued work item.
     fn step(&mut self, now: Instant) -> Result<Turn> {
         let Some(work) = self.deferred_watermark.next_work(&mut self.work, &self.chain) else { return Ok(Turn::On) };
         match work {
@@ -228,7 +229,7 @@ impl Subtask {
         Ok(Turn::On)
     }
 
-    /// Processes one batch of bounded size; what is beyond it stays the next work.
+    /// Processes up to the row limit of a batch, and requeues the rest at the front.
     fn process(&mut self, input: usize, mut batch: Batch, passed: Watermark, now: Instant) -> Result<()> {
         let rows = batch.cut_within(self.limits.rows);
         if batch.len() > rows {
@@ -242,14 +243,14 @@ impl Subtask {
         Ok(())
     }
 
-    /// The synchronous part of a snapshot; then the barrier goes on, and the asynchronous part begins.
+    /// Performs the synchronous part of a snapshot, forwards the barrier, and starts the asynchronous part.
     fn snapshot(&mut self, aligned: &AlignedBarrier, now: Instant) -> Result<()> {
         let barrier = aligned.barrier();
         let open = self.chain.settling()?;
         let frozen = if barrier.stop == StopMode::Continue || open.is_empty() {
             self.chain.freeze(barrier, self.snapshots.since(barrier))
         } else {
-            // No change follows that could settle them.
+            // No input follows a stop barrier, so the pending rows could never be retracted.
             Err(Error::unavailable("a row failed evaluation and has not been retracted yet")
                 .with_hint("Try again: such a row is either retracted shortly or fails the job."))
         };
@@ -266,7 +267,7 @@ impl Subtask {
         Ok(())
     }
 
-    /// Lets triggered barriers in, behind everything that was read.
+    /// Queues the next triggered barrier of a source, after all rows read so far.
     fn admit_barriers(&mut self) {
         if !self.work.is_empty() {
             return;
@@ -297,7 +298,8 @@ impl Subtask {
 
     fn on_control(&mut self, control: Option<Control>) -> Result<Turn> {
         match control {
-            // Without a sender nobody could ever stop the subtask: its TaskManager has given it up.
+            // A closed control channel means that the TaskManager has abandoned the subtask and could never stop it
+            // later.
             None | Some(Control::Cancel) => return Ok(Turn::Cancel),
             Some(Control::Trigger(barrier)) => {
                 if matches!(self.input, Input::Source(_)) {
@@ -324,7 +326,7 @@ impl Subtask {
         Ok(Turn::On)
     }
 
-    /// Ends a source subtask behind the work that waits.
+    /// Ends a source subtask after its queued work.
     fn end_source(&mut self) {
         self.phase = Phase::Ending;
         let error = || Error::new(Code::FailedPrecondition, "the job is finishing");
@@ -353,8 +355,8 @@ impl Subtask {
         Ok(())
     }
 
-    /// Somebody speaks of a later snapshot than that of the stop whose outcome this source waits for: it has failed, and that
-    /// was not heard here. After one that had completed there would be no other.
+    /// Treats the pending stop as failed if a command refers to a later snapshot. No snapshot follows a completed stop,
+    /// so the failure notification must have been lost.
     fn outlive_stop(&mut self, later: BarrierId) -> Result<()> {
         match &self.phase {
             Phase::Stopping(stop) if stop.id < later => {
@@ -364,7 +366,7 @@ impl Subtask {
         }
     }
 
-    /// The savepoint that the job was to stop with has failed: the source reads on, if it can.
+    /// Handles the failure of a stop's savepoint. The source resumes reading, or fails if the job was drained.
     fn stop_failed(&mut self, failure: &Error) -> Result<()> {
         match &self.phase {
             Phase::Stopping(Barrier { stop: StopMode::Drain, .. }) => {
@@ -381,7 +383,7 @@ impl Subtask {
         Ok(())
     }
 
-    /// Says how far this subtask's part of a snapshot was that has failed.
+    /// Logs how far this subtask had progressed with a snapshot that failed.
     fn log_unfinished(&self, barrier: BarrierId) {
         if let Input::Gate(gate) = &self.input
             && let Some((aligning, arrived, inputs)) = gate.aligning().filter(|(aligning, ..)| aligning.id == barrier)
@@ -433,8 +435,9 @@ impl Subtask {
         self.add_load(busy);
     }
 
-    /// Accounts for the wait since the last step, now that the outputs accept rows again. Until `scheduled_at`, other subtasks had
-    /// the thread; only the remainder is backpressure. Neither part counts as idleness of the source.
+    /// Accounts for the wait since the last step, once the outputs have capacity again. Until `scheduled_at`, other
+    /// subtasks had the thread; only the remainder is backpressure. Neither part counts toward the source's idle
+    /// timeout.
     fn count_wait(&mut self, stepped_at: Instant, scheduled_at: Instant) {
         let now = Instant::now();
         let backpressured = now - scheduled_at;

@@ -49,15 +49,15 @@ use crate::runtime::memory::SnapshotAccount;
 
 type Ending = Pin<Box<dyn Future<Output = Ended>>>;
 
-/// What is over.
+/// The result of a finished asynchronous part.
 #[derive(Default)]
 struct Ended {
     barrier: BarrierId,
-    /// The checkpoint that was written and acknowledged, if it is one that others may build on.
+    /// The checkpoint and its runs, if it was acknowledged and later checkpoints may build on it.
     written: Option<(SnapshotId, ChainRuns)>,
 }
 
-/// Snapshots whose asynchronous part is under way.
+/// The snapshots whose asynchronous part is in flight.
 pub(super) struct Snapshots {
     subtask: SubtaskId,
     files: Handle,
@@ -77,7 +77,7 @@ pub(super) struct Snapshots {
 struct SpillDamage(Arc<OnceLock<Error>>);
 
 impl SpillDamage {
-    /// Records `error` of writing `spilled`, if reading the spill files caused it.
+    /// Records an `error` from writing `spilled` to a snapshot, if unreadable spill files caused it.
     fn note(&self, spilled: &[FrozenSpill], error: &Error) {
         if spilled.iter().any(FrozenSpill::is_damaged) {
             self.0.get_or_init(|| error.clone());
@@ -85,7 +85,7 @@ impl SpillDamage {
     }
 }
 
-/// An asynchronous part that is under way.
+/// The handle of an asynchronous part that is in flight.
 struct Writing {
     barrier: BarrierId,
     snapshot: SnapshotId,
@@ -94,7 +94,7 @@ struct Writing {
 }
 
 impl Snapshots {
-    /// Checkpoints are written as what has changed if they are to be `incremental`.
+    /// Creates the snapshot tracker of a subtask. With `incremental`, checkpoints write only the changed state.
     pub(super) fn new(
         subtask: SubtaskId,
         files: Handle,
@@ -111,22 +111,23 @@ impl Snapshots {
         Self { subtask, files, grants, copies, roots, events, incremental, lineage, running, aborts, damage }
     }
 
-    /// The files of checkpoints are kept on this machine as well.
+    /// Also keeps local copies of checkpoint files.
     pub(super) fn with_copies(self, copies: Arc<LocalCopies>) -> Self {
         Self { copies, ..self }
     }
 
-    /// Directories that are named as below these roots must lie there.
+    /// Sets the permitted roots. A snapshot directory whose path is under a root must also resolve to a location under
+    /// one.
     pub(super) fn within(self, roots: Arc<[String]>) -> Self {
         Self { roots, ..self }
     }
 
-    /// What the state is compared with that is frozen next, for this barrier.
+    /// Selects the base relative to which the state is frozen for `barrier`.
     pub(super) fn since(&mut self, barrier: &Barrier) -> Since {
         if self.incremental { self.lineage.follow(barrier) } else { Since::Start }
     }
 
-    /// The state could not be frozen.
+    /// Declines a snapshot whose freeze failed. The next checkpoint is written in full.
     pub(super) fn not_frozen(&mut self, barrier: &Barrier, error: Error) {
         self.lineage.forget();
         self.decline(barrier, error);
@@ -136,10 +137,10 @@ impl Snapshots {
         self.running.is_empty()
     }
 
-    /// Waits until one has ended; to be called only if there is one. Cancel safe.
+    /// Waits until an asynchronous part has ended. Call this only if one is in flight. Cancel safe.
     ///
     /// # Errors
-    /// `IO` if spilled state is damaged; the subtask has to fail.
+    /// `IO` if spilled state is damaged; the subtask must then fail.
     pub(super) async fn ended(&mut self) -> Result<()> {
         if let Some(Ended { barrier, written }) = self.running.next().await {
             self.aborts.retain(|running| running.barrier != barrier);
@@ -150,7 +151,7 @@ impl Snapshots {
         self.damage.0.get().map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// Begins the asynchronous part, which does not end before all that is `open` is settled.
+    /// Starts the asynchronous part. The snapshot is not acknowledged until all signals in `open` have resolved.
     pub(super) fn start(
         &mut self,
         aligned: &AlignedBarrier,
@@ -196,7 +197,8 @@ impl Snapshots {
             async move {
                 let (event, runs) = part.finish(frozen, open, &memory, &draft).await;
                 let acknowledged = matches!(event, SubtaskEvent::SnapshotAcked(_));
-                // The receiver only goes away with the TaskManager's session for this attempt: nobody is left to tell.
+                // The send fails only if the TaskManager's session for this attempt has ended, so there is nowhere to
+                // report that.
                 let acknowledged = events.send(event).await.is_ok() && acknowledged;
                 if acknowledged {
                     draft.keep();
@@ -212,12 +214,12 @@ impl Snapshots {
         }));
     }
 
-    /// Reports that the subtask takes no part in a snapshot.
+    /// Reports that the subtask declines a snapshot.
     pub(super) fn decline(&mut self, barrier: &Barrier, error: Error) {
         self.report(declined(&self.subtask, barrier, error));
     }
 
-    /// Reports an event without waiting for it to be taken.
+    /// Reports an event without waiting for its delivery.
     pub(super) fn report(&mut self, event: SubtaskEvent) {
         let events = self.events.clone();
         self.running.push(Box::pin(async move {
@@ -226,7 +228,7 @@ impl Snapshots {
         }));
     }
 
-    /// Says so if the asynchronous part of this snapshot is under way.
+    /// Logs a message if the asynchronous part of this snapshot is still in flight.
     pub(super) fn log_writing(&self, barrier: BarrierId) {
         for running in self.aborts.iter().filter(|running| running.barrier == barrier) {
             let us = micros(running.since.elapsed());
@@ -234,7 +236,7 @@ impl Snapshots {
         }
     }
 
-    /// Gives up a snapshot that was aborted.
+    /// Cancels the asynchronous part of an aborted snapshot.
     pub(super) fn abort(&mut self, barrier: BarrierId) {
         for running in self.aborts.iter().filter(|running| running.barrier == barrier) {
             running.abort.abort();
@@ -257,13 +259,13 @@ struct SnapshotPart {
     subtask: SubtaskId,
     barrier: Barrier,
     timings: SnapshotTimings,
-    /// What an incremental checkpoint adds to.
+    /// The runs on which an incremental checkpoint builds.
     base: Option<ChainRuns>,
     damage: SpillDamage,
 }
 
 impl SnapshotPart {
-    /// What to report; and the runs that an incremental checkpoint consists of.
+    /// Writes the part. Returns the acknowledgement or decline to report and, for an incremental checkpoint, its runs.
     async fn finish(
         mut self,
         frozen: Vec<FrozenOperator>,
@@ -281,7 +283,7 @@ impl SnapshotPart {
         let written = tokio::select! {
             biased;
             written = futures::future::try_join(try_join_all(operators), settled) => written.map(|(written, _)| written),
-            // The draft's writer stops, wherever it is, and frees what it holds.
+            // The draft is then dropped, which stops its writer and frees the writer's memory.
             error = crowded(memory) => Err(error),
         };
         let (operators, runs): (Vec<_>, Vec<_>) = match written {
@@ -331,7 +333,8 @@ impl SnapshotPart {
         Ok((files, runs))
     }
 
-    /// Writes tables on the files thread: what of them has changed, or all. Answers the files that the snapshot consists of.
+    /// Writes the tables on the files thread, incrementally or in full. Returns the files that the snapshot consists
+    /// of.
     async fn write_tables(&self, place: usize, state: Frozen, draft: &Draft) -> Result<(Vec<StateFile>, Runs)> {
         if state.is_empty() {
             return Ok(Default::default());
@@ -369,7 +372,7 @@ impl SnapshotPart {
     }
 }
 
-/// Returns when one of the operators' snapshots does not fit into memory.
+/// Waits until the snapshot of any operator exceeds the memory budget, and returns the error.
 async fn crowded(memory: &[Arc<SnapshotAccount>]) -> Error {
     if memory.is_empty() {
         return std::future::pending().await;
@@ -377,8 +380,8 @@ async fn crowded(memory: &[Arc<SnapshotAccount>]) -> Error {
     select_all(memory.iter().map(|account| Box::pin(account.crowded()))).await.0
 }
 
-/// The files of a snapshot's part until it is acknowledged. Dropped before, it stops those who write them and has what
-/// they wrote deleted.
+/// A guard for the files of an unacknowledged snapshot part. Dropping it without `keep` cancels the writes and deletes
+/// the files.
 struct Draft {
     files: Handle,
     barrier: BarrierId,
@@ -386,12 +389,13 @@ struct Draft {
     directory: String,
     copies: Arc<LocalCopies>,
     roots: Arc<[String]>,
-    /// Held until nothing is written or deleted any more.
+    /// Held until all writes and deletions have finished.
     writer: Arc<Writer>,
     written: Arc<Mutex<DraftFiles>>,
 }
 
-/// What has become of a draft's files. Whoever finds them here when the draft is given up, deletes them.
+/// The files written so far. When the draft is dropped, it deletes the listed files, and a write that finishes later
+/// deletes its own.
 #[derive(Default)]
 struct DraftFiles {
     given_up: bool,
@@ -410,7 +414,7 @@ impl Draft {
         Self { files, barrier: id, snapshot, directory, copies, roots, writer, written: Arc::default() }
     }
 
-    /// Runs `write` on the files thread, as long as it is wanted.
+    /// Runs `write` on the files thread. The callback that `write` receives returns `false` once the draft is dropped.
     async fn write<T: AsRef<[StateFile]> + Send + 'static>(
         &self,
         write: impl FnOnce(&dyn SnapshotStore, &dyn Fn() -> bool) -> Result<T> + Send + 'static,
@@ -439,7 +443,7 @@ impl Draft {
             .map_err(|error| Error::internal("writing snapshot files was interrupted").with_detail(error.to_string()))?
     }
 
-    /// The snapshot's from now on.
+    /// Hands the files over to the snapshot, so that they are not deleted.
     fn keep(self) {
         lock(&self.written).files.clear();
     }
@@ -472,14 +476,15 @@ fn lock(written: &Mutex<DraftFiles>) -> MutexGuard<'_, DraftFiles> {
     written.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The positions of a source, added to what its chain froze.
+/// Adds a source's split positions to the frozen head operator of its chain.
 pub(super) fn with_splits(frozen: &mut [FrozenOperator], splits: Vec<SplitPosition>) {
     if let Some(source) = frozen.first_mut() {
         source.splits = splits;
     }
 }
 
-/// From the trigger on the JobManager to the first barrier here, by the machines' clocks.
+/// Returns the time from the trigger on the JobManager to the first barrier's arrival here, by the two machines' wall
+/// clocks.
 fn start_delay_us(aligned: &AlignedBarrier) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let triggered_us = aligned.barrier().triggered_at_ms.saturating_mul(1000);

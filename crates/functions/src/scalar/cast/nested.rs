@@ -1,4 +1,5 @@
-//! Casts of ROW, ARRAY and MAP: part by part, to text as `(1, a)`, `[1, 2]` and `{k=v}`, and to the lengths of their texts.
+//! Casts ROW, ARRAY and MAP values, either element by element or to strings such as `(1, a)`, `[1, 2]` and `{k=v}`.
+//! Also enforces the declared lengths of nested strings.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::scalar::nested::fields_of;
 use crate::scalar::temporal::{column, constant_text};
 use crate::types;
 
-/// Casts the parts to those of a type of the same kind.
+/// Casts a nested value to a type of the same kind by casting its fields or elements.
 pub(super) fn by_parts(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
     Ok(match (value.data_type(), target) {
         (DataType::Struct(_), DataType::Struct(fields)) => {
@@ -44,7 +45,7 @@ pub(super) fn by_parts(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> 
     })
 }
 
-/// The same, but a value with a part that does not fit is NULL as a whole.
+/// Implements TRY_CAST for nested values. If any part of a value cannot be cast, the whole value becomes NULL.
 pub(super) fn attempt(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
     if let Ok(all) = by_parts(value, target) {
         return Ok(all);
@@ -55,7 +56,7 @@ pub(super) fn attempt(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
     Ok(concat(&rows)?)
 }
 
-/// Cuts and pads the texts and bytes within values to the lengths in the second argument.
+/// Truncates and pads the nested strings and binary values to the lengths in the second argument.
 pub(super) fn fit(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let value = column(arguments, 0)?;
     let lengths = constant_text(arguments, 1)?;
@@ -66,7 +67,7 @@ pub(super) fn fit(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(fit_within(&value, &mut lengths.split(',').map(read))?)
 }
 
-/// Takes a length for each column of texts or bytes, in their order.
+/// Applies one of `lengths` to each nested string or binary column, in depth-first order.
 fn fit_within(value: &ArrayRef, lengths: &mut dyn Iterator<Item = Option<(usize, bool)>>) -> Result<ArrayRef> {
     Ok(match value.data_type() {
         DataType::Utf8 | DataType::Binary => match lengths.next().flatten() {
@@ -131,7 +132,8 @@ pub(super) fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
     })
 }
 
-/// The values that the rows have, and which row has which: what others have must not fail a cast.
+/// Returns rebased offsets and only the child values that they refer to, so that values outside a sliced array cannot
+/// fail a cast.
 fn covered(offsets: &OffsetBuffer<i32>, values: &ArrayRef) -> (OffsetBuffer<i32>, ArrayRef) {
     let first = offsets.first().map_or(0, |first| *first as usize);
     let offsets = OffsetBuffer::from_lengths(offsets.lengths());
@@ -147,7 +149,7 @@ fn text(texts: &ArrayRef, row: usize) -> &str {
     if texts.is_valid(row) { texts.as_string::<i32>().value(row) } else { "NULL" }
 }
 
-/// Writes parts between brackets, with commas.
+/// Writes comma-separated parts between brackets.
 fn enclose(
     out: &mut String,
     [open, close]: [char; 2],

@@ -1,4 +1,4 @@
-//! Values as texts, as CAST to STRING writes them.
+//! Formats values as strings for CAST to STRING.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::scalar::write::texts;
 use crate::time::{self, Local};
 use crate::types;
 
-/// Writes each value that is not null.
+/// Builds a string column by calling `write` for each non-null row.
 pub(super) fn written(value: &ArrayRef, mut write: impl FnMut(usize, &mut String)) -> ArrayRef {
     let mut builder = StringBuilder::with_capacity(value.len(), value.len() * 12);
     let mut text = String::new();
@@ -34,10 +34,10 @@ pub(super) fn written(value: &ArrayRef, mut write: impl FnMut(usize, &mut String
     Arc::new(builder.finish())
 }
 
-/// Values as CAST to STRING writes them.
+/// Casts a column to STRING.
 ///
 /// # Errors
-/// If a type has no text.
+/// Fails if the type has no string representation.
 pub fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
     let digits = usize::from(types::precision(value.data_type()));
     Ok(match value.data_type() {
@@ -73,7 +73,7 @@ pub fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
             let storage = if unit == TimeUnit::Millisecond { DataType::Int32 } else { DataType::Int64 };
             let values = arrow_cast(&arrow_cast(value, &storage)?, &DataType::Int64)?;
             let values = values.as_primitive::<Int64Type>();
-            // TIME(0), the default, shares its unit with TIME(3): a fraction is shown where there is one.
+            // TIME(0), the default, has the same unit as TIME(3), so the fraction is shown only if it is nonzero.
             let digits = if unit == TimeUnit::Millisecond { 0 } else { digits };
             written(value, |row, out| time::show_time(values.value(row), unit, digits, out))
         }
@@ -101,7 +101,7 @@ pub fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
     })
 }
 
-/// Texts of timestamps, without the zeros at their ends that lie beyond so many digits of a second.
+/// Trims trailing zeros from timestamp strings, keeping the given number of fractional digits.
 pub(super) fn cut_zeros(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let digits = arguments.numbers::<Int32Type>(1)?;
@@ -115,12 +115,12 @@ pub(super) fn cut_zeros(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// Appends a DOUBLE as Java writes it.
+/// Appends a DOUBLE in Java's format.
 pub(crate) fn write_double(number: f64, out: &mut String) {
     java_float(&format!("{number:e}"), out);
 }
 
-/// Java's text of a number, from Rust's shortest scientific one.
+/// Converts a number from Rust's shortest scientific notation to Java's format and appends it.
 fn java_float(scientific: &str, out: &mut String) {
     let Some((mantissa, exponent)) = scientific.split_once('e') else {
         out.push_str(match scientific {

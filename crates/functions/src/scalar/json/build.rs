@@ -1,4 +1,4 @@
-//! JSON_STRING, JSON_OBJECT, JSON_ARRAY, JSON_QUOTE, JSON_UNQUOTE: SQL values written as JSON.
+//! Functions that write SQL values as JSON: JSON_STRING, JSON_OBJECT, JSON_ARRAY, JSON_QUOTE and JSON_UNQUOTE.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ const TEXT: &[Param] = &[Param::Text];
 const TEXT_OF_TEXTS: Returns =
     Returns::Computed(|types| (*element_of(types.first()?)? == DataType::Utf8).then_some(DataType::Utf8));
 
-/// ON NULL, and then for each member its name, its value, and whether that is JSON already.
+/// Defines an object or array constructor. Its arguments are the ON NULL behavior and then, for each member, its name
+/// (objects only), its value, and whether the value is already JSON.
 const fn members(name: &'static str, eval: crate::definition::Eval) -> Definition {
     let signature = Signature { params: &[Param::Any], required: 1, variadic: true, returns: STRING };
     Definition { name, aliases: &[], signature, nulls: Nulls::Never, volatile: false, fails: Fails::Maybe, eval }
@@ -40,7 +41,7 @@ pub(in crate::scalar) const FUNCTIONS: &[Definition] = &[
     written("$json_text", |arguments| json_string(arguments, &as_flink())),
     members("$json_members", |arguments| build(arguments, true, &as_flink())),
     members("$json_elements", |arguments| build(arguments, false, &as_flink())),
-    // Jobs of earlier releases have these, which write numbers as Arrow does.
+    // Kept for jobs from earlier releases. These versions write numbers in Arrow's format.
     written("json_string", |arguments| json_string(arguments, &plain())),
     members("$json_object", |arguments| build(arguments, true, &plain())),
     members("$json_array", |arguments| build(arguments, false, &plain())),
@@ -73,8 +74,8 @@ pub(in crate::scalar) const FUNCTIONS: &[Definition] = &[
     .never_fails(),
 ];
 
-/// What stands between the first and the last quote, if these enclose all and a JSON text begins there; as in Flink, there may
-/// be further quotes between them.
+/// Unescapes the content between the enclosing quotes. Returns `None` unless `text` is enclosed in quotes and starts
+/// with a valid JSON string. As in Flink, the content may contain unescaped quotes.
 fn unquoted(text: &str) -> Option<String> {
     let within = text.strip_prefix('"')?.strip_suffix('"')?;
     serde_json::Deserializer::from_str(text).into_iter::<String>().next()?.ok()?;
@@ -92,7 +93,7 @@ fn unquoted(text: &str) -> Option<String> {
     serde_json::from_str(&quoted).ok()
 }
 
-/// JSON_QUOTE writes ASCII alone, and escapes slashes.
+/// Appends a character for JSON_QUOTE, which escapes slashes and non-ASCII characters.
 fn quote(character: char, out: &mut String) {
     match character {
         '/' => out.push_str("\\/"),
@@ -101,7 +102,7 @@ fn quote(character: char, out: &mut String) {
     }
 }
 
-/// Whether a value of this type can be written.
+/// Returns whether values of this type can be written as JSON.
 fn has_json(data_type: &DataType) -> bool {
     match data_type {
         DataType::Struct(fields) => fields.iter().all(|field| has_json(field.data_type())),
@@ -125,7 +126,8 @@ fn as_flink() -> EncoderOptions {
     plain().with_encoder_factory(Arc::new(AsFlink))
 }
 
-/// Writes numbers as Java's BigDecimal does, times with the digits that they have, and bytes in base64.
+/// An encoder factory that writes numbers like Java's BigDecimal, timestamps with only their significant fractional
+/// digits, and bytes in base64.
 #[derive(Debug)]
 struct AsFlink;
 
@@ -168,7 +170,7 @@ impl Encoder for Numbers {
         let mut written = String::new();
         match text.ends_with(|last: char| last.is_ascii_digit()) {
             true => write_number(text, &mut written),
-            // NaN and Infinity are no numbers of JSON.
+            // NaN and Infinity are not valid JSON numbers.
             false => write_text(text, &mut written),
         }
         out.extend_from_slice(written.as_bytes());
@@ -185,7 +187,7 @@ impl Encoder for Texts {
     }
 }
 
-/// `JSON(text)`: a text that is JSON already, as it stands in what is made of it.
+/// Evaluates `JSON(string)`, which validates and normalizes a JSON string for embedding in an object or array.
 fn json_document(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let mut wrong = None;
@@ -203,8 +205,8 @@ fn json_document(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     }
 }
 
-/// An object of members that are written already, `"name":value`, without those that are NULL. Of members with one name the
-/// last stays.
+/// Builds an object from an array of serialized `"name":value` members, skipping NULL elements. If a name repeats, the
+/// last member wins.
 fn json_gathered(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let members = lists.elements().as_string::<i32>();
@@ -223,7 +225,7 @@ fn json_gathered(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// The name with its first quote: up to the next one that nothing escapes.
+/// Returns the name of a serialized member, with its opening quote and up to the next unescaped quote.
 fn name_of(member: &str) -> &str {
     let mut escaped = false;
     let end = member.bytes().skip(1).position(|byte| {
@@ -238,7 +240,7 @@ fn name_of(member: &str) -> &str {
 struct Values<'a> {
     encoder: NullableEncoder<'a>,
     scratch: Vec<u8>,
-    /// There may be members, which have to be sorted.
+    /// Whether the values may contain objects, whose members must be sorted.
     has_members: bool,
 }
 
@@ -247,13 +249,13 @@ impl<'a> Values<'a> {
         if !has_json(array.data_type()) {
             return exec_err!("{} cannot be written as JSON", crate::types::name(array.data_type()));
         }
-        // The encoder would write an error's text as the value.
+        // Check first, because the encoder would write the error message as the value.
         calendar::check(array)?;
         let has_members = array.data_type().is_nested();
         Ok(Self { encoder: make_encoder(field, array, options)?, scratch: Vec::new(), has_members })
     }
 
-    /// None for a null.
+    /// Appends the value at `row` as JSON. Returns `None` if it is null.
     fn write(&mut self, row: usize, out: &mut String) -> Option<()> {
         if self.encoder.is_null(row) {
             return None;
@@ -276,7 +278,7 @@ fn json_string(arguments: &Arguments<'_>, options: &EncoderOptions) -> Result<Co
     texts(arguments, |row, out| values.write(row, out))
 }
 
-/// What a member or element is: SQL, or JSON that another function has made.
+/// The value of a member or element: either a SQL value, or JSON produced by another function.
 enum Member<'a> {
     Sql(Values<'a>),
     Json(Text<'a>),
@@ -306,7 +308,7 @@ fn build(arguments: &Arguments<'_>, object: bool, options: &EncoderOptions) -> R
     let rows = arguments.rows_to_compute();
     let mut writer = TextWriter::with_capacity(rows, rows * 32);
     if object {
-        // As in Flink. Names are constants.
+        // Sort the members by name, as Flink does. Names are constants.
         let name =
             |name: &Text<'_>| if let Text::Constant(Some(name)) = name { name.to_string() } else { String::new() };
         members.sort_by(|(left, _), (right, _)| by_name(&name(left), &name(right)));
@@ -322,7 +324,7 @@ fn build(arguments: &Arguments<'_>, object: bool, options: &EncoderOptions) -> R
     arguments.finish(writer.finish()?)
 }
 
-/// Appends what stands between the brackets. Of members with one name, which follow one another, the last one stays.
+/// Appends the members without the enclosing brackets. Members with the same name are adjacent, and the last one wins.
 fn write_members(members: &mut [(Text<'_>, Member<'_>)], row: usize, keep_nulls: bool, out: &mut String) {
     let empty = out.len();
     let mut before: Option<(&str, usize)> = None;
@@ -350,7 +352,7 @@ fn write_members(members: &mut [(Text<'_>, Member<'_>)], row: usize, keep_nulls:
         }
         match (before, name) {
             (Some((known, place)), Some(name)) if known == name => {
-                // Without the comma in front of the first member.
+                // If this member becomes the first, also remove its leading comma.
                 let until = if place == empty { start + 1 } else { start };
                 out.replace_range(place..until, "");
             }

@@ -1,5 +1,5 @@
-//! JSON_VALUE, JSON_QUERY, JSON_EXISTS, IS JSON and PARSE_JSON. Their clauses (`DEFAULT 0 ON EMPTY`) reach the functions as arguments of
-//! their own, which the planner writes.
+//! JSON_VALUE, JSON_QUERY, JSON_EXISTS, IS JSON and PARSE_JSON. The planner passes their clauses, such as
+//! `DEFAULT 0 ON EMPTY`, as additional arguments.
 
 mod build;
 mod path;
@@ -24,7 +24,7 @@ use super::temporal::{column, constant_text, function};
 use super::write::{TextWriter, flags};
 use crate::definition::{Arguments, Definition, Nulls, Param, Returns, Text, has_pattern};
 
-/// Whether the path was checked when it was planned, and nothing is to fail with ERROR.
+/// Returns whether the call cannot fail: its path was validated during planning and no clause specifies ERROR.
 fn is_quiet(constants: &[Option<&ScalarValue>]) -> bool {
     let is_error = |constant: &&ScalarValue| constant.try_as_str().flatten() == Some("ERROR");
     has_pattern(constants) && !constants.iter().flatten().any(is_error)
@@ -32,7 +32,7 @@ fn is_quiet(constants: &[Option<&ScalarValue>]) -> bool {
 
 pub(super) const FUNCTIONS: &[Definition] = &[
     function(
-        // Text, path, type (as a value), ON EMPTY, its default, ON ERROR, its default.
+        // Arguments: document, path, result type (as a value), ON EMPTY and its default, ON ERROR and its default.
         "$json_value",
         &[Param::Text, Param::Text, Param::Any, Param::Text, Param::Any, Param::Text, Param::Any],
         7,
@@ -42,7 +42,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     )
     .fails_unless(is_quiet),
     function(
-        // The same, but to a strict path `null` is an error, as it is to Flink.
+        // Like `$json_value`, but a strict path treats `null` as an error, as in Flink.
         "$json_scalar",
         &[Param::Text, Param::Text, Param::Any, Param::Text, Param::Any, Param::Text, Param::Any],
         7,
@@ -52,7 +52,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     )
     .fails_unless(is_quiet),
     function(
-        // Text, path, type (as a value), wrapper, ON EMPTY, ON ERROR.
+        // Arguments: document, path, result type (as a value), wrapper, ON EMPTY, ON ERROR.
         "$json_query",
         &[Param::Text, Param::Text, Param::Any, Param::Text, Param::Text, Param::Text],
         6,
@@ -72,7 +72,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     .fails_unless(is_quiet),
     function("$is_json", &[Param::Text, Param::Text], 2, Returns::Always(DataType::Boolean), Nulls::Never, is_json)
         .never_fails(),
-    // A text, and whether an object may have a name twice.
+    // Arguments: a string, and whether objects may have duplicate keys.
     function("parse_json", &[Param::Text, Param::Bool], 1, Returns::Argument(0), Nulls::Propagate, |a| parse(a, false)),
     function("try_parse_json", &[Param::Text, Param::Bool], 1, Returns::Argument(0), Nulls::Maybe, |a| parse(a, true))
         .never_fails(),
@@ -80,10 +80,10 @@ pub(super) const FUNCTIONS: &[Definition] = &[
 
 pub(super) use build::FUNCTIONS as BUILDERS;
 
-/// Whether a path can be followed, for the planner.
+/// Validates a JSON path for the planner.
 ///
 /// # Errors
-/// Says what is wrong.
+/// Fails with the reason if the path is invalid.
 pub fn check_path(text: &str) -> Result<()> {
     match Path::parse(text) {
         Ok(_) => Ok(()),
@@ -91,7 +91,7 @@ pub fn check_path(text: &str) -> Result<()> {
     }
 }
 
-/// Paths that a thread keeps compiled.
+/// Maximum number of compiled paths that each thread caches.
 const KEPT_MAX: usize = 64;
 
 thread_local! {
@@ -115,19 +115,20 @@ fn path(text: &str) -> Result<Rc<Path>> {
     })
 }
 
-/// What a row's path finds in its text.
+/// The result of evaluating a path on one row's document.
 enum Outcome<'a> {
-    /// A part of the text.
+    /// One value, as raw JSON.
     Value(&'a str),
-    /// Several parts, as a JSON array.
+    /// Multiple values, treated as a JSON array.
     Values(Vec<&'a str>),
-    /// `ON EMPTY` says what becomes of it.
+    /// No value. The `ON EMPTY` clause determines the result.
     Empty,
-    /// `ON ERROR` does.
+    /// An error. The `ON ERROR` clause determines the result.
     Error(&'static str),
 }
 
-/// Calls `each` for every row: with what its path finds, and whether that is lax; without, if text or path is null.
+/// Evaluates the path on every row and calls `each` with whether the path is lax and its outcome, or with `None` if the
+/// document or the path is null.
 fn outcomes<'t>(
     arguments: &'t Arguments<'_>,
     texts: Text<'t>,
@@ -157,7 +158,7 @@ fn outcomes<'t>(
                 value(&made)
             }
             PathResult::Many(parts) => Outcome::Values(parts),
-            // A lax path forgives what is missing, and a text that is no JSON.
+            // A lax path tolerates missing values and invalid JSON.
             PathResult::Error(_) if path.lax => Outcome::Empty,
             PathResult::Error(reason) => Outcome::Error(reason),
         };
@@ -166,12 +167,12 @@ fn outcomes<'t>(
     Ok(())
 }
 
-/// What a value that is not there, or not what is wanted, becomes.
+/// The behavior of an `ON EMPTY` or `ON ERROR` clause.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Otherwise {
     Null,
     Fail,
-    /// The column of defaults with this number.
+    /// Use the column of default values with this index.
     Default(usize),
 }
 
@@ -183,7 +184,8 @@ fn otherwise(arguments: &Arguments<'_>, index: usize, default: usize) -> Result<
     })
 }
 
-/// Found values are texts at first, all of one column; then they are cast, and defaults put where they belong.
+/// Evaluates JSON_VALUE. Collects the matches in one string column, casts it to the result type, then fills in the
+/// defaults.
 fn json_value(arguments: &Arguments<'_>, is_strict: bool) -> Result<ColumnarValue> {
     let texts = arguments.text(0)?;
     let on_empty = otherwise(arguments, 3, 1)?;
@@ -226,7 +228,7 @@ fn json_value(arguments: &Arguments<'_>, is_strict: bool) -> Result<ColumnarValu
     arguments.finish(interleave(&[found.as_ref(), empty.array.as_ref(), error.array.as_ref()], &places)?)
 }
 
-/// Whether a scalar can be returned as this type. Everything can be as STRING.
+/// Returns whether a JSON scalar can be returned as `target`. Every scalar can be returned as STRING.
 fn fits(raw: &str, target: &DataType) -> bool {
     let number = || raw.starts_with(|first: char| first == '-' || first.is_ascii_digit());
     match target {
@@ -261,7 +263,7 @@ fn json_query(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
             }
             Some((_, Outcome::Empty)) => return otherwise(&mut found, on_empty, "there is no value"),
             Some((_, Outcome::Error(reason))) => return otherwise(&mut found, on_error, reason),
-            // Several values are an array already, which only an unconditional wrapper wraps once more.
+            // Multiple matches already form an array, so only an unconditional wrapper wraps them again.
             Some((_, Outcome::Values(parts))) => (parts, wrapper == "UNCONDITIONAL"),
             Some((lax, Outcome::Value(raw))) => match (wrapper, Kind::of(raw)) {
                 ("UNCONDITIONAL", _) | ("CONDITIONAL", Kind::Scalar | Kind::Object) => (vec![raw], false),
@@ -296,7 +298,7 @@ fn json_query(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     }
 }
 
-/// JSON arrays as arrays of texts. What is no array is NULL.
+/// Converts JSON arrays to SQL arrays of strings. Other values become NULL.
 fn elements(texts: &ArrayRef) -> Result<ArrayRef> {
     let texts = texts.as_string::<i32>();
     let mut values = TextWriter::with_capacity(texts.len() * 2, texts.value_data().len());
@@ -361,7 +363,7 @@ fn is_json(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-/// A VARIANT is kept as its text, in the one form that equal values have.
+/// Parses strings into VARIANTs. A VARIANT is stored as canonical JSON, so equal values have equal strings.
 fn parse(arguments: &Arguments<'_>, attempt: bool) -> Result<ColumnarValue> {
     let texts = arguments.text(0)?;
     let rows = arguments.rows_to_compute();

@@ -1,8 +1,8 @@
-//! JSON paths: `lax $.a.b[0]`, `$.list[*].name`, `$.list[0:2]`, `$['a key']`, `$..name`, `$.list[?(@.n > 1)]`, `$.list.length()`,
-//! and what they find in a text.
+//! Parses and evaluates JSON paths, such as `lax $.a.b[0]`, `$.list[*].name`, `$.list[0:2]`, `$['a key']`, `$..name`,
+//! `$.list[?(@.n > 1)]` and `$.list.length()`.
 //!
-//! The text is not made into values: each step passes over what it does not look for, and what is found is the part of the
-//! text where it stands. `lax` and `strict` (the default, as in Flink) differ in what a missing part means.
+//! The document is not parsed into a tree. Each step skips the values that it does not select, and matches are slices
+//! of the document. `lax` and `strict` (the default, as in Flink) differ in how they treat a missing value.
 
 mod ending;
 mod filter;
@@ -28,45 +28,45 @@ pub(super) struct Path {
 enum Step {
     /// `.name`, `['name']`
     Member(String),
-    /// `[2]`; negative ones count from the end.
+    /// `[2]`. A negative index counts from the end.
     Element(i64),
-    /// `[0, -1]`: several, each as above.
+    /// `[0, -1]`: several indexes, each interpreted as in `Element`.
     Elements(Vec<i64>),
-    /// `[1:3]`, `[-2:]`: from one place up to another, which is not among them.
+    /// `[1:3]`, `[-2:]`: a range of indexes with an exclusive end.
     Slice(Option<i64>, Option<i64>),
     /// `.*`, `[*]`
     All,
     /// `..`: the value, and the lists and objects within it at any depth.
     Descend,
-    /// `[?(…)]`: the elements of a list that pass, or an object if it does.
+    /// `[?(…)]`: the matching elements of a list, or an object itself if it matches.
     Filter(Filter),
 }
 
 impl Step {
-    /// Whether it leads to one value at most.
+    /// Returns whether the step selects at most one value.
     fn is_definite(&self) -> bool {
         matches!(self, Step::Member(_) | Step::Element(_))
     }
 }
 
-/// What a path finds.
+/// The result of evaluating a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PathResult<'a> {
-    /// Nothing: the text is no JSON, or a part of a strict path is missing.
+    /// A failure, for example because the document is invalid JSON or a part of the path is missing.
     Error(&'static str),
     /// One value.
     One(&'a str),
-    /// Any number of values, of a path that may lead to several.
+    /// The matches of a path that can select multiple values.
     Many(Vec<&'a str>),
-    /// A value that does not stand in the text.
+    /// A computed value that is not a slice of the document.
     Made(String),
 }
 
 impl Path {
-    /// Reads a path.
+    /// Parses a path.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns a description of the syntax error.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let trimmed = text.trim();
         let mode = |word: &str| {
@@ -78,12 +78,12 @@ impl Path {
             (None, Some(rest)) => (false, rest),
             (None, None) => (false, trimmed),
         };
-        // `a.b` is `$.a.b`.
+        // `a.b` is short for `$.a.b`.
         let below = format!(".{rest}");
         Ok(Self { lax, ..Self::of_steps(rest.strip_prefix('$').unwrap_or(&below), FILTERS_DEPTH_MAX)? })
     }
 
-    /// Reads what follows `$` or `@`, in which filters may nest so deep.
+    /// Parses the steps after `$` or `@`. Filters may nest up to `depth` levels.
     fn of_steps(mut rest: &str, depth: u8) -> Result<Self, String> {
         let mut path = Self { lax: false, steps: Vec::new(), ending: None };
         while !rest.is_empty() {
@@ -98,7 +98,7 @@ impl Path {
         Ok(path)
     }
 
-    /// What the path finds in a text.
+    /// Evaluates the path on a JSON document.
     pub(super) fn find<'a>(&self, text: &'a str) -> PathResult<'a> {
         let Ok(document) = serde_json::from_str::<&RawValue>(text) else {
             return PathResult::Error("the input is not valid JSON");
@@ -106,7 +106,7 @@ impl Path {
         self.find_from(document.get(), document.get())
     }
 
-    /// What it finds from a part of a document on.
+    /// Evaluates the path relative to `start`, a value within `document`.
     fn find_from<'a>(&self, start: &'a str, document: &'a str) -> PathResult<'a> {
         let mut found = vec![start];
         let mut definite = true;
@@ -119,7 +119,7 @@ impl Path {
                     (Step::Filter(_), Kind::Scalar | Kind::Null) if definite => {
                         return PathResult::Error("a filter requires an array or an object");
                     }
-                    // Behind `..` the elements come by themselves.
+                    // After `..`, the elements of a list are already visited individually.
                     (Step::Filter(filter), Kind::List) if !descended => {
                         let elements = Children::of(value, &Step::All).into_iter();
                         next.extend(elements.filter(|element| filter.passes(element, document)));
@@ -130,7 +130,7 @@ impl Path {
                 }
             }
             definite &= step.is_definite();
-            // Below a step that may lead to several values, those without the member are passed over.
+            // After a step that can select multiple values, a value without the member is skipped instead.
             if definite && next.is_empty() {
                 return PathResult::Error("the path does not exist");
             }
@@ -145,13 +145,13 @@ impl Path {
     }
 }
 
-/// Deepest values that `..` looks into.
+/// Maximum depth to which `..` descends.
 const DEPTH_MAX: u8 = 128;
 
-/// Deepest nesting of filters, and of parentheses in them.
+/// Maximum nesting depth of filters and their parentheses.
 const FILTERS_DEPTH_MAX: u8 = 16;
 
-/// Adds a list or an object, and behind it those that it holds.
+/// Appends `value` if it is a list or an object, followed by the lists and objects nested in it.
 fn descend<'a>(value: &'a str, depth: u8, found: &mut Vec<&'a str>) {
     if let (Kind::List | Kind::Object, Some(depth)) = (Kind::of(value), depth.checked_sub(1)) {
         found.push(value);
@@ -163,7 +163,7 @@ fn step(text: &str, depth: u8) -> Result<(Step, &str), String> {
     if text.starts_with("..") {
         return Ok((Step::Descend, &text[1..]));
     }
-    // `$.['a key']` is as good as `$['a key']`.
+    // `$.['a key']` is equivalent to `$['a key']`.
     let rest = text.strip_prefix(".[").map_or(text, |_| &text[1..]);
     if let Some(rest) = rest.strip_prefix('[') {
         if let Some(condition) = rest.trim_start().strip_prefix('?') {
@@ -187,7 +187,7 @@ fn step(text: &str, depth: u8) -> Result<(Step, &str), String> {
     }
 }
 
-/// The text in quotes that begins here, and what follows it.
+/// Parses a leading quoted string. Returns its content and the remaining input.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut characters = text.chars();
     let quote = characters.next().filter(|first| matches!(first, '\'' | '"'))?;
@@ -204,7 +204,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
     }
 }
 
-/// What stands between brackets, if it is about places.
+/// Parses the content of brackets as an index, a list of indexes or a slice.
 fn elements(text: &str) -> Option<Step> {
     if let Some((from, to)) = text.split_once(':') {
         let end = |text: &str| match text.trim() {
@@ -217,7 +217,7 @@ fn elements(text: &str) -> Option<Step> {
     Some(if let [place] = places.as_slice() { Step::Element(*place) } else { Step::Elements(places) })
 }
 
-/// The place that a number means in a list of this length; negative ones count from the end.
+/// Resolves an index into a list of `length` elements. A negative index counts from the end.
 fn place(number: i64, length: usize) -> Option<usize> {
     match usize::try_from(number) {
         Ok(place) => Some(place),
@@ -234,7 +234,7 @@ fn name(text: &str) -> Result<(String, &str), String> {
     }
 }
 
-/// What stands before the closing bracket, quotes respected, and what follows it.
+/// Splits `text` at the first closing bracket outside quotes.
 fn bracketed(text: &str) -> Option<(&str, &str)> {
     let mut quote = None;
     let mut escaped = false;
@@ -251,7 +251,7 @@ fn bracketed(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// Finds the members or elements of a value that a step names.
+/// A visitor that collects the members or elements that a step selects.
 struct Children<'s> {
     step: &'s Step,
 }
@@ -283,7 +283,7 @@ impl<'a> Visitor<'a> for Children<'_> {
         let name = if let Step::Member(name) = self.step { Some(name.as_str()) } else { None };
         while let Some(is_named) = map.next_key_seed(IsName(name))? {
             if is_named {
-                // Of a name that occurs twice, the last one counts.
+                // If a key repeats, the last occurrence wins.
                 found.clear();
             }
             if is_named || matches!(self.step, Step::All) {
@@ -301,7 +301,7 @@ impl<'a> Visitor<'a> for Children<'_> {
         while let Some(value) = list.next_element::<&RawValue>()? {
             match self.step {
                 Step::All | Step::Elements(_) | Step::Slice(..) => found.push(value.get()),
-                // Those counted from the end are known when the end is.
+                // A negative index can only be resolved once the length is known.
                 Step::Element(index) if *index == at || *index < 0 => found.push(value.get()),
                 Step::Element(_) | Step::Member(_) | Step::Descend | Step::Filter(_) => {}
             }
@@ -345,7 +345,7 @@ impl<'a> Visitor<'a> for Children<'_> {
     }
 }
 
-/// Whether a key is this name; without one, no key is.
+/// A visitor that tests whether a key equals the given name. `None` matches no key.
 struct IsName<'s>(Option<&'s str>);
 
 impl<'a> DeserializeSeed<'a> for IsName<'_> {

@@ -1,12 +1,12 @@
-//! Parts of JSON texts as SQL values, and texts written anew as Flink writes them: without blanks, members sorted by name,
-//! numbers with all their digits.
+//! Converts JSON fragments to SQL values and serializes JSON as Flink does: without whitespace, with members sorted by
+//! name, and with numbers at full precision.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use serde::de::IgnoredAny;
 
-/// A value, whose numbers are still text.
+/// A parsed JSON value. Numbers are kept as strings.
 #[derive(PartialEq)]
 pub(super) enum Json<'a> {
     Null,
@@ -14,14 +14,14 @@ pub(super) enum Json<'a> {
     Number(&'a str),
     Text(Cow<'a, str>),
     List(Vec<Json<'a>>),
-    /// Sorted by name; of two members with one name there is the last.
+    /// The members, sorted by name. If a name repeats, only the last member is kept.
     Object(Vec<(Cow<'a, str>, Json<'a>)>),
 }
 
-/// Lists and objects nested deeper are not read.
+/// Maximum nesting depth of lists and objects. Deeper documents are rejected.
 const DEPTH_MAX: u8 = 128;
 
-/// What kind of value a text holds, by its first character.
+/// The kind of a JSON value, determined from its first character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Null,
@@ -31,7 +31,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Of a text that is known to be JSON.
+    /// Returns the kind of `raw`, which must be valid JSON.
     pub(super) fn of(raw: &str) -> Self {
         match raw.trim_start().as_bytes().first() {
             Some(b'{') => Self::Object,
@@ -43,25 +43,25 @@ impl Kind {
 }
 
 impl<'a> Json<'a> {
-    /// Reads a text; none if it is no JSON.
+    /// Parses a document. Returns `None` if it is not valid JSON.
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         Self::read(text).map(|(value, _)| value)
     }
 
-    /// The same, and whether an object in it has a name twice.
+    /// Like `parse`, but also returns whether any object has duplicate keys.
     pub(super) fn read(text: &'a str) -> Option<(Self, bool)> {
         serde_json::from_str::<IgnoredAny>(text).ok()?;
         let mut reader = Reader { text, at: 0, repeats: false };
         Some((reader.value(DEPTH_MAX)?, reader.repeats))
     }
 
-    /// The names of the members of a text that is known to be an object, in its own order.
+    /// Returns the member names in document order. `object` must be a valid JSON object.
     pub(super) fn names(object: &'a str) -> Option<Vec<Cow<'a, str>>> {
         let members = Reader { text: object, at: 0, repeats: false }.members(DEPTH_MAX)?;
         Some(members.into_iter().map(|(name, _)| name).collect())
     }
 
-    /// Appends the value without blanks.
+    /// Appends the value as compact JSON.
     pub(super) fn write(&self, out: &mut String) {
         match self {
             Self::Null => out.push_str("null"),
@@ -94,21 +94,21 @@ impl<'a> Json<'a> {
     }
 }
 
-/// The order of names in an object: Java's, by UTF-16.
+/// Compares member names by UTF-16 code units, as Java does.
 pub(super) fn by_name(left: &str, right: &str) -> Ordering {
     left.encode_utf16().cmp(right.encode_utf16())
 }
 
-/// Reads a text that is known to be JSON.
+/// A parser for JSON that has already been validated.
 struct Reader<'a> {
     text: &'a str,
     at: usize,
-    /// Whether an object had a name twice.
+    /// Whether any object had duplicate keys.
     repeats: bool,
 }
 
 impl<'a> Reader<'a> {
-    /// The next byte that is no blank.
+    /// Skips whitespace and returns the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
         let bytes = self.text.as_bytes();
         while bytes.get(self.at).is_some_and(u8::is_ascii_whitespace) {
@@ -117,7 +117,7 @@ impl<'a> Reader<'a> {
         bytes.get(self.at).copied()
     }
 
-    /// Passes over the next byte if it is this one, and blanks before it.
+    /// Skips whitespace, then consumes `byte` if it is next. Returns whether it was found.
     fn skip(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
         self.at += usize::from(is_next);
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
             b'{' => {
                 let mut members = self.members(depth)?;
                 let count = members.len();
-                // Of equal names the last one comes first, and stays.
+                // Reverse first, so that deduplication keeps the last member of each name.
                 members.reverse();
                 members.sort_by(|(left, _), (right, _)| by_name(left, right));
                 members.dedup_by(|(name, _), (kept, _)| name == kept);
@@ -168,7 +168,7 @@ impl<'a> Reader<'a> {
         Some(members)
     }
 
-    /// What stands up to the next blank or mark.
+    /// Consumes the input up to the next whitespace or delimiter.
     fn word(&mut self) -> &'a str {
         let rest = &self.text[self.at..];
         let end = rest.find(|next: char| next.is_ascii_whitespace() || matches!(next, ',' | ']' | '}'));
@@ -200,7 +200,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends a number as Java's BigInteger and BigDecimal write it: `1e2` as `1E+2`, `1.50` as it is.
+/// Appends a number in the format of Java's BigInteger and BigDecimal: `1e2` becomes `1E+2`, and `1.50` is unchanged.
 pub(super) fn write_number(number: &str, out: &mut String) {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (negative, mantissa) = match mantissa.strip_prefix('-') {
@@ -214,14 +214,14 @@ pub(super) fn write_number(number: &str, out: &mut String) {
         significant => significant,
     };
     let Ok(exponent) = exponent.parse::<i64>() else {
-        // Beyond what a BigDecimal holds.
+        // The exponent is out of range for a BigDecimal.
         return out.push_str(number);
     };
     if negative && digits != "0" {
         out.push('-');
     }
     let scale = fraction.len() as i64 - exponent;
-    // That of the first digit.
+    // The power of ten of the first digit.
     let power = digits.len() as i64 - 1 - scale;
     if scale == 0 {
         out.push_str(digits);
@@ -242,7 +242,7 @@ pub(super) fn write_number(number: &str, out: &mut String) {
     }
 }
 
-/// Appends a text in quotes.
+/// Appends a quoted and escaped JSON string.
 pub(super) fn write_text(text: &str, out: &mut String) {
     out.push('"');
     let mut start = 0;
@@ -271,7 +271,7 @@ pub(super) fn write_text(text: &str, out: &mut String) {
     out.push('"');
 }
 
-/// Appends a scalar as text: that of a string without its quotes.
+/// Appends a JSON scalar as a SQL string. A JSON string is unquoted.
 pub(super) fn write_scalar(raw: &str, out: &mut String) -> Option<()> {
     match Json::parse(raw)? {
         Json::Text(text) => out.push_str(&text),

@@ -1,4 +1,4 @@
-//! Fields, elements and map values of nulls, slices and missing keys.
+//! Tests field, element and map access with nulls, sliced arrays and missing keys.
 
 use arrow::array::{Int32Array, Int32Builder, ListBuilder, MapBuilder, RecordBatch, StringBuilder};
 use arrow::datatypes::{Int32Type, Schema};

@@ -1,22 +1,24 @@
-//! Matches what no automaton can: look-around, back-references, atomic groups and possessive quantifiers.
+//! A backtracking matcher for the regex features that the `regex` crate lacks: look-around, back-references, atomic
+//! groups and possessive quantifiers.
 //!
-//! [`super::java`] writes these as groups with names of their own, so that `regex_syntax` reads all the rest. What it has read is
-//! compiled for a machine that tries alternatives one by one, as Java's does. That may take long: a search gives up in the end.
+//! [`super::java`] encodes these features as marker groups with reserved names, so that `regex_syntax` can parse the
+//! pattern. The parsed pattern is compiled for a virtual machine that tries alternatives in order, like Java's matcher.
+//! Backtracking can be very slow, so a search is aborted when it exceeds its limits.
 
 use std::ops::Range;
 
 use datafusion::common::{DataFusionError, exec_datafusion_err};
 use regex_syntax::hir::{Class, ClassUnicode, Hir, HirKind, Look, Repetition};
 
-/// How the groups begin that stand for something else: `(?P<_7_ahead>`. Java's names have no underscore.
+/// The prefix of a marker group, such as `(?P<_7_ahead>`. Java's group names cannot contain an underscore.
 pub(super) const MARK: &str = "(?P<_";
 
-/// Most steps of a search, most alternatives that it has left open, and most instructions of a program.
+/// Limits on the steps of a search, the size of its backtracking stack, and the instructions of a program.
 const STEPS_MAX: u32 = 20_000_000;
 const OPEN_MAX: usize = 1 << 21;
 const INSTRUCTIONS_MAX: usize = 100_000;
 
-/// A search has come to one of its bounds.
+/// The error returned when a search exceeds one of its limits.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct GaveUp;
 
@@ -30,34 +32,35 @@ enum Instruction {
     Bytes(Box<[u8]>),
     Class(ClassUnicode),
     Look(Look),
-    /// Goes on with the first, or else with the second.
+    /// Continues at the first instruction, and backtracks to the second on failure.
     Split(usize, usize),
     Jump(usize),
-    /// Notes the place in a slot.
+    /// Saves the current position in a slot.
     Save(usize),
-    /// Fails at the place that a slot has: a repetition of nothing would never end.
+    /// Fails if the position equals the one in the slot, which stops a loop that matches the empty string.
     Moved(usize),
-    /// The text of a group once more; whether in any case.
+    /// A back-reference: the group's first slot, and whether to ignore case.
     Again(usize, bool),
-    /// Runs what follows by itself, up to its `Match`, and goes on at this instruction.
+    /// Runs the following instructions up to their `Match` as an independent subpattern, then continues at the given
+    /// instruction.
     Apart(Apart, usize),
     Match,
 }
 
-/// What is matched once, with no way back into it.
+/// A subpattern that is matched once and never re-entered by backtracking.
 #[derive(Clone, Copy)]
 enum Apart {
     Atomic,
-    /// Whether it is to match.
+    /// A look-ahead, which is positive if the flag is true.
     Ahead(bool),
-    /// The same, and how many bytes it has at most.
+    /// A look-behind: whether it is positive, and its maximum length in bytes.
     Behind(bool, usize),
 }
 
 /// A compiled pattern.
 pub(super) struct Program {
     instructions: Vec<Instruction>,
-    /// For each group, the match first, its name and the first of its two slots.
+    /// The name of each group and the first of its two slots. Group 0 is the whole match.
     groups: Vec<(Option<Box<str>>, usize)>,
     slots: usize,
 }
@@ -66,7 +69,7 @@ impl Program {
     /// Compiles a translated pattern.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns the reason if the pattern cannot be compiled.
     pub(super) fn compile(hir: &Hir) -> Result<Self, &'static str> {
         let slots = 2 * (hir.properties().explicit_captures_len() + 1);
         let mut program = Self { instructions: vec![Instruction::Save(0)], groups: vec![(None, 0)], slots };
@@ -113,7 +116,7 @@ impl Program {
         Ok(())
     }
 
-    /// Room for an instruction that leads to one which is not there yet.
+    /// Adds a placeholder for an instruction whose jump target is not yet known, and returns its index.
     fn reserve(&mut self) -> usize {
         self.instructions.push(Instruction::Match);
         self.instructions.len() - 1
@@ -181,12 +184,12 @@ impl Program {
         Ok(())
     }
 
-    /// How many groups there are, with the match.
+    /// Returns the number of groups, including the whole match.
     pub(super) fn groups(&self) -> usize {
         self.groups.len()
     }
 
-    /// The first match from a place on.
+    /// Returns the first match at or after byte offset `from`.
     pub(super) fn find_at(&self, text: &str, from: usize, group: usize) -> Result<Option<RegexMatch>, GaveUp> {
         let mut search = Search { program: self, text, slots: vec![None; self.slots], open: Vec::new(), steps: 0 };
         for start in (from..=text.len()).filter(|start| text.is_char_boundary(*start)) {
@@ -199,22 +202,22 @@ impl Program {
     }
 }
 
-/// Where a match is, and the group that was asked for, if that took part.
+/// The byte ranges of a match and of the requested group, if that group participated.
 pub(super) struct RegexMatch {
     pub(super) whole: Range<usize>,
     pub(super) group: Option<Range<usize>>,
 }
 
-/// What a group stands for, if it is none of the pattern's own.
+/// Returns the feature that a marker group encodes, or `None` for an ordinary group.
 fn marked(name: Option<&str>) -> Option<&str> {
     Some(name?.strip_prefix('_')?.split_once('_')?.1)
 }
 
-/// What is done when an attempt fails.
+/// An entry on the backtracking stack.
 enum Open {
-    /// Try an instruction at a place.
+    /// Resume at this instruction and position.
     Try(usize, usize),
-    /// A slot has this again.
+    /// Restore a slot to its previous value.
     Reset(usize, Option<usize>),
 }
 
@@ -231,8 +234,11 @@ impl Search<'_> {
         Some(self.slots[slot]?..self.slots[slot + 1]?)
     }
 
-    /// Where the instructions from one on match to from a place, which may have to be `until`. Its alternatives are closed
-    /// afterwards; slots are as before unless it has matched, and are reset when what follows fails.
+    /// Runs the program from instruction `first` at position `from` and returns the end of the match. If `until` is
+    /// set, the match must end there.
+    ///
+    /// On success, the untried alternatives are discarded, but the slots are still restored if the caller backtracks.
+    /// On failure, the slots are unchanged.
     fn run(&mut self, first: usize, from: usize, until: Option<usize>) -> Result<Option<usize>, GaveUp> {
         let base = self.open.len();
         let mut next = Some((first, from));
@@ -264,7 +270,7 @@ impl Search<'_> {
         }
     }
 
-    /// The instruction and the place to go on with; none if this one fails.
+    /// Executes one instruction. Returns the next instruction and position, or `None` if it fails.
     fn step(&mut self, instruction: usize, place: usize) -> Result<Option<(usize, usize)>, GaveUp> {
         let text = self.text;
         let program = self.program;
@@ -296,7 +302,7 @@ impl Search<'_> {
         Ok(passed.map(|bytes| (instruction + 1, place + bytes)))
     }
 
-    /// The place behind what is matched by itself.
+    /// Matches an atomic group or a look-around and returns the position at which to continue.
     fn apart(&mut self, apart: Apart, first: usize, place: usize) -> Result<Option<usize>, GaveUp> {
         match apart {
             Apart::Atomic => self.run(first, place, None),
@@ -318,7 +324,7 @@ fn has(class: &ClassUnicode, character: char) -> bool {
     ranges.get(ranges.partition_point(|range| range.end() < character)).is_some_and(|range| range.start() <= character)
 }
 
-/// Whether a border lies between two characters.
+/// Returns whether the assertion `look` holds between two characters.
 fn holds(look: Look, before: Option<char>, next: Option<char>) -> bool {
     let is_word = |side: Option<char>| side.is_some_and(|side| side.is_ascii_alphanumeric() || side == '_');
     match look {
@@ -327,7 +333,7 @@ fn holds(look: Look, before: Option<char>, next: Option<char>) -> bool {
         Look::StartLF | Look::StartCRLF => before.is_none_or(|before| before == '\n'),
         Look::EndLF | Look::EndCRLF => next.is_none_or(|next| next == '\n'),
         Look::WordAsciiNegate | Look::WordUnicodeNegate => is_word(before) == is_word(next),
-        // Java has no other borders than those of words.
+        // The only other assertion in Java is the word boundary.
         _ => is_word(before) != is_word(next),
     }
 }

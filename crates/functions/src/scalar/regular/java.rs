@@ -1,37 +1,38 @@
-//! Java's syntax of regular expressions as that of the `regex` crate.
+//! Translates regular expressions from Java's syntax to that of the `regex` crate.
 //!
-//! The two agree but for details: in Java `\d`, `\w`, `\s`, `\p{Alpha}` and `(?i)` are about ASCII, a point matches no line
-//! break of any kind, `\Q…\E` quotes, and some escapes differ. What the crate would read as something else is refused; what
-//! it cannot match becomes a group whose name says to [`super::backtrack`] what it is.
+//! The two differ only in details. In Java, `\d`, `\w`, `\s`, `\p{Alpha}` and `(?i)` cover only ASCII, `.` matches no
+//! kind of line terminator, `\Q…\E` quotes, and some escapes differ. Syntax that the crate would misinterpret is
+//! rejected. A feature that the crate cannot match becomes a marker group, whose name identifies the feature to
+//! [`super::backtrack`].
 
 use std::iter::Peekable;
 use std::str::Chars;
 
 use super::backtrack::MARK;
 
-/// Why a text has no translation.
+/// The reason why a pattern cannot be translated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refused {
-    /// It is no regular expression in Java either.
+    /// The pattern is also invalid in Java.
     Malformed,
-    /// Java knows it, the crate does not.
+    /// The pattern is valid in Java, but the `regex` crate does not support it.
     Unknown(&'static str),
 }
 
-/// What `(?…)` has switched on.
+/// The flags enabled by `(?…)`.
 #[derive(Clone, Copy, Default)]
 struct Flags {
-    /// `s`: a point matches line breaks too.
+    /// `s`: `.` also matches line terminators.
     all: bool,
-    /// `i`
+    /// `i`: case-insensitive matching.
     any_case: bool,
-    /// `u`: beyond ASCII.
+    /// `u`: case-insensitive matching also covers non-ASCII characters.
     any_unicode_case: bool,
-    /// `x`
+    /// `x`: whitespace and comments are allowed.
     comments: bool,
 }
 
-/// A pattern that means the same to the crate.
+/// Translates a Java pattern into an equivalent pattern for the `regex` crate.
 pub(super) fn translate(java: &str) -> Result<String, Refused> {
     let mut translation = Translation {
         rest: java.chars().peekable(),
@@ -49,11 +50,11 @@ struct Translation<'a> {
     rest: Peekable<Chars<'a>>,
     out: String,
     flags: Flags,
-    /// For each group that is open, the flags around it and where it begins.
+    /// For each open group, the enclosing flags and the group's offset in `out`.
     outer: Vec<(Flags, usize)>,
-    /// Where that begins which a quantifier would repeat.
+    /// The offset in `out` of the last atom, which a following quantifier would repeat.
     last: usize,
-    /// How many groups stand for something else.
+    /// The number of marker groups so far.
     marks: usize,
 }
 
@@ -98,7 +99,7 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// A character that stands for itself.
+    /// Appends a literal character.
     fn literal(&mut self, character: char) {
         if self.flags.any_case && !self.flags.any_unicode_case && !character.is_ascii() {
             self.out.push_str("(?-i:");
@@ -109,7 +110,8 @@ impl Translation<'_> {
         }
     }
 
-    /// What may follow `*`, `+`, `?` and `{n}`: a `?`, or a `+`, which makes an atomic group of it.
+    /// Translates the optional suffix of `*`, `+`, `?` or `{n}`: a lazy `?`, or a possessive `+`, which becomes an
+    /// atomic group.
     fn quantified(&mut self) -> Result<(), Refused> {
         if self.rest.next_if_eq(&'+').is_some() {
             let mark = self.mark("atomic");
@@ -124,19 +126,20 @@ impl Translation<'_> {
         }
     }
 
-    /// The beginning of a group that stands for something else.
+    /// Returns the opening of a new marker group.
     fn mark(&mut self, what: &str) -> String {
         self.marks += 1;
         format!("{MARK}{}_{what}>", self.marks)
     }
 
-    /// `\1`, `\k<name>`. It holds a character, as the crate does not repeat what is empty.
+    /// Translates `\1` or `\k<name>`. The marker group contains a dummy character, because the crate optimizes away
+    /// repetitions of an empty group.
     fn back_reference(&mut self, group: &str) {
         let mark = self.mark(&format!("{}.{group}", if self.flags.any_case { "alike" } else { "same" }));
         self.out.extend([mark.as_str(), ".)"]);
     }
 
-    /// What stands behind a `(`.
+    /// Translates the start of a group, after its `(`.
     fn group(&mut self) -> Result<(), Refused> {
         let around = (self.flags, self.out.len());
         for (written, what) in
@@ -155,7 +158,7 @@ impl Translation<'_> {
             self.outer.push(around);
             return Ok(());
         }
-        // The crate needs `u` for its classes, and reads `U` as something else.
+        // Do not pass on `u` or `U`: the crate needs `u` for its classes, and gives `U` a different meaning.
         let mut switched = [String::new(), String::new()];
         let mut on = true;
         loop {
@@ -173,7 +176,7 @@ impl Translation<'_> {
                     }
                     switched[usize::from(!on)].push(next);
                 }
-                // `:` and `)` end the flags; all else begins a name, or what the crate refuses.
+                // `:` and `)` end the flags. Any other character starts a group name or is rejected by the crate.
                 other => {
                     let [on, off] = switched;
                     let off = if off.is_empty() { off } else { format!("-{off}") };
@@ -188,7 +191,7 @@ impl Translation<'_> {
         }
     }
 
-    /// What stands behind a `[`.
+    /// Translates a character class, after its `[`.
     fn class(&mut self) -> Result<(), Refused> {
         self.out.push('[');
         if self.rest.next_if_eq(&'^').is_some() {
@@ -206,7 +209,7 @@ impl Translation<'_> {
                 }
                 '[' => self.class()?,
                 '\\' => self.escape(true)?,
-                // `--`, `~~` and `[:` mean something to the crate alone.
+                // Escape `--`, `~~` and `[:`, which are special in the crate but not in Java.
                 '-' | '~' if before == next => {
                     self.out.push('\\');
                     self.out.push(next);
@@ -219,7 +222,7 @@ impl Translation<'_> {
         Err(Refused::Malformed)
     }
 
-    /// What stands behind a `\`.
+    /// Translates an escape sequence, after its `\`.
     fn escape(&mut self, in_class: bool) -> Result<(), Refused> {
         let escaped = self.rest.next().ok_or(Refused::Malformed)?;
         match escaped {
@@ -243,7 +246,7 @@ impl Translation<'_> {
             'e' => self.out.push_str(r"\x1B"),
             'p' | 'P' => self.property(escaped == 'P'),
             'Q' => self.quoted(),
-            // In the crate these are borders of words.
+            // The crate would treat `\<` and `\>` as word boundaries.
             '<' | '>' => self.out.push(escaped),
             ' ' => self.out.push_str(r"\x20"),
             other if !other.is_ascii() => self.literal(other),
@@ -255,7 +258,7 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// `\p{…}`: those of POSIX are about ASCII.
+    /// Translates `\p{…}`. The POSIX classes cover only ASCII.
     fn property(&mut self, negated: bool) {
         let mut name = String::new();
         if self.rest.next_if_eq(&'{').is_some() {
@@ -277,7 +280,7 @@ impl Translation<'_> {
         self.out.push_str(&written);
     }
 
-    /// Everything up to `\E` stands for itself.
+    /// Translates everything up to `\E` as literal characters.
     fn quoted(&mut self) {
         while let Some(next) = self.rest.next() {
             if next == '\\' && self.rest.next_if_eq(&'E').is_some() {

@@ -1,39 +1,40 @@
-//! Regular expressions that look for a text: `(&|^)id=([^&]*)`, `/item/([0-9]+)`. Such patterns pick values out of URLs and
-//! logs, row by row; a search for the text finds them many times faster than an automaton.
+//! A fast path for regular expressions built around a literal, such as `(&|^)id=([^&]*)` or `/item/([0-9]+)`. These
+//! patterns extract values from URLs and logs in every row, and a substring search matches them many times faster than
+//! an automaton.
 //!
-//! What is recognised: an optional byte or start of the text, then plain text, then an optional run of characters of one
-//! class, up to the pattern's end. Whatever else a pattern has, the `regex` crate matches it.
+//! The pattern must consist of an optional single byte or start anchor, a literal, and an optional run of one character
+//! class. All other patterns are matched by the `regex` crate.
 
 use memchr::memmem::Finder;
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
-/// See the module's documentation.
+/// A pattern that is matched by a substring search for its literal.
 pub(super) struct Keyed {
     finder: Finder<'static>,
     lead: Option<Lead>,
     tail: Option<Tail>,
 }
 
-/// What must stand before the text.
+/// The context required before the literal.
 struct Lead {
-    /// One of these bytes …
+    /// The bytes that may precede the literal.
     bytes: Vec<u8>,
-    /// … or the start.
+    /// Whether the literal may instead be at the start of the input.
     start: bool,
     group: Option<usize>,
 }
 
-/// The characters behind the text.
+/// The run of characters after the literal.
 struct Tail {
-    /// Which bytes belong; those of characters beyond ASCII do all, or none does.
+    /// The bytes in the character class. Non-ASCII bytes are either all included or all excluded.
     bytes: [bool; 256],
-    /// At least one.
+    /// Whether the run must have at least one character.
     required: bool,
     group: Option<usize>,
 }
 
 impl Keyed {
-    /// The search that does what a regular expression says, if there is one.
+    /// Returns a substring search equivalent to `pattern`, or `None` if the pattern does not have the required form.
     pub(super) fn of(pattern: &str) -> Option<Self> {
         let hir = regex_syntax::parse(pattern).ok()?;
         let parts = match hir.kind() {
@@ -50,7 +51,7 @@ impl Keyed {
             _ => return None,
         };
         let HirKind::Literal(text) = text.kind() else { return None };
-        // Where a text begins with its own lead, it may be found with it and without it.
+        // If the literal starts with one of the lead bytes, it could match both with and without a lead byte.
         let ambiguous = |lead: &Lead| lead.start && text.0.first().is_some_and(|first| lead.bytes.contains(first));
         if lead.as_ref().is_some_and(ambiguous) {
             return None;
@@ -58,7 +59,7 @@ impl Keyed {
         Some(Self { finder: Finder::new(&text.0).into_owned(), lead, tail })
     }
 
-    /// As [`super::pattern::Pattern::extract`].
+    /// Equivalent to [`super::pattern::Pattern::extract`].
     #[inline]
     pub(super) fn extract<'t>(&self, text: &'t str, group: usize) -> Option<&'t str> {
         let bytes = text.as_bytes();
@@ -96,7 +97,7 @@ impl Keyed {
     }
 }
 
-/// A part and the number of its group, if it is one.
+/// Unwraps a capture group into its content and its index. Other expressions are returned without an index.
 fn ungrouped(hir: &Hir) -> (&Hir, Option<usize>) {
     match hir.kind() {
         HirKind::Capture(capture) => (&capture.sub, Some(capture.index as usize)),
@@ -145,7 +146,7 @@ impl Tail {
     }
 }
 
-/// The bytes of a class that has all characters beyond ASCII or none.
+/// Returns the byte table of a class, or `None` unless it contains either all non-ASCII characters or none.
 fn members(class: &Class) -> Option<[bool; 256]> {
     let Class::Unicode(class) = class else { return None };
     let mut bytes = [false; 256];
@@ -162,7 +163,7 @@ fn members(class: &Class) -> Option<[bool; 256]> {
     }
     match beyond {
         0 => {}
-        // Surrogates are no characters, but lie within the range that has all of them.
+        // Surrogates are not characters, but they are counted because the range of all characters spans them.
         beyond if beyond == u32::from(char::MAX) - 0x7f => bytes[0x80..].fill(true),
         _ => return None,
     }

@@ -1,4 +1,4 @@
-//! Regular expressions: REGEXP and its kin, and SIMILAR TO.
+//! Regular expression functions: the REGEXP family and SIMILAR TO.
 
 mod backtrack;
 mod java;
@@ -48,31 +48,32 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     .fails_unless(is_linear),
     function("regexp_replace", &[Param::Text, Param::Text, Param::Text], 3, STRING, Nulls::Maybe, regexp_replace)
         .fails_unless(is_linear),
-    // A text, a pattern, and its escape character.
+    // Arguments: string, pattern, escape character.
     function("$similar", &[Param::Text, Param::Text, Param::Text], 2, BOOLEAN, Nulls::Propagate, similar),
 ];
 
-/// Whether a pattern is well formed, for the planner: what is wrong with a constant one is said before the job runs.
+/// Returns whether a pattern is well formed, so that the planner can report an invalid constant pattern before the job
+/// runs.
 ///
 /// # Errors
-/// For one that Java knows and Weir does not.
+/// Fails if the pattern is valid in Java but not supported by Weir.
 pub fn check(pattern: &str) -> Result<bool> {
     Ok(pattern::pattern(pattern)?.is_some())
 }
 
-/// Whether the pattern is a constant, with which no search gives up.
+/// Returns whether the pattern is a constant that needs no backtracking, so that a search cannot be aborted.
 fn is_linear(constants: &[Option<&ScalarValue>]) -> bool {
     let text = constants.get(1).and_then(|constant| (*constant)?.try_as_str()?);
     let pattern = text.and_then(|text| pattern::pattern(text).ok());
     pattern.is_some_and(|pattern| !matches!(pattern.as_deref(), Some(Pattern::Backtracking(_))))
 }
 
-/// As in Flink, nothing matches an empty pattern or a malformed one.
+/// Evaluates REGEXP. As in Flink, an empty or malformed pattern matches nothing.
 fn regexp(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     matches(arguments, arguments.text(1)?, |_| Ok(false))
 }
 
-/// Whether the text of argument 0 matches the pattern of its row; `malformed` says what becomes of one that is none.
+/// Tests argument 0 against each row's pattern. `malformed` supplies the result for an invalid pattern.
 fn matches(
     arguments: &Arguments<'_>,
     regexes: Text<'_>,
@@ -106,7 +107,7 @@ fn counts(arguments: &Arguments<'_>, count: impl Fn(&Pattern, &str) -> Result<us
     arguments.finish(Arc::new(Int32Array::from(found)))
 }
 
-/// The group that is asked for in argument 2, or `default`.
+/// Returns the group indexes from argument 2, or `default` if that argument is omitted.
 fn groups<'a>(arguments: &'a Arguments<'_>, default: i64) -> Result<Numbers<'a, Int64Type>> {
     match arguments.values.len() {
         2 => Ok(Numbers::Constant(Some(default))),
@@ -139,7 +140,7 @@ fn regexp_extract(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(writer.finish()?)
 }
 
-/// Every match's group, 1 unless another is asked for. NULL for a group that the pattern does not have.
+/// Extracts one group (1 by default) from every match. The result is NULL if the pattern has no such group.
 fn regexp_extract_all(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let patterns = Patterns::new(arguments.text(1)?)?;
@@ -172,7 +173,7 @@ fn regexp_extract_all(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(list)
 }
 
-/// What is put in stands as it is written: as in Flink, `$1` means no group.
+/// Evaluates REGEXP_REPLACE. As in Flink, the replacement is literal, so `$1` is not a group reference.
 fn regexp_replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     let patterns = Patterns::new(arguments.text(1)?)?;
@@ -200,7 +201,7 @@ fn regexp_replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(writer.finish()?)
 }
 
-/// `text SIMILAR TO pattern`: the whole text, by SQL's regular expressions.
+/// Evaluates `string SIMILAR TO pattern`, which matches the whole string against a SQL regular expression.
 fn similar(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let malformed =
         |regex: &str| exec_err!("invalid SIMILAR TO pattern (translated to the regular expression '{regex}')");
@@ -219,15 +220,15 @@ fn similar(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     matches(arguments, Text::Column(column), malformed)
 }
 
-/// SQL's regular expression as Java's: `_` is any character, `%` any text; as in Flink, all else is as in Java, but for `$` and
-/// the backslash, which stand for themselves.
+/// Translates a SQL regular expression to Java's syntax. `_` matches any character and `%` any string. As in Flink, `$`
+/// and the backslash are literals, and everything else has its Java meaning.
 fn of_sql(sql: &str, escape: Option<char>) -> String {
     let mut out = String::from("(?s)^(?:");
     let mut in_class = false;
     let mut characters = sql.chars();
     while let Some(character) = characters.next() {
         if Some(character) == escape {
-            // With nothing behind it the pattern is malformed, as an open class is.
+            // A trailing escape character is invalid. Emit an unclosed class so that the result is malformed too.
             let escaped = characters.next().map(|escaped| format!(r"\x{{{:X}}}", u32::from(escaped)));
             out.push_str(escaped.as_deref().unwrap_or("["));
             continue;
@@ -256,13 +257,13 @@ fn of_sql(sql: &str, escape: Option<char>) -> String {
     out
 }
 
-/// Whether a pattern matches all of a text; none if it is malformed, or the search gives up.
+/// Returns whether the pattern matches the whole string, or `None` if the pattern is invalid or the search is aborted.
 pub(super) fn matches_whole(pattern: &str, text: &str) -> Option<bool> {
     pattern::pattern(&format!(r"\A(?:{pattern})\z")).ok()??.is_match(text).ok()
 }
 
-/// The parts of a text between matches, as Java's `String.split` gives them: at most `limit` parts; without a limit, empty
-/// ones at the end are left out, and an empty text has none.
+/// Splits a string around matches into at most `limit` parts, like Java's `String.split`. Without a limit, trailing
+/// empty parts are dropped, so an empty string has no parts.
 pub(super) fn split_by<'t>(text: &'t str, pattern: &str, limit: Option<usize>) -> Result<Vec<&'t str>> {
     let Some(pattern) = pattern::pattern(pattern)? else {
         return exec_err!("'{pattern}' is not a valid regular expression");
@@ -270,7 +271,7 @@ pub(super) fn split_by<'t>(text: &'t str, pattern: &str, limit: Option<usize>) -
     let mut parts = Vec::new();
     let mut rest = 0;
     pattern.each(text, 0, |found| {
-        // Nothing stands before an empty match at the beginning.
+        // An empty match at the start does not produce a leading empty part.
         if found.whole.end > 0 && limit.is_none_or(|limit| parts.len() + 1 < limit) {
             parts.push(&text[rest..found.whole.start]);
             rest = found.whole.end;

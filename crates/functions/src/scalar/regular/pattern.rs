@@ -1,5 +1,5 @@
-//! Java's regular expressions, each compiled once per thread: for the `regex` crate, which matches in linear time, or where that
-//! cannot be, for [`super::backtrack`].
+//! Compiles Java regular expressions and caches them per thread. A pattern uses the linear-time `regex` crate if
+//! possible, and [`super::backtrack`] otherwise.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -18,13 +18,13 @@ use crate::definition::Text;
 /// A compiled regular expression.
 #[expect(clippy::large_enum_variant, reason = "there is one for a column, and nearly all are the large one")]
 pub(super) enum Pattern {
-    /// With the same as a search for a text, where it is one.
+    /// A linear-time regex, with an equivalent substring search if there is one.
     Linear(Regex, Option<Keyed>),
     Backtracking(Program),
 }
 
 impl Pattern {
-    /// Compiles Java's syntax.
+    /// Compiles a pattern in Java's syntax.
     pub(super) fn compile(java: &str) -> Result<Self> {
         let compiled = match translate(java) {
             Ok(translated) if translated.contains(MARK) => match regex_syntax::parse(&translated) {
@@ -41,7 +41,7 @@ impl Pattern {
         compiled.or_else(|reason| exec_err!("'{java}' is not a supported regular expression: {reason}"))
     }
 
-    /// How many groups there are, with the match.
+    /// Returns the number of groups, including the whole match.
     pub(super) fn groups(&self) -> usize {
         match self {
             Self::Linear(regex, _) => regex.captures_len(),
@@ -49,10 +49,10 @@ impl Pattern {
         }
     }
 
-    /// The first match from a place on; the group 0 is the match itself.
+    /// Returns the first match at or after byte offset `from`. Group 0 is the whole match.
     pub(super) fn find_at(&self, text: &str, from: usize, group: usize) -> Result<Option<RegexMatch>, GaveUp> {
         Ok(match self {
-            // The whole match needs no groups, which is much faster.
+            // The whole match can be found without tracking captures, which is much faster.
             Self::Linear(regex, _) if group == 0 => {
                 regex.find_at(text, from).map(|found| RegexMatch { whole: found.range(), group: Some(found.range()) })
             }
@@ -64,7 +64,8 @@ impl Pattern {
         })
     }
 
-    /// What a group of the first match holds. None without a match, and for a group that took no part or does not exist.
+    /// Returns a group of the first match, or `None` if there is no match or the group does not exist or did not
+    /// participate.
     #[inline]
     pub(super) fn extract<'t>(&self, text: &'t str, group: usize) -> Result<Option<&'t str>, GaveUp> {
         if let Self::Linear(_, Some(keyed)) = self {
@@ -73,7 +74,7 @@ impl Pattern {
         Ok(self.find_at(text, 0, group)?.and_then(|found| text.get(found.group?)))
     }
 
-    /// Whether a text holds a match.
+    /// Returns whether the string contains a match.
     #[inline]
     pub(super) fn is_match(&self, text: &str) -> Result<bool, GaveUp> {
         match self {
@@ -82,14 +83,15 @@ impl Pattern {
         }
     }
 
-    /// Visits all matches in a text with one of their groups, as Java finds them: an empty one may follow another directly.
+    /// Calls `visit` for every match, with the requested group. As in Java, an empty match may directly follow another
+    /// match.
     pub(super) fn each(&self, text: &str, group: usize, mut visit: impl FnMut(RegexMatch)) -> Result<(), GaveUp> {
         let mut next = Some(0);
         while let Some(from) = next
             && let Some(found) = self.find_at(text, from, group)?
         {
             let Range { start, end } = found.whole;
-            // Behind an empty match, the search goes on with the next character, if there is one.
+            // After an empty match, resume at the next character, if any.
             next = if end > start { Some(end) } else { text[end..].chars().next().map(|next| end + next.len_utf8()) };
             visit(found);
         }
@@ -97,14 +99,14 @@ impl Pattern {
     }
 }
 
-/// The last line of the crate's message, which says what is wrong.
+/// Extracts the cause from the last line of a `regex` error message.
 fn reason(error: &impl ToString) -> String {
     let text = error.to_string();
     let last = text.lines().last().unwrap_or_default();
     last.trim().trim_start_matches("error: ").to_owned()
 }
 
-/// Whether a text that does not compile is no regular expression in Java either.
+/// Returns whether a pattern that failed to compile is also invalid in Java.
 fn is_malformed(java: &str) -> bool {
     let translated = match translate(java) {
         Ok(translated) => translated,
@@ -127,15 +129,15 @@ fn is_malformed(java: &str) -> bool {
     )
 }
 
-/// Patterns that a thread keeps compiled.
+/// Maximum number of compiled patterns that each thread caches.
 const KEPT_MAX: usize = 64;
 
 thread_local! {
     static KEPT: RefCell<HashMap<String, Option<Rc<Pattern>>>> = RefCell::new(HashMap::new());
 }
 
-/// The pattern of this text, compiled now or before; none if the text is malformed. What Java knows and Weir does not is
-/// an error: to match nothing would be wrong.
+/// Returns the compiled pattern, from the cache if possible, or `None` if it is malformed. A valid Java pattern that
+/// Weir does not support is an error, because treating it as matching nothing would give wrong results.
 pub(super) fn pattern(java: &str) -> Result<Option<Rc<Pattern>>> {
     KEPT.with_borrow_mut(|kept| {
         if let Some(pattern) = kept.get(java) {
@@ -169,12 +171,12 @@ impl<'a> Patterns<'a> {
         Ok(Self { texts, constant })
     }
 
-    /// The pattern for all rows, if there is one.
+    /// Returns the pattern if it is a valid constant.
     pub(super) fn constant(&self) -> Option<&Pattern> {
         self.constant.as_deref()
     }
 
-    /// The row's pattern; none if it is null or malformed.
+    /// Returns the row's pattern, or `None` if it is null or malformed.
     pub(super) fn get(&self, row: usize) -> Result<Option<Rc<Pattern>>> {
         match (&self.constant, self.texts.get(row)) {
             (Some(constant), _) => Ok(Some(Rc::clone(constant))),

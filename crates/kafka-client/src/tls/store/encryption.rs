@@ -146,7 +146,7 @@ pub(super) fn check_iterations(iterations: i64) -> Result<(), StoreError> {
     }
 }
 
-/// A password as Java hashes it: UTF-16, big-endian.
+/// Encodes a password as big-endian UTF-16, the form that Java hashes.
 pub(super) fn utf16(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }

@@ -17,7 +17,7 @@ use weir_types::{Code, Error, Result};
 use super::Store;
 use crate::config::Secret;
 
-/// Java's own trust store has about 150 KiB.
+/// The maximum size of a store file. For comparison, Java's default trust store is about 150 KiB.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// A private key with the certificates that may form its chain, in any order.
@@ -50,7 +50,7 @@ enum StoreError {
     Malformed,
     WrongStorePassword,
     WrongKeyPassword,
-    /// Names an algorithm or a feature.
+    /// The store uses the named algorithm or feature, which is not supported.
     Unsupported(String),
 }
 

@@ -1,5 +1,5 @@
-//! `TYPEOF`: the type as Flink has it, which says more than the values need here: how long texts are, how many digits of a second
-//! were written, and whether elements may be NULL.
+//! Implements `TYPEOF`, which reports the type as Flink does. This includes details that Weir's runtime types omit:
+//! string lengths, declared fractional-second precision and element nullability.
 
 use arrow::datatypes::{DataType, Field, IntervalUnit};
 use datafusion::common::ScalarValue;
@@ -12,17 +12,17 @@ use crate::relations::column_index;
 use crate::syntax::clauses::arguments;
 use crate::syntax::data_type;
 
-/// How long a text is, or some bytes are.
+/// The length of a string or binary type.
 #[derive(Clone, Copy, PartialEq)]
 enum Length {
-    /// Always so long.
+    /// A fixed length.
     Exactly(usize),
     UpTo(usize),
     Any,
 }
 
 impl Length {
-    /// Of a type that was written so.
+    /// Converts a declared length and its fixed-length flag.
     fn declared(length: Option<(u32, bool)>) -> Self {
         match length {
             Some((length, true)) => Self::Exactly(length as usize),
@@ -38,7 +38,7 @@ impl Length {
         }
     }
 
-    /// Of either of two.
+    /// Returns the length of a value that may come from either of two expressions.
     fn or(self, other: Self) -> Self {
         match (self.most(), other.most()) {
             _ if self == other => self,
@@ -47,7 +47,7 @@ impl Length {
         }
     }
 
-    /// Of one behind the other.
+    /// Returns the length of a concatenation.
     fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Exactly(one), Self::Exactly(other)) => Self::Exactly(one + other),
@@ -65,7 +65,7 @@ impl Length {
 }
 
 impl Context<'_> {
-    /// `TYPEOF(x)`; in full, STRING is written out.
+    /// Binds `TYPEOF(x)`. If `in_full`, STRING and BYTES are spelled out as VARCHAR and VARBINARY of maximum length.
     pub(in crate::bind) fn type_of(self, expr: &Expr, in_full: bool) -> Result<Value> {
         let name = self.type_name(expr)?;
         let name = match in_full {
@@ -117,7 +117,8 @@ impl Context<'_> {
         Ok(format!("{name}{not_null}"))
     }
 
-    /// The type that several values have in common, which is that of a field but for texts.
+    /// Returns the name of the common type of `parts`. This is the type of `field`, refined with string lengths and
+    /// nullability.
     fn common_name(self, parts: &[&Expr], field: &Field) -> Result<String> {
         let nullable = parts.iter().map(|part| Ok(self.bind(part)?.nullable)).collect::<Result<Vec<_>>>()?;
         let not_null = if nullable.contains(&true) { "" } else { " NOT NULL" };
@@ -191,7 +192,7 @@ fn is_null(expr: &Expr) -> bool {
     matches!(expr, Expr::Value(value) if value.value == ast::Value::Null)
 }
 
-/// The arguments of a call of this function.
+/// Returns the arguments if `expr` is a call to the function `name`.
 fn call<'e>(expr: &'e Expr, name: &str) -> Option<Vec<&'e Expr>> {
     match expr {
         Expr::Function(function) if function.name.to_string().eq_ignore_ascii_case(name) => Some(arguments(function)),
@@ -199,7 +200,7 @@ fn call<'e>(expr: &'e Expr, name: &str) -> Option<Vec<&'e Expr>> {
     }
 }
 
-/// A type's name with its fields in quotes.
+/// Returns Flink's name for a type, with quoted field names.
 fn name(data_type: &DataType) -> String {
     let part =
         |field: &Field| format!("{}{}", name(field.data_type()), if field.is_nullable() { "" } else { " NOT NULL" });

@@ -1,5 +1,5 @@
-//! What the format of a table has no values for. A job that reads or writes it could only fail, however often it is
-//! restarted, so that it is refused when it is planned.
+//! Rejects at planning time the column types and options that a table's format cannot handle. Otherwise the job would
+//! fail at run time, after every restart.
 
 use arrow::datatypes::DataType;
 use weir_functions::types;
@@ -9,7 +9,7 @@ use weir_types::connector::KEY_FIELDS;
 use crate::error::{invalid, unsupported};
 use crate::relations::{Column, Origin, Table};
 
-/// Refuses columns of a table that its format cannot hold.
+/// Rejects columns that the table's format cannot represent.
 pub(super) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Column>) -> Result<()> {
     let Some(format) = table.connector.options.get("format") else { return Ok(()) };
     let stored = table.origins.iter().filter(|origin| **origin == Origin::Physical).count();
@@ -29,7 +29,7 @@ pub(super) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
         _ => return Ok(()),
     };
     for column in columns {
-        // JSON has them as numbers, of milliseconds or months.
+        // JSON represents intervals as numbers of milliseconds or months.
         let is_number = matches!(column.data_type, DataType::Duration(_) | DataType::Interval(_));
         if is_number && format.ends_with("json") {
             continue;
@@ -42,7 +42,7 @@ pub(super) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
     Ok(())
 }
 
-/// Refuses a table without the options that its format cannot do without.
+/// Rejects a table that lacks an option which its format requires.
 fn check_options(table: &Table, format: &str) -> Result<()> {
     let options = &table.connector.options;
     let lacks = |names: &[&str]| !names.iter().any(|name| options.contains_key(&format!("{format}.{name}")));
@@ -63,7 +63,7 @@ fn check_options(table: &Table, format: &str) -> Result<()> {
     Err(invalid(table.location, what).with_hint(hint))
 }
 
-/// The part of a type that texts and JSON have no values of, and what to do about it. Values may have so many `levels` of parts.
+/// Returns the part of a type that the format cannot represent, and a hint. `levels` is the permitted nesting depth.
 fn misfit(data_type: &DataType, levels: usize, is_parquet: bool) -> Option<(String, &'static str)> {
     let within = |data_type: &DataType| misfit(data_type, levels - 1, is_parquet);
     match data_type {
@@ -71,7 +71,7 @@ fn misfit(data_type: &DataType, levels: usize, is_parquet: bool) -> Option<(Stri
             Some(("a NULL without a type".to_owned(), "Write CAST(NULL AS STRING), or the type it should have."))
         }
         DataType::Duration(_) | DataType::Interval(_) => Some((types::name(data_type), "CAST it to STRING.")),
-        // The entries of a map are a level, and their keys and values another.
+        // A map takes two nesting levels: one for its entries, and one for their keys and values.
         nested if nested.is_nested() && levels <= usize::from(matches!(nested, DataType::Map(..))) => {
             Some((types::name(nested), "CAST it to STRING, or use format 'json'."))
         }

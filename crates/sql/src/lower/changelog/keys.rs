@@ -1,4 +1,4 @@
-//! Which columns of a projection still tell rows apart as those of its input did.
+//! Tracks unique keys through projections.
 
 use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
@@ -6,10 +6,10 @@ use weir_functions::types;
 
 use crate::relations::{Column, column_index};
 
-/// The column of the input that an expression stands for, if it stands for one.
+/// A function that returns the input column that an expression represents for key tracking, if any.
 pub(crate) type StandsFor = fn(&Expr, &[Column]) -> Option<usize>;
 
-/// Where a key of the input is found among expressions over its columns, if they have all of it.
+/// Maps a key of the input to positions in `exprs`. Returns `None` if the projection loses a key column.
 pub(super) fn passed_on(
     key: &[usize],
     exprs: &[Expr],
@@ -20,7 +20,7 @@ pub(super) fn passed_on(
     key.iter().map(place).collect()
 }
 
-/// The column that an expression is the value of, looked at for NULL or not.
+/// Returns the column that an expression passes through unchanged, with or without a NOT NULL check.
 pub(super) fn same(expr: &Expr, _columns: &[Column]) -> Option<usize> {
     match expr {
         Expr::ScalarFunction(call) if call.func.name() == "$not_null" => call.args.first().and_then(column_index),
@@ -28,12 +28,12 @@ pub(super) fn same(expr: &Expr, _columns: &[Column]) -> Option<usize> {
     }
 }
 
-/// The column whose values an expression keeps apart: equal values only come of equal ones.
+/// Returns the column of which an expression is an injective function: different inputs give different results.
 pub(super) fn distinct(expr: &Expr, columns: &[Column]) -> Option<usize> {
     kept_apart(expr, columns).map(|(column, _)| column)
 }
 
-/// The same, with the expression's type.
+/// Returns the same column as `distinct`, together with the expression's type.
 fn kept_apart(expr: &Expr, columns: &[Column]) -> Option<(usize, DataType)> {
     match expr {
         Expr::Cast(cast) => {
@@ -54,7 +54,7 @@ fn kept_apart(expr: &Expr, columns: &[Column]) -> Option<(usize, DataType)> {
     }
 }
 
-/// Whether a cast makes different values of different ones.
+/// Returns whether a cast is injective.
 fn keeps_apart(from: &DataType, to: &DataType) -> bool {
     let digits =
         |data_type: &DataType| types::decimal_of(data_type).map(|(precision, scale)| (precision as i8 - scale, scale));
@@ -68,7 +68,7 @@ fn keeps_apart(from: &DataType, to: &DataType) -> bool {
         (from, DataType::Decimal128(precision, scale)) => {
             digits(from).is_some_and(|(whole, fraction)| whole <= *precision as i8 - scale && fraction <= *scale)
         }
-        // As many bits as the mantissa has are exact.
+        // Values that fit in the mantissa convert exactly.
         (DataType::Int8 | DataType::Int16, DataType::Float32 | DataType::Float64) => true,
         (DataType::Int32 | DataType::Float32, DataType::Float64) => true,
         (from, to) if from.is_signed_integer() && to.is_signed_integer() => {

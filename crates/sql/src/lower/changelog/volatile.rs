@@ -26,7 +26,7 @@ impl Operands {
         Self(Some(BTreeSet::new()))
     }
 
-    /// The same columns in the output of a node, where `position` finds them.
+    /// Maps the operands to a node's output columns through `position`.
     fn moved(&self, position: impl Fn(usize) -> Option<usize>) -> Self {
         Self(self.0.as_ref().and_then(|columns| columns.iter().map(|column| position(*column)).collect()))
     }
@@ -46,19 +46,19 @@ impl VolatileColumns {
         all
     }
 
-    /// The volatile columns of a node's input, in ascending order.
+    /// Returns the volatile columns of a node's input, in ascending order.
     pub(super) fn entering(&self, inputs: &[Input], number: usize) -> Vec<usize> {
         let columns = sources(inputs, number).flat_map(|from| self.0[from].keys());
         columns.copied().collect::<BTreeSet<usize>>().into_iter().collect()
     }
 
-    /// The upsert key of a node, unless it has a volatile column.
+    /// Returns the upsert key of a node, unless it contains a volatile column.
     pub(super) fn stable_key<'p>(&self, node: usize, produced: &'p [Produced]) -> Option<&'p [usize]> {
         let key = produced[node].upsert_key.as_deref();
         key.filter(|key| key.iter().all(|column| !self.0[node].contains_key(column)))
     }
 
-    /// A volatile column of a node in which two rows may really differ although all their stable columns are equal.
+    /// Returns a volatile column in which two distinct rows may differ although all their stable columns are equal.
     pub(super) fn ambiguous_column(&self, node: usize, produced: &[Produced]) -> Option<usize> {
         if self.stable_key(node, produced).is_some() {
             return None;
@@ -66,17 +66,17 @@ impl VolatileColumns {
         self.0[node].iter().find(|(_, operands)| operands.0.is_none()).map(|(column, _)| *column)
     }
 
-    /// The operands of an expression over the columns of a node; `None` if it is not volatile.
+    /// Returns the operands of an expression over a node's columns, or `None` if it is not volatile.
     pub(super) fn operands(&self, expr: &Expr, node: usize) -> Option<Operands> {
         operands_of(expr, &|column| self.0[node].get(&column).cloned())
     }
 
-    /// The operands of a column of a node's input; `None` if it is not volatile.
+    /// Returns the operands of an input column, or `None` if it is not volatile.
     fn of_input(&self, inputs: &[Input], number: usize, column: usize) -> Option<Operands> {
         sources(inputs, number).filter_map(|from| self.0[from].get(&column).cloned()).reduce(both)
     }
 
-    /// The operands of an output column; `None` if it is not volatile.
+    /// Returns the operands of an output column, or `None` if it is not volatile.
     fn leaving(&self, nodes: &[Node], node: &Node, column: usize) -> Option<Operands> {
         let position = |list: &[usize], wanted: usize| list.iter().position(|found| *found == wanted);
         match &node.kind {
@@ -112,7 +112,7 @@ impl VolatileColumns {
         }
     }
 
-    /// Warns wherever a retraction may miss its row, or undo something else than the row did.
+    /// Returns warnings for each place where a retraction may miss its row or fail to undo that row's effect.
     pub(super) fn warnings(&self, nodes: &[Node], produced: &[Produced]) -> Vec<String> {
         let mut warnings = Vec::new();
         for (index, node) in nodes.iter().enumerate() {
@@ -137,7 +137,7 @@ impl VolatileColumns {
         warnings
     }
 
-    /// The volatile columns of an input that a node cannot handle, each with its role there and the consequence.
+    /// Returns the volatile input columns that a node cannot handle, each with its role and the consequence.
     fn hazards(&self, node: &Node, input: &Input, produced: &[Produced]) -> Vec<(usize, &'static str, &'static str)> {
         let volatile = &self.0[input.from];
         let keys = match &node.kind {
@@ -173,7 +173,7 @@ impl VolatileColumns {
 const VOLATILE_FILTER: &str = "a filter on an updating input reads the clock or another non-deterministic value; a row that has passed \
      the filter is not retracted if its retraction does not pass";
 
-/// Warns of a partitioned table of changes in which the events of one row can be in several partitions.
+/// Returns a warning if the changes of one row can be in several partitions of a changelog table.
 fn moving_rows_warning(node: &Node, produced: &[Produced]) -> Option<String> {
     let is_updating = || node.inputs.iter().any(|input| !produced[input.from].is_inserts());
     let table = match &node.kind {
@@ -197,12 +197,12 @@ fn moving_rows_warning(node: &Node, produced: &[Produced]) -> Option<String> {
     ))
 }
 
-/// The nodes whose results flow into an input.
+/// Returns the nodes whose main output feeds input `number`.
 fn sources(inputs: &[Input], number: usize) -> impl Iterator<Item = usize> {
     inputs.iter().filter(move |input| input.number == number && input.output == Output::Main).map(|input| input.from)
 }
 
-/// The columns whose values decide the result of a call. `COUNT(x)` only asks whether there is a value.
+/// Returns the columns whose values determine the result of a call. `COUNT(x)` only tests for null.
 fn values_read(call: &AggregateSpec) -> impl Iterator<Item = usize> {
     let is_plain_count = call.function == AggregateFunction::Count && !call.distinct;
     let argument = if is_plain_count { None } else { call.argument };
@@ -224,7 +224,8 @@ fn operands_in_table(table: &Table, column: usize) -> Option<Operands> {
     }
 }
 
-/// The operands of an expression, given those of the volatile columns that it reads; `None` if it is not volatile.
+/// Returns the operands of an expression, given those of the volatile columns it reads, or `None` if it is not
+/// volatile.
 fn operands_of(expr: &Expr, of_column: &dyn Fn(usize) -> Option<Operands>) -> Option<Operands> {
     let mut is_volatile = expr.is_volatile();
     let mut read = Vec::new();

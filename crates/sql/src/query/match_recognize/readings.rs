@@ -1,4 +1,4 @@
-//! What expressions read of the rows that were matched: single rows and aggregates, each once.
+//! Collects the values that expressions read from matched rows: columns of single rows, and aggregates.
 
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::prelude::Expr;
@@ -12,11 +12,11 @@ use crate::relations::pattern::{ReadOf, Reading, Variable};
 use crate::relations::text::text;
 use crate::relations::{Call, Column, Rel, Role, column, column_index, columns_of, internal, substitute};
 
-/// See the module's documentation.
+/// The distinct values that a DEFINE condition or the measures read from the matched rows.
 pub(super) struct Readings<'a> {
     input: &'a Rel,
     variables: Vec<(String, u32)>,
-    /// The variable whose condition it is: its last row is the one in question.
+    /// The variable whose condition is being bound, if any. Its last row is the row being tested.
     defines: Option<usize>,
     pub(super) found: Vec<Reading>,
 }
@@ -27,8 +27,8 @@ impl<'a> Readings<'a> {
         Self { input, variables, defines, found: Vec::new() }
     }
 
-    /// The expression over what it reads. It was bound over the columns of all rows together, then those of each variable; behind these
-    /// stand the `steps`.
+    /// Rewrites `expr` to refer to entries of `found`, adding them as needed. `expr` must be bound over the columns of
+    /// the whole match, then those of each variable, then `steps`.
     pub(super) fn resolve(&mut self, expr: &Expr, steps: &[Step], calls: &[Call], at: Location) -> Result<Expr> {
         let width = self.input.columns.len();
         let variables = self.variables.len();
@@ -52,12 +52,12 @@ impl<'a> Readings<'a> {
         resolved.data().map_err(internal)
     }
 
-    /// A column of a single row.
+    /// Returns the reading for a column of a single row.
     fn single(&self, Step { first, offset, column, is_time }: Step) -> Reading {
         let width = self.input.columns.len();
         let variable = (column / width).checked_sub(1);
         let index = column % width;
-        // The last row of the variable that is defined is the last of all.
+        // The last row of the variable being defined is also the last row of the match so far.
         let variable = variable.filter(|variable| first || offset > 0 || self.defines != Some(*variable));
         let found = &self.input.columns[index];
         let name = format!("{}{}", self.prefix(variable), found.name);
@@ -74,7 +74,7 @@ impl<'a> Readings<'a> {
         Reading { variable, of: if first { ReadOf::First(offset, index) } else { ReadOf::Last(offset, index) }, column }
     }
 
-    /// An aggregate of the rows of one variable, or of all.
+    /// Returns the reading for an aggregate over the rows of one variable or of the whole match.
     fn call(&self, call: &Call, at: Location) -> Result<Reading> {
         let width = self.input.columns.len();
         let mut of = Vec::new();
@@ -109,7 +109,7 @@ impl<'a> Readings<'a> {
         variable.map_or(String::new(), |variable| format!("{}.", self.variables[variable].0))
     }
 
-    /// The expression over the columns of the input, if it is only about the row in question.
+    /// Rewrites `expr` over the input columns if it reads only the row being tested, and returns `None` otherwise.
     pub(super) fn of_row(&self, expr: &Expr) -> Option<Expr> {
         let mut of_row = true;
         let mut index_of = |place: usize| match &self.found[place] {
@@ -123,7 +123,7 @@ impl<'a> Readings<'a> {
         of_row.then_some(own)
     }
 
-    /// An expression with what it reads, and nothing else.
+    /// Returns `expr` renumbered over only the readings that it uses, together with those readings.
     pub(super) fn only_used(&self, expr: Expr) -> (Expr, Vec<Reading>) {
         let mut used = Vec::new();
         let expr = substitute(&expr, &mut |place| {

@@ -1,4 +1,4 @@
-//! PATTERN and AFTER MATCH: which variables there are, how many rows each takes, and where the search goes on.
+//! Binds PATTERN and AFTER MATCH SKIP: the variables, their quantifiers, and where matching resumes.
 
 use sqlparser::ast::{AfterMatchSkip, Ident, MatchRecognizePattern, MatchRecognizeSymbol, RepetitionQuantifier};
 use sqlparser::tokenizer::Location;
@@ -8,7 +8,7 @@ use weir_types::graph::SkipTo;
 use crate::error::{invalid, start, unsupported};
 use crate::relations::pattern::Variable;
 
-/// The variables of a pattern in their order, without conditions.
+/// Returns the variables of a pattern in order, without their conditions.
 pub(super) fn of_pattern(pattern: &MatchRecognizePattern, at: Location) -> Result<Vec<Variable>> {
     let mut found = Vec::new();
     add(pattern, at, &mut found)?;
@@ -22,7 +22,7 @@ pub(super) fn of_pattern(pattern: &MatchRecognizePattern, at: Location) -> Resul
             ));
         }
     }
-    // What may be left out does not end it either.
+    // Skip trailing optional variables, because they cannot terminate a greedy one.
     let last = found.iter().rposition(|(_, variable)| variable.rows_min > 0 || variable.greedy);
     if let Some((name, _)) = last.map(|last| &found[last]).filter(|(_, last)| last.greedy) {
         let what = format!("a pattern that may end with the greedy variable {}", name.value);
@@ -50,7 +50,7 @@ fn add(pattern: &MatchRecognizePattern, at: Location, found: &mut Vec<(Ident, Va
         Concat(parts) => parts.iter().try_for_each(|part| add(part, at, found))?,
         Group(inner) => add(inner, at, found)?,
         Repetition(of, quantifier) => {
-            // `A+?` is read as a quantifier of a quantifier.
+            // `A+?` is parsed as the quantifier `?` applied to `A+`.
             let (of, quantifier, reluctant) = match (of.as_ref(), quantifier) {
                 (Repetition(of, quantifier), RepetitionQuantifier::AtMostOne) => (of, quantifier, true),
                 _ => (of, quantifier, false),
@@ -70,7 +70,7 @@ fn add(pattern: &MatchRecognizePattern, at: Location, found: &mut Vec<(Ident, Va
             if reluctant && (min, max) == (0, Some(1)) {
                 return Err(unsupported(at, format!("the reluctant quantifier of {pattern}"), format!("Write {of}?.")));
             }
-            // Where there is no choice, nothing is kept from others. So it is for `A?` in Flink.
+            // A fixed count cannot take rows from later variables, so it is not greedy. As in Flink, neither is `A?`.
             let greedy = !reluctant && max != Some(min) && (min, max) != (0, Some(1));
             found.push(single(symbol, at, (min, max), greedy)?);
         }
@@ -115,11 +115,11 @@ fn single(
     Ok((name.clone(), variable))
 }
 
-/// Where the search goes on behind a match.
+/// Binds AFTER MATCH SKIP, which determines where matching resumes after a match.
 pub(super) fn skipped(skip: Option<&AfterMatchSkip>, variables: &[Variable], at: Location) -> Result<SkipTo> {
     let (name, last) = match skip {
         Some(AfterMatchSkip::PastLastRow) => return Ok(SkipTo::PastLastRow),
-        // The standard would skip past the last row.
+        // The default differs from the SQL standard, which is SKIP PAST LAST ROW.
         None | Some(AfterMatchSkip::ToNextRow) => return Ok(SkipTo::NextRow),
         Some(AfterMatchSkip::ToFirst(name)) => (name, false),
         Some(AfterMatchSkip::ToLast(name)) => (name, true),

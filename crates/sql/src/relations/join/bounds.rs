@@ -1,4 +1,4 @@
-//! Finds out how event time bounds a join: by the distance of both rows' times, or by the window that both are in.
+//! Detects the event-time bounds of a join: an interval between the times of both rows, or a shared window.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use weir_types::graph::{JoinKind, TimeBounds};
 use crate::relations::simplify::conjuncts;
 use crate::relations::{Column, Join, Key, Kind, Rel, Role, column_index};
 
-/// The bounds of a join of relations with these columns, if its conditions set any.
+/// Returns the time bounds that a join's keys and conditions imply, if any.
 pub(super) fn find(left: &[Column], right: &[Column], keys: &[Key], conditions: &[Expr]) -> Option<TimeBounds> {
     window(left, right, keys).or_else(|| interval(left, right, keys, conditions))
 }
 
-/// Both rows have the same start and the same end of a window.
+/// Detects a window join, whose keys include both the window start and the window end.
 fn window(left: &[Column], right: &[Column], keys: &[Key]) -> Option<TimeBounds> {
     let equal = |role: Role| {
         keys.iter().find_map(|key| {
@@ -28,15 +28,15 @@ fn window(left: &[Column], right: &[Column], keys: &[Key]) -> Option<TimeBounds>
     equal(Role::WindowStart).and(equal(Role::WindowEnd)).map(|ends| TimeBounds::Window { ends })
 }
 
-/// An event time moved by so many milliseconds.
+/// A time column plus a constant offset in milliseconds.
 #[derive(Clone, Copy)]
 struct Moved {
-    /// Among the columns of both relations.
+    /// The index among the columns of both relations.
     column: usize,
     by_ms: i64,
 }
 
-/// How far the right row's time lies behind the left one's, in ms, by the two columns.
+/// The bounds on right time minus left time, in milliseconds, for each pair of time columns.
 #[derive(Default)]
 struct Distances {
     width: usize,
@@ -45,7 +45,8 @@ struct Distances {
 }
 
 impl Distances {
-    /// What conditions over the columns of both relations say, of which the first `width` are the left one's.
+    /// Collects the bounds from conditions over the columns of both sides. The first `width` columns are the left
+    /// side's.
     fn new(conditions: impl IntoIterator<Item = Expr>, width: usize, is_time: &dyn Fn(usize) -> bool) -> Self {
         let mut distances = Self { width, ..Self::default() };
         let time = |expr: &Expr| moved(expr, is_time);
@@ -69,17 +70,17 @@ impl Distances {
         distances
     }
 
-    /// `early <= late`
+    /// Records the constraint `early <= late`.
     fn in_order(&mut self, early: Option<Moved>, late: Option<Moved>) {
         let (Some(early), Some(late)) = (early, late) else { return };
         match (early.column.checked_sub(self.width), late.column.checked_sub(self.width)) {
-            // left + a <= right + b: the distance is a - b at least.
+            // left + a <= right + b implies right - left >= a - b.
             (None, Some(right)) => {
                 let pair = (early.column, right);
                 let least = early.by_ms.saturating_sub(late.by_ms);
                 self.lower.entry(pair).and_modify(|lower| *lower = least.max(*lower)).or_insert(least);
             }
-            // right + a <= left + b: it is b - a at most.
+            // right + a <= left + b implies right - left <= b - a.
             (Some(right), None) => {
                 let pair = (late.column, right);
                 let most = late.by_ms.saturating_sub(early.by_ms);
@@ -100,8 +101,8 @@ fn interval(left: &[Column], right: &[Column], keys: &[Key], conditions: &[Expr]
 }
 
 impl Join {
-    /// How long the rows of a join are of use that event time does not bound otherwise: where the other input brings results of
-    /// windows, none comes for a window that event time has passed. `condition` is what pairs must fulfil.
+    /// Derives from `condition` how long an otherwise unbounded join must keep an input's rows. This is possible if the
+    /// other input is a window aggregate, which emits nothing more for a window that the watermark has passed.
     pub(crate) fn until(&self, condition: Option<&Expr>) -> Option<TimeBounds> {
         let left = &self.left;
         let right = &self.right;
@@ -121,7 +122,7 @@ impl Join {
     }
 }
 
-/// Whether a column has the end of a window that event time has only just passed when its row comes.
+/// Returns whether a column is a window aggregate's end or time, so that its row is emitted as the watermark passes it.
 fn is_over(rel: &Rel, column: usize) -> bool {
     match &rel.kind {
         Kind::Aggregate { .. } => matches!(rel.columns[column].role, Role::WindowEnd | Role::WindowTime),
@@ -131,7 +132,7 @@ fn is_over(rel: &Rel, column: usize) -> bool {
     }
 }
 
-/// `time`, `time + interval` or `time - interval`, where the time is a column that counts as one.
+/// Matches `time`, `time + interval` or `time - interval`, where `time` is a column that `is_time` accepts.
 fn moved(expr: &Expr, is_time: &dyn Fn(usize) -> bool) -> Option<Moved> {
     if let Some(index) = column_index(expr) {
         return is_time(index).then_some(Moved { column: index, by_ms: 0 });

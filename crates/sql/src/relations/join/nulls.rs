@@ -1,4 +1,4 @@
-//! Outer joins that are none: a condition that no null fulfils leaves out the rows that have no partner.
+//! Simplifies outer joins whose null-padded rows are removed by a null-rejecting filter.
 
 use datafusion::logical_expr::{BinaryExpr, Operator};
 use datafusion::prelude::Expr;
@@ -8,19 +8,19 @@ use weir_types::graph::JoinKind;
 
 use crate::relations::column_index;
 
-/// Which columns are null, and whether it is known what functions make of that.
+/// The columns that are assumed to be null, and whether to use the null propagation of functions.
 struct Null<'f> {
     columns: &'f dyn Fn(usize) -> bool,
     knows_functions: bool,
 }
 
-/// The kind of a join whose rows have to fulfil these conditions. The kind is a part of a join's uid: joins as they are written stay
-/// without `knows_functions`.
+/// Returns the simplest join kind that is equivalent to `kind` under the filter `conditions`. The kind is part of the
+/// join's uid, so `knows_functions` must be false for joins that are planned as written.
 pub(crate) fn without_padding(kind: JoinKind, conditions: &[Expr], width: usize, knows_functions: bool) -> JoinKind {
     let rejects = |columns: &dyn Fn(usize) -> bool| {
         conditions.iter().any(|condition| rejects_nulls(condition, &Null { columns, knows_functions }))
     };
-    // Where the left columns are nulls, a row of the right relation has no partner.
+    // The left columns are null-padded for unmatched right rows, and vice versa.
     let needs_left = rejects(&|column| column < width);
     let needs_right = rejects(&|column| column >= width);
     match kind {
@@ -36,7 +36,7 @@ pub(crate) fn without_padding(kind: JoinKind, conditions: &[Expr], width: usize,
     }
 }
 
-/// Whether a condition is never true where all these columns are null.
+/// Returns whether a condition can never be true when all the given columns are null.
 fn rejects_nulls(condition: &Expr, columns: &Null<'_>) -> bool {
     match condition {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => {
@@ -51,7 +51,7 @@ fn rejects_nulls(condition: &Expr, columns: &Null<'_>) -> bool {
     }
 }
 
-/// Whether an expression is null where all these columns are.
+/// Returns whether an expression is always null when all the given columns are null.
 fn is_null(expr: &Expr, columns: &Null<'_>) -> bool {
     if let Some(index) = column_index(expr) {
         return (columns.columns)(index);

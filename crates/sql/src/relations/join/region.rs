@@ -1,4 +1,5 @@
-//! Relations that are joined by inner joins alone, so that they may be joined in any order: taken apart, and put together again.
+//! Join regions: trees of inner joins that are flattened into relations and conditions, and can be rebuilt in any
+//! order.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,33 +12,34 @@ use super::{Reads, of_right};
 use crate::relations::simplify::{can_fail, conjunction, conjuncts, encoded_depth};
 use crate::relations::{Column, Join, Key, Kind, Placement, Rel, Role, column, columns_of, substitute};
 
-/// Some of a region's relations: a bit for each, in the order of the script.
+/// A bit set of a region's relations, in script order.
 pub(crate) type Set = u64;
 
-/// Deepest expression of a view that is computed behind all joins instead of between them.
+/// The maximum encoded depth of a view's expression that may be moved from between the joins to after them.
 const DEPTH_MAX: usize = 24;
 
-/// See the module's documentation. Expressions are over the columns of all relations, one behind the other.
+/// A flattened tree of inner joins. Its expressions are over the concatenated columns of all its relations.
 pub(crate) struct Region {
     pub(crate) relations: Vec<Arc<Rel>>,
-    /// Where the columns of each begin.
+    /// The index of each relation's first column.
     pub(crate) firsts: Vec<usize>,
     pub(crate) conditions: Vec<Expr>,
-    /// What it gives.
+    /// The region's output expressions.
     pub(crate) exprs: Vec<Expr>,
     columns: Vec<Column>,
-    /// The joins of the script, with the relations on either side.
+    /// The joins as written in the script, each with the relations on its two sides.
     pub(crate) written: Vec<([Set; 2], Arc<Rel>)>,
 }
 
-/// One join of an order.
+/// One join in a join order.
 pub(crate) struct Step {
     pub(crate) sides: [Set; 2],
     pub(crate) why: String,
 }
 
 impl Join {
-    /// Whether nothing depends on its place among other inner joins: no time bounds it, and no hint speaks of it.
+    /// Returns whether this is an inner join that may be reordered: it has no time bounds, hints or volatile
+    /// conditions.
     pub(crate) fn is_movable(&self) -> bool {
         let is_hinted = self.hint.is_some() || self.ttls_ms != [None; 2] || self.placement.is_some();
         let is_bounded = self.bounds.is_some() || self.until(self.condition.as_ref()).is_some();
@@ -47,7 +49,7 @@ impl Join {
 }
 
 impl Region {
-    /// The region that ends with a relation. `opens` says which joins and views within it may be taken apart.
+    /// Builds the region rooted at `rel`. `opens` decides which joins and views below it may be flattened.
     pub(crate) fn of(rel: &Arc<Rel>, opens: &dyn Fn(&Arc<Rel>) -> bool) -> Self {
         let (relations, firsts, conditions, exprs, written) = Default::default();
         let mut region = Self { relations, firsts, conditions, exprs, columns: rel.columns.clone(), written };
@@ -55,7 +57,7 @@ impl Region {
         region
     }
 
-    /// Adds what a relation joins, as so many relations at most, and returns its columns.
+    /// Flattens `rel` into at most `room` relations of the region, and returns its output expressions.
     fn add(&mut self, rel: &Arc<Rel>, opens: &dyn Fn(&Arc<Rel>) -> bool, room: usize) -> Vec<Expr> {
         let before = (self.relations.len(), self.conditions.len(), self.written.len());
         let over = |exprs: &[Expr], expr: &Expr| substitute(expr, &mut |index| exprs[index].clone());
@@ -92,31 +94,32 @@ impl Region {
         (first..first + rel.columns.len()).map(column).collect()
     }
 
-    /// The relation that has a column.
+    /// Returns the index of the relation that a column belongs to.
     pub(crate) fn owner(&self, column: usize) -> usize {
         self.firsts.partition_point(|first| *first <= column).saturating_sub(1)
     }
 
-    /// The relations that an expression reads.
+    /// Returns the set of relations that an expression reads.
     pub(crate) fn reads(&self, expr: &Expr) -> Set {
         let mut set = 0;
         columns_of(expr, &mut |index| set |= 1 << self.owner(index));
         set
     }
 
-    /// Whether these joins are those of the script.
+    /// Returns whether `steps` is the join order of the script.
     pub(crate) fn is_as_written(&self, steps: &[Step]) -> bool {
         steps.iter().all(|step| self.written.iter().any(|(sides, _)| *sides == step.sides))
     }
 
-    /// What a join is called in the snapshots of a job: the places and the tables of its relations.
+    /// Returns the name that identifies a join in snapshots, built from the positions and tables of its relations.
     pub(crate) fn name(&self, sides: [Set; 2]) -> String {
         let side =
             |set: Set| members(set).map(|at| format!("{at} {}", first_table(&self.relations[at]))).collect::<Vec<_>>();
         sides.map(|set| side(set).join(",")).join("|")
     }
 
-    /// The same rows by these joins, which bring all relations together. Each condition is asked as early as it can be.
+    /// Rebuilds the region in the order of `steps`, which must join all relations. Conditions are applied as early as
+    /// possible.
     pub(crate) fn joined(&self, steps: Vec<Step>) -> Arc<Rel> {
         let mut waiting: Vec<(Set, &Expr)> = self.conditions.iter().map(|said| (self.reads(said), said)).collect();
         let equal = Equalities::of(self);
@@ -142,7 +145,7 @@ impl Region {
     }
 }
 
-/// The numbers of some relations.
+/// Returns the indexes of the relations in `set`.
 pub(crate) fn members(set: Set) -> impl Iterator<Item = usize> {
     (0..Set::BITS as usize).filter(move |at| set >> at & 1 == 1)
 }
@@ -157,11 +160,11 @@ fn first_table(mut rel: &Rel) -> &str {
     }
 }
 
-/// Relations that have been joined.
+/// An intermediate result of joining some of a region's relations.
 struct JoinedRelations {
     set: Set,
     rel: Arc<Rel>,
-    /// Which of the region's columns it has.
+    /// The region's column index for each column of `rel`.
     columns: Vec<usize>,
 }
 
@@ -170,7 +173,7 @@ impl JoinedRelations {
         substitute(expr, &mut |index| column(self.columns.iter().position(|own| *own == index).unwrap_or(0)))
     }
 
-    /// Event time bounds no such join: it would leave out late rows, which the script has not asked for.
+    /// Joins two intermediate results. The join gets no time bounds, which would drop late rows that the script keeps.
     fn join(self, right: JoinedRelations, on: &[Expr], placement: Placement) -> JoinedRelations {
         let width = self.columns.len();
         let columns = self.rel.columns.iter().chain(&right.rel.columns);
@@ -208,19 +211,19 @@ impl JoinedRelations {
     }
 }
 
-/// What the conditions of a region say to be equal, and what follows from that.
+/// The equivalence classes of expressions that a region's equality conditions define.
 pub(crate) struct Equalities {
-    /// Expressions, with the relations that they read and the class of those that they equal.
+    /// Each expression, with the relations that it reads and its equivalence class.
     terms: Vec<(Expr, Set, usize)>,
-    /// Two terms that a condition compares, and whether that goes for their classes too: not if NULLs are equal.
+    /// The pairs of terms that conditions equate, and whether each merges their classes. A null-safe equality does not.
     written: Vec<([usize; 2], bool)>,
 }
 
-/// Two expressions that are equal, one of either side of a join.
+/// An equality between two expressions, one from each side of a join.
 pub(crate) struct Tie<'e> {
     pub(crate) sides: [&'e Expr; 2],
     pub(crate) class: usize,
-    /// A condition says so; else it follows from others.
+    /// Whether the equality is written in a condition, rather than derived transitively.
     pub(crate) is_written: bool,
 }
 
@@ -256,12 +259,12 @@ impl Equalities {
         })
     }
 
-    /// The expressions of a class.
+    /// Returns the expressions in an equivalence class.
     pub(crate) fn class(&self, class: usize) -> impl Iterator<Item = &Expr> {
         self.terms.iter().filter(move |term| term.2 == class).map(|term| &term.0)
     }
 
-    /// The equalities by which the rows of two sides meet: those that are written, and one for each other class that both have.
+    /// Returns the equalities between two sides: those that are written, and one for each other class that spans both.
     pub(crate) fn between(&self, sides: [Set; 2]) -> impl Iterator<Item = Tie<'_>> {
         let is_of = |term: usize, side: usize| self.terms[term].1 & !sides[side] == 0;
         let tie = |[left, right]: [usize; 2], is_written| Tie {

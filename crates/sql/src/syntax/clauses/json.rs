@@ -1,4 +1,4 @@
-//! The clauses of JSON functions, as arguments.
+//! Parses the clauses of JSON functions into ordinary arguments.
 
 use sqlparser::ast::{self, BinaryOperator, CastKind, Expr};
 use sqlparser::dialect::{Dialect, GenericDialect, Precedence};
@@ -14,20 +14,20 @@ pub(super) fn is_json(parser: &mut Parser, left: &Expr, span: Span) -> Expr {
     call("$is_json", span, vec![left.clone(), text(kind, span)])
 }
 
-/// A text and a path.
+/// Parses the JSON document and path arguments.
 fn document(parser: &mut Parser) -> Parsed<Vec<Expr>> {
     let document = parser.parse_expr()?;
     parser.expect_token(&Token::Comma)?;
     Ok(vec![document, parser.parse_expr()?])
 }
 
-/// `RETURNING type`, as a NULL of that type; STRING if it is missing.
+/// Parses an optional `RETURNING type` as a NULL of that type. The default is STRING.
 fn returning(parser: &mut Parser, span: Span) -> Parsed {
     let data_type = if words(parser, &["RETURNING"]) { parser.parse_data_type()? } else { ast::DataType::String(None) };
     Ok(Expr::Cast { kind: CastKind::Cast, expr: Box::new(null(span)), data_type, array: false, format: None })
 }
 
-/// What `ON EMPTY` and `ON ERROR` say: for each a word, and a default if the word is `DEFAULT`.
+/// The `ON EMPTY` and `ON ERROR` behaviours, each as a keyword and, for `DEFAULT`, its value.
 struct Behaviours {
     empty: (&'static str, Option<Expr>),
     error: (&'static str, Option<Expr>),
@@ -92,7 +92,7 @@ pub(super) fn json_exists(parser: &mut Parser, span: Span) -> Parsed {
     Ok(call("$json_exists", span, args))
 }
 
-/// `{ NULL | ABSENT } ON NULL` and the closing parenthesis, if they are next.
+/// Consumes `[{ NULL | ABSENT } ON NULL] )` if it is next. Returns the first keyword, or `""` if the clause is omitted.
 fn on_null(parser: &mut Parser) -> Parsed<Option<&'static str>> {
     let found = if words(parser, &["NULL", "ON", "NULL"]) {
         Some("NULL")
@@ -108,7 +108,7 @@ fn on_null(parser: &mut Parser) -> Parsed<Option<&'static str>> {
     Ok(None)
 }
 
-/// Members up to the closing parenthesis, and what becomes of nulls.
+/// Parses the members up to the closing parenthesis. The first returned argument is the ON NULL behaviour.
 fn members(
     parser: &mut Parser,
     span: Span,
@@ -138,7 +138,7 @@ pub(super) fn json_object(parser: &mut Parser, span: Span) -> Parsed {
     Ok(call("$json_object", span, args))
 }
 
-/// `[KEY] key VALUE value`, or `key : value`.
+/// Parses `[KEY] key VALUE value` or `key : value`.
 fn json_member(parser: &mut Parser) -> Parsed<(Expr, Expr)> {
     words(parser, &["KEY"]);
     let key = parser.parse_subexpr(GenericDialect {}.prec_value(Precedence::Colon))?;

@@ -1,4 +1,4 @@
-//! Tables of connector `datagen`.
+//! Tests of the validation of `datagen` tables.
 
 use weir_sql::{PlanContext, plan};
 

@@ -1,4 +1,4 @@
-//! Columns that the format of a table has no values for: a job with them could only fail.
+//! Tests that column types which a table's format cannot represent are rejected at planning time.
 
 use super::refusals;
 

@@ -1,4 +1,4 @@
-//! Tables of `kafka` and `upsert-kafka`: scripts for Flink are taken as they are, and what cannot be is refused when it is planned.
+//! Tests of `kafka` and `upsert-kafka` tables: Flink scripts work unchanged, and invalid options fail at planning time.
 
 use weir_sql::{PlanContext, plan};
 use weir_types::graph::Exchange;

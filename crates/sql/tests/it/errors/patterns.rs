@@ -1,4 +1,4 @@
-//! MATCH_RECOGNIZE that Flink refuses, or that says nothing.
+//! Tests of MATCH_RECOGNIZE clauses that are meaningless, or that Flink rejects too.
 
 use super::refusals;
 

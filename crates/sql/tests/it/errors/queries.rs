@@ -1,4 +1,4 @@
-//! Refusals of queries: aggregates, set operations, subqueries, joins, Top-N, OVER and hints.
+//! Tests of rejected queries: aggregates, set operations, subqueries, joins, Top-N, OVER and hints.
 
 use super::refusals;
 

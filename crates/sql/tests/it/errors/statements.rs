@@ -1,4 +1,4 @@
-//! Refusals of functions, of rows that a script gives itself, and of what is found for each row.
+//! Tests of errors in functions, VALUES, UNNEST and lookup joins.
 
 use super::refusals;
 

@@ -1,4 +1,4 @@
-//! Flink's functions by family. Expected values are those of Flink's documentation where it has examples.
+//! Tests of Flink's functions, by family. Expected values come from Flink's documentation where it has examples.
 
 use super::{check, check_constant, check_failure, check_in};
 

@@ -1,4 +1,4 @@
-//! Predicates over NULLs: what a plan gives, against an evaluation that knows no rules but those of three-valued logic.
+//! Tests predicates over NULLs by comparing planned expressions with a reference evaluator for three-valued logic.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Numbers where Java's rules and Flink's types differ from Arrow's.
+//! Tests of numeric cases in which Java's rules and Flink's types differ from Arrow's.
 
 use super::{check, check_constant};
 

@@ -1,4 +1,4 @@
-//! What other databases take, and people paste.
+//! Tests of syntax from other databases that users are likely to paste.
 
 use super::{check, check_constant};
 

@@ -1,4 +1,4 @@
-//! Times whose digits are cut, and hours around clock changes.
+//! Tests of time precision and of arithmetic across daylight saving transitions.
 
 use super::{check, check_constant, check_failure, check_in};
 

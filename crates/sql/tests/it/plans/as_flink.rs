@@ -1,4 +1,4 @@
-//! What plans make of `CURRENT_WATERMARK`, of declared lengths and of the types that earlier releases had; and what they remark on.
+//! Tests of plans with `CURRENT_WATERMARK`, declared lengths and legacy types, and of planner warnings.
 
 use weir_sql::{LEGACY_TYPES, PlanContext, Planned, plan};
 use weir_types::graph::OperatorSpec;

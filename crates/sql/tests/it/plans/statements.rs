@@ -1,4 +1,4 @@
-//! Plans of statements and relations beyond the plain ones: functions, VALUES, UNNEST, lookup joins, tables like others.
+//! Tests of plans for functions, VALUES, UNNEST, lookup joins and `CREATE TABLE … LIKE`.
 
 use weir_sql::{PlanContext, plan};
 use weir_types::graph::{Operator, OperatorSpec, SinkSpec, SourceSpec};

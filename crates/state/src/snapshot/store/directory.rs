@@ -12,65 +12,66 @@ use weir_types::{Error, Result, location};
 
 use super::{LocalDirectory, SnapshotStore, disk_error, ensure, io_error, sync_directory};
 
-/// What bears a directory's name.
+/// The type of the file system entry at a directory's path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Nothing, or nothing can.
+    /// The path does not exist, or cannot exist.
     Missing,
     /// A directory.
     Directory,
-    /// A symbolic link; those above do not count.
+    /// A symbolic link. Links in parent components of the path do not count.
     Link,
     /// Something else, such as an archive.
     Other,
 }
 
-/// What is in a directory.
+/// The size and modification time of a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// Bytes of its files.
+    /// The total size of the directory's files.
     pub bytes: u64,
-    /// When it, or a file in it, has changed last.
+    /// The latest modification time of the directory or of a file in it.
     pub changed: SystemTime,
 }
 
-/// A directory as whoever keeps order sees it.
+/// The operations on a directory that the JobManager needs for housekeeping.
 pub trait SnapshotDirectory: SnapshotStore {
-    /// What bears its name.
+    /// Returns the type of the entry at this path.
     ///
     /// # Errors
     /// `IO`.
     fn kind(&self) -> Result<Kind>;
 
-    /// The names of the directories in it.
+    /// Returns the names of the subdirectories, or an empty list if the directory does not exist.
     ///
     /// # Errors
-    /// `IO`. One that does not exist has none.
+    /// `IO`.
     fn directories(&self) -> Result<Vec<String>>;
 
-    /// How much is in it, and how old that is.
+    /// Returns the directory's size and latest modification time.
     ///
     /// # Errors
     /// `NOT_FOUND`, `IO`.
     fn usage(&self) -> Result<Usage>;
 
-    /// What it is called without detours, such as links; none: it does not exist. Names differ where places do.
+    /// Returns the canonical path, with links resolved, which identifies the directory. Returns `None` if it does not
+    /// exist.
     fn place(&self) -> Option<String>;
 
-    /// Whether it bears a mark.
+    /// Returns whether the directory contains the marker file `mark`.
     fn is_marked(&self, mark: &str) -> bool;
 
-    /// Marks it for good, and makes it if it is not there.
+    /// Durably creates the marker file `mark`, and the directory if necessary.
     ///
     /// # Errors
     /// `IO`, `RESOURCE_EXHAUSTED`.
     fn mark(&self, mark: &str) -> Result<()>;
 }
 
-/// The directory at `location`: a path, or a `file://` URL.
+/// Opens the directory at `location`, which is a path or a `file://` URL.
 ///
 /// # Errors
-/// `UNSUPPORTED` for other kinds of URLs.
+/// `UNSUPPORTED` for other URL schemes.
 pub fn open_directory(location: &str) -> Result<Box<dyn SnapshotDirectory>> {
     Ok(Box::new(LocalDirectory::new(location::path(location)?)))
 }
@@ -107,7 +108,7 @@ impl SnapshotDirectory for LocalDirectory {
         let mut usage = Usage { bytes: 0, changed: changed.map_err(|error| unreadable(&error))? };
         for entry in fs::read_dir(&self.path).map_err(|error| unreadable(&error))? {
             let metadata = match entry.and_then(|entry| entry.metadata()) {
-                // Whoever deletes what is here has just come to this file.
+                // The file was deleted concurrently.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 metadata => metadata.map_err(|error| unreadable(&error))?,
             };
@@ -134,7 +135,7 @@ impl SnapshotDirectory for LocalDirectory {
     }
 }
 
-/// Whether nothing can bear this name: it leads through a file or a ring of links, or is too long.
+/// Returns whether the error means that the path cannot exist: it passes through a file or a link loop, or is too long.
 fn is_impossible(error: &io::Error) -> bool {
     let of_the_path = [Errno::NOTDIR, Errno::LOOP, Errno::NAMETOOLONG];
     Errno::from_io_error(error).is_some_and(|error| of_the_path.contains(&error))

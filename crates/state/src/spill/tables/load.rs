@@ -15,42 +15,42 @@ use crate::spill::merge::visit;
 use crate::spill::rows::{Decoder, restore_order};
 use crate::spill::run::{ENTRY_BYTES, Scan};
 
-/// Keys that are looked for at once, at most.
+/// The maximum number of keys in one lookup.
 pub(super) const KEYS_MAX: usize = 8192;
 
-/// Keys that have come back.
+/// Spilled keys that have been loaded from disk.
 #[derive(Debug, Default)]
 pub struct Loaded {
-    /// Rows by table, the groups first.
+    /// The rows of each table in restore order, with the groups table first.
     batches: Vec<(String, RecordBatch)>,
-    /// For how many keys the disk was read.
+    /// The number of keys that were looked up on disk.
     pub keys: u64,
-    /// How much of it.
+    /// The number of bytes that were read from disk.
     pub read_bytes: u64,
     /// The hash of the key that the rows belong to, if it exceeds [`Limits::load`].
     pub large: Option<u64>,
 }
 
 impl Loaded {
-    /// The rows, as a restore gives them to an operator that has come so far.
+    /// Converts the rows to the form in which a restore passes them to an operator that has reached `horizon`.
     pub fn into_rows(self, horizon: &Horizon) -> impl ExactSizeIterator<Item = RestoredRows> {
         self.batches.into_iter().map(|(table, rows)| RestoredRows::uncounted(horizon.clone(), table, rows))
     }
 }
 
-/// Entries as they were read, the newest first.
+/// Entries that were read from runs and are not yet decoded, newest first.
 #[derive(Default)]
 struct LoadedEntries {
-    /// The hash of each, when it is due, and where its rows are.
+    /// Each entry's key hash, due time, and byte range in `rows`.
     entries: Vec<(u64, Option<i64>, Range<usize>)>,
     rows: Vec<u8>,
 }
 
-/// The result of looking for some hashes.
+/// The result of looking up a list of hashes.
 enum Lookup {
     /// The entries of the first `keys` hashes.
     Complete { keys: usize, found: LoadedEntries },
-    /// The first hash alone has too much to be read at once.
+    /// The entries of the first hash alone are too large to read at once.
     Large { hash: u64, due_ms: Option<i64> },
 }
 
@@ -62,7 +62,7 @@ pub(super) struct KeyReader {
     scans: Vec<Scan>,
     /// Whether older runs add to the entries of a newer one that does not replace them.
     spans_runs: bool,
-    /// Bytes of the rows that have been read.
+    /// The total size of the rows that have been read so far.
     bytes: usize,
 }
 
@@ -92,13 +92,14 @@ impl KeyReader {
 }
 
 impl SpilledTables {
-    /// Whether the disk has to be read before the operator may work on a key. If not, it is resident from now on.
+    /// Returns whether a key must be loaded from disk before the operator can process it. If not, the key counts as
+    /// resident from now on.
     #[inline]
     pub fn is_missing(&mut self, hash: u64) -> bool {
         if self.runs.is_empty() || self.resident.contains(&hash) {
             return false;
         }
-        // All are asked, so that memory is waited for once.
+        // Probe all filters without short-circuiting, so that their cache misses overlap.
         let may_be_there = self.runs.iter().fold(false, |any, run| any | run.filter.may_have(hash));
         if !may_be_there {
             self.resident.insert(hash);
@@ -106,11 +107,11 @@ impl SpilledTables {
         may_be_there
     }
 
-    /// Brings back the first of these missing keys, and as many of those behind it as fit. If the first key is large, [`SpilledTables::load_more`]
-    /// has to follow. Blocks.
+    /// Loads the first of the missing keys in `hashes`, and as many of the following keys as fit. If the first key is
+    /// large, the caller must continue with [`SpilledTables::load_more`]. Blocks.
     ///
     /// # Errors
-    /// `IO`; `RESOURCE_EXHAUSTED` if the first one alone does not fit.
+    /// `IO`; `RESOURCE_EXHAUSTED` if the first key alone does not fit.
     pub fn load(&mut self, hashes: &[u64], limits: Limits) -> Result<Loaded> {
         let mut seen = HashSet::with_capacity(hashes.len());
         let hashes: Vec<u64> = hashes.iter().copied().filter(|hash| seen.insert(*hash)).collect();
@@ -124,15 +125,16 @@ impl SpilledTables {
         }
     }
 
-    /// Whether the operator has only a part of a large key. Until it has the rest, only [`SpilledTables::load_more`] may be called.
+    /// Returns whether a large key is partly loaded. Until it is complete, only [`SpilledTables::load_more`] may be
+    /// called.
     pub fn is_loading_key(&self) -> bool {
         self.loading.is_some()
     }
 
-    /// Brings back the next part of the large key that is being loaded, if there is one. Blocks.
+    /// Loads the next part of the partly loaded large key, if there is one. Blocks.
     ///
     /// # Errors
-    /// As [`SpilledTables::load`].
+    /// Same as [`SpilledTables::load`].
     pub fn load_more(&mut self, limits: Limits) -> Result<Loaded> {
         match self.loading.take() {
             Some(reader) => self.load_part(reader, limits, Loaded::default()),
@@ -159,24 +161,26 @@ impl SpilledTables {
         self.take(&found, loaded)
     }
 
-    /// Whether older runs may have rows of `hash` that add to those of the newest run that has any.
+    /// Returns whether the rows of `hash` may be spread over several runs, so that a lookup cannot stop at the newest
+    /// run that contains the hash.
     fn spans_runs(&self, hash: u64) -> bool {
         self.layout.appends || self.split.contains(&hash)
     }
 
-    /// When the next key on the disk may have to be looked at.
+    /// Returns the earliest time at which a spilled key may be due.
     pub fn next_due_ms(&self) -> Option<i64> {
         let timers = self.runs.iter().filter_map(|run| run.timers.peek()).map(|timer| timer.due_ms);
         timers.chain(self.due.first().map(|_| i64::MIN)).min()
     }
 
-    /// Brings back some of the keys that are due in `span`; what was due before it has been seen to. Blocks.
+    /// Loads some of the keys that are due after `after_ms` and no later than `until_ms`. Earlier timers have already
+    /// been handled. Blocks.
     ///
     /// # Errors
-    /// As [`SpilledTables::load`].
+    /// Same as [`SpilledTables::load`].
     pub fn load_due(&mut self, (after_ms, until_ms): (i64, i64), limits: Limits) -> Result<Loaded> {
         if self.due.is_empty() {
-            // Newer runs first: what they replace need not be read then.
+            // Visit newer runs first, so that the entries that they replace need not be read.
             for run in self.runs.iter_mut().rev() {
                 while self.due.len() < KEYS_MAX
                     && let Some(timer) = run.timers.take_until(until_ms)?
@@ -206,7 +210,7 @@ impl SpilledTables {
         }
     }
 
-    /// Brings back everything, while the operator has nothing; the disk is free then. Blocks.
+    /// Loads all spilled keys and frees their disk space. The operator must have no keys in memory. Blocks.
     ///
     /// # Errors
     /// `IO`.
@@ -222,7 +226,7 @@ impl SpilledTables {
         loaded
     }
 
-    /// The entries of as many of the first hashes as fit.
+    /// Reads the entries of a prefix of `hashes` that fits within the load limit.
     fn find_some(&mut self, hashes: &[u64], limits: Limits, loaded: &mut Loaded) -> Result<Lookup> {
         loop {
             let mut some = hashes[..hashes.len().min(self.keys_at_once)].to_vec();
@@ -242,7 +246,7 @@ impl SpilledTables {
         }
     }
 
-    /// The entries of hashes that ascend, until they have more than so many bytes.
+    /// Reads the entries of `hashes`, which must be ascending. Stops when their rows exceed `bytes_max`.
     fn find(&self, hashes: &[u64], bytes_max: usize, read_bytes: &mut u64) -> Result<LoadedEntries> {
         let mut found = LoadedEntries::default();
         let mut open = hashes.to_vec();
@@ -269,7 +273,7 @@ impl SpilledTables {
         Ok(found)
     }
 
-    /// Makes rows of entries, which the next run replaces.
+    /// Decodes entries into rows, and records that the next run replaces these entries.
     fn take(&mut self, found: &LoadedEntries, mut loaded: Loaded) -> Result<Loaded> {
         let mut decoder = Decoder::new(&self.tables);
         let mut emit = |table: usize, batch| {
@@ -294,7 +298,7 @@ impl LoadedEntries {
     }
 }
 
-/// Says that a key has more than so many bytes, which is all that there is.
+/// Returns the error for a key whose state exceeds `bytes`, the total memory available for it.
 pub fn key_too_large(hash: u64, bytes: u64) -> Error {
     Error::new(
         Code::ResourceExhausted,

@@ -12,7 +12,7 @@ use crate::tables::values::{Data, Form, Values};
 #[derive(Debug)]
 pub(super) struct KeyColumn {
     pub(super) store: Store,
-    /// Which slots are null; none until the first null.
+    /// The null flag of each slot, or `None` until the first null is stored.
     pub(super) nulls: Option<Pages<bool>>,
 }
 
@@ -49,7 +49,7 @@ impl KeyColumn {
         }
     }
 
-    /// Writes a row's value to `slot`, which is the next new one or one that was removed.
+    /// Writes a row's value to `slot`, which is the next new slot if `fresh` is set and a reused slot otherwise.
     pub(super) fn write(&mut self, slot: u32, fresh: bool, values: &Values, row: usize) -> Result<()> {
         let null = values.is_null(row);
         if null && self.nulls.is_none() {
@@ -72,7 +72,7 @@ impl KeyColumn {
         Ok(())
     }
 
-    /// Appends what another column of the same form has in a slot.
+    /// Appends a value from another column of the same form.
     pub(super) fn push(&mut self, value: KeyValue<'_>) -> Result<()> {
         let null = value == KeyValue::Null;
         if null && self.nulls.is_none() {

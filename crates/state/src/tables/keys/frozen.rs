@@ -14,7 +14,7 @@ pub struct FrozenKeys {
     /// Slots without a key.
     pub(super) vacant: Arc<Bits>,
     pub(super) len: usize,
-    /// Slots that have changed; none: all have.
+    /// The changed slots, or `None` if all slots count as changed.
     pub(super) changed: Option<Arc<Bits>>,
     pub(super) removed: Vec<Arc<FrozenKeys>>,
 }
@@ -30,28 +30,28 @@ impl FrozenKeys {
         self.len == 0
     }
 
-    /// The slots that hold a key, ascending.
+    /// Returns the slots that hold a key, ascending.
     pub fn slots(&self) -> impl Iterator<Item = u32> + '_ {
         self.vacant.absent(self.hashes.len())
     }
 
-    /// Whether it is known which rows have changed, see [`KeyTable::freeze`].
+    /// Returns whether the set of changed rows is known. See [`KeyTable::freeze`].
     pub fn knows_changes(&self) -> bool {
         self.changed.is_some()
     }
 
-    /// The slots of the rows that have changed, ascending; none, if that is not known.
+    /// Returns the slots of the changed rows, ascending. Yields nothing if the changes are unknown.
     pub fn changed_slots(&self) -> impl Iterator<Item = u32> + '_ {
         self.changed.iter().flat_map(|changed| changed.without(&self.vacant))
     }
 
-    /// Keys that were removed in the same time, perhaps added again, perhaps more than once; complete only if what has
-    /// changed is known.
+    /// Returns the keys that were removed since the baseline. A key may occur more than once and may have been inserted
+    /// again. The result is complete only if the changes are known.
     pub fn removed(&self) -> impl Iterator<Item = &FrozenKeys> {
         self.removed.iter().map(AsRef::as_ref)
     }
 
-    /// The hashes of all slots, page by page.
+    /// Returns the hashes of all slots, page by page.
     pub(crate) fn hash_pages(&self) -> impl Iterator<Item = &[u64]> {
         self.hashes.pages()
     }
@@ -72,12 +72,13 @@ impl FrozenKeys {
         *self.hashes.get(slot)
     }
 
-    /// A column of words of the key in a slot; zero for a null and for columns of other forms.
+    /// Returns the value of a word column for the key in `slot`, or zero if it is null or the column has another form.
     pub fn word(&self, column: usize, slot: u32) -> i64 {
         self.columns[column].words().map_or(0, |words| *words.get(slot))
     }
 
-    /// A column of decimals of the key in a slot, unscaled; zero for a null and for columns of other forms.
+    /// Returns the unscaled value of a decimal column for the key in `slot`, or zero if it is null or the column has
+    /// another form.
     pub fn wide(&self, column: usize, slot: u32) -> i128 {
         self.columns[column].wides().map_or(0, |wides| *wides.get(slot))
     }
@@ -97,17 +98,17 @@ pub(super) enum FrozenStore {
 }
 
 impl FrozenKeyColumn {
-    /// The cells of a column of words; zero where null.
+    /// Returns the cells if this is a word column. Nulls are stored as zero.
     pub(crate) fn words(&self) -> Option<&FrozenPages<i64>> {
         if let FrozenStore::Words(pages) = &self.store { Some(pages) } else { None }
     }
 
-    /// The cells of a column of decimals; zero where null.
+    /// Returns the cells if this is a decimal column. Nulls are stored as zero.
     pub(crate) fn wides(&self) -> Option<&FrozenPages<i128>> {
         if let FrozenStore::Wides(pages) = &self.store { Some(pages) } else { None }
     }
 
-    /// A string or binary value; empty where null, and for columns of other forms.
+    /// Returns the string or binary value in `slot`, or an empty slice if it is null or the column has another form.
     pub(crate) fn bytes(&self, slot: u32) -> &[u8] {
         if let FrozenStore::Bytes(arena) = &self.store { arena.get(slot) } else { &[] }
     }

@@ -9,28 +9,30 @@
 
 use weir_types::{Code, Error, Result};
 
-/// A word without a slot.
+/// The value of an unused word.
 const EMPTY: u64 = 0;
-/// Words that an index starts with.
+/// The initial number of words in an index.
 const WORDS_MIN: usize = 8;
-/// More keys than these have no room: as many words as 32 bits tell apart are three quarters full.
+/// The maximum number of keys: 2³² words at a load factor of three quarters.
 const KEYS_MAX: usize = 3 << 30;
 
-/// See the module's documentation.
+/// An open-addressing hash index from key hashes to slots.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    /// Bits of the hash above, the slot plus one below; a power of two of them, or none.
+    /// Each word has hash bits in its upper half and the slot plus one in its lower half. The length is zero or a power
+    /// of two.
     words: Vec<u64>,
     len: usize,
 }
 
-/// Where a key is, or would be.
+/// The slot of a key that was found, or the index position at which to insert it.
 pub(super) enum ProbeResult {
     Slot(u32),
     Vacant(usize),
 }
 
-/// Subtasks own ranges of hashes: within one, only the lower bits tell keys apart.
+/// Moves the lower 32 bits of `hash` to the upper half of a word. A subtask owns a range of hashes, so it is the lower
+/// bits that distinguish its keys.
 #[inline]
 fn tag(hash: u64) -> u64 {
     hash << 32
@@ -41,7 +43,7 @@ fn slot(word: u64) -> u32 {
     (word as u32).wrapping_sub(1)
 }
 
-/// The slot of a word, if it may be that of a key with this hash.
+/// Returns the slot stored in `word` if the word's tag matches `hash`.
 #[inline]
 pub(super) fn slot_of(word: u64, hash: u64) -> Option<u32> {
     ((word ^ tag(hash)) >> 32 == 0 && word as u32 != 0).then(|| slot(word))
@@ -56,16 +58,17 @@ impl Index {
         index
     }
 
-    /// The place where the key of a word belongs: as its upper bits say, so that words keep their order when the index grows.
+    /// Returns the home position of a word. It is derived from the upper bits, so words keep their order when the index
+    /// grows.
     #[inline]
     fn home(&self, word: u64) -> usize {
         (word >> (self.words.len().leading_zeros() + 1)) as usize
     }
 
-    /// Makes sure that so many keys more have room.
+    /// Reserves capacity for `keys` additional keys.
     ///
     /// # Errors
-    /// `UNSUPPORTED` if there are too many.
+    /// `UNSUPPORTED` if the index would have too many keys.
     #[inline]
     pub(super) fn reserve(&mut self, keys: usize) -> Result<()> {
         let wanted = self.len + keys;
@@ -93,8 +96,8 @@ impl Index {
         }
     }
 
-    /// For each of `rows` the word at the place where its key belongs. They stay valid while keys are only added and there is
-    /// room for them.
+    /// Reads the word at the home position of each row's key. The words stay valid as long as keys are only added,
+    /// within the reserved capacity.
     #[inline]
     pub(super) fn first_words(&self, hashes: &[u64], rows: &[u32], words: &mut [u64]) {
         for (word, &row) in words.iter_mut().zip(rows) {
@@ -102,7 +105,8 @@ impl Index {
         }
     }
 
-    /// The slot with this hash that `is` accepts, or the place where it would be; there must be room.
+    /// Returns the slot that matches `hash` and the predicate `is`, or else the position at which to insert the key.
+    /// The index must have spare capacity.
     #[inline]
     pub(super) fn find(&self, hash: u64, mut is: impl FnMut(u32) -> bool) -> ProbeResult {
         let mut at = self.home(tag(hash));
@@ -118,7 +122,7 @@ impl Index {
         }
     }
 
-    /// As [`Index::find`], whether there is room or not.
+    /// Like [`Index::find`], but returns only a matching slot and does not require spare capacity.
     #[inline]
     pub(super) fn get(&self, hash: u64, is: impl FnMut(u32) -> bool) -> Option<u32> {
         match self.words.is_empty() {
@@ -130,14 +134,14 @@ impl Index {
         }
     }
 
-    /// Puts a slot in the place that [`Index::find`] has told.
+    /// Inserts `slot` at the vacant position that [`Index::find`] returned.
     #[inline]
     pub(super) fn put(&mut self, place: usize, hash: u64, slot: u32) {
         self.words[place] = tag(hash) | u64::from(slot + 1);
         self.len += 1;
     }
 
-    /// Takes a slot out. Answers whether it was there.
+    /// Removes `slot` and returns whether it was present.
     pub(super) fn remove(&mut self, hash: u64, slot: u32) -> bool {
         if self.words.is_empty() {
             return false;
@@ -151,7 +155,8 @@ impl Index {
             }
             hole = (hole + 1) & mask;
         }
-        // Those behind it move up, unless that were before the place where they belong.
+        // Backward-shift deletion: move each following word into the hole, unless the hole precedes the word's home
+        // position.
         let mut at = hole;
         loop {
             at = (at + 1) & mask;
@@ -169,7 +174,7 @@ impl Index {
         true
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.words.capacity() * size_of::<u64>()
     }

@@ -24,12 +24,13 @@ pub(crate) use frozen::FrozenKeyColumn;
 pub use frozen::FrozenKeys;
 use index::{Index, ProbeResult, slot_of};
 
-/// Rows whose keys are looked up together.
+/// The number of rows whose keys are looked up together.
 const STRIDE: usize = 256;
-/// Spreads numbers that follow each other over all 32 bits that the index looks at (Knuth's multiplicative hashing).
+/// The multiplier that spreads consecutive numbers over all 32 hash bits that the index uses (Knuth's multiplicative
+/// hashing).
 const SPREAD: u64 = 0x9e37_79b9;
 
-/// Keys by slot. Slots are dense: a removed key's slot goes to the next new key.
+/// Keys by slot. Slots are dense, because the next new key reuses the slot of a removed key.
 #[derive(Debug)]
 pub struct KeyTable {
     index: Index,
@@ -39,25 +40,25 @@ pub struct KeyTable {
     numbered: bool,
     free: Free,
     changes: Changes,
-    /// Keys that were removed since a checkpoint that has completed, if any was.
+    /// The keys that were removed since the last completed checkpoint, if any.
     tombstones: Option<Box<Tombstones>>,
 }
 
-/// Slots without a key.
+/// The free list of slots without a key.
 #[derive(Debug, Default)]
 pub(crate) struct Free {
     stack: Vec<u32>,
-    /// The same as a set.
+    /// The slots of `stack`, as a bitmap.
     pub(crate) vacant: Arc<Bits>,
 }
 
 impl Free {
-    /// Number of slots.
+    /// Returns the number of free slots.
     pub(crate) fn len(&self) -> usize {
         self.stack.len()
     }
 
-    /// Bytes held; a snapshot may have a copy of the set of its own.
+    /// Returns the memory usage in bytes. The bitmap counts twice, because a snapshot may hold its own copy.
     pub(crate) fn bytes(&self) -> usize {
         self.stack.len() * size_of::<u32>() + 2 * self.vacant.bytes()
     }
@@ -75,7 +76,7 @@ impl Free {
 }
 
 impl KeyTable {
-    /// An empty table with room for `capacity` keys whose columns have these forms.
+    /// Creates an empty table with capacity for `capacity` keys whose columns have the given forms.
     pub fn new(forms: &[Form], capacity: usize) -> Self {
         Self {
             index: Index::with_capacity(capacity),
@@ -88,20 +89,20 @@ impl KeyTable {
         }
     }
 
-    /// The same table, before it has keys, for any number of them that share a hash: their last column is a number that tells
-    /// them apart. Without that, each is looked for among all others of its hash.
+    /// Configures an empty table for many keys that share a hash and differ by a number in their last column. Without
+    /// this, a lookup searches all keys with the same hash.
     #[must_use]
     pub fn numbered(self) -> Self {
         Self { numbered: true, ..self }
     }
 
-    /// A table without keys that is otherwise the same.
+    /// Returns an empty table with the same configuration.
     pub(crate) fn emptied(&self) -> Self {
         let forms: Vec<Form> = self.columns.iter().map(KeyColumn::form).collect();
         Self { numbered: self.numbered, ..Self::new(&forms, 0) }
     }
 
-    /// What the index tells keys by.
+    /// Returns the hash under which a key is indexed. A numbered table mixes in the key's last column.
     #[inline]
     fn indexed(&self, hash: u64, last: Option<KeyValue<'_>>) -> u64 {
         match last {
@@ -120,13 +121,13 @@ impl KeyTable {
         self.len() == 0
     }
 
-    /// One more than the greatest slot in use: accumulators must have this many slots.
+    /// Returns the number of allocated slots, including free ones. Accumulators must have this many slots.
     pub fn slots(&self) -> usize {
         self.hashes.len()
     }
 
-    /// For each of `rows`, the slot of its key; a key not seen before gets one. `hashes` and `keys` are indexed by row,
-    /// `slots` (overwritten) by position in `rows`.
+    /// Finds the slot of each row's key, and inserts keys that are new. `hashes` and `keys` are indexed by row. `slots`
+    /// is overwritten and is indexed by position in `rows`.
     ///
     /// # Errors
     /// `UNSUPPORTED` beyond 3·2³⁰ keys.
@@ -171,7 +172,7 @@ impl KeyTable {
         Ok(())
     }
 
-    /// Looks up some rows whose first words in the index have been read.
+    /// Looks up or inserts the keys of `rows`. `first` contains the index words at their home positions.
     #[inline]
     fn resolve(
         &mut self,
@@ -192,7 +193,7 @@ impl KeyTable {
         Ok(())
     }
 
-    /// Looks up one row; there is room for its key.
+    /// Looks up or inserts the key of one row. The index must have capacity for it.
     fn resolve_one(
         &mut self,
         hash: u64,
@@ -214,10 +215,10 @@ impl KeyTable {
         Ok(slot)
     }
 
-    /// The slot of one row's key, which gets one if it was not seen before.
+    /// Returns the slot of one row's key, and inserts the key if it is new.
     ///
     /// # Errors
-    /// As [`KeyTable::lookup_or_insert`].
+    /// Same as [`KeyTable::lookup_or_insert`].
     pub fn find_or_insert(&mut self, hash: u64, keys: &[Values], row: usize) -> Result<u32> {
         self.index.reserve(1)?;
         self.resolve_one(hash, keys, row, |columns, slot, row| {
@@ -225,22 +226,22 @@ impl KeyTable {
         })
     }
 
-    /// The slot of a row's key, if it is there.
+    /// Returns the slot of a row's key, or `None` if the key is absent.
     pub fn find(&self, hash: u64, keys: &[Values], row: usize) -> Option<u32> {
         let equal = |slot| self.columns.iter().zip(keys).all(|(column, key)| column.equals(slot, key, row));
         self.index.get(self.indexed(hash, last_word(keys, row)), equal)
     }
 
-    /// Notes that the rows in these slots have changed, so that the next checkpoint writes them. Whoever changes a row, or
-    /// adds one, has to say so.
+    /// Marks the rows in `slots` as changed, so that the next checkpoint writes them. Callers must mark every row that
+    /// they change or add.
     pub fn mark(&mut self, slots: &[u32]) {
         slots.iter().for_each(|&slot| self.changes.mark(slot));
     }
 
-    /// Forgets the key in `slot`; the slot will be given to another key.
+    /// Removes the key in `slot`, records a tombstone for it, and frees the slot for reuse.
     ///
     /// # Errors
-    /// `INTERNAL` if no key is there.
+    /// `INTERNAL` if the slot holds no key.
     pub fn remove(&mut self, slot: u32) -> Result<()> {
         let mut tombstones =
             mem::take(&mut self.tombstones).unwrap_or_else(|| Box::new(Tombstones::new(self.emptied())));
@@ -249,10 +250,10 @@ impl KeyTable {
         self.forget(slot)
     }
 
-    /// The same for a table that no snapshot has rows of: nothing needs to be said about the key.
+    /// Removes the key in `slot` without a tombstone. Use this for tables whose rows are in no snapshot.
     ///
     /// # Errors
-    /// As [`KeyTable::remove`].
+    /// Same as [`KeyTable::remove`].
     pub fn forget(&mut self, slot: u32) -> Result<()> {
         let indexed = self.indexed(self.hash(slot), self.last(slot));
         if !self.index.remove(indexed, slot) {
@@ -267,12 +268,12 @@ impl KeyTable {
         self.columns.len()
     }
 
-    /// Whether a column is of texts.
+    /// Returns whether any column stores strings or other variable-length values.
     pub fn has_texts(&self) -> bool {
         self.columns.iter().any(|column| column.form() == Form::Bytes)
     }
 
-    /// The slots that hold a key, ascending.
+    /// Returns the slots that hold a key, ascending.
     pub fn held(&self) -> impl Iterator<Item = u32> + '_ {
         self.free.vacant.absent(self.hashes.len())
     }
@@ -283,21 +284,22 @@ impl KeyTable {
         *self.hashes.get(slot)
     }
 
-    /// The last column of the key in a slot.
+    /// Returns the last column of the key in `slot`.
     fn last(&self, slot: u32) -> Option<KeyValue<'_>> {
         self.columns.last().map(|column| column.value(slot))
     }
 
-    /// One column of the key in a slot.
+    /// Returns one column of the key in `slot`.
     #[inline]
     pub fn key(&self, column: usize, slot: u32) -> KeyValue<'_> {
         self.columns[column].value(slot)
     }
 
-    /// Adds the key that another table of the same forms has in a slot, unless it is there already.
+    /// Inserts the key from `slot` of `other`, unless it is already present. Both tables must have the same column
+    /// forms.
     ///
     /// # Errors
-    /// `UNSUPPORTED` beyond 2³² keys, `INTERNAL` if the forms are others.
+    /// `UNSUPPORTED` beyond 3·2³⁰ keys; `INTERNAL` if the forms differ.
     pub(crate) fn insert_from(&mut self, other: &Self, slot: u32) -> Result<()> {
         let hash = other.hash(slot);
         let indexed = self.indexed(hash, other.last(slot));
@@ -317,8 +319,8 @@ impl KeyTable {
         Ok(())
     }
 
-    /// Adds the key that another table has in a slot, with a word behind it that tells it from all others here. It cannot be
-    /// looked up.
+    /// Appends the key from `slot` of `other`, with `number` as an extra last column that makes it unique in this
+    /// table. The key is not indexed and cannot be looked up.
     pub(crate) fn push_numbered(&mut self, other: &Self, slot: u32, number: i64) -> Result<()> {
         let (last, columns) = self
             .columns
@@ -332,7 +334,7 @@ impl KeyTable {
         Ok(())
     }
 
-    /// One key column of all slots, removed ones included. Strings may be longer than 2 GiB together.
+    /// Returns one key column for all slots, including free ones. The total size of strings may exceed 2 GiB.
     pub fn values(&self, column: usize) -> Values {
         let column = &self.columns[column];
         let data = match &column.store {
@@ -347,7 +349,7 @@ impl KeyTable {
         Values { data, nulls }
     }
 
-    /// One key column of these slots. Strings may be longer than 2 GiB together.
+    /// Returns one key column for `slots`. The total size of strings may exceed 2 GiB.
     pub fn gather(&self, column: usize, slots: &[u32]) -> Values {
         let column = &self.columns[column];
         let data = match &column.store {
@@ -365,10 +367,11 @@ impl KeyTable {
         Values { data, nulls }
     }
 
-    /// The synchronous part of a snapshot: shares pages and bits, whatever has changed. What the snapshot comes to hold alone
-    /// is counted in `memory`.
+    /// Performs the synchronous part of a snapshot: shares the pages and bitmaps, regardless of how much has changed.
+    /// Pages that later belong to the snapshot alone are charged to `memory`.
     ///
-    /// If an earlier freeze may have gone another way here than elsewhere, the next one has to be since the start.
+    /// If an earlier freeze may have had a different outcome for this table than for the others, the next freeze must
+    /// use [`Since::Start`].
     pub fn freeze(&mut self, since: Since, memory: &Memory) -> FrozenKeys {
         let changed = self.changes.freeze(since);
         let (removed, all_known) = match &mut self.tombstones {
@@ -388,7 +391,7 @@ impl KeyTable {
         }
     }
 
-    /// Bytes held, keys that were removed since the last snapshots aside.
+    /// Returns the memory usage in bytes, excluding tombstones.
     pub fn bytes(&self) -> usize {
         self.index.bytes()
             + self.hashes.bytes()
@@ -398,7 +401,7 @@ impl KeyTable {
     }
 }
 
-/// The last column of a row's key, if it is of words.
+/// Returns the last column of a row's key if it is a word column.
 #[inline]
 fn last_word(keys: &[Values], row: usize) -> Option<KeyValue<'static>> {
     match keys.last().map(|column| &column.data) {
@@ -407,7 +410,7 @@ fn last_word(keys: &[Values], row: usize) -> Option<KeyValue<'static>> {
     }
 }
 
-/// A slot for something new, and whether there was none before.
+/// Allocates a slot. Also returns `true` if the slot is new, or `false` if it is reused.
 pub(crate) fn next_slot(free: &mut Free, slots: usize) -> Result<(u32, bool)> {
     match free.pop() {
         Some(slot) => Ok((slot, false)),

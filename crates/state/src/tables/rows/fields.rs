@@ -8,26 +8,27 @@ use crate::format::columns::{Role, state_field};
 use crate::format::file::HASH_COLUMN;
 use crate::tables::expiry::written_field;
 
-/// What a table of rows is made of, the hash of the key aside.
+/// The columns of a row table, excluding the key hash.
 #[derive(Clone, Debug)]
 pub struct RowFields {
-    /// The columns of the keys.
+    /// The key columns.
     pub keys: Vec<Field>,
-    /// The column of the rows' numbers; none if a key has one row at most.
+    /// The sequence number column, or `None` if a key has at most one row.
     pub number: Option<Field>,
-    /// The columns of the values.
+    /// The value columns.
     pub values: Vec<Field>,
 }
 
 impl RowFields {
-    /// For whole rows of `input`, of which `keys` are the columns of the key, and of which there are `several` to a key.
+    /// Creates the columns for storing whole rows of `input`. `keys` are the indexes of the key columns, and `several`
+    /// specifies whether a key can have more than one row.
     pub fn new(keys: &[usize], input: &Schema, several: bool) -> Self {
         let mut taken = HashSet::from([HASH_COLUMN.to_owned(), written_field().name().clone()]);
         let mut named = |id: String, role, column: usize| {
             let field = input.fields().get(column);
             let (name, data_type) =
                 field.map_or(("", DataType::Null), |field| (field.name().as_str(), plain(field.data_type())));
-            // The planner's own names hold a `$`.
+            // Names that the planner generates contain a `$`.
             let base = if name.is_empty() || name.contains('$') { id.as_str() } else { name };
             let numbered = (2..).map(|number| format!("{base}_{number}"));
             let mut names = std::iter::once(base.to_owned()).chain(numbered);
@@ -44,8 +45,9 @@ impl RowFields {
         Self { keys: keys_named, number: several.then_some(number), values }
     }
 
-    /// The same columns, whose values are told by what they mean instead of their order: so that the state of one query is not
-    /// taken for that of another that keeps as many columns. `meanings` are by column of the input, of which `keys` are the keys.
+    /// Identifies the value columns by their meaning instead of their position, so that one query's state is not
+    /// mistaken for that of another query with the same number of columns. `meanings` has one element per input column,
+    /// and `keys` are the indexes of the key columns.
     #[must_use]
     pub fn with_meanings(mut self, keys: &[usize], meanings: &[String]) -> Self {
         let mut taken = HashSet::new();
@@ -61,7 +63,7 @@ impl RowFields {
         self
     }
 
-    /// All columns in the order of the table.
+    /// Returns the table's schema, including the key hash.
     pub fn schema(&self) -> Schema {
         let hash = Field::new(HASH_COLUMN, DataType::UInt64, false);
         let fields = std::iter::once(&hash).chain(&self.keys).chain(&self.number).chain(&self.values);
@@ -69,7 +71,7 @@ impl RowFields {
     }
 }
 
-/// The type without a dictionary.
+/// Returns the value type of a dictionary type, or any other type unchanged.
 fn plain(data_type: &DataType) -> DataType {
     match data_type {
         DataType::Dictionary(_, values) => values.as_ref().clone(),

@@ -15,7 +15,7 @@ use crate::tables::keys::FrozenKeys;
 use crate::tables::pages::{FrozenPages, PAGE_SLOTS};
 use crate::tables::values::Form;
 
-/// More would push each other out of the cache.
+/// The maximum number of rows to prefetch. More rows would evict each other from the CPU cache.
 const PREFETCHED_ROWS_MAX: usize = 1024;
 
 /// Packed rows as of a snapshot.
@@ -26,14 +26,14 @@ pub struct FrozenPacked {
 }
 
 impl FrozenPacked {
-    /// The row in a slot that holds one.
+    /// Returns the row in `slot`, which must be occupied.
     #[inline]
     pub fn get(&self, slot: u32) -> PackedRow<'_> {
         PackedRow { layout: &self.layout, bytes: self.rows.get(slot) }
     }
 }
 
-/// One column of packed rows, whose slots are those of the table's rows.
+/// Creates a frozen table column that reads `column` from packed rows. `rows` must use the same slots as the table.
 ///
 /// # Errors
 /// `UNSUPPORTED` if state cannot hold the type.
@@ -71,21 +71,21 @@ impl Find for PackedColumn {
 pub struct FrozenRows {
     pub(super) packed: FrozenPacked,
     pub(super) owners: FrozenPages<u32>,
-    /// None: they are the slots.
+    /// The rows' sequence numbers, or `None` if each row's number is its slot.
     pub(super) numbers: Option<FrozenPages<i64>>,
     /// Slots without a row.
     pub(super) vacant: Arc<Bits>,
     pub(super) len: usize,
-    /// Slots whose rows are new; none: all may be.
+    /// The slots of new or changed rows, or `None` if all rows count as changed.
     pub(super) changed: Option<Arc<Bits>>,
-    /// Keys and numbers of rows that have gone.
+    /// The keys and sequence numbers of removed rows.
     pub(super) removed: Arc<Vec<FrozenKeys>>,
-    /// When each row was written, where rows have a time to live.
+    /// The time of each row's last write, if the table has a TTL.
     pub(super) written: Option<FrozenExpiry>,
 }
 
 impl FrozenRows {
-    /// The rows as a table; `keys` are those that they belong to.
+    /// Converts the rows to a frozen table. `keys` are the keys that own the rows.
     ///
     /// # Errors
     /// `UNSUPPORTED` if state cannot hold a type.

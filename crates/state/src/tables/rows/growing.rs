@@ -11,23 +11,23 @@ use crate::tables::arena::{CHUNK_BYTES, extend, has_room};
 use crate::tables::memory::Memory;
 use crate::tables::pages::{FrozenPages, Handles, Page, Pages};
 
-/// Rows among which the chunk of one is looked for.
+/// The number of consecutive rows that share one entry of the chunk index.
 const GROUP: usize = 64;
 
-/// See the module's documentation.
+/// Append-only storage for the bytes of rows, by slot.
 #[derive(Debug, Default)]
 pub(super) struct Growing {
     chunks: Vec<Page<u8>>,
-    /// By chunk: the slot of its first row.
+    /// The slot of each chunk's first row.
     firsts: Vec<u32>,
-    /// By group: the chunk of its first row.
+    /// The chunk that contains each group's first row.
     groups: Pages<u32>,
-    /// By slot: where the row begins in its chunk.
+    /// Each row's start offset in its chunk, by slot.
     offsets: Pages<u16>,
     bytes: usize,
 }
 
-/// The chunk that a row is in, which is that of the first row of its group or comes soon after.
+/// Returns the chunk that contains `slot`. Searches forward from the chunk of the group's first row.
 #[inline]
 fn chunk_of(group_chunk: u32, firsts: &[u32], slot: u32) -> usize {
     let mut chunk = group_chunk as usize;
@@ -38,7 +38,7 @@ fn chunk_of(group_chunk: u32, firsts: &[u32], slot: u32) -> usize {
 }
 
 impl Growing {
-    /// The row in a slot, and what lies behind it.
+    /// Returns the bytes from the start of the row in `slot` to the end of its chunk.
     #[inline]
     pub(super) fn get(&self, slot: u32) -> &[u8] {
         let group_chunk = *self.groups.get(slot / GROUP as u32);
@@ -46,24 +46,24 @@ impl Growing {
         &chunk[usize::from(*self.offsets.get(slot))..]
     }
 
-    /// How long the row in a slot is.
+    /// Returns the length of the row in `slot`.
     #[inline]
     pub(super) fn len_of(&self, slot: u32) -> usize {
         let next = slot + 1;
         let start = *self.offsets.get(slot);
-        // Behind the last row of a chunk comes one that begins no later.
+        // If the next row's offset is not greater, this row is the last one in its chunk.
         let end = ((next as usize) < self.offsets.len()).then(|| *self.offsets.get(next)).filter(|end| *end > start);
         end.map_or_else(|| self.get(slot).len(), |end| usize::from(end - start))
     }
 
-    /// Adds a row of this length, which `write` appends to what it is given.
+    /// Adds a row of `len` bytes. `write` must append the row to the buffer that it receives.
     pub(super) fn push(&mut self, len: usize, write: impl FnOnce(&mut Vec<u8>)) -> Result<()> {
         if !self.chunks.last().is_some_and(|chunk| has_room(chunk, len)) {
-            // What is left of the last chunk stays empty.
+            // The rest of the last chunk stays unused, but counts towards the memory usage.
             self.bytes += self.chunks.last().map_or(0, |full| CHUNK_BYTES.saturating_sub(full.values().len()));
             let too_many = |_| Error::new(Code::Unsupported, "a state table has reached the limit of 2³² rows");
             self.firsts.push(u32::try_from(self.offsets.len()).map_err(too_many)?);
-            // As in an arena: there may be very many small tables.
+            // As in an arena, the first chunk grows on demand, because there can be many small tables.
             let capacity = if self.chunks.is_empty() { 0 } else { len.max(CHUNK_BYTES) };
             self.chunks.push(Page::with_capacity(capacity));
         }
@@ -71,7 +71,7 @@ impl Growing {
             self.groups.push(self.chunks.len() as u32 - 1);
         }
         if let Some(chunk) = self.chunks.last_mut() {
-            // What is longer than a chunk begins one.
+            // An oversized row starts a new chunk, so its offset also fits in 16 bits.
             self.offsets.push(extend(chunk, len, write) as u16);
             self.bytes += len;
         }
@@ -88,7 +88,7 @@ impl Growing {
         FrozenGrowing { chunks, firsts, groups: self.groups.freeze(memory), offsets: self.offsets.freeze(memory) }
     }
 
-    /// Bytes of all rows, and of what has stayed empty behind them.
+    /// Returns the total size of all rows, including the unused space at the end of full chunks.
     pub(super) fn row_bytes(&self) -> usize {
         self.bytes
     }
@@ -98,7 +98,7 @@ impl Growing {
     }
 }
 
-/// The same as of a snapshot.
+/// Append-only row storage as of a snapshot.
 #[derive(Clone, Debug)]
 pub(super) struct FrozenGrowing {
     chunks: Arc<Handles<u8>>,

@@ -27,21 +27,21 @@ pub use table::RowTable;
 pub struct PackedRows {
     layout: Arc<Layout>,
     rows: Bytes,
-    /// Room for the row that is being packed: for what stands before its strings, and for all of it.
+    /// Scratch buffers for packing a row: `head` for the part before the strings, and `packed` for the whole row.
     head: Vec<u8>,
     packed: Vec<u8>,
-    /// Bytes of the widest row that there ever was.
+    /// The size in bytes of the largest row ever stored.
     widest: usize,
 }
 
-/// Where the bytes of rows are.
+/// The storage for the bytes of packed rows.
 #[derive(Debug)]
 enum Bytes {
     Changing(Arena),
     Growing(Growing),
 }
 
-/// The same as of a snapshot.
+/// The storage for the bytes of packed rows, as of a snapshot.
 #[derive(Clone, Debug)]
 enum FrozenBytes {
     Changing(FrozenArena),
@@ -80,7 +80,7 @@ fn stays() -> Error {
 }
 
 impl PackedRows {
-    /// No rows, of columns that have these forms.
+    /// Creates an empty collection for rows whose columns have the given forms.
     pub fn new(forms: &[Form]) -> Self {
         Self {
             layout: Arc::new(Layout::new(forms)),
@@ -91,17 +91,18 @@ impl PackedRows {
         }
     }
 
-    /// Says before there are rows whether they will stay as they are: less is kept beside them then.
+    /// Sets whether the storage is append-only, which has less overhead per row. Must be called before any row is
+    /// added.
     fn set_growing(&mut self, growing: bool) {
         self.rows = if growing { Bytes::Growing(Growing::default()) } else { Bytes::Changing(Arena::default()) };
     }
 
-    /// The layout of the rows, which stays the same from the first one on.
+    /// Returns the row layout, which is fixed once the first row has been stored.
     pub fn layout(&self) -> &Arc<Layout> {
         &self.layout
     }
 
-    /// Puts a row, of which `values` are the columns, into a slot: the next new one, or one that is there already.
+    /// Stores row `row` of the columns `values` in `slot`, which is either the next new slot or an existing one.
     ///
     /// # Errors
     /// `UNSUPPORTED` for a row of more than 4 GiB.
@@ -113,7 +114,7 @@ impl PackedRows {
         let fresh = slot as usize == self.rows.slots();
         self.head.resize(layout.head_room().max(BLOCK), 0);
         let (head, strings) = layout.pack_head(values, row, &mut self.head);
-        // Straight to where the row stays: its strings are most of it.
+        // Write the strings directly to their final location, because they make up most of the row.
         let write = |into: &mut Vec<u8>| {
             append(into, &self.head, head);
             layout.pack_strings(values, row, into);
@@ -137,18 +138,18 @@ impl PackedRows {
         (slot as usize) < self.rows.slots() && !self.rows.get(slot).is_empty()
     }
 
-    /// The row in a slot that holds one.
+    /// Returns the row in `slot`, which must be occupied.
     #[inline]
     pub fn get(&self, slot: u32) -> PackedRow<'_> {
         PackedRow { layout: &self.layout, bytes: self.rows.get(slot) }
     }
 
-    /// Bytes of the widest row that there ever was.
+    /// Returns the size in bytes of the largest row ever stored.
     pub fn widest(&self) -> usize {
         self.widest
     }
 
-    /// See [`RowTable::row_bytes`]. Nothing of the row is read.
+    /// Returns the size of the row in `slot` without reading the row. See [`RowTable::row_bytes`].
     #[inline]
     pub fn row_bytes(&self, slot: u32) -> usize {
         match &self.rows {
@@ -157,7 +158,7 @@ impl PackedRows {
         }
     }
 
-    /// Bytes of all rows, without what is kept beside them.
+    /// Returns the total size of all rows, excluding per-slot overhead.
     fn all_row_bytes(&self) -> usize {
         match &self.rows {
             Bytes::Changing(rows) => rows.value_bytes(),
@@ -165,10 +166,10 @@ impl PackedRows {
         }
     }
 
-    /// Gives up the row in a slot.
+    /// Frees the row in `slot`.
     ///
     /// # Errors
-    /// `UNSUPPORTED` as [`PackedRows::put`].
+    /// `UNSUPPORTED` as for [`PackedRows::put`].
     pub fn remove(&mut self, slot: u32) -> Result<()> {
         match &mut self.rows {
             Bytes::Changing(rows) => rows.remove(slot),
@@ -185,7 +186,7 @@ impl PackedRows {
         FrozenPacked { layout: Arc::clone(&self.layout), rows }
     }
 
-    /// Bytes held.
+    /// Returns the memory usage in bytes.
     pub fn bytes(&self) -> usize {
         match &self.rows {
             Bytes::Changing(rows) => rows.bytes(),

@@ -15,42 +15,42 @@ use weir_types::copy::append;
 
 use crate::tables::values::{Data, Form, Values};
 
-/// Bits of a number's width.
+/// The number of bits that encode a number's width.
 const WIDTH_BITS: usize = 4;
-/// Widths that fit into a word.
+/// The number of widths that fit into a 64-bit word.
 const WIDTHS: usize = u64::BITS as usize / WIDTH_BITS;
-/// Every other width of a word.
+/// The mask that selects every other width in a word.
 const ALTERNATE: u64 = 0x0f0f_0f0f_0f0f_0f0f;
 
 const CACHE_LINE_BYTES: usize = 64;
 const PREFETCHED_BYTES: usize = 3 * CACHE_LINE_BYTES;
 
-/// Words from here on, either way, are large.
+/// The absolute value from which a word counts as large.
 const LARGE: u64 = 1 << 32;
 
-/// Where the columns of a packed row are.
+/// The positions of the columns in a packed row.
 #[derive(Clone, Debug)]
 pub struct Layout {
     columns: Vec<Column>,
-    /// Which of them have strings, and which have not.
+    /// The indexes of the string columns. `others` has the indexes of the remaining columns.
     strings: Vec<usize>,
     others: Vec<usize>,
-    /// How many numbers there are.
+    /// The count of encoded numbers in each row.
     numbers: usize,
-    /// Where they begin, behind their widths.
+    /// The byte offset of the first number, after the widths.
     start: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Column {
-    /// Its number, or the first of them.
+    /// The index of the column's first encoded number.
     number: usize,
-    /// What its words are told from.
+    /// The value that the column's words are stored relative to.
     base: i64,
 }
 
 impl Layout {
-    /// For columns of these forms.
+    /// Creates a layout for columns of the given forms.
     pub fn new(forms: &[Form]) -> Self {
         let (strings, others): (Vec<usize>, Vec<usize>) = (0..forms.len()).partition(|&at| forms[at] == Form::Bytes);
         let mut columns = vec![Column { number: 0, base: 0 }; forms.len()];
@@ -59,11 +59,11 @@ impl Layout {
             columns[at].number = numbers;
             numbers += if forms[at] == Form::Wide { 2 } else { 1 };
         }
-        // A row without columns has a byte too: empty is what is no row.
+        // Even a row without columns takes one byte, because an empty value denotes a vacant slot.
         Self { columns, strings, others, numbers, start: (numbers * WIDTH_BITS).div_ceil(8).max(1) }
     }
 
-    /// The same for rows that are like this one.
+    /// Uses each large word of `row` as the base of its column, so that similar rows encode compactly.
     #[must_use]
     pub(super) fn near(mut self, values: &[Values], row: usize) -> Self {
         for (column, values) in self.columns.iter_mut().zip(values) {
@@ -77,7 +77,7 @@ impl Layout {
         self
     }
 
-    /// Appends a row, of which `values` are the columns.
+    /// Packs row `row` of the columns `values` and appends it to `into`.
     pub fn pack(&self, values: &[Values], row: usize, into: &mut Vec<u8>) {
         let start = into.len();
         into.resize(start + self.head_room(), 0);
@@ -86,12 +86,13 @@ impl Layout {
         self.pack_strings(values, row, into);
     }
 
-    /// Bytes that [`Layout::pack_head`] may write to.
+    /// Returns the buffer size that [`Layout::pack_head`] requires.
     pub(super) fn head_room(&self) -> usize {
         self.start + self.numbers * size_of::<u64>()
     }
 
-    /// Writes what stands before the strings of a row. Answers how long that is, and how long they are.
+    /// Writes a row's head, which is the part before the strings. Returns the length of the head and the total length
+    /// of the strings.
     #[inline]
     pub(super) fn pack_head(&self, values: &[Values], row: usize, room: &mut [u8]) -> (usize, usize) {
         room[0] = 0;
@@ -128,13 +129,13 @@ impl Layout {
     }
 }
 
-/// The widths and numbers of a row while they are written.
+/// A writer for the widths and numbers of a row.
 struct Head<'a> {
     room: &'a mut [u8],
-    /// Where the next number begins, and which it is.
+    /// The byte offset of the next number. `number` is its index.
     at: usize,
     number: usize,
-    /// The last two widths, the later one above.
+    /// The last two widths, with the later one in the upper four bits.
     pair: usize,
 }
 
@@ -144,13 +145,13 @@ impl Head<'_> {
         let width = if is_there { (value | 1).ilog2() as usize / 8 + 1 } else { 0 };
         self.pair = self.pair >> WIDTH_BITS | width << WIDTH_BITS;
         self.room[self.number / 2] = if self.number.is_multiple_of(2) { width } else { self.pair } as u8;
-        // All bytes of a number are written, as that takes one instruction; the next one overwrites those that it does not need.
+        // Write all eight bytes, which takes one instruction. The next number overwrites the unused ones.
         self.room[self.at..self.at + size_of::<u64>()].copy_from_slice(&value.to_le_bytes());
         (self.at, self.number) = (self.at + width, self.number + 1);
     }
 }
 
-/// A packed row. Columns are told by their number in the layout; to ask for one in another form is a defect.
+/// A packed row. Columns are addressed by their index in the layout. Reading a column in the wrong form is a bug.
 #[derive(Clone, Copy, Debug)]
 pub struct PackedRow<'a> {
     pub(super) layout: &'a Layout,
@@ -158,7 +159,7 @@ pub struct PackedRow<'a> {
 }
 
 impl<'a> PackedRow<'a> {
-    /// Where a number begins, and how many bytes it has.
+    /// Returns the byte offset and the width of a number.
     #[inline(always)]
     fn find(&self, number: usize) -> (usize, usize) {
         let mut at = self.layout.start;
@@ -188,7 +189,7 @@ impl<'a> PackedRow<'a> {
         usize::from(self.bytes[number / 2] >> (number % 2 * WIDTH_BITS) & 0xf)
     }
 
-    /// Where the strings begin.
+    /// Returns the byte offset of the first string.
     #[inline(always)]
     fn strings(&self) -> usize {
         match self.layout.numbers.checked_sub(1) {
@@ -200,7 +201,8 @@ impl<'a> PackedRow<'a> {
         }
     }
 
-    /// Where the last string ends whose number is before this one, which begins `at` a place; from where the strings begin.
+    /// Returns the end offset of the last non-null string that precedes `number`, relative to the start of the strings.
+    /// `at` is the byte offset of `number`.
     #[inline(always)]
     fn end_before(&self, mut number: usize, at: usize) -> usize {
         while number > self.layout.numbers - self.layout.strings.len() {
@@ -213,7 +215,8 @@ impl<'a> PackedRow<'a> {
         0
     }
 
-    /// Has the first bytes of rows come to the cache, all at once: where a column is read, each row waits for the one before.
+    /// Loads the first bytes of `rows` into the CPU cache in parallel. Otherwise, reading a column waits for one row's
+    /// cache miss after another.
     pub fn prefetch(rows: impl Iterator<Item = Self>) {
         let bytes = |row: Self| {
             (0..PREFETCHED_BYTES)
@@ -229,7 +232,7 @@ impl<'a> PackedRow<'a> {
         self.width(self.layout.columns[column].number) == 0
     }
 
-    /// See [`Form::Word`]; none for a null, as below.
+    /// Returns the value of a [`Form::Word`] column, or `None` if it is null.
     #[inline]
     pub fn word(&self, column: usize) -> Option<i64> {
         let Column { number, base } = self.layout.columns[column];
@@ -237,13 +240,13 @@ impl<'a> PackedRow<'a> {
         Some(base.wrapping_add((number >> 1) as i64 ^ -((number & 1) as i64)))
     }
 
-    /// See [`Form::Float`].
+    /// Returns the value of a [`Form::Float`] column, or `None` if it is null.
     #[inline]
     pub fn float(&self, column: usize) -> Option<f64> {
         self.number(self.layout.columns[column].number).map(f64::from_bits)
     }
 
-    /// See [`Form::Wide`].
+    /// Returns the value of a [`Form::Wide`] column, or `None` if it is null.
     #[inline]
     pub fn wide(&self, column: usize) -> Option<i128> {
         let number = self.layout.columns[column].number;
@@ -252,7 +255,7 @@ impl<'a> PackedRow<'a> {
         Some((wide >> 1) as i128 ^ -((wide & 1) as i128))
     }
 
-    /// See [`Form::Bytes`].
+    /// Returns the value of a [`Form::Bytes`] column, or `None` if it is null.
     #[inline]
     pub fn bytes(&self, column: usize) -> Option<&'a [u8]> {
         let number = self.layout.columns[column].number;
@@ -260,7 +263,7 @@ impl<'a> PackedRow<'a> {
         (width > 0).then(|| &self.bytes[self.strings()..][self.end_before(number, at)..self.read(at, width) as usize])
     }
 
-    /// The bytes of the row, which are equal for rows of equal values.
+    /// Returns the row's encoded bytes. Rows with equal values have equal bytes.
     pub fn content(&self) -> &'a [u8] {
         let strings = self.strings();
         &self.bytes[..strings + self.end_before(self.layout.numbers, strings)]
@@ -275,7 +278,7 @@ fn zigzag_wide(wide: i128) -> u128 {
     (wide << 1 ^ wide >> (i128::BITS - 1)) as u128
 }
 
-/// Eight bytes, or as many as there are, as the lower ones of a word.
+/// Reads up to eight bytes at offset `at` as a little-endian word, padded with zeros.
 #[inline(always)]
 fn load(bytes: &[u8], at: usize) -> u64 {
     match bytes.get(at..at + size_of::<u64>()).and_then(<[u8]>::first_chunk) {
@@ -288,7 +291,7 @@ fn load_few(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte))
 }
 
-/// The sum of the widths in a word.
+/// Returns the sum of the four-bit widths in a word.
 #[inline]
 fn sum(widths: u64) -> usize {
     let pairs = (widths & ALTERNATE) + (widths >> WIDTH_BITS & ALTERNATE);

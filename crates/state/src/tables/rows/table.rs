@@ -17,28 +17,28 @@ use crate::tables::pages::Pages;
 use crate::tables::tombstones::Tombstones;
 use crate::tables::values::{Form, Values};
 
-/// See the module's documentation.
+/// Rows by slot, each of which belongs to a key and has a sequence number.
 #[derive(Debug)]
 pub struct RowTable {
     packed: PackedRows,
-    /// The slots of the keys that rows belong to.
+    /// The slot of each row's key.
     owners: Pages<u32>,
-    /// None: a row's number is that of its slot.
+    /// The rows' sequence numbers, or `None` if each row's number is its slot.
     numbers: Option<Pages<i64>>,
     free: Free,
     changes: Changes,
-    /// Keys and numbers of rows that have gone since a checkpoint that has completed.
+    /// The keys and sequence numbers of the rows that were removed since the last completed checkpoint.
     tombstones: Option<Box<Tombstones>>,
     tombstone_forms: Vec<Form>,
     next_number: i64,
-    /// Rows from this number on are in no snapshot.
+    /// Rows with this sequence number or a higher one are not in any snapshot.
     unfrozen: i64,
-    /// Where rows go that are older than a time to live, and what time it is.
+    /// The TTL tracker and the current time, if the table has a TTL.
     expiry: Option<(Expiry, i64)>,
 }
 
 impl RowTable {
-    /// No rows, whose keys and values have these forms.
+    /// Creates an empty table whose keys and values have the given forms.
     pub fn new(keys: &[Form], values: &[Form]) -> Self {
         Self {
             packed: PackedRows::new(values),
@@ -54,7 +54,7 @@ impl RowTable {
         }
     }
 
-    /// The same table, whose rows stay: they need no numbers of their own.
+    /// Makes the table append-only, so that slots can serve as sequence numbers.
     #[must_use]
     pub fn growing(mut self) -> Self {
         self.numbers = None;
@@ -62,7 +62,7 @@ impl RowTable {
         self
     }
 
-    /// Gives the rows a time to live, before there are any. They have numbers then.
+    /// Sets the TTL. Must be called before any row is added. A table with a TTL always stores sequence numbers.
     pub fn set_expiry(&mut self, expiry: Option<Expiry>) {
         if expiry.is_some() && self.numbers.is_none() {
             self.numbers = Some(Pages::new());
@@ -71,19 +71,20 @@ impl RowTable {
         self.expiry = expiry.map(|expiry| (expiry, 0));
     }
 
-    /// See [`Expiry::lifetime_ms`]; none: rows stay.
+    /// Returns [`Expiry::lifetime_ms`], or `None` if the table has no TTL.
     pub fn lifetime_ms(&self) -> Option<u64> {
         self.expiry.as_ref().map(|(expiry, _)| expiry.lifetime_ms())
     }
 
-    /// What time it is: when rows are written from now on.
+    /// Sets the current time, which becomes the write time of subsequent writes.
     pub fn set_time(&mut self, now_ms: i64) {
         if let Some((_, time)) = &mut self.expiry {
             *time = now_ms;
         }
     }
 
-    /// The slots of some rows that go at this time, so many at most, which are still there; see [`Expiry::take_some`].
+    /// Returns the slots of up to `rows_max` rows that have expired at `now_ms`, without removing the rows. See
+    /// [`Expiry::take_some`].
     pub fn expired(&mut self, now_ms: i64, rows_max: usize) -> Option<Vec<u32>> {
         self.expiry.as_mut()?.0.take_some(now_ms, rows_max)
     }
@@ -98,12 +99,12 @@ impl RowTable {
         self.len() == 0
     }
 
-    /// One more than the greatest slot in use.
+    /// Returns the number of allocated slots, including free ones.
     pub fn slots(&self) -> usize {
         self.owners.len()
     }
 
-    /// Adds a row, of which `values` are the columns, to the key in slot `owner`. Answers the row's slot.
+    /// Adds row `row` of the columns `values` to the key in slot `owner`, and returns the row's slot.
     ///
     /// # Errors
     /// `UNSUPPORTED` beyond 2³² rows and for a row of more than 4 GiB.
@@ -111,10 +112,11 @@ impl RowTable {
         self.restore(owner, self.next_number, values, row)
     }
 
-    /// Adds a row that had a number already, and keeps that unless rows [stay](RowTable::growing).
+    /// Adds a row that already has a sequence number. The row keeps that number unless the table is
+    /// [append-only](RowTable::growing).
     ///
     /// # Errors
-    /// As [`RowTable::insert`].
+    /// Same as [`RowTable::insert`].
     pub fn restore(&mut self, owner: u32, number: i64, values: &[Values], row: usize) -> Result<u32> {
         let (slot, fresh) = next_slot(&mut self.free, self.owners.len())?;
         if fresh {
@@ -129,10 +131,10 @@ impl RowTable {
         Ok(slot)
     }
 
-    /// Puts a new row into the slot of one that is forgotten, both of keys in `keys`.
+    /// Replaces the row in `slot` with a new row. The keys of both rows must be in `keys`.
     ///
     /// # Errors
-    /// As [`RowTable::insert`].
+    /// Same as [`RowTable::insert`].
     pub fn replace(&mut self, slot: u32, keys: &KeyTable, owner: u32, values: &[Values], row: usize) -> Result<()> {
         self.bury(slot, keys)?;
         self.assign(slot, owner, self.next_number);
@@ -141,10 +143,10 @@ impl RowTable {
         self.packed.put(slot, values, row)
     }
 
-    /// Forgets a row, whose key is still in `keys`.
+    /// Removes the row in `slot`. Its key must still be in `keys`.
     ///
     /// # Errors
-    /// `UNSUPPORTED` as [`RowTable::insert`].
+    /// `UNSUPPORTED` as for [`RowTable::insert`].
     pub fn remove(&mut self, slot: u32, keys: &KeyTable) -> Result<()> {
         self.bury(slot, keys)?;
         self.free.push(slot);
@@ -168,7 +170,7 @@ impl RowTable {
         }
     }
 
-    /// Notes that a row goes, if a snapshot may have it.
+    /// Records a tombstone for the row in `slot` if a snapshot may contain the row.
     fn bury(&mut self, slot: u32, keys: &KeyTable) -> Result<()> {
         let number = self.number(slot);
         if number < self.unfrozen {
@@ -180,8 +182,8 @@ impl RowTable {
         Ok(())
     }
 
-    /// Notes that what an operator keeps beside a row has changed: the next checkpoint writes the row, and its time to live
-    /// begins anew.
+    /// Records a change to data that the operator keeps alongside a row. The next checkpoint writes the row, and its
+    /// TTL restarts.
     #[inline]
     pub fn mark(&mut self, slot: u32) {
         self.note_written(slot);
@@ -198,35 +200,35 @@ impl RowTable {
         self.packed.get(slot)
     }
 
-    /// Bytes that a row takes, or took that was in its slot before.
+    /// Returns the size of the row in `slot`, or that of a larger row that it overwrote in place.
     #[inline]
     pub fn row_bytes(&self, slot: u32) -> usize {
         self.packed.row_bytes(slot)
     }
 
-    /// Bytes that a row takes on average. What is kept by slot, also of rows that have gone, is left out.
+    /// Returns the mean size of a row in bytes, excluding the per-slot overhead of occupied and free slots.
     pub fn mean_row_bytes(&self) -> usize {
         self.packed.all_row_bytes() / self.len().max(1)
     }
 
-    /// The slot of the key that a row belongs to.
+    /// Returns the slot of the key that a row belongs to.
     #[inline]
     pub fn owner(&self, slot: u32) -> u32 {
         *self.owners.get(slot)
     }
 
-    /// The number of a row.
+    /// Returns a row's sequence number.
     #[inline]
     pub fn number(&self, slot: u32) -> i64 {
         self.numbers.as_ref().map_or(slot.into(), |numbers| *numbers.get(slot))
     }
 
-    /// The number that the next row will have.
+    /// Returns the sequence number of the next row.
     pub fn next_number(&self) -> i64 {
         self.next_number
     }
 
-    /// The synchronous part of a snapshot, as [`KeyTable::freeze`].
+    /// Performs the synchronous part of a snapshot, like [`KeyTable::freeze`].
     pub fn freeze(&mut self, since: Since, memory: &Memory) -> FrozenRows {
         let changed = self.changes.freeze(since);
         let (removed, all_known) = match &mut self.tombstones {
@@ -249,7 +251,7 @@ impl RowTable {
         }
     }
 
-    /// Bytes held, rows that were removed since the last snapshots aside.
+    /// Returns the memory usage in bytes, excluding tombstones.
     pub fn bytes(&self) -> usize {
         let expiry = self.expiry.as_ref().map_or(0, |(expiry, _)| expiry.bytes());
         let numbers = self.numbers.as_ref().map_or(0, Pages::bytes);

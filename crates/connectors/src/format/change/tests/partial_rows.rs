@@ -1,4 +1,4 @@
-//! Partial rows that look complete, and complete rows that look partial.
+//! Tests of partial rows that look complete, and of complete rows that look partial.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Values and messages that only some producers write.
+//! Tests of producer-specific values and messages.
 
 use serde_json::json;
 use weir_dataflow::warnings::SourceWarnings;

@@ -36,7 +36,7 @@ fn implicit_marker(field: &str) -> String {
     format!("(implicit) {field}")
 }
 
-/// Whether a field that is not set can be told from one that has its default value.
+/// Returns whether an unset field can be distinguished from one that is set to its default value.
 pub(super) fn has_presence(field: &FieldDescriptor) -> bool {
     let is_marked = field.parent_message().descriptor_proto().reserved_name.contains(&implicit_marker(field.name()));
     field.supports_presence() && (!is_marked || field.kind().as_message().is_some())
@@ -156,7 +156,7 @@ fn lower(file: &mut FileDescriptorProto, encoded: &[u8]) {
     file.syntax = Some("proto2".to_owned());
 }
 
-/// Lowers a message and those within it.
+/// Lowers a message and its nested types.
 fn lower_message(message: &mut DescriptorProto, encoded: &[u8], inherited: Features) {
     let is_map_entry = |message: &DescriptorProto| message.options.as_ref().is_some_and(|options| options.map_entry());
     if is_map_entry(message) {

@@ -46,7 +46,8 @@ impl SessionAggregate {
         let tombstones = with_columns(FrozenTable::of_keys(GROUPS, &gone), leading_columns(plan, &gone, |row| row)?);
         let mut tables = vec![with_columns(FrozenTable::of_keys(GROUPS, &keys), columns).with_gone(tombstones)];
         for set in 0..plan.sets.len() {
-            // A value does not know its session's key any more once that is gone: what is left is written instead.
+            // A distinct value cannot get a tombstone once its session's key is removed, so all remaining values are
+            // written.
             let (table, locate, own) = freeze_distinct(plan, set, &mut [&mut *table], &keys, Since::Start, memory)?;
             tables.push(with_columns(table, leading_columns(plan, &keys, locate)?.into_iter().chain(own)));
         }
@@ -62,7 +63,7 @@ impl SessionAggregate {
         }
     }
 
-    /// The schemas of its tables, that of the sessions first.
+    /// Returns the names and schemas of the state tables, starting with the table of sessions.
     pub(in crate::operators::window) fn state_schemas(&self) -> Vec<(String, Schema)> {
         let hash = Field::new(HASH_COLUMN, DataType::UInt64, false);
         let leading = || [hash.clone(), number_field()].into_iter().chain(key_fields(&self.plan));
@@ -104,7 +105,7 @@ impl SessionAggregate {
     }
 }
 
-/// The keys with the sessions' numbers behind them, as the table has them, and a number that is greater than these.
+/// Appends the session numbers to the keys, as the group table expects. Also returns a number greater than all of them.
 fn numbered(mut input: Input, numbers: Values) -> Result<(Input, i64)> {
     let Data::Words(all) = &numbers.data else { return Err(no_borders()) };
     let next = all.iter().max().map_or(0, |number| number.saturating_add(1));
@@ -126,7 +127,7 @@ fn border_fields() -> [Field; 2] {
         .map(|(id, name)| state_field(id, Role::Value, name, instant.clone(), false))
 }
 
-/// The columns after the key hash that every table begins with; `locate` finds the session that a row belongs to.
+/// Returns the columns that follow the key hash in every table. `locate` maps a row to its session.
 fn leading_columns(
     plan: &Plan,
     sessions: &Arc<Vec<FrozenKeys>>,

@@ -1,4 +1,5 @@
-//! What a path may end with, to make a value of what it has found: a function, `.length()`, or several members, `['a', 'b']`.
+//! The optional last part of a JSON path, which computes a value from the matches: a function such as `.length()`, or a
+//! selection of members such as `['a', 'b']`.
 
 use super::{Children, PathResult, Step, place, quoted};
 use crate::scalar::cast::write_double;
@@ -6,15 +7,15 @@ use crate::scalar::json::value::{Json, Kind, write_text};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// An object with these members alone.
+    /// An object with only these members.
     Members(Vec<String>),
-    /// How many elements or members there are.
+    /// The number of elements or members.
     Length,
     /// The names of the members.
     Keys,
-    /// An element; negative places count from the end.
+    /// The element at this index. A negative index counts from the end.
     Element(i64),
-    /// Of the numbers among the elements, as a DOUBLE.
+    /// An aggregate of the numeric elements, as a DOUBLE.
     Summary(Summary),
 }
 
@@ -28,7 +29,7 @@ pub(super) enum Summary {
 }
 
 impl Ending {
-    /// The rest of a path, if it is one of these.
+    /// Parses the rest of a path as an ending. Returns `None` if it is not one.
     pub(super) fn parse(rest: &str) -> Result<Option<Self>, String> {
         if let Some(names) = names(rest) {
             return Ok(Some(Self::Members(names)));
@@ -53,12 +54,13 @@ impl Ending {
         }))
     }
 
-    /// What it makes of the one value that a path leads to.
+    /// Applies the ending to the single match of a definite path.
     pub(super) fn of_one<'a>(&self, value: &str) -> PathResult<'a> {
         made(self.of(value))
     }
 
-    /// What it makes of each of several values. Those that `..` has found are one list to a function.
+    /// Applies the ending to each match. If the path contains `..`, a function receives all matches as one list
+    /// instead.
     pub(super) fn of_many<'a>(&self, values: &[&str], descended: bool) -> PathResult<'a> {
         if descended && !matches!(self, Self::Members(_)) {
             return made(self.of_elements(values));
@@ -128,7 +130,7 @@ fn in_quotes(name: &str) -> String {
     text
 }
 
-/// `['a', 'b']`, with two names at least.
+/// Parses a list of at least two names, such as `['a', 'b']`.
 fn names(text: &str) -> Option<Vec<String>> {
     let mut rest = text.strip_prefix('.').unwrap_or(text).strip_prefix('[')?;
     let mut names = Vec::new();

@@ -1,6 +1,7 @@
-//! Filters of paths: `[?(@.price < 10 && @.kind == 'book')]`. `@` is the value in question, `$` the document.
+//! JSON path filters, such as `[?(@.price < 10 && @.kind == 'book')]`. `@` is the value being tested, and `$` is the
+//! document.
 //!
-//! What is missing equals nothing and has no order: of all comparisons with it, only `!=` and `nin` hold.
+//! A missing value is unordered and equal to nothing, so only `!=` and `nin` are true for it.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -17,7 +18,7 @@ pub(super) enum Filter {
     All(Vec<Filter>),
     /// `!`
     Not(Box<Filter>),
-    /// A path alone.
+    /// A bare path, which tests for existence.
     Exists(Operand),
     Compare(Operand, Comparison, Operand),
     /// `=~ /pattern/i`
@@ -26,7 +27,7 @@ pub(super) enum Filter {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Operand {
-    /// As JSON.
+    /// A literal, serialized as JSON.
     Constant(String),
     /// `@…`
     Here(Path),
@@ -38,7 +39,7 @@ pub(super) enum Operand {
 pub(super) enum Comparison {
     Equal,
     Unequal,
-    /// In this order; and whether equal ones pass.
+    /// The required ordering, and whether equal values also match.
     Order(Ordering, bool),
     In,
     NotIn,
@@ -47,7 +48,7 @@ pub(super) enum Comparison {
     Empty,
 }
 
-/// Of two that begin alike the longer one comes first.
+/// The comparison operators. Each is listed before any operator that is a prefix of it.
 const COMPARISONS: [(&str, Comparison); 11] = [
     ("==", Comparison::Equal),
     ("!=", Comparison::Unequal),
@@ -63,7 +64,7 @@ const COMPARISONS: [(&str, Comparison); 11] = [
 ];
 
 impl Filter {
-    /// Reads what follows `[?`, and gives what follows its `]`.
+    /// Parses the filter after `[?`. Returns it and the input after the closing `]`.
     pub(super) fn parse(text: &str, depth: u8) -> Result<(Self, &str), String> {
         let mut reader = Reader { rest: text };
         let filter = reader.condition(depth)?;
@@ -94,7 +95,7 @@ impl Filter {
 }
 
 impl Operand {
-    /// Its value as JSON, unless it is missing.
+    /// Returns the operand's value as JSON, or `None` if it is missing.
     fn text<'a>(&'a self, here: &'a str, document: &'a str) -> Option<Cow<'a, str>> {
         let found = match self {
             Self::Constant(text) => PathResult::One(text),
@@ -138,7 +139,7 @@ fn size(value: &Json<'_>) -> Option<usize> {
     }
 }
 
-/// A number equals a text that says it, as in Flink.
+/// Tests equality. As in Flink, a number equals a string that parses to the same number.
 fn equal(left: &Json<'_>, right: &Json<'_>) -> bool {
     match (left, right) {
         (Json::Number(number), Json::Text(text)) | (Json::Text(text), Json::Number(number)) => {
@@ -157,7 +158,7 @@ fn order(left: &Json<'_>, right: &Json<'_>) -> Option<Ordering> {
     }
 }
 
-/// Integers are compared in all their digits: ids have more than a DOUBLE.
+/// Compares two numbers. Integers are compared exactly, because ids can exceed the precision of a DOUBLE.
 fn order_of_numbers(left: &str, right: &str) -> Option<Ordering> {
     match (left.parse::<i128>(), right.parse::<i128>()) {
         (Ok(left), Ok(right)) => Some(left.cmp(&right)),
@@ -165,13 +166,13 @@ fn order_of_numbers(left: &str, right: &str) -> Option<Ordering> {
     }
 }
 
-/// Reads a filter from the front.
+/// A recursive-descent parser for filters.
 struct Reader<'a> {
     rest: &'a str,
 }
 
 impl<'a> Reader<'a> {
-    /// Passes over blanks, and over this if it is next, in any case.
+    /// Skips whitespace, then consumes `wanted` if it is next, ignoring case. Returns whether it was found.
     fn skip(&mut self, wanted: &str) -> bool {
         self.rest = self.rest.trim_start();
         let next = self.rest.split_at_checked(wanted.len()).filter(|(next, _)| next.eq_ignore_ascii_case(wanted));
@@ -192,7 +193,7 @@ impl<'a> Reader<'a> {
         taken
     }
 
-    /// `a && b || c`
+    /// Parses a disjunction of conjunctions, such as `a && b || c`.
     fn either(&mut self, depth: u8) -> Result<Filter, String> {
         let mut any = Vec::new();
         while any.is_empty() || self.skip("||") {
@@ -246,7 +247,7 @@ impl<'a> Reader<'a> {
         Ok(Operand::Constant(format!("[{}]", elements.join(","))))
     }
 
-    /// A text, a number, `true`, `false` or `null`, as JSON.
+    /// Parses a string, a number, `true`, `false` or `null`, and returns it as JSON.
     fn scalar(&mut self) -> Result<String, String> {
         self.rest = self.rest.trim_start();
         let mut json = String::new();
@@ -260,7 +261,7 @@ impl<'a> Reader<'a> {
         Ok(json)
     }
 
-    /// All up to the next blank or sign that is not within brackets, parentheses or quotes of its own.
+    /// Consumes the input up to the next space, delimiter or operator outside nested brackets, parentheses and quotes.
     fn word(&mut self) -> &'a str {
         let mut rest = self.rest;
         let mut open = 0_usize;
@@ -276,7 +277,7 @@ impl<'a> Reader<'a> {
         self.take(self.rest.len() - rest.len())
     }
 
-    /// `/pattern/flags`
+    /// Parses `/pattern/flags`.
     fn pattern(&mut self) -> Result<String, String> {
         self.expect("/")?;
         let mut escaped = false;
