@@ -1,1 +1,0 @@
-../../src/blackhole/kind.rs

@@ -1,1 +1,0 @@
-../../src/client/kind.rs

@@ -1,1 +1,0 @@
-../../src/filesystem/kind.rs

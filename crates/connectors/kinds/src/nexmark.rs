@@ -1,1 +1,0 @@
-../../src/nexmark/kind.rs

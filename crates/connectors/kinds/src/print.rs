@@ -1,1 +1,0 @@
-../../src/print/kind.rs
