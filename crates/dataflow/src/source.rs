@@ -106,6 +106,9 @@ pub trait Source {
     ///
     /// A source implements this if its offsets need a context, or move without rows. If it returns `None`, a snapshot stores the
     /// `next_offset` of the split's last rows.
+    ///
+    /// [`OffsetContext::state`] holds state that is not a number, such as a cursor. The subtask that reads the split after a
+    /// restore finds it in [`SourceContext::splits`].
     fn resume_point(&self, _split: usize) -> Option<(u64, OffsetContext)> {
         None
     }

@@ -31,6 +31,7 @@ pub mod restore;
 pub mod retention;
 pub mod snapshot;
 pub mod spelling;
+pub mod split_state;
 pub mod splits;
 pub mod store;
 pub mod stream;

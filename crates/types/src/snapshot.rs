@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::ids::{BarrierId, ChainId, OperatorUid, SnapshotId, SubtaskId, SubtaskIndex};
 use crate::key_range::KeyRange;
+use crate::split_state::SplitState;
 use crate::time::Millis;
 
 /// The kind of a snapshot, which determines who triggers and owns it.
@@ -186,12 +187,15 @@ pub struct OffsetContext {
     /// Whether `epoch` is only an upper bound, because no record before the offset has been read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_epoch_inferred: bool,
+    /// Any other state that the connector needs to resume at the offset.
+    #[serde(default, skip_serializing_if = "SplitState::is_empty")]
+    pub state: SplitState,
 }
 
 impl OffsetContext {
     /// Returns whether nothing is known.
     pub fn is_empty(&self) -> bool {
-        self.log_id.is_none() && self.epoch.is_none()
+        self.log_id.is_none() && self.epoch.is_none() && self.state.is_empty()
     }
 
     /// Returns whether both contexts identify a log and the logs differ.
@@ -427,7 +431,7 @@ mod tests {
         let earlier = r#"{"split":"t-0","offset":5,"end":null,"watermark_ms":7,"finished":false}"#;
         let mut position: SplitPosition = serde_json::from_str(earlier).unwrap();
         assert_eq!(serde_json::to_string(&position).unwrap(), earlier);
-        position.context = OffsetContext { log_id: Some("id".to_owned()), epoch: Some(3), is_epoch_inferred: false };
+        position.context = OffsetContext { log_id: Some("id".to_owned()), epoch: Some(3), ..OffsetContext::default() };
         let json = serde_json::to_string(&position).unwrap();
         assert_eq!(serde_json::from_str::<SplitPosition>(&json).unwrap(), position);
     }

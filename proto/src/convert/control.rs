@@ -17,6 +17,7 @@ use weir_types::snapshot::{
     Barrier, OffsetContext, OperatorSnapshot, Released, Segments, SnapshotKind, SnapshotTimings, SplitPosition,
     StateBlock, StateFile, StopMode, SubtaskSnapshot,
 };
+use weir_types::split_state::SplitState;
 use weir_types::transaction::{PreparedTransaction, SinkTransaction};
 use weir_types::{Error, Result};
 
@@ -232,7 +233,7 @@ impl TryFrom<pb::Registered> for Registered {
 impl From<&SplitPosition> for pb::SplitPosition {
     fn from(position: &SplitPosition) -> Self {
         let SplitPosition { split, offset, watermark_ms, finished, end, context } = position;
-        let OffsetContext { log_id, epoch, is_epoch_inferred } = context.clone();
+        let OffsetContext { log_id, epoch, is_epoch_inferred, state } = context.clone();
         Self {
             split: split.clone(),
             offset: *offset,
@@ -242,15 +243,17 @@ impl From<&SplitPosition> for pb::SplitPosition {
             log_id,
             epoch,
             is_epoch_inferred,
+            state: state.as_bytes().to_vec().into(),
         }
     }
 }
 
 impl From<pb::SplitPosition> for SplitPosition {
     fn from(position: pb::SplitPosition) -> Self {
-        let pb::SplitPosition { split, offset, watermark_ms, finished, end, log_id, epoch, is_epoch_inferred } =
+        let pb::SplitPosition { split, offset, watermark_ms, finished, end, log_id, epoch, is_epoch_inferred, state } =
             position;
-        Self { split, offset, watermark_ms, finished, end, context: OffsetContext { log_id, epoch, is_epoch_inferred } }
+        let context = OffsetContext { log_id, epoch, is_epoch_inferred, state: SplitState::from_wire(&state) };
+        Self { split, offset, watermark_ms, finished, end, context }
     }
 }
 

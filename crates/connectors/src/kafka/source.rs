@@ -343,7 +343,7 @@ mod tests {
     #[test]
     fn a_split_resumes_with_the_topic_id_and_epoch_of_its_snapshot() {
         let log_id = Some("AQIDBAUGBwgJCgsMDQ4PEA".to_owned());
-        let context = OffsetContext { log_id, epoch: Some(4), is_epoch_inferred: false };
+        let context = OffsetContext { log_id, epoch: Some(4), ..OffsetContext::default() };
         let position = SplitPosition { context: context.clone(), ..SplitPosition::new("t-0".to_owned(), 7, None) };
         assert_eq!(Split::new(&position, "t").unwrap().resume_point(), (7, context));
     }

@@ -89,6 +89,7 @@ fn join_at_head(split: &mut SplitPosition, extents: Option<&BTreeMap<String, Ext
     if let Some(extent) = extents.and_then(|extents| extents.get(&split.split)) {
         split.offset = extent.head;
         split.context.epoch = None;
+        split.context.state = Default::default();
     }
     *split = split.clone().until(split.end).joining();
 }

@@ -29,7 +29,7 @@ impl Position {
     /// # Errors
     /// `INVALID_ARGUMENT` if the offset or the log id cannot be Kafka's.
     pub fn of(split: &SplitPosition) -> Result<Self> {
-        let OffsetContext { log_id, epoch, is_epoch_inferred } = &split.context;
+        let OffsetContext { log_id, epoch, is_epoch_inferred, .. } = &split.context;
         let too_large = |_| Error::invalid(format!("{} is not an offset of a Kafka topic", split.offset));
         Ok(Self {
             offset: split.offset.try_into().map_err(too_large)?,
@@ -45,6 +45,7 @@ impl Position {
             log_id: self.topic_id.map(|id| id.to_string()),
             epoch: self.leader_epoch.and_then(|epoch| epoch.try_into().ok()),
             is_epoch_inferred: self.is_epoch_inferred,
+            ..OffsetContext::default()
         }
     }
 }

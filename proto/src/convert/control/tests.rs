@@ -19,7 +19,8 @@ fn acknowledgement() -> SubtaskSnapshot {
         live_from: Some(-4),
         blocks: vec![block],
     };
-    let context = OffsetContext { log_id: Some("id".into()), epoch: Some(0), is_epoch_inferred: true };
+    let state = weir_types::split_state::SplitState::new(&[0, 255]).unwrap();
+    let context = OffsetContext { log_id: Some("id".into()), epoch: Some(0), is_epoch_inferred: true, state };
     let split = SplitPosition { finished: true, context, ..SplitPosition::new("p-0".into(), 5, Some(9)) };
     let operator = OperatorSnapshot {
         uid: "u".into(),
