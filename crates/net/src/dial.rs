@@ -267,7 +267,7 @@ impl Target {
             rustls::Error::AlertReceived(alert) => {
                 format!("the server rejected the certificate of this process: {alert:?}")
             }
-            other => other.to_string(),
+            other => crate::tls::describe(other),
         };
         self.unreachable(why).with_hint(OTHER_CA)
     }

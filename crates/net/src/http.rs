@@ -17,6 +17,7 @@ use tower::ServiceExt;
 use crate::connection::Connection;
 use crate::grpc::HEADER_BYTES_MAX;
 use crate::listener::Listener;
+use crate::outbound::OUTBOUND_HEADER;
 use crate::rates::{Rates, TOO_MANY_CALLS};
 use crate::tls::Protocol;
 
@@ -46,13 +47,17 @@ async fn converse(connection: Connection, routes: Router, rates: Rates, shutdown
     let peer = connection.peer.clone();
     let routes = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
-        let answer = rates.admit(&peer, Instant::now()).then(|| routes.clone().oneshot(request));
+        let response = if request.headers().contains_key(OUTBOUND_HEADER) {
+            Err((StatusCode::FORBIDDEN, "Weir does not accept requests made on behalf of a table").into_response())
+        } else if rates.admit(&peer, Instant::now()) {
+            Ok(routes.clone().oneshot(request))
+        } else {
+            Err((StatusCode::TOO_MANY_REQUESTS, [(header::RETRY_AFTER, "1")], TOO_MANY_CALLS).into_response())
+        };
         async move {
-            match answer {
-                Some(answer) => answer.await,
-                None => {
-                    Ok((StatusCode::TOO_MANY_REQUESTS, [(header::RETRY_AFTER, "1")], TOO_MANY_CALLS).into_response())
-                }
+            match response {
+                Ok(response) => response.await,
+                Err(rejection) => Ok(rejection),
             }
         }
     });

@@ -10,6 +10,7 @@
 pub mod authority;
 pub mod grpc;
 pub mod http;
+pub mod outbound;
 
 mod budget;
 mod connection;
@@ -18,6 +19,7 @@ mod holder;
 mod limits;
 mod listener;
 mod name;
+mod own_ports;
 mod peer;
 mod rates;
 mod security;

@@ -22,6 +22,7 @@ use crate::connection::Connection;
 use crate::holder;
 use crate::limits::OriginLimits;
 use crate::name::NodeName;
+use crate::own_ports::PortMarker;
 use crate::peer::Peer;
 use crate::rates::Rates;
 use crate::security::Secured;
@@ -45,6 +46,7 @@ const HANDSHAKE: u8 = 22;
 /// A listening socket with optional TLS.
 #[derive(Debug)]
 pub struct Listener {
+    marker: Option<PortMarker>,
     socket: TcpListener,
     secured: Option<Secured>,
     greeting_timeout: Duration,
@@ -53,7 +55,7 @@ pub struct Listener {
 /// Creates a plaintext listener.
 impl From<TcpListener> for Listener {
     fn from(socket: TcpListener) -> Self {
-        Self { socket, secured: None, greeting_timeout: GREETING_TIMEOUT }
+        Self { marker: None, socket, secured: None, greeting_timeout: GREETING_TIMEOUT }
     }
 }
 
@@ -83,7 +85,11 @@ impl Listener {
             };
             Error::new(code, message).with_detail(error.to_string()).with_hint(hint)
         })?;
-        Ok(Self { secured: secured.cloned(), ..socket.into() })
+        let marker = socket.local_addr().and_then(PortMarker::new).map_err(|error| {
+            Error::io(format!("could not register {address} as a port of Weir"), &error)
+                .with_hint("The process must be allowed to create Unix sockets (AF_UNIX).")
+        })?;
+        Ok(Self { marker: Some(marker), secured: secured.cloned(), ..socket.into() })
     }
 
     /// Returns the local address.
@@ -102,7 +108,7 @@ impl Listener {
     /// Returns the stream of accepted connections. It never fails: while `accept` fails, for example with too many open
     /// files, new clients wait.
     pub(crate) fn connections(self, protocol: Protocol) -> impl Stream<Item = Connection> + Send {
-        let Self { socket, secured, greeting_timeout } = self;
+        let Self { marker, socket, secured, greeting_timeout } = self;
         // Without certificates, nodes cannot be exempted, and a per-origin limit could block a machine with many slots.
         let origin_max = if secured.is_some() { ORIGIN_CONNECTIONS_MAX } else { CONNECTIONS_MAX };
         let places = OriginLimits::new(CONNECTIONS_MAX, origin_max);
@@ -110,14 +116,14 @@ impl Listener {
         let handshaker =
             Arc::new(Handshaker { rates, secured, protocol, greeting_timeout, places, refusals: AtomicU64::new(0) });
         futures::stream::unfold(
-            (socket, handshaker, JoinSet::new()),
-            |(socket, handshaker, mut greetings)| async move {
+            (marker, socket, handshaker, JoinSet::new()),
+            |(marker, socket, handshaker, mut greetings)| async move {
                 loop {
                     tokio::select! {
                         biased;
                         Some(greeted) = greetings.join_next() => {
                             if let Ok(Some(connection)) = greeted {
-                                return Some((connection, (socket, handshaker, greetings)));
+                                return Some((connection, (marker, socket, handshaker, greetings)));
                             }
                         }
                         (stream, address) = next_connection(|| socket.accept(), || tokio::time::sleep(ACCEPT_PAUSE)) => {
@@ -149,7 +155,10 @@ impl Handshaker {
             }
             Ok(Ok(connection)) => return Some(connection),
             Ok(Err(error)) if error.kind() == ErrorKind::QuotaExceeded => ("limit", "too many connections".to_owned()),
-            Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => ("tls", error.to_string()),
+            Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
+                let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
+                ("tls", cause.map_or_else(|| error.to_string(), crate::tls::describe))
+            }
             // A port probe sends no data, so this does not count as a rejection.
             Ok(Err(_)) | Err(_) => return None,
         };

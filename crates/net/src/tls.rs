@@ -15,13 +15,16 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
 use weir_types::{Error, Result};
 
 use crate::name::NodeName;
 
 const HTTP_2: &[u8] = b"h2";
 const HTTP_1: &[u8] = b"http/1.1";
+
+const SUPPORTED_ALGORITHMS: &str = "Weir supports RSA keys of 2048 to 4096 bits with SHA-256, SHA-384 or SHA-512, ECDSA keys on \
+     P-256 or P-384 with SHA-256 or SHA-384, and Ed25519 keys, but not P-521 or ECDSA with SHA-512";
 
 /// The paths of the certificate files.
 #[derive(Debug)]
@@ -140,8 +143,9 @@ impl Files {
         let chain = certificates(certificate)?;
         let private =
             PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| unfit(key, "contains no private key", error))?;
-        let not_valid =
-            |error| unfit(certificate, &format!("failed validation against the CA in {}", self.ca.display()), error);
+        let not_valid = |error| {
+            unfit(certificate, &format!("failed validation against the CA in {}", self.ca.display()), describe(&error))
+        };
         verifier.check(&chain[0], &chain[1..], UnixTime::now()).map_err(not_valid)?;
         let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).allow_unauthenticated();
         let clients = clients.build().map_err(unusable)?;
@@ -153,6 +157,10 @@ impl Files {
                 "it needs one subject alternative name such as URI:weir://jobmanager/1",
             )
         })?;
+        provider
+            .key_provider
+            .load_private_key(private.clone_key())
+            .map_err(|_| unfit(key, "contains a damaged or unsupported private key", SUPPORTED_ALGORITHMS))?;
         let other_key = |error| unfit(key, &format!("is not the key of {}", certificate.display()), error);
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -199,6 +207,17 @@ fn unfit(path: &Path, what: &str, why: impl ToString) -> Error {
     Error::invalid(format!("{} {what}", path.display()))
         .with_detail(why.to_string())
         .with_hint("`weir certificates DIR` creates and renews a cluster's certificates.")
+}
+
+/// Describes a TLS error in words. For an unsupported algorithm, rustls prints only the bytes of its identifier.
+pub(crate) fn describe(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => format!("a certificate is signed with an unsupported algorithm; {SUPPORTED_ALGORITHMS}"),
+        other => other.to_string(),
+    }
 }
 
 fn unusable(why: impl ToString) -> Error {
@@ -257,5 +276,26 @@ impl ServerCertVerifier for ByAuthority {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signature_of_ecdsa_with_sha_512_is_rejected_in_words() {
+        const ECDSA_WITH_SHA_256: [u8; 8] = [42, 134, 72, 206, 61, 4, 3, 2];
+        let certificate = rcgen::generate_simple_self_signed(["node".to_owned()]).unwrap().cert;
+        let mut roots = RootCertStore::empty();
+        roots.add(certificate.der().clone()).unwrap();
+        let mut bytes = certificate.der().to_vec();
+        // The identifier for SHA-512 ends in 4.
+        while let Some(start) = bytes.windows(8).position(|window| window == ECDSA_WITH_SHA_256) {
+            bytes[start + 7] = 4;
+        }
+        let verifier = ByAuthority { roots: Arc::new(roots), algorithms: provider().signature_verification_algorithms };
+        let error = verifier.check(&bytes.into(), &[], UnixTime::now()).unwrap_err();
+        assert!(describe(&error).ends_with(SUPPORTED_ALGORITHMS), "{error}");
     }
 }

@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod certificates;
 #[cfg(test)]
+mod outbound;
+#[cfg(test)]
 mod support;
 #[cfg(test)]
 mod trust;
