@@ -242,7 +242,7 @@ pub(crate) async fn new_job(
     let mut restore = None;
     if let Some((restoring, held)) = restoring {
         let restoring = restore::identified(restoring, &held, node).await?;
-        let restoring = judged(node, restoring, (&request, &reach), &planned, &graph).await?;
+        let restoring = judged(node, store, restoring, (&request, &reach), &planned, &graph).await?;
         planned.warnings.extend(restore::output_warnings(store, &restoring, &held, &graph, node).await);
         let planned = restore::planned(store, &restoring, held, &graph, sources).await?;
         planned.plan.check()?;
@@ -296,13 +296,14 @@ pub(crate) async fn plan_restore(
     let (sources, _) =
         sources::enumerate(store, &id, &graph, Names::LookOver(ended), Some(&held.manifest.operators)).await?;
     let restoring = restore::identified(restoring, &held, node).await?;
-    let restoring = judged(node, restoring, (request, reach), &planned, &graph).await?;
+    let restoring = judged(node, store, restoring, (request, reach), &planned, &graph).await?;
     Ok(restore::planned(store, &restoring, held, &graph, sources).await?.plan)
 }
 
 /// Checks a restore against the planned job, and adds any reasons for rejecting it.
 async fn judged(
     node: &Node<Machine>,
+    store: &StoreClient,
     restoring: Restoring,
     (request, reach): (&pb::SubmitRequest, &AccessScope),
     planned: &Planned,
@@ -315,7 +316,8 @@ async fn judged(
         claim: planned.claim_mode,
         allow_duplicates: request.allow_duplicates,
     };
-    let places = if request.allow_duplicates { Vec::new() } else { output::places_with_all_servers(graph).await };
+    let places =
+        if request.allow_duplicates { Vec::new() } else { output::places_with_all_servers(store, graph).await };
     node.read(|machine| {
         let mut restoring = restoring.judged(now(), &machine.0, into);
         // An earlier job may have named other brokers of the same cluster.

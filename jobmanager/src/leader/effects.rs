@@ -79,7 +79,7 @@ impl Leader {
                 let ready = async {
                     output::commit_restored(&store, &record, &restored).await?;
                     output::resolve_output(&store, &record, &record.rollback()).await?;
-                    output::put_markers(&record).await
+                    output::put_markers(&store, &record).await
                 };
                 let prepared = ready.await.map(|()| prepared);
                 Decide::RolledBack { job: record.id, attempt: record.attempt, placements, prepared }
@@ -93,7 +93,7 @@ impl Leader {
                 // Until the settlement is recorded, a new leader repeats this step. Otherwise the next run of the job could
                 // start from old offsets and repeat its exactly-once output.
                 if settled.is_ok() && record.output.ending == Some(JobChange::Finish) {
-                    sources::finish(&record).await;
+                    sources::finish(&store, &record).await;
                 }
                 Decide::OutputSettled { job: record.id, settlement, settled }
             }),
@@ -187,7 +187,9 @@ impl Leader {
                 Effect::NoteRefusal(record, snapshot, error) => {
                     sources::note_refusal(&store, &record, &snapshot, &error).await;
                 }
-                Effect::ForgetOutput { record, is_abandoned } => output::remove_markers(*record, is_abandoned).await,
+                Effect::ForgetOutput { record, is_abandoned } => {
+                    output::remove_markers(&store, *record, is_abandoned).await
+                }
                 _ => {}
             }
         });

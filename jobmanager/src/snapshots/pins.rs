@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use weir_connector_control::{Catalogue, Loss, all};
+use weir_connector_control::{Catalogue, Loss, pinners};
 use weir_coordination::leader::Event as Decide;
 use weir_coordination::metadata::State;
 use weir_replication::Node;
@@ -56,8 +56,8 @@ impl PinWatch {
 
     async fn look(&self) -> Vec<Loss> {
         let mut found = Vec::new();
-        for connector in all() {
-            if let Err(error) = connector.look_for_losses(&self.store, self, &mut found).await {
+        for connector in pinners(&self.store) {
+            if let Err(error) = connector.look_for_losses(self, &mut found).await {
                 // A store outage is logged elsewhere at a higher level. Broken pins will still be found when the store
                 // is back.
                 tracing::debug!(code = %error.code, %error, "could not look for broken pins");

@@ -19,8 +19,8 @@ pub(crate) async fn extents(
     records: &[SourceRecord],
 ) -> Result<BTreeMap<OperatorUid, BTreeMap<String, Extent>>> {
     let mut extents = BTreeMap::new();
-    for (connector, reads) in sources(graph, records) {
-        extents.extend(connector.extents(store, &reads).await?);
+    for (connector, reads) in sources(store, graph, records, |connector| connector.retention) {
+        extents.extend(connector.extents(&reads).await?);
     }
     Ok(extents)
 }
@@ -31,8 +31,8 @@ pub(crate) async fn extents(
 /// # Errors
 /// If a connector cannot determine this.
 pub(crate) async fn lost(store: &StoreClient, job: &JobRecord, positions: &[SourcePositions]) -> Result<Option<Error>> {
-    for (connector, reads) in sources(&job.graph, &job.sources) {
-        if let Some(lost) = connector.lost(store, &reads, positions).await? {
+    for (connector, reads) in sources(store, &job.graph, &job.sources, |connector| connector.retention) {
+        if let Some(lost) = connector.lost(&reads, positions).await? {
             return Ok(Some(lost));
         }
     }
@@ -49,8 +49,8 @@ pub(crate) async fn deleted(
     positions: &[SourcePositions],
 ) -> Result<Option<String>> {
     let mut gone = Vec::new();
-    for (connector, reads) in sources(&job.graph, &job.sources) {
-        gone.extend(connector.deleted(store, &reads, positions).await?);
+    for (connector, reads) in sources(store, &job.graph, &job.sources, |connector| connector.retention) {
+        gone.extend(connector.deleted(&reads, positions).await?);
     }
     Ok((!gone.is_empty()).then(|| gone.join("; ")))
 }

@@ -2,10 +2,11 @@
 //! ([`weir_connector_control`]).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use weir_connector_control::{Control, of};
+use weir_connector_control::{OutputCommitter, of};
 use weir_coordination::metadata::JobRecord;
 use weir_store_client::StoreClient;
 use weir_types::graph::JobGraph;
@@ -25,7 +26,7 @@ const LOOKUP_WITHIN: Duration = Duration::from_secs(12);
 pub(crate) async fn resolve_output(store: &StoreClient, record: &JobRecord, settlement: &Settlement) -> Result<()> {
     let settled = record.committed_sinks().into_iter().map(async |sink| {
         let transactions = transactions_of(&sink.uid, &record.output.unconfirmed);
-        let settled = connector(&sink)?.resolve_output(store, record, &sink, settlement, &transactions).await;
+        let settled = connector(store, &sink)?.resolve_output(record, &sink, settlement, &transactions).await;
         settled.map_err(|error| naming(record, &sink, error))
     });
     combine(futures::future::join_all(settled).await)
@@ -50,7 +51,7 @@ pub(crate) async fn commit_restored(
         let transactions = transactions_of(writer, restored);
         let is_renamed = sinks.iter().all(|sink| sink.uid != *writer);
         for sink in sinks.iter().filter(|sink| is_renamed || sink.uid == *writer) {
-            let Err(error) = connector(sink)?.commit_restored(store, record, sink, &transactions).await else {
+            let Err(error) = connector(store, sink)?.commit_restored(record, sink, &transactions).await else {
                 continue;
             };
             // Another sink's login may lack the permission for these transactions.
@@ -73,9 +74,9 @@ pub(crate) async fn restore_warnings(
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     for sink in CommittedSink::of(graph) {
-        if let Some(connector) = of(sink.table.kind) {
+        if let Some(connector) = of(store, sink.table.kind).output {
             let transactions = transactions_of(&sink.uid, restored);
-            let warning = timeout(LOOKUP_WITHIN, connector.restore_warning(store, &sink, &transactions)).await;
+            let warning = timeout(LOOKUP_WITHIN, connector.restore_warning(&sink, &transactions)).await;
             warnings.extend(warning.ok().flatten());
         }
     }
@@ -84,9 +85,9 @@ pub(crate) async fn restore_warnings(
 
 /// Returns the targets to which a job commits. Each has the addresses of all its servers, not only those that the job
 /// names.
-pub(crate) async fn places_with_all_servers(graph: &JobGraph) -> Vec<OutputTarget> {
+pub(crate) async fn places_with_all_servers(store: &StoreClient, graph: &JobGraph) -> Vec<OutputTarget> {
     let places = CommittedSink::of(graph).into_iter().map(async |mut sink| {
-        if let Some(connector) = of(sink.table.kind) {
+        if let Some(connector) = of(store, sink.table.kind).output {
             let addresses = timeout(LOOKUP_WITHIN, connector.server_addresses(&sink)).await;
             sink.place.servers.extend(addresses.unwrap_or_default());
         }
@@ -125,26 +126,28 @@ fn combine(results: Vec<Result<()>>) -> Result<()> {
     others.into_iter().next().or_else(|| losses.into_iter().reduce(merge)).map_or(Ok(()), Err)
 }
 
-fn connector(sink: &CommittedSink) -> Result<&'static dyn Control> {
-    of(sink.table.kind).ok_or_else(|| Error::internal(format!("there is no committer for output to {}", sink.place)))
+fn connector(store: &StoreClient, sink: &CommittedSink) -> Result<Arc<dyn OutputCommitter>> {
+    of(store, sink.table.kind)
+        .output
+        .ok_or_else(|| Error::internal(format!("there is no committer for output to {}", sink.place)))
 }
 
 /// Writes a marker for the job's latest attempt to each output target that needs one to be recognised later.
 ///
 /// # Errors
 /// The error of the first target that could not be marked.
-pub(crate) async fn put_markers(record: &JobRecord) -> Result<()> {
+pub(crate) async fn put_markers(store: &StoreClient, record: &JobRecord) -> Result<()> {
     for sink in record.committed_sinks() {
-        connector(&sink)?.mark(record, &sink).await?;
+        connector(store, &sink)?.mark(record, &sink).await?;
     }
     Ok(())
 }
 
 /// Removes everything except the output from the targets of an ended job that has nothing left to commit or abort.
 /// `is_abandoned` means that no job will resume from this one.
-pub(crate) async fn remove_markers(record: JobRecord, is_abandoned: bool) {
+pub(crate) async fn remove_markers(store: &StoreClient, record: JobRecord, is_abandoned: bool) {
     for sink in record.committed_sinks() {
-        if let Some(connector) = of(sink.table.kind) {
+        if let Some(connector) = of(store, sink.table.kind).output {
             connector.close(&record, &sink, is_abandoned).await;
         }
     }
@@ -252,7 +255,7 @@ mod tests {
         assert_eq!(code(resolve_output(&store, &record, &commit(1)).await), Ok(()), "an older build has started it");
 
         (record.attempt, record.output.markers_since) = (Attempt(2), Some(Attempt(2)));
-        put_markers(&record).await.unwrap();
+        put_markers(&store, &record).await.unwrap();
         assert_eq!(code(resolve_output(&store, &record, &commit(2)).await), Ok(()), "nothing waits there");
         // The mount point is there, and nothing is mounted on it.
         std::fs::rename(&out, base.path().join("aside")).unwrap();
@@ -267,7 +270,7 @@ mod tests {
 
         std::fs::rename(base.path().join("aside"), &out).unwrap();
         assert_eq!(code(resolve_output(&store, &record, &commit(2)).await), Ok(()));
-        remove_markers(record, true).await;
+        remove_markers(&store, record, true).await;
         assert_eq!(std::fs::read_dir(&out).unwrap().count(), 0);
     }
 
@@ -283,7 +286,7 @@ mod tests {
         (record.attempt, record.output.markers_since) = (Attempt(1), Some(Attempt(1)));
         let sinks = directories(&record);
         for (barrier, away) in [(1, 0), (2, 1)] {
-            put_markers(&record).await.unwrap();
+            put_markers(&store, &record).await.unwrap();
             let (path, family) = &sinks[1 - away];
             let part = parts::PartName {
                 family: family.clone(),

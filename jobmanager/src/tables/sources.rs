@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_connector_control::{Assignment, Control, DiscoveredSplits, JobSources, Names, NewSource, of, sources};
+use weir_connector_control::{Assignment, Capabilities, DiscoveredSplits, JobSources, Names, NewSource, of, sources};
 use weir_coordination::checkpoint::SubtaskKey;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, SourceRecord};
 use weir_store_client::StoreClient;
@@ -35,14 +35,14 @@ pub(crate) async fn enumerate(
             chain.ok_or_else(|| Error::internal(format!("source {} has no chain", operator.name)))?;
         let kind = spec.connector.kind;
         let made = kind.generator().map(|of| of.splits(&spec.connector, parallelism, crate::cluster::metadata::now()));
-        let DiscoveredSplits { splits, group, warnings } = match (made, of(kind)) {
+        let DiscoveredSplits { splits, group, warnings } = match (made, of(store, kind).splits) {
             (Some(splits), _) => splits?.into(),
             (None, Some(connector)) => {
                 let restored = snapshot.and_then(|snapshot| restored_splits(snapshot, &uid));
                 let is_restored = snapshot.is_some();
                 let source =
                     NewSource { job, operator, spec, names, is_restored, restored_splits: restored.as_deref() };
-                connector.splits(store, &source).await?
+                connector.splits(&source).await?
             }
             (None, None) => return Err(Error::new(Code::Unsupported, format!("connector {kind} is not a source"))),
         };
@@ -66,17 +66,22 @@ pub(crate) async fn look_again(
     wanted: &[OperatorUid],
 ) -> Vec<(OperatorUid, Result<Vec<SplitPosition>>)> {
     let mut found = Vec::new();
-    for (connector, JobSources { reads, .. }) in by_connector(job) {
+    for (connector, JobSources { reads, .. }) in by_connector(store, job, |connector| connector.splits) {
         for reads in reads.iter().filter(|reads| wanted.contains(&reads.source.uid)) {
-            found.push((reads.source.uid.clone(), connector.look_again(store, reads).await));
+            found.push((reads.source.uid.clone(), connector.new_splits(reads).await));
         }
     }
     found
 }
 
-/// Groups the sources of a job by connector.
-fn by_connector(job: &JobRecord) -> impl Iterator<Item = (&'static dyn Control, JobSources<'_>)> {
-    sources(&job.graph, &job.sources).into_iter().map(move |(connector, reads)| (connector, JobSources { job, reads }))
+/// Groups the sources of a job by connector, for the connectors that have the capability that `select` returns.
+fn by_connector<'a, C>(
+    store: &StoreClient,
+    job: &'a JobRecord,
+    select: fn(Capabilities) -> Option<C>,
+) -> Vec<(C, JobSources<'a>)> {
+    let groups = sources(store, &job.graph, &job.sources, select);
+    groups.into_iter().map(|(connector, reads)| (connector, JobSources { job, reads })).collect()
 }
 
 /// Passes the split assignment of a new attempt to the connectors. An attempt that does not start from one of the job's
@@ -90,8 +95,8 @@ pub(crate) async fn assign_groups(
     retained: &BTreeSet<SubtaskKey>,
 ) -> Result<()> {
     let assignment = Assignment { attempt, splits, pin_start, retained };
-    for (connector, sources) in by_connector(job) {
-        connector.assign(store, &sources, &assignment).await?;
+    for (connector, sources) in by_connector(store, job, |connector| connector.pins) {
+        connector.assign(&sources, &assignment).await?;
     }
     Ok(())
 }
@@ -105,8 +110,8 @@ pub(crate) async fn start_groups(
     deadline: Millis,
     superseded: &[SnapshotId],
 ) -> Result<()> {
-    for (connector, sources) in by_connector(job) {
-        connector.begin_snapshot(store, &sources, snapshot, deadline, superseded).await?;
+    for (connector, sources) in by_connector(store, job, |connector| connector.pins) {
+        connector.begin_snapshot(&sources, snapshot, deadline, superseded).await?;
     }
     Ok(())
 }
@@ -119,8 +124,8 @@ pub(crate) async fn acknowledge_groups(
     snapshot: &SnapshotId,
     positions: &[SourcePositions],
 ) -> Result<()> {
-    for (connector, sources) in by_connector(job) {
-        connector.acknowledge(store, &sources, attempt, snapshot, positions).await?;
+    for (connector, sources) in by_connector(store, job, |connector| connector.pins) {
+        connector.acknowledge(&sources, attempt, snapshot, positions).await?;
     }
     Ok(())
 }
@@ -128,8 +133,8 @@ pub(crate) async fn acknowledge_groups(
 /// Advances the retained positions to those of a completed snapshot. A failure loses nothing: it only retains more data
 /// than necessary.
 pub(crate) async fn keep_positions(store: &StoreClient, job: &JobRecord, entry: &SnapshotEntry) {
-    for (connector, sources) in by_connector(job) {
-        if let Err(error) = connector.keep(store, &sources, entry).await {
+    for (connector, sources) in by_connector(store, job, |connector| connector.positions) {
+        if let Err(error) = connector.commit_positions(&sources, entry).await {
             tracing::warn!(snapshot = %entry.id, code = %error.code, %error, "could not advance the reader groups");
         }
     }
@@ -137,29 +142,29 @@ pub(crate) async fn keep_positions(store: &StoreClient, job: &JobRecord, entry: 
 
 /// Releases the data that was retained for a failed snapshot.
 pub(crate) async fn release_groups(store: &StoreClient, job: &JobRecord, snapshot: &SnapshotId) {
-    for (connector, sources) in by_connector(job) {
-        connector.give_up(store, &sources, snapshot).await;
+    for (connector, sources) in by_connector(store, job, |connector| connector.pins) {
+        connector.abort_snapshot(&sources, snapshot).await;
     }
 }
 
 /// Notifies the connectors of a snapshot that was rejected before it reached them.
 pub(crate) async fn note_refusal(store: &StoreClient, job: &JobRecord, snapshot: &SnapshotId, reason: &Error) {
-    for (connector, sources) in by_connector(job) {
-        connector.note_refusal(store, &sources, snapshot, reason).await;
+    for (connector, sources) in by_connector(store, job, |connector| connector.pins) {
+        connector.note_refusal(&sources, snapshot, reason).await;
     }
 }
 
 /// Releases the data that is retained for a snapshot. Called before its catalogue entry is removed.
 pub(crate) async fn drop_pins(store: &StoreClient, job: &JobRecord, snapshot: &SnapshotId) -> Result<()> {
-    for (connector, sources) in by_connector(job) {
-        connector.forget(store, &sources, snapshot).await?;
+    for (connector, sources) in by_connector(store, job, |connector| connector.pins) {
+        connector.release_snapshot(&sources, snapshot).await?;
     }
     Ok(())
 }
 
 /// Tells the connectors that a job has read all of its input and committed its output.
-pub(crate) async fn finish(job: &JobRecord) {
-    for (connector, sources) in by_connector(job) {
+pub(crate) async fn finish(store: &StoreClient, job: &JobRecord) {
+    for (connector, sources) in by_connector(store, job, |connector| connector.positions) {
         connector.finish(&sources).await;
     }
 }
@@ -167,9 +172,9 @@ pub(crate) async fn finish(job: &JobRecord) {
 /// Releases the external resources that an ended job holds independently of its snapshots.
 pub(crate) async fn delete_groups(store: &StoreClient, job: &JobRecord) {
     if job.state == JobState::Finished {
-        finish(job).await;
+        finish(store, job).await;
     }
-    for (connector, sources) in by_connector(job) {
-        connector.end(store, &sources).await;
+    for (connector, sources) in by_connector(store, job, |connector| connector.pins) {
+        connector.release_job(&sources).await;
     }
 }

@@ -14,12 +14,12 @@ pub mod staged;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use weir_connector_kinds::filesystem::{files, monitor_interval, parse_file, parts as parts_of, path, whole_file};
 use weir_coordination::metadata::JobRecord;
-use weir_store_client::StoreClient;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::Attempt;
 use weir_types::output::{CommittedSink, Settlement};
@@ -31,7 +31,10 @@ use weir_types::{Code, Error, Result};
 use self::commit::PreparedFiles;
 use self::parts::file_family;
 use crate::bounds::Bounds;
-use crate::{Control, DiscoveredSplits, Handle, NewSource, Reads, TELLING_ROWS, blocking, check_lost};
+use crate::{
+    Capabilities, DiscoveredSplits, Handle, NewSource, OutputCommitter, Reads, Registration, SplitEnumerator,
+    TELLING_ROWS, blocking, check_lost,
+};
 
 /// The timeout for discovering new files.
 const LOOK_WITHIN: Duration = Duration::from_secs(60);
@@ -43,18 +46,26 @@ const TRACE_WITHIN: Duration = Duration::from_secs(10);
 /// cost.
 const ROW_BYTES: u64 = 100;
 
-/// The `Control` implementation of the filesystem connector.
-pub(crate) struct Files;
+pub(crate) const REGISTRATION: Registration = Registration {
+    capabilities: |_| Capabilities {
+        splits: Some(Arc::new(Files)),
+        output: Some(Arc::new(Files)),
+        ..Capabilities::default()
+    },
+    discovery_interval: monitor_interval,
+};
+
+struct Files;
 
 #[async_trait]
-impl Control for Files {
-    async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
+impl SplitEnumerator for Files {
+    async fn splits(&self, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         let connector = source.spec.connector.clone();
         let table = source.spec.table.clone();
         blocking(move || list(&connector, &table)).await.map(Into::into)
     }
 
-    async fn rows(&self, _store: &StoreClient, table: &ConnectorSpec) -> Option<u64> {
+    async fn rows(&self, table: &ConnectorSpec) -> Option<u64> {
         let root = PathBuf::from(path(table).ok()?);
         let bounds = Bounds::of(table);
         let bytes = looks::look(root.clone(), LOOK_WITHIN, move || Ok(listing::bytes(&bounds, &root, SPLITS_MAX).ok()));
@@ -62,18 +73,17 @@ impl Control for Files {
         Some(rows).filter(|rows| monitor_interval(table).is_none() || *rows >= TELLING_ROWS)
     }
 
-    fn discovery_interval(&self, table: &ConnectorSpec) -> Option<Duration> {
-        monitor_interval(table)
-    }
-
-    async fn look_again(&self, _store: &StoreClient, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
+    async fn new_splits(&self, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
         let root = PathBuf::from(path(source.table)?);
         let connector = source.table.clone();
         let table = source.source.table.clone();
         let found = looks::look(root, LOOK_WITHIN, move || list(&connector, &table)).await?;
         Ok(of_new_files(found, &source.source.splits))
     }
+}
 
+#[async_trait]
+impl OutputCommitter for Files {
     async fn mark(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
         let (path, family) = directory(job, sink)?;
         let attempt = job.attempt;
@@ -88,7 +98,6 @@ impl Control for Files {
 
     async fn resolve_output(
         &self,
-        _store: &StoreClient,
         job: &JobRecord,
         sink: &CommittedSink,
         settlement: &Settlement,
@@ -114,7 +123,6 @@ impl Control for Files {
 
     async fn commit_restored(
         &self,
-        _store: &StoreClient,
         job: &JobRecord,
         sink: &CommittedSink,
         transactions: &[PreparedTransaction],
@@ -140,12 +148,7 @@ impl Control for Files {
         .await
     }
 
-    async fn restore_warning(
-        &self,
-        _store: &StoreClient,
-        sink: &CommittedSink,
-        transactions: &[PreparedTransaction],
-    ) -> Option<String> {
+    async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
         let handle = transactions.iter().filter_map(PreparedFiles::decode).find(|handle| handle.files > 0)?;
         let root = PathBuf::from(path(&sink.table).ok()?);
         let bounds = Bounds::of(&sink.table);

@@ -7,14 +7,12 @@ mod offsets;
 mod output;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use weir_connector_kinds::kafka::discovery_interval;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_coordination::restore::Extent;
-use weir_store_client::StoreClient;
-use weir_types::graph::ConnectorSpec;
 use weir_types::ids::OperatorUid;
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::{SourcePositions, SplitPosition};
@@ -22,30 +20,38 @@ use weir_types::transaction::PreparedTransaction;
 use weir_types::{Error, Result};
 
 use self::clients::get as client;
-use crate::{Control, DiscoveredSplits, JobSources, NewSource, Reads};
+use crate::{
+    Capabilities, DiscoveredSplits, JobSources, NewSource, OutputCommitter, PositionCommitter, Reads, Registration,
+    RetentionInspector, SplitEnumerator,
+};
 
-/// The `Control` implementation for Kafka tables.
-pub(crate) struct Kafka;
+pub(crate) const REGISTRATION: Registration = Registration {
+    capabilities: |_| Capabilities {
+        splits: Some(Arc::new(Kafka)),
+        retention: Some(Arc::new(Kafka)),
+        positions: Some(Arc::new(Kafka)),
+        output: Some(Arc::new(Kafka)),
+        ..Capabilities::default()
+    },
+    discovery_interval: |table| discovery_interval(table).ok().flatten(),
+};
+
+struct Kafka;
 
 #[async_trait]
-impl Control for Kafka {
-    async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
+impl SplitEnumerator for Kafka {
+    async fn splits(&self, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         offsets::begin(&client(&source.spec.connector)?, source).await
     }
 
-    fn discovery_interval(&self, table: &ConnectorSpec) -> Option<Duration> {
-        discovery_interval(table).ok().flatten()
-    }
-
-    async fn look_again(&self, _store: &StoreClient, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
+    async fn new_splits(&self, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
         offsets::new_ones(&client(source.table)?, source).await
     }
+}
 
-    async fn extents(
-        &self,
-        _store: &StoreClient,
-        sources: &[Reads<'_>],
-    ) -> Result<BTreeMap<OperatorUid, BTreeMap<String, Extent>>> {
+#[async_trait]
+impl RetentionInspector for Kafka {
+    async fn extents(&self, sources: &[Reads<'_>]) -> Result<BTreeMap<OperatorUid, BTreeMap<String, Extent>>> {
         let mut extents = BTreeMap::new();
         for source in sources {
             extents.insert(source.source.uid.clone(), offsets::extents(&client(source.table)?, source).await?);
@@ -53,16 +59,14 @@ impl Control for Kafka {
         Ok(extents)
     }
 
-    async fn lost(
-        &self,
-        _store: &StoreClient,
-        sources: &[Reads<'_>],
-        positions: &[SourcePositions],
-    ) -> Result<Option<Error>> {
+    async fn lost(&self, sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<Error>> {
         offsets::lost(sources, positions).await
     }
+}
 
-    async fn keep(&self, _store: &StoreClient, sources: &JobSources<'_>, entry: &SnapshotEntry) -> Result<()> {
+#[async_trait]
+impl PositionCommitter for Kafka {
+    async fn commit_positions(&self, sources: &JobSources<'_>, entry: &SnapshotEntry) -> Result<()> {
         for source in &sources.reads {
             offsets::commit(&client(source.table)?, source, &entry.sources).await?;
         }
@@ -72,14 +76,16 @@ impl Control for Kafka {
     async fn finish(&self, sources: &JobSources<'_>) {
         offsets::commit_ends(sources).await;
     }
+}
 
+#[async_trait]
+impl OutputCommitter for Kafka {
     async fn mark(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
         output::check(&client(&sink.table)?, job, sink).await
     }
 
     async fn resolve_output(
         &self,
-        _store: &StoreClient,
         job: &JobRecord,
         sink: &CommittedSink,
         settlement: &Settlement,
@@ -90,7 +96,6 @@ impl Control for Kafka {
 
     async fn commit_restored(
         &self,
-        _store: &StoreClient,
         _job: &JobRecord,
         sink: &CommittedSink,
         transactions: &[PreparedTransaction],
@@ -98,12 +103,7 @@ impl Control for Kafka {
         output::commit_restored(&client(&sink.table)?, sink, transactions).await
     }
 
-    async fn restore_warning(
-        &self,
-        _store: &StoreClient,
-        sink: &CommittedSink,
-        transactions: &[PreparedTransaction],
-    ) -> Option<String> {
+    async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
         output::restore_warning(&client(&sink.table).ok()?, sink, transactions).await
     }
 

@@ -204,7 +204,7 @@ async fn extents_of(client: &Client, partitions: &[TopicPartition]) -> Result<BT
     Ok(first.into_iter().map(extent).collect())
 }
 
-/// See [`Control::lost`](crate::Control::lost).
+/// See [`crate::RetentionInspector::lost`].
 pub(super) async fn lost(sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<Error>> {
     let mut gaps = Gaps::default();
     for source in sources.iter().filter(|source| !source.table.kind.goes_on_behind_gaps(source.table)) {

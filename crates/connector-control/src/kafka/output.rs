@@ -22,7 +22,7 @@ const CONCURRENT_ENDS: usize = 8;
 /// How long an ordinary commit may spend looking for the transactions of replaced subtasks.
 const ZOMBIE_SEARCH: Duration = Duration::from_secs(2);
 
-/// See [`Control::resolve_output`](crate::Control::resolve_output).
+/// See [`crate::OutputCommitter::resolve_output`].
 pub(super) async fn resolve_output(
     client: &Client,
     job: &JobRecord,
@@ -45,7 +45,7 @@ pub(super) async fn resolve_output(
     check_topics(client, sink, &reported).await
 }
 
-/// See [`Control::commit_restored`](crate::Control::commit_restored).
+/// See [`crate::OutputCommitter::commit_restored`].
 pub(super) async fn commit_restored(
     client: &Client,
     sink: &CommittedSink,
@@ -71,7 +71,7 @@ pub(super) async fn commit_restored(
     check_topics(client, sink, &Vec::from_iter(outcomes.into_iter().map(|(prepared, _)| prepared))).await
 }
 
-/// See [`Control::restore_warning`](crate::Control::restore_warning).
+/// See [`crate::OutputCommitter::restore_warning`].
 pub(super) async fn restore_warning(
     client: &Client,
     sink: &CommittedSink,

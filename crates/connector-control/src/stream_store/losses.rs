@@ -19,7 +19,7 @@ use weir_types::{Code, Result};
 use super::{extents, own};
 use crate::{Catalogue, Loss, Reads, sources};
 
-/// See [`Control::look_for_losses`](crate::Control::look_for_losses).
+/// See [`crate::InputPinner::look_for_losses`].
 pub(super) async fn look(store: &StoreClient, catalogue: &dyn Catalogue, found: &mut Vec<Loss>) -> Result<()> {
     for (stream, pin) in store.broken_pins().await? {
         found.extend(heard(lost(store, catalogue, &stream, &pin).await));

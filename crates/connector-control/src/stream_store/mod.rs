@@ -8,6 +8,7 @@ mod output;
 mod splits;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use weir_connector_kinds::stream_store::stream;
@@ -23,134 +24,136 @@ use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Error, Result};
 
 pub use self::output::TransactionHandle;
-use crate::{Assignment, Catalogue, Control, DiscoveredSplits, JobSources, Loss, NewSource, Reads, TELLING_ROWS};
+use crate::{
+    Assignment, Capabilities, Catalogue, DiscoveredSplits, InputPinner, JobSources, Loss, NewSource, OutputCommitter,
+    PositionCommitter, Reads, Registration, RetentionInspector, SplitEnumerator, TELLING_ROWS,
+};
 
-/// The `Control` implementation for stream store tables.
-pub(crate) struct Streams;
+pub(crate) const REGISTRATION: Registration = Registration {
+    capabilities: |store| {
+        let streams = Arc::new(Streams { store: store.clone() });
+        Capabilities {
+            splits: Some(streams.clone()),
+            retention: Some(streams.clone()),
+            pins: Some(streams.clone()),
+            positions: Some(streams.clone()),
+            output: Some(streams),
+        }
+    },
+    discovery_interval: |_| None,
+};
+
+struct Streams {
+    store: StoreClient,
+}
 
 #[async_trait]
-impl Control for Streams {
-    async fn splits(&self, store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
-        splits::find(store, source).await
+impl SplitEnumerator for Streams {
+    async fn splits(&self, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
+        splits::find(&self.store, source).await
     }
 
-    async fn rows(&self, store: &StoreClient, table: &ConnectorSpec) -> Option<u64> {
-        let partitions = store.describe_stream(&stream(table).ok()?).await.ok()?.partitions;
+    async fn rows(&self, table: &ConnectorSpec) -> Option<u64> {
+        let partitions = self.store.describe_stream(&stream(table).ok()?).await.ok()?.partitions;
         let rows = partitions.iter().map(|partition| partition.end.0.saturating_sub(partition.head.0)).sum();
         Some(rows).filter(|rows| *rows >= TELLING_ROWS)
     }
+}
 
-    async fn extents(
-        &self,
-        store: &StoreClient,
-        sources: &[Reads<'_>],
-    ) -> Result<BTreeMap<OperatorUid, BTreeMap<String, Extent>>> {
-        extents::extents(store, sources).await
+#[async_trait]
+impl RetentionInspector for Streams {
+    async fn extents(&self, sources: &[Reads<'_>]) -> Result<BTreeMap<OperatorUid, BTreeMap<String, Extent>>> {
+        extents::extents(&self.store, sources).await
     }
 
-    async fn lost(
-        &self,
-        store: &StoreClient,
-        sources: &[Reads<'_>],
-        positions: &[SourcePositions],
-    ) -> Result<Option<Error>> {
-        extents::lost(store, sources, positions).await
+    async fn lost(&self, sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<Error>> {
+        extents::lost(&self.store, sources, positions).await
     }
 
-    async fn deleted(
-        &self,
-        store: &StoreClient,
-        sources: &[Reads<'_>],
-        positions: &[SourcePositions],
-    ) -> Result<Option<String>> {
-        extents::deleted(store, sources, positions).await
+    async fn deleted(&self, sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<String>> {
+        extents::deleted(&self.store, sources, positions).await
     }
+}
 
-    async fn assign(&self, store: &StoreClient, sources: &JobSources<'_>, to: &Assignment<'_>) -> Result<()> {
-        groups::assign(store, sources, to).await
+#[async_trait]
+impl InputPinner for Streams {
+    async fn assign(&self, sources: &JobSources<'_>, to: &Assignment<'_>) -> Result<()> {
+        groups::assign(&self.store, sources, to).await
     }
 
     async fn begin_snapshot(
         &self,
-        store: &StoreClient,
         sources: &JobSources<'_>,
         snapshot: &SnapshotId,
         deadline: Millis,
         superseded: &[SnapshotId],
     ) -> Result<()> {
-        groups::start(&own(store, sources.job)?, sources, snapshot, deadline, superseded).await
+        groups::start(&own(&self.store, sources.job)?, sources, snapshot, deadline, superseded).await
     }
 
     async fn acknowledge(
         &self,
-        store: &StoreClient,
         sources: &JobSources<'_>,
         attempt: Attempt,
         snapshot: &SnapshotId,
         positions: &[SourcePositions],
     ) -> Result<()> {
-        groups::acknowledge(&own(store, sources.job)?, sources, attempt, snapshot, positions).await
+        groups::acknowledge(&own(&self.store, sources.job)?, sources, attempt, snapshot, positions).await
     }
 
-    async fn keep(&self, store: &StoreClient, sources: &JobSources<'_>, entry: &SnapshotEntry) -> Result<()> {
-        groups::keep_positions(&own(store, sources.job)?, sources, entry).await
+    async fn abort_snapshot(&self, sources: &JobSources<'_>, snapshot: &SnapshotId) {
+        groups::release(&self.store, sources, snapshot).await;
     }
 
-    async fn give_up(&self, store: &StoreClient, sources: &JobSources<'_>, snapshot: &SnapshotId) {
-        groups::release(store, sources, snapshot).await;
-    }
-
-    async fn note_refusal(&self, store: &StoreClient, sources: &JobSources<'_>, snapshot: &SnapshotId, reason: &Error) {
-        if let Err(error) = store.note_refusal(snapshot, &sources.job.id, reason.to_string()).await {
+    async fn note_refusal(&self, sources: &JobSources<'_>, snapshot: &SnapshotId, reason: &Error) {
+        if let Err(error) = self.store.note_refusal(snapshot, &sources.job.id, reason.to_string()).await {
             tracing::debug!(%snapshot, code = %error.code, %error, "could not report a rejected snapshot to the stream store");
         }
     }
 
-    async fn forget(&self, store: &StoreClient, sources: &JobSources<'_>, snapshot: &SnapshotId) -> Result<()> {
-        groups::drop_pins(store, sources, snapshot).await
+    async fn release_snapshot(&self, sources: &JobSources<'_>, snapshot: &SnapshotId) -> Result<()> {
+        groups::drop_pins(&self.store, sources, snapshot).await
     }
 
-    async fn end(&self, store: &StoreClient, sources: &JobSources<'_>) {
-        groups::delete(store, sources).await;
+    async fn release_job(&self, sources: &JobSources<'_>) {
+        groups::delete(&self.store, sources).await;
     }
 
-    async fn look_for_losses(
-        &self,
-        store: &StoreClient,
-        catalogue: &dyn Catalogue,
-        found: &mut Vec<Loss>,
-    ) -> Result<()> {
-        losses::look(store, catalogue, found).await
+    async fn look_for_losses(&self, catalogue: &dyn Catalogue, found: &mut Vec<Loss>) -> Result<()> {
+        losses::look(&self.store, catalogue, found).await
     }
+}
 
+#[async_trait]
+impl PositionCommitter for Streams {
+    async fn commit_positions(&self, sources: &JobSources<'_>, entry: &SnapshotEntry) -> Result<()> {
+        groups::keep_positions(&own(&self.store, sources.job)?, sources, entry).await
+    }
+}
+
+#[async_trait]
+impl OutputCommitter for Streams {
     async fn resolve_output(
         &self,
-        store: &StoreClient,
         job: &JobRecord,
         sink: &CommittedSink,
         settlement: &Settlement,
         transactions: &[PreparedTransaction],
     ) -> Result<()> {
-        output::resolve_output(&own(store, job)?, &job.id, sink, settlement, transactions).await
-    }
-
-    async fn restore_warning(
-        &self,
-        store: &StoreClient,
-        sink: &CommittedSink,
-        transactions: &[PreparedTransaction],
-    ) -> Option<String> {
-        output::restore_warning(store, sink, transactions).await
+        output::resolve_output(&own(&self.store, job)?, &job.id, sink, settlement, transactions).await
     }
 
     async fn commit_restored(
         &self,
-        store: &StoreClient,
         job: &JobRecord,
         sink: &CommittedSink,
         transactions: &[PreparedTransaction],
     ) -> Result<()> {
-        output::commit_restored(&own(store, job)?, sink, transactions).await
+        output::commit_restored(&own(&self.store, job)?, sink, transactions).await
+    }
+
+    async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
+        output::restore_warning(&self.store, sink, transactions).await
     }
 }
 

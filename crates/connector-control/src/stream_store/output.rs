@@ -42,7 +42,7 @@ impl TransactionHandle {
     }
 }
 
-/// See [`Control::resolve_output`](crate::Control::resolve_output).
+/// See [`crate::OutputCommitter::resolve_output`].
 pub(super) async fn resolve_output(
     store: &StoreClient,
     job: &JobId,
@@ -71,7 +71,7 @@ pub(super) async fn resolve_output(
     check_lost(sink, aborted)
 }
 
-/// See [`Control::commit_restored`](crate::Control::commit_restored).
+/// See [`crate::OutputCommitter::commit_restored`].
 pub(super) async fn commit_restored(
     store: &StoreClient,
     sink: &CommittedSink,
@@ -87,7 +87,7 @@ pub(super) async fn commit_restored(
     check_lost(sink, find_aborted(store, &stream, transactions).await?.unwrap_or_default())
 }
 
-/// See [`Control::restore_warning`](crate::Control::restore_warning).
+/// See [`crate::OutputCommitter::restore_warning`].
 pub(super) async fn restore_warning(
     store: &StoreClient,
     sink: &CommittedSink,

@@ -1,0 +1,212 @@
+//! The capabilities that a connector can offer to the JobManager, with one trait for each.
+//!
+//! The JobManager decides the order of calls, and passes a connector only its own tables. Every method must be idempotent,
+//! because a call can be repeated after a failure or by the next leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use weir_coordination::metadata::{JobRecord, SnapshotEntry};
+use weir_coordination::restore::Extent;
+use weir_types::graph::ConnectorSpec;
+use weir_types::ids::{Attempt, OperatorUid, SnapshotId};
+use weir_types::output::{CommittedSink, Settlement};
+use weir_types::snapshot::{SourcePositions, SplitPosition};
+use weir_types::time::Millis;
+use weir_types::transaction::PreparedTransaction;
+use weir_types::{Error, Result};
+
+use crate::{Assignment, Catalogue, DiscoveredSplits, JobSources, Loss, NewSource, Reads};
+
+/// The capabilities of one connector. The JobManager skips those that are `None`.
+#[derive(Default)]
+pub struct Capabilities {
+    /// Required for a source, unless it is a generator.
+    pub splits: Option<Arc<dyn SplitEnumerator>>,
+    /// For a source whose records can expire.
+    pub retention: Option<Arc<dyn RetentionInspector>>,
+    /// For a source whose system can retain records for a snapshot.
+    pub pins: Option<Arc<dyn InputPinner>>,
+    /// For a source that reports its progress to its system.
+    pub positions: Option<Arc<dyn PositionCommitter>>,
+    /// Required for an exactly-once sink.
+    pub output: Option<Arc<dyn OutputCommitter>>,
+}
+
+/// Finds the splits of a table.
+///
+/// # Example
+/// ```text
+/// rows(table)         -> Some(5000)    the planner orders the joins
+/// splits(source)      -> [a, b]        the job is submitted
+/// new_splits(source)  -> []            after one discovery interval
+/// new_splits(source)  -> [c]           after the next one
+/// ```
+#[async_trait]
+pub trait SplitEnumerator: Send + Sync {
+    /// Returns all splits at the positions where a new job starts. It is also called for a job that is restored from a
+    /// snapshot, so that the job reads the splits that have appeared since.
+    async fn splits(&self, source: &NewSource<'_>) -> Result<DiscoveredSplits>;
+
+    /// Estimates the number of rows in a table, or returns `None` if it is unknown.
+    async fn rows(&self, _table: &ConnectorSpec) -> Option<u64> {
+        None
+    }
+
+    /// Returns the splits that have appeared while a job runs, each at its beginning. The result may include known splits.
+    /// It is called only for tables that have a [discovery interval](crate::discovery_interval).
+    async fn new_splits(&self, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
+        Err(Error::internal(format!("connector {} has no new splits", source.table.kind)))
+    }
+}
+
+/// Reports which records of a table still exist.
+///
+/// # Example
+/// ```text
+/// extents(sources)             -> {a: 10..90}    a restore from offset 40 is planned
+/// lost(sources, [a at 40])     -> None           the job can resume
+/// lost(sources, [a at 40])     -> Some(error)    later, after the records below 50 have expired
+/// deleted(sources, [a at 40])  -> None           the table itself still exists
+/// ```
+#[async_trait]
+pub trait RetentionInspector: Send + Sync {
+    /// Returns the available offsets by source and split, as far as they are known.
+    async fn extents(&self, sources: &[Reads<'_>]) -> Result<BTreeMap<OperatorUid, BTreeMap<String, Extent>>>;
+
+    /// Returns an `OFFSET_TRUNCATED` error inside `Ok` if records after these positions are known to be missing.
+    async fn lost(&self, sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<Error>>;
+
+    /// Describes the deleted tables among those that the positions refer to, or returns `None` if there are none.
+    async fn deleted(&self, _sources: &[Reads<'_>], _positions: &[SourcePositions]) -> Result<Option<String>> {
+        Ok(None)
+    }
+}
+
+/// Pins input, so that the external system retains the records that a restore would read again.
+///
+/// # Example
+/// ```text
+/// assign(attempt 1)
+/// begin_snapshot(1)    acknowledge(1, [a at 40])    snapshot 1 completes
+/// begin_snapshot(2)    abort_snapshot(2)            snapshot 2 fails
+/// release_job()                                     the job ends
+/// release_snapshot(1)                               snapshot 1 is deleted
+/// ```
+#[async_trait]
+pub trait InputPinner: Send + Sync {
+    /// Records which subtask reads each split in a new attempt. With [`Assignment::pin_start`], it also pins the start
+    /// positions until the job has a snapshot of its own.
+    async fn assign(&self, sources: &JobSources<'_>, to: &Assignment<'_>) -> Result<()>;
+
+    /// Pins all records that a snapshot may need. An error fails the snapshot before any barrier is sent. The snapshots in
+    /// `superseded` are deleted when this one completes.
+    async fn begin_snapshot(
+        &self,
+        sources: &JobSources<'_>,
+        snapshot: &SnapshotId,
+        deadline: Millis,
+        superseded: &[SnapshotId],
+    ) -> Result<()>;
+
+    /// Records the positions of a snapshot, after all subtasks have written their parts of it.
+    async fn acknowledge(
+        &self,
+        sources: &JobSources<'_>,
+        attempt: Attempt,
+        snapshot: &SnapshotId,
+        positions: &[SourcePositions],
+    ) -> Result<()>;
+
+    /// Releases the pins of a failed snapshot.
+    async fn abort_snapshot(&self, sources: &JobSources<'_>, snapshot: &SnapshotId);
+
+    /// Reports a snapshot that was rejected before it began, for display only.
+    async fn note_refusal(&self, _sources: &JobSources<'_>, _snapshot: &SnapshotId, _reason: &Error) {}
+
+    /// Releases the pins of a snapshot that is about to be deleted.
+    async fn release_snapshot(&self, sources: &JobSources<'_>, snapshot: &SnapshotId) -> Result<()>;
+
+    /// Releases the resources of a job that has ended, but not those of its snapshots.
+    async fn release_job(&self, sources: &JobSources<'_>);
+
+    /// Finds snapshots whose pinned records were removed by force. It is called every few seconds, so it must be cheap.
+    async fn look_for_losses(&self, catalogue: &dyn Catalogue, found: &mut Vec<Loss>) -> Result<()>;
+}
+
+/// Publishes the progress of a job in the external system, for example as the offsets of a consumer group.
+///
+/// # Example
+/// ```text
+/// commit_positions(snapshot 1)  -> Err    the error is logged, and the job continues
+/// commit_positions(snapshot 2)  -> Ok
+/// finish()                                the job has reached the end of its input
+/// ```
+#[async_trait]
+pub trait PositionCommitter: Send + Sync {
+    /// Publishes the positions of a completed snapshot.
+    async fn commit_positions(&self, sources: &JobSources<'_>, entry: &SnapshotEntry) -> Result<()>;
+
+    /// Records that a job has read all of its input, after its output is committed.
+    async fn finish(&self, _sources: &JobSources<'_>) {}
+}
+
+/// Commits and aborts the transactions that the subtasks of an exactly-once sink have prepared. It is used for the tables
+/// for which [`Connector::output`](weir_types::connector::Connector::output) returns a destination.
+///
+/// # Example
+/// ```text
+/// restore_warning([t1])           a job is submitted with a savepoint that lists transaction t1
+/// commit_restored([t1])           before the first attempt
+/// resolve_output(rollback, [])    before each attempt, to abort the transactions of earlier attempts
+/// mark()
+/// resolve_output(commit, [t2])    after each completed snapshot
+/// close()                         the job has ended
+/// ```
+#[async_trait]
+pub trait OutputCommitter: Send + Sync {
+    /// Checks or marks the destination before an attempt writes to it, so that it cannot be confused with another one.
+    async fn mark(&self, _job: &JobRecord, _sink: &CommittedSink) -> Result<()> {
+        Ok(())
+    }
+
+    /// Commits and aborts the transactions of a sink as `settlement` specifies. `transactions` are those that it commits and that
+    /// are not confirmed yet; success confirms each of them.
+    ///
+    /// # Errors
+    /// `OUTPUT_LOST` if the settlement was carried out except for transactions that no longer exist. The detail names them. The
+    /// call is repeated after any other error.
+    async fn resolve_output(
+        &self,
+        job: &JobRecord,
+        sink: &CommittedSink,
+        settlement: &Settlement,
+        transactions: &[PreparedTransaction],
+    ) -> Result<()>;
+
+    /// Commits the transactions in the snapshot of another job, before `job` starts from that snapshot. They were usually committed
+    /// long ago, so a transaction of which no trace is left counts as committed.
+    ///
+    /// # Errors
+    /// As for [`OutputCommitter::resolve_output`].
+    async fn commit_restored(
+        &self,
+        job: &JobRecord,
+        sink: &CommittedSink,
+        transactions: &[PreparedTransaction],
+    ) -> Result<()>;
+
+    /// Returns a warning if [`OutputCommitter::commit_restored`] would find no trace of these transactions, although they may be
+    /// uncommitted in a destination that is not visible at the moment.
+    async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String>;
+
+    /// Returns the addresses of all servers of a sink's system, as far as they can be found. Another table can name any of them.
+    async fn server_addresses(&self, _sink: &CommittedSink) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Removes everything but the output, after a job has ended and all of its transactions are resolved. If the job is
+    /// abandoned, no other job resumes from it.
+    async fn close(&self, _job: &JobRecord, _sink: &CommittedSink, _is_abandoned: bool) {}
+}
