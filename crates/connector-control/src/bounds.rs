@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn no_table_of_a_script_has_the_options_that_the_jobmanager_gives_it() {
-        for key in [ROOTS, crate::secrets::NAMESPACE, crate::secrets::DIRECTORY] {
+        for key in [ROOTS, weir_net::outbound::HOSTS_OPTION, crate::secrets::NAMESPACE, crate::secrets::DIRECTORY] {
             assert!(ALL.iter().all(|kind| kind.descriptor().option(key).is_none()), "{key}");
         }
     }

@@ -12,6 +12,7 @@ use weir_connector_control::bounds::{self, Bounds};
 use weir_connector_control::secrets;
 use weir_coordination::metadata::State;
 use weir_coordination::restore::Restoring;
+use weir_net::outbound::HOSTS_OPTION;
 use weir_store_client::StoreClient;
 use weir_types::access::Role;
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec, TableRows};
@@ -30,13 +31,20 @@ pub(crate) struct AccessScope {
     caller: Arc<Caller>,
     namespace: String,
     bounds: Bounds,
+    hosts: String,
     secrets_dir: Option<PathBuf>,
 }
 
 impl AccessScope {
     pub(super) fn new(config: &AccessConfig, caller: Arc<Caller>, namespace: &str) -> Self {
         let namespace = or_default(namespace.to_owned());
-        Self { caller, bounds: config.bounds(&namespace), secrets_dir: config.secrets_dir.clone(), namespace }
+        Self {
+            caller,
+            bounds: config.bounds(&namespace),
+            hosts: config.hosts_of(&namespace),
+            secrets_dir: config.secrets_dir.clone(),
+            namespace,
+        }
     }
 
     /// Checks that a snapshot directory is under the namespace's roots, and replaces it with its path after resolving
@@ -66,6 +74,7 @@ impl AccessScope {
                 stream(table)?.map_or(Ok(()), |stream| self.check_stream(&stream))?;
                 self.check_secrets(table)?;
             }
+            self.restrict_hosts(table);
             secrets::place(table, &self.namespace, self.secrets_dir.as_deref().and_then(Path::to_str));
             if bounds::paths(table).next().is_some() && self.is_bounded()? {
                 self.bounds.impose(table);
@@ -86,8 +95,17 @@ impl AccessScope {
             Ok(None) => self.is_bounded().is_ok(),
             Err(_) => false,
         };
+        let mut tables = tables.clone();
+        tables.values_mut().for_each(|table| self.restrict_hosts(table));
         let tables: Vec<_> = tables.iter().filter(may_be_read).collect();
         weir_connector_control::sizes(store, &tables, &self.bounds).await
+    }
+
+    /// Stores the allowed hosts in a table, where every process that connects for it finds them.
+    fn restrict_hosts(&self, table: &mut ConnectorSpec) {
+        if !self.hosts.is_empty() {
+            table.options.insert(HOSTS_OPTION.to_owned(), self.hosts.clone());
+        }
     }
 
     /// Checks access to the reader groups that a job names. A group belongs to the namespace of its stream.

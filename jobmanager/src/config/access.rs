@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use weir_access::jwt::Issuer;
 use weir_connector_control::bounds::Bounds;
+use weir_net::outbound::HostPolicy;
 use weir_types::access::Rights;
 use weir_types::quota::check_namespace;
 use weir_types::{Error, Result};
@@ -23,6 +24,9 @@ pub struct AccessConfig {
     /// to one. `{namespace}` in a directory is replaced by the namespace's name. In a namespace without roots, only
     /// admins may use paths.
     pub roots: Vec<String>,
+    /// The hosts that tables may connect to: `HOST` for all namespaces, or `NAMESPACE=HOST` for one. A namespace without
+    /// entries may connect to any address that is not link-local.
+    pub hosts: Vec<String>,
     /// The directory of secrets on JobManagers and TaskManagers. `'secret:NAME'` is read from `<dir>/<namespace>/NAME`.
     pub secrets_dir: Option<PathBuf>,
     /// Authentication with tokens from an identity provider.
@@ -86,7 +90,22 @@ impl AccessConfig {
                     .with_hint("Jobs could read and write that path: use dedicated directories for access.roots."));
             }
         }
+        for (namespace, host) in self.hosts.iter().map(|entry| split(entry)) {
+            if let Some(namespace) = namespace
+                && check_namespace(namespace).is_err()
+            {
+                return Err(Error::invalid(format!("access.hosts has an invalid namespace {namespace:?}"))
+                    .with_hint("Write HOST or NAMESPACE=HOST."));
+            }
+            HostPolicy::parse([host])?;
+        }
         self.oidc.issuer().map(drop)
+    }
+
+    /// Returns the allowed hosts of a namespace, in the form that [`HostPolicy::of`] reads.
+    pub(crate) fn hosts_of(&self, namespace: &str) -> String {
+        let entries = self.hosts.iter().map(|entry| split(entry)).filter(|(of, _)| of.is_none_or(|of| of == namespace));
+        entries.map(|(_, host)| host).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns the path roots of a namespace.
@@ -96,7 +115,7 @@ impl AccessConfig {
     }
 }
 
-/// Splits a root into its optional namespace and its directory.
+/// Splits an entry of `roots` or `hosts` into its optional namespace and its value.
 fn split(root: &str) -> (Option<&str>, &str) {
     match root.split_once('=') {
         Some((namespace, directory)) if !root.starts_with('/') => (Some(namespace), directory),

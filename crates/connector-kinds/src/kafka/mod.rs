@@ -342,7 +342,11 @@ pub fn of_format(table: &ConnectorSpec, is_key: bool) -> ConnectorSpec {
     if !is_key {
         return table.clone();
     }
-    let of_keys = |(key, value): (&String, &String)| Some((key.strip_prefix(KEY)?.to_owned(), value.clone()));
+    let of_keys = |(key, value): (&String, &String)| {
+        // The options that the JobManager adds, such as the roots and the allowed hosts, restrict both formats.
+        let key = if key.starts_with('$') { key } else { key.strip_prefix(KEY).filter(|key| !key.starts_with('$'))? };
+        Some((key.to_owned(), value.clone()))
+    };
     ConnectorSpec { kind: table.kind, options: table.options.iter().filter_map(of_keys).collect() }
 }
 

@@ -14,11 +14,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use weir_connector_kinds::kafka::discovery_interval;
 use weir_connector_kinds::kafka::positions::{is_pattern, reads_recreated_topics};
 use weir_connector_kinds::kafka::reset::OffsetReset;
-use weir_connector_kinds::kafka::{discovery_interval, properties};
 use weir_dataflow::warnings::SourceWarnings;
-use weir_kafka_client::{Batch, Client, Config, Loss, LossKind, OffsetAt, Position, Reader, TopicPartition};
+use weir_kafka_client::{Batch, Client, Loss, LossKind, OffsetAt, Position, Reader, TopicPartition};
 use weir_types::backoff::Backoff;
 use weir_types::graph::SourceSpec;
 use weir_types::{Error, Result};
@@ -70,7 +70,7 @@ pub(super) struct Feed {
 impl Feed {
     pub(super) fn new(spec: &SourceSpec, warnings: SourceWarnings) -> Result<Self> {
         let table = &spec.connector;
-        let client = Client::new(Config::from_properties(&properties(table))?);
+        let client = super::client(table)?;
         Ok(Self {
             table: spec.table.clone(),
             reader: Reader::new(&client),

@@ -18,11 +18,11 @@ use tokio::time::Instant;
 use weir_connector_kinds::kafka::positions::Topics;
 use weir_connector_kinds::kafka::transactions::family;
 use weir_connector_kinds::kafka::{
-    KEY_FORMAT, KEY_PREFIX, PARTITIONER, guarantee, is_flushed, is_without_key, key_columns, of_format, properties,
+    KEY_FORMAT, KEY_PREFIX, PARTITIONER, guarantee, is_flushed, is_without_key, key_columns, of_format,
 };
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
-use weir_kafka_client::{Client, Config, NewRecord, Producer, partition_of};
+use weir_kafka_client::{Client, NewRecord, Producer, partition_of};
 use weir_types::backoff::Backoff;
 use weir_types::connector::KEY_FIELDS;
 use weir_types::debloat::DebloatTarget;
@@ -100,7 +100,7 @@ impl KafkaSink {
         }
         let to = Places { topics, is_fixed: connector.text(PARTITIONER) == Some("fixed"), subtask: context.subtask };
         let output = Sender {
-            client: Client::new(Config::from_properties(&properties(connector))?),
+            client: super::client(connector)?,
             to,
             is_flushed: is_flushed(connector),
             newest: Newest::of(connector)?,

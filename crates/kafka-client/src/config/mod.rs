@@ -9,12 +9,20 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use weir_net::outbound::HostPolicy;
 use weir_types::{Error, Result};
 
 use crate::records::Compression;
 use properties::Properties;
 pub(crate) use sasl::{Login, Scram, TokenEndpoint, TokenSource};
 pub(crate) use security::Security;
+
+/// The maximum size of a broker's response. No property raises it.
+pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// Larger fetch and request sizes are reduced to this, which leaves room for the rest of a response.
+const TRANSFER_BYTES_MAX: i32 = 128 << 20;
+/// A larger `buffer.memory` is reduced to this.
+const BUFFER_BYTES_MAX: usize = 256 << 20;
 
 /// The configuration of a client and its readers and producers. Its `Debug` output hides secrets.
 #[derive(Clone, Debug)]
@@ -29,6 +37,7 @@ pub struct Config {
     /// The names of ignored properties, such as those that specify Java classes.
     pub unused: Vec<String>,
     pub(crate) bootstrap: Vec<Address>,
+    pub(crate) hosts: HostPolicy,
     pub(crate) client_id: String,
     pub(crate) security: Security,
     pub(crate) patience: Patience,
@@ -141,6 +150,7 @@ impl Config {
                 .unwrap_or(false),
             transaction_timeout: given.duration("transaction.timeout.ms", 60_000)?,
             bootstrap,
+            hosts: HostPolicy::default(),
             client_id: given.text("client.id").filter(|id| !id.is_empty()).unwrap_or("weir").to_owned(),
             security: Security::from_properties(&mut given)?,
             patience: Patience {
@@ -156,9 +166,9 @@ impl Config {
                 min_bytes: given.int("fetch.min.bytes", 1)?,
                 // A broker returns at least one batch regardless of the limits, but a reader needs nonzero capacity to
                 // send a fetch.
-                max_bytes: given.int("fetch.max.bytes", 52_428_800)?.max(1),
+                max_bytes: given.int("fetch.max.bytes", 52_428_800)?.clamp(1, TRANSFER_BYTES_MAX),
                 max_wait: given.duration("fetch.max.wait.ms", 500)?,
-                partition_bytes: given.int("max.partition.fetch.bytes", 1_048_576)?.max(1),
+                partition_bytes: given.int("max.partition.fetch.bytes", 1_048_576)?.clamp(1, TRANSFER_BYTES_MAX),
                 check_crcs: given.flag("check.crcs", true)?,
             },
             produce: Produce {
@@ -166,8 +176,8 @@ impl Config {
                 idempotent: given.flag("enable.idempotence", true)? && acks_all,
                 batch_bytes: given.size("batch.size", 131_072)?,
                 linger: given.duration("linger.ms", 5)?,
-                buffer_bytes: given.size("buffer.memory", 33_554_432)?,
-                batch_bytes_max: given.int("max.request.size", 1_048_576)? as usize,
+                buffer_bytes: given.size("buffer.memory", 33_554_432)?.min(BUFFER_BYTES_MAX),
+                batch_bytes_max: given.int("max.request.size", 1_048_576)?.min(TRANSFER_BYTES_MAX) as usize,
                 compression: given.choice("compression.type", &Compression::NAMES)?.unwrap_or(Compression::None),
                 delivery_timeout: given.duration("delivery.timeout.ms", 120_000)?,
                 partitioner: Partitioner::from_properties(&mut given)?,
@@ -175,6 +185,15 @@ impl Config {
             two_phase_commit: given.switch("transaction.two.phase.commit.enable")?,
             unused: given.unused(),
         })
+    }
+
+    /// Restricts all connections: those to bootstrap servers, to advertised brokers and to the token endpoint.
+    #[must_use]
+    pub fn with_hosts(mut self, hosts: HostPolicy) -> Self {
+        if let Some(Login::OAuth { source: TokenSource::Endpoint(endpoint), .. }) = &mut self.security.login {
+            endpoint.hosts = hosts.clone();
+        }
+        Self { hosts, ..self }
     }
 }
 
@@ -277,5 +296,13 @@ mod tests {
             let error = config(&[secrets[0], secrets[1], ("sasl.jaas.config", broken)]).unwrap_err();
             assert!(error.message.contains("'sasl.jaas.config'") && !format!("{error:?}").contains("s3cret"));
         }
+    }
+
+    #[test]
+    fn properties_cannot_raise_fixed_limits() {
+        let names = ["fetch.max.bytes", "max.partition.fetch.bytes", "max.request.size", "buffer.memory"];
+        let Config { fetch, produce, .. } = config(&names.map(|name| (name, "2000000000"))).unwrap();
+        assert_eq!([fetch.max_bytes, fetch.partition_bytes], [128 << 20; 2]);
+        assert_eq!([produce.batch_bytes_max, produce.buffer_bytes], [128 << 20, 256 << 20]);
     }
 }

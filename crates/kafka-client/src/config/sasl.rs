@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use weir_net::outbound::{HostPolicy, HttpUrl};
 use weir_types::{Code, Error, Result};
 
+use super::Secret;
 use super::jaas::Jaas;
 use super::properties::Properties;
-use super::{Address, Secret};
 use crate::tls::{Store, TlsOptions};
 
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
@@ -59,9 +60,9 @@ pub(crate) enum TokenSource {
 /// An endpoint that issues tokens for client credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct TokenEndpoint {
-    pub(crate) address: Address,
+    pub(crate) url: HttpUrl,
     pub(crate) tls: Option<TlsOptions>,
-    pub(crate) path: String,
+    pub(crate) hosts: HostPolicy,
     pub(crate) client_id: String,
     pub(crate) client_secret: Secret,
     /// Whether the id and the secret are URL-encoded in the Authorization header.
@@ -159,8 +160,10 @@ impl TokenSource {
         if let Some(path) = url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {
             return Ok(Self::File(path.into()));
         }
-        let (address, is_https, path) = parse_url(url).ok_or_else(|| {
-            Error::invalid(format!("property '{TOKEN_URL}' must begin with https://, http:// or file://"))
+        let url: HttpUrl = url.parse().map_err(|error: Error| {
+            Error::invalid(format!("property '{TOKEN_URL}' is not a valid URL"))
+                .with_detail(error.message)
+                .with_hint("It must begin with https://, http:// or file://.")
         })?;
         let mut setting = |property: &str, option: &str| {
             given.non_empty(property).map(Secret::from).or_else(|| options.remove(option))
@@ -175,28 +178,13 @@ impl TokenSource {
         };
         let tls = TlsOptions { trust_store: trust_store.cloned(), adds_system_roots: true, ..TlsOptions::default() };
         Ok(Self::Endpoint(Box::new(TokenEndpoint {
-            address,
-            tls: is_https.then_some(tls),
-            path,
+            tls: url.is_https().then_some(tls),
+            url,
+            hosts: HostPolicy::default(),
             client_id,
             client_secret,
             encodes_credentials: given.flag("sasl.oauthbearer.header.urlencode", false)?,
             scope,
         })))
     }
-}
-
-/// Splits an HTTP URL into its address, whether it is HTTPS, and its path with the query.
-fn parse_url(url: &str) -> Option<(Address, bool, String)> {
-    let (scheme, rest) = url.split_once("://")?;
-    let (is_https, default_port) = match scheme.to_ascii_lowercase().as_str() {
-        "https" => (true, 443),
-        "http" => (false, 80),
-        _ => return None,
-    };
-    let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-    let has_port = authority.contains(':') && !authority.ends_with(']');
-    let address =
-        if has_port { Address::parse(authority) } else { Address::parse(&format!("{authority}:{default_port}")) };
-    Some((address?, is_https, format!("/{}", path.strip_prefix('/').unwrap_or(path))))
 }

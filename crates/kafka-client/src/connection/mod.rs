@@ -13,18 +13,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiVersionsRequest, RequestHeader};
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request, StrBytes};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
+use weir_net::outbound;
 use weir_types::{Code, Error, Result};
 
 use crate::answers::{self, Versions};
-use crate::config::{Address, Config};
+use crate::config::{Address, Config, RESPONSE_BYTES_MAX};
 use crate::failure::check;
 use crate::wire::{Fields, Read};
 use tls::Encryption;
-
-/// The maximum accepted response size, unless `fetch.max.bytes` requires more.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// The hint for failures that suggest a connection to the wrong listener or to a server that is not a broker.
 const WRONG_LISTENER: &str = "Compare security.protocol with that of the broker's listener.";
@@ -69,8 +66,7 @@ impl Connector {
     }
 
     async fn open(&self, address: &Address) -> Result<Connection> {
-        let stream = TcpStream::connect((address.host.as_str(), address.port)).await.map_err(lost)?;
-        stream.set_nodelay(true).map_err(lost)?;
+        let stream = outbound::connect(&self.config.hosts, &address.host, address.port).await?;
         let stream: Box<dyn Duplex> = match &self.config.security.tls {
             Some(tls) => Box::new(self.encryption.wrap(tls, &address.host, stream).await?),
             None => Box::new(stream),
@@ -79,7 +75,6 @@ impl Connector {
             stream,
             correlation: 0,
             client_id: StrBytes::from_string(self.config.client_id.clone()),
-            answer_bytes_max: ANSWER_BYTES_MAX.max(2 * self.config.fetch.max_bytes as usize),
             versions: Versions::default(),
             login_until: None,
             used: Instant::now(),
@@ -101,7 +96,6 @@ pub(crate) struct Connection {
     stream: Box<dyn Duplex>,
     correlation: i32,
     client_id: StrBytes,
-    answer_bytes_max: usize,
     versions: Versions,
     /// The time after which the SASL session is treated as expired.
     login_until: Option<Instant>,
@@ -216,7 +210,7 @@ impl Connection {
 
     async fn receive(&mut self) -> Result<Bytes> {
         let length = self.stream.read_i32().await.map_err(lost)?;
-        let Some(length) = usize::try_from(length).ok().filter(|length| (4..=self.answer_bytes_max).contains(length))
+        let Some(length) = usize::try_from(length).ok().filter(|length| (4..=RESPONSE_BYTES_MAX).contains(length))
         else {
             return Err(Error::new(Code::Corrupt, "the response is not from a Kafka broker")
                 .with_detail(format!("Its declared length is {length} bytes.")));

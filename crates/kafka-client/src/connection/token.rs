@@ -8,19 +8,20 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, Method, Response};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
+use weir_net::outbound::HttpClient;
 use weir_types::{Code, Error, Result};
 
 use super::tls::Encryption;
-use super::{Duplex, lost};
 use crate::config::{TokenEndpoint, TokenSource};
 
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The lifetime of an unsecured token.
 const UNSECURED_SECONDS: u64 = 3600;
 /// The maximum time for which a token is used, regardless of the lifetime that its issuer reports.
@@ -107,17 +108,16 @@ async fn request(endpoint: &TokenEndpoint) -> Result<(String, Duration)> {
     let response = post(endpoint).await;
     response.and_then(|response| parse_response(&response, unix_seconds())).map_err(|error| {
         let detail = error.detail.as_ref().map_or_else(String::new, |detail| format!(": {detail}"));
-        let message = format!("the OAuth endpoint {} returned no token", endpoint.address);
+        let message = format!("the OAuth endpoint {} returned no token", endpoint.url.authority());
         Error { detail: Some(format!("{}{detail}", error.message)), message, ..error }
     })
 }
 
-async fn post(endpoint: &TokenEndpoint) -> Result<Vec<u8>> {
-    let TokenEndpoint { address, tls, path, client_id, client_secret, encodes_credentials, scope } = endpoint;
-    let stream = TcpStream::connect((address.host.as_str(), address.port)).await.map_err(lost)?;
-    let mut stream: Box<dyn Duplex> = match tls {
-        Some(tls) => Box::new(Encryption::default().wrap(tls, &address.host, stream).await?),
-        None => Box::new(stream),
+async fn post(endpoint: &TokenEndpoint) -> Result<Response<Bytes>> {
+    let TokenEndpoint { url, tls, hosts, client_id, client_secret, encodes_credentials, scope } = endpoint;
+    let tls = match tls {
+        Some(options) => Some(Encryption::default().config(options).await?),
+        None => None,
     };
     let credentials = STANDARD.encode(if *encodes_credentials {
         format!("{}:{}", url_encode(client_id), url_encode(&client_secret.0))
@@ -126,38 +126,27 @@ async fn post(endpoint: &TokenEndpoint) -> Result<Vec<u8>> {
     });
     let scope = scope.as_ref().map_or_else(String::new, |scope| format!("&scope={}", url_encode(scope)));
     let body = format!("grant_type=client_credentials{scope}");
-    // Some issuers derive the token's `iss` claim from this header, so it omits a default port as other clients do.
-    let host = address.to_string();
-    let host = host.strip_suffix(if tls.is_some() { ":443" } else { ":80" }).unwrap_or(&host);
-    let request = format!(
-        "POST {path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Basic {credentials}\r\nAccept: application/json\r\n\
-         Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
-        body.len()
-    );
-    stream.write_all(request.as_bytes()).await.map_err(lost)?;
-    stream.flush().await.map_err(lost)?;
-    let mut response = Vec::new();
-    // Some servers close a TLS connection without notice. Parsing shows whether the response is complete.
-    let _closed = stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await;
-    Ok(response)
+    let mut authorization = HeaderValue::try_from(format!("Basic {credentials}"))
+        .map_err(|_| Error::internal("could not encode the client credentials"))?;
+    authorization.set_sensitive(true);
+    let headers = HeaderMap::from_iter([
+        (AUTHORIZATION, authorization),
+        (ACCEPT, HeaderValue::from_static("application/json")),
+        (CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded")),
+    ]);
+    let client = HttpClient { hosts: hosts.clone(), tls, response_bytes_max: RESPONSE_BYTES_MAX };
+    Box::pin(client.send(Method::POST, url, headers, body.into())).await
 }
 
 /// Extracts the token and its lifetime from an HTTP response. All failures are retryable except statuses 400, 401 and
 /// 403, such as for rejected credentials.
-fn parse_response(response: &[u8], now_seconds: u64) -> Result<(String, Duration)> {
-    let incomplete = || Error::unavailable("the response is incomplete");
-    let end = response.windows(4).position(|four| four == b"\r\n\r\n").ok_or_else(incomplete)?;
-    let head = String::from_utf8_lossy(&response[..end]).to_ascii_lowercase();
-    let mut body = response[end + 4..].to_vec();
-    if head.lines().any(|line| line.starts_with("transfer-encoding:") && line.ends_with("chunked")) {
-        body = join_chunks(&body).ok_or_else(incomplete)?;
-    }
-    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let status = head.split_whitespace().nth(1).unwrap_or_default();
-    if !matches!(status, "200" | "201") {
+fn parse_response(response: &Response<Bytes>, now_seconds: u64) -> Result<(String, Duration)> {
+    let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    let status = response.status().as_u16();
+    if !matches!(status, 200 | 201) {
         let reason = body["error"].as_str().map_or_else(String::new, |reason| format!(" ({reason})"));
         let message = format!("the response has status {status}{reason}");
-        return Err(if matches!(status, "400" | "401" | "403") {
+        return Err(if matches!(status, 400 | 401 | 403) {
             Error::new(Code::FailedPrecondition, message)
                 .with_hint("Check the client id, the client secret and the scope.")
         } else {
@@ -178,21 +167,6 @@ fn expiry_claim(token: &str) -> Option<u64> {
     serde_json::from_slice::<Value>(&claims).ok()?["exp"].as_f64().map(|seconds| seconds as u64)
 }
 
-fn join_chunks(mut chunks: &[u8]) -> Option<Vec<u8>> {
-    let mut body = Vec::new();
-    loop {
-        let end = chunks.windows(2).position(|two| two == b"\r\n")?;
-        let length = std::str::from_utf8(&chunks[..end]).ok()?.split(';').next()?.trim();
-        let length = usize::from_str_radix(length, 16).ok()?;
-        if length == 0 {
-            return Some(body);
-        }
-        let (chunk, rest) = chunks[end + 2..].split_at_checked(length)?;
-        body.extend_from_slice(chunk);
-        chunks = rest.strip_prefix(b"\r\n")?;
-    }
-}
-
 fn url_encode(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     text.bytes()
@@ -208,16 +182,20 @@ fn unix_seconds() -> u64 {
 mod tests {
     use super::*;
 
+    fn response(status: u16, body: &str) -> Response<Bytes> {
+        Response::builder().status(status).body(body.to_owned().into()).unwrap()
+    }
+
     fn lifetime_seconds(body: &Value) -> u64 {
-        parse_response(format!("HTTP/1.1 200 OK\r\n\r\n{body}").as_bytes(), 1000).unwrap().1.as_secs()
+        parse_response(&response(200, &body.to_string()), 1000).unwrap().1.as_secs()
     }
 
     #[test]
     fn tokens_are_read_from_complete_responses_only() {
-        let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n{\"acc\r\n12;x\r\ness_token\":\"secret\r\n2\r\n\"}\r\n0\r\n\r\n";
-        assert_eq!(parse_response(chunked.as_bytes(), 0), Ok(("secret".to_owned(), Duration::ZERO)));
-        for length in 0..chunked.len() - 5 {
-            let error = parse_response(&chunked.as_bytes()[..length], 0).unwrap_err();
+        let body = r#"{"access_token":"secret"}"#;
+        assert_eq!(parse_response(&response(200, body), 0), Ok(("secret".to_owned(), Duration::ZERO)));
+        for length in 0..body.len() {
+            let error = parse_response(&response(200, &body[..length]), 0).unwrap_err();
             assert!(!error.to_string().contains("secret"), "{error}");
         }
         assert_eq!(url_encode("a b/ä"), "a%20b%2F%C3%A4");
@@ -235,11 +213,10 @@ mod tests {
 
     #[test]
     fn rejected_credentials_are_not_retried_but_an_outage_is() {
-        let rejected =
-            parse_response(b"HTTP/1.1 401 Unauthorized\r\n\r\n{\"error\":\"invalid_client\"}", 0).unwrap_err();
+        let rejected = parse_response(&response(401, r#"{"error":"invalid_client"}"#), 0).unwrap_err();
         assert_eq!(rejected.code, Code::FailedPrecondition);
         assert_eq!(rejected.message, "the response has status 401 (invalid_client)");
-        assert_eq!(parse_response(b"HTTP/1.1 503 Busy\r\n\r\n", 0).unwrap_err().code, Code::Unavailable);
+        assert_eq!(parse_response(&response(503, ""), 0).unwrap_err().code, Code::Unavailable);
     }
 
     #[tokio::test]

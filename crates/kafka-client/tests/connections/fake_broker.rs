@@ -42,7 +42,7 @@ const VERSIONS: [(ApiKey, i16); 8] = [
 
 #[derive(Clone)]
 pub(crate) struct FakeBroker {
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     pub(crate) state: Arc<Mutex<State>>,
 }
 

@@ -3,6 +3,8 @@
 use kafka_protocol::error::ResponseError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use weir_kafka_client::{Client, OffsetAt, TopicPartition};
+use weir_net::outbound::HostPolicy;
 use weir_types::{Code, Result};
 
 use crate::fake_broker::FakeBroker;
@@ -78,4 +80,30 @@ async fn a_rejected_token_is_not_used_again() {
     assert_eq!(log_in(&broker, &url, "clientSecret=b").await.unwrap_err().code, Code::FailedPrecondition);
     log_in(&broker, &url, "clientSecret=b").await.unwrap();
     assert_eq!(logins(&broker), [bearer(1), bearer(2)]);
+}
+
+#[tokio::test]
+async fn an_unlisted_token_endpoint_is_denied_even_if_its_token_is_cached() {
+    let broker = FakeBroker::start().await;
+    let url = token_endpoint("unlisted").await;
+    log_in(&broker, &url, "clientSecret=b").await.unwrap();
+    let properties = [
+        ("security.protocol", "sasl_plaintext"),
+        ("sasl.mechanism", "oauthbearer"),
+        ("sasl.oauthbearer.token.endpoint.url", &url),
+        ("sasl.jaas.config", "OAuthBearerLoginModule required clientId=a clientSecret=b;"),
+    ];
+    let address = broker.address.to_string();
+    let config = crate::config(&address, &properties).unwrap().with_hosts(HostPolicy::parse([&*address]).unwrap());
+    assert_eq!(Client::new(config).topics().await.unwrap_err().code, Code::PermissionDenied);
+}
+
+#[tokio::test]
+async fn an_unlisted_advertised_broker_is_denied() {
+    let broker = FakeBroker::start().await;
+    let config = crate::config(&format!("localhost:{}", broker.address.port()), &[]).unwrap();
+    let client = Client::new(config.with_hosts(HostPolicy::parse(["localhost"]).unwrap()));
+    let error = client.offsets(&[TopicPartition::new("t", 0)], OffsetAt::Earliest).await.unwrap_err();
+    assert_eq!(error.code, Code::PermissionDenied, "{error}");
+    assert!(error.to_string().contains("of 127.0.0.1 are not allowed"), "{error}");
 }

@@ -2,13 +2,14 @@
 //! contain a password.
 
 use percent_encoding::percent_decode_str;
+use weir_net::outbound::HttpUrl;
 use weir_types::{Error, Result};
 
 /// One address from the option `url`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Address {
     /// The URL without credentials or a trailing slash.
-    pub(super) url: String,
+    pub(super) url: HttpUrl,
     /// `name:password`, percent-decoded as RFC 3986 requires.
     pub(super) login: Option<Vec<u8>>,
 }
@@ -38,10 +39,9 @@ fn parse_one(option: &str, address: &str) -> Result<Address> {
     if login.is_some_and(|login| login.contains('/')) {
         return Err(invalid("with a slash in its login"));
     }
-    let url = format!("{scheme}://{rest}");
-    if url.parse::<http::Uri>().is_err() {
-        return Err(invalid("that is not a valid URL"));
-    }
+    let url = format!("{scheme}://{rest}")
+        .parse()
+        .map_err(|error: Error| invalid("that is not a valid URL").with_detail(error.message))?;
     let login = login.map(|login| {
         let (name, password) = login.split_once(':').unwrap_or((login, ""));
         percent_decode_str(name).chain([b':']).chain(percent_decode_str(password)).collect()
@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn each_address_has_its_own_decoded_login() {
-        let address = |url: &str, login: Option<&str>| Address { url: url.to_owned(), login: login.map(Into::into) };
+        let address =
+            |url: &str, login: Option<&str>| Address { url: url.parse().unwrap(), login: login.map(Into::into) };
         assert_eq!(
             parse("url", "http://ann%40x:a%2Fb+c%25@one:8081/, HTTPS://key@two/api ,http://three").unwrap(),
             [

@@ -16,18 +16,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
-use http::{HeaderValue, Method, Request, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tracing::{info, warn};
+use weir_net::outbound::{HostPolicy, HttpClient, HttpUrl};
 use weir_types::backoff::Backoff;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
@@ -46,13 +42,13 @@ const CONTENT: HeaderValue = HeaderValue::from_static("application/vnd.schemareg
 /// A client. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Registry {
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: HttpClient,
     endpoints: Arc<[Endpoint]>,
 }
 
 /// One address of the registry.
 struct Endpoint {
-    url: String,
+    url: HttpUrl,
     login: Option<HeaderValue>,
 }
 
@@ -158,13 +154,10 @@ impl Registry {
             let in_address = address.login.as_deref().or(shared).map(basic).transpose()?;
             endpoints.push(Endpoint { url: address.url.clone(), login: configured.clone().or(in_address) });
         }
-        let is_secure = endpoints.iter().any(|endpoint| endpoint.url.starts_with("https"));
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls(settings, is_secure)?)
-            .https_or_http()
-            .enable_http1()
-            .build();
-        Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), endpoints: endpoints.into() })
+        let is_secure = endpoints.iter().any(|endpoint| endpoint.url.is_https());
+        let tls = Some(Arc::new(tls(settings, is_secure)?));
+        let client = HttpClient { hosts: HostPolicy::of(spec)?, tls, response_bytes_max: ANSWER_BYTES_MAX };
+        Ok(Self { client, endpoints: endpoints.into() })
     }
 
     /// Returns the schema with this id, preceded by the schemas that it refers to. Returns `None` if the registry does not have it.
@@ -172,7 +165,9 @@ impl Registry {
     /// # Errors
     /// If the registry rejects the request, or the schema is of another type.
     pub(super) async fn schema(&self, id: u32, expected: SchemaType) -> Result<Option<Vec<SchemaText>>> {
-        let Some(answer) = self.ask(Method::GET, &format!("/schemas/ids/{id}"), None).await? else { return Ok(None) };
+        let Some(answer) = self.ask(Method::GET, &["schemas", "ids", &id.to_string()], None, None).await? else {
+            return Ok(None);
+        };
         let found = answer["schemaType"].as_str().unwrap_or(SchemaType::Avro.name());
         if found != expected.name() {
             let message = format!("schema {id} of the registry has the type {found}, not {}", expected.name());
@@ -189,8 +184,9 @@ impl Registry {
         while let Some((name, answer)) = waiting.pop() {
             for reference in answer["references"].as_array().into_iter().flatten() {
                 let subject = reference["subject"].as_str().unwrap_or_default();
-                let path = format!("/subjects/{}/versions/{}", escaped(subject), reference["version"]);
-                if !known.insert(path.clone()) {
+                let version = reference["version"].to_string();
+                let path = ["subjects", subject, "versions", &version];
+                if !known.insert((subject.to_owned(), version.clone())) {
                     continue;
                 }
                 if known.len() > REFERENCES_MAX {
@@ -199,12 +195,13 @@ impl Registry {
                         "a schema of the registry refers to too many others",
                     ));
                 }
-                let found = match self.ask(Method::GET, &path, None).await? {
+                let found = match self.ask(Method::GET, &path, None, None).await? {
                     // Records can outlive the soft deletion of a version to which their schema refers.
-                    None => self.ask(Method::GET, &format!("{path}?deleted=true"), None).await?,
+                    None => self.ask(Method::GET, &path, Some(("deleted", "true")), None).await?,
                     found => found,
                 };
-                let found = found.ok_or_else(|| Error::not_found(format!("the registry has no schema at {path}")))?;
+                let found = found
+                    .ok_or_else(|| Error::not_found(format!("the registry has no schema at /{}", path.join("/"))))?;
                 waiting.push((reference["name"].as_str().unwrap_or_default().to_owned(), found));
             }
             texts.push(SchemaText { name, text: answer["schema"].as_str().unwrap_or_default().to_owned() });
@@ -219,8 +216,8 @@ impl Registry {
     /// # Errors
     /// If the registry rejects the schema as incompatible with earlier versions, or does not have it.
     pub(super) async fn register(&self, subject: &str, schema: &str, adds: bool) -> Result<u32> {
-        let path = format!("/subjects/{}{}", escaped(subject), if adds { "/versions" } else { "" });
-        let answer = self.ask(Method::POST, &path, Some(json!({ "schema": schema }).to_string())).await?;
+        let path: &[&str] = if adds { &["subjects", subject, "versions"] } else { &["subjects", subject] };
+        let answer = self.ask(Method::POST, path, None, Some(json!({ "schema": schema }).to_string())).await?;
         let id = answer.as_ref().and_then(|answer| answer["id"].as_u64()).and_then(|id| u32::try_from(id).ok());
         let id = id.ok_or_else(|| {
             Error::not_found(format!("the schema registry has no such schema under '{subject}'"))
@@ -232,7 +229,13 @@ impl Registry {
 
     /// Sends a request until the registry responds. Returns `None` only if every address reports that the resource is missing,
     /// because the one that is down may be the only one that has it.
-    async fn ask(&self, method: Method, path: &str, body: Option<String>) -> Result<Option<Value>> {
+    async fn ask(
+        &self,
+        method: Method,
+        path: &[&str],
+        parameter: Option<(&str, &str)>,
+        body: Option<String>,
+    ) -> Result<Option<Value>> {
         let body = Bytes::from(body.unwrap_or_default());
         let mut backoff = Backoff::default();
         let mut foreign_since = None;
@@ -240,7 +243,11 @@ impl Registry {
             let mut failure = None;
             let mut foreign = None;
             for endpoint in self.endpoints.iter() {
-                match self.ask_one(endpoint, &method, path, body.clone()).await {
+                let mut url = endpoint.url.join(path)?;
+                if let Some((name, value)) = parameter {
+                    url = url.with_parameter(name, value);
+                }
+                match self.ask_one(endpoint, &method, &url, body.clone()).await {
                     Ok(Response::Found(value)) => return Ok(Some(value)),
                     Ok(Response::NotFound) => {}
                     Ok(Response::Foreign(error)) => foreign = Some(error),
@@ -269,38 +276,22 @@ impl Registry {
         }
     }
 
-    async fn ask_one(&self, endpoint: &Endpoint, method: &Method, path: &str, body: Bytes) -> Result<Response> {
-        let url = &format!("{}{path}", endpoint.url);
-        let mut request = Request::builder().method(method).uri(url).header(ACCEPT, CONTENT);
+    async fn ask_one(&self, endpoint: &Endpoint, method: &Method, url: &HttpUrl, body: Bytes) -> Result<Response> {
+        let mut headers = HeaderMap::from_iter([(ACCEPT, CONTENT)]);
         if !body.is_empty() {
-            request = request.header(CONTENT_TYPE, CONTENT);
+            headers.insert(CONTENT_TYPE, CONTENT);
         }
         if let Some(login) = &endpoint.login {
-            request = request.header(AUTHORIZATION, login);
+            headers.insert(AUTHORIZATION, login.clone());
         }
-        let request = request.body(Full::new(body));
-        let request = request
-            .map_err(|error| Error::invalid(format!("{url} is not a valid URL")).with_detail(error.to_string()))?;
-        let away = |error: &dyn std::error::Error| {
-            let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-            Error::unavailable(format!("no response from {url}")).with_detail(format!("{error}{cause}"))
-        };
-        let answer = async {
-            let answer = self.client.request(request).await.map_err(|error| away(&error))?;
-            let status = answer.status();
-            let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
-            let body = body.map_err(|error| {
-                Error::unavailable(format!("incomplete response from {url}")).with_detail(error.to_string())
-            })?;
-            Ok::<_, Error>((status, body.to_bytes()))
-        };
-        let answer = tokio::time::timeout(ANSWER_AFTER_MAX, answer).await;
-        let (status, body) = answer.map_err(|_| Error::unavailable(format!("the request to {url} timed out")))??;
-        classify(method, url, status, &body)
+        let response =
+            tokio::time::timeout(ANSWER_AFTER_MAX, self.client.send(method.clone(), url, headers, body)).await;
+        let response = response.map_err(|_| Error::unavailable(format!("the request to {url} timed out")))??;
+        classify(method, url, response.status(), response.body())
     }
 }
 
-fn classify(method: &Method, url: &str, status: StatusCode, body: &[u8]) -> Result<Response> {
+fn classify(method: &Method, url: &HttpUrl, status: StatusCode, body: &[u8]) -> Result<Response> {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let is_complete = if method == Method::GET { json["schema"].is_string() } else { json["id"].is_u64() };
     if status.is_success() && is_complete {
@@ -310,7 +301,11 @@ fn classify(method: &Method, url: &str, status: StatusCode, body: &[u8]) -> Resu
     if status == StatusCode::NOT_FOUND && json["error_code"].as_u64().is_some_and(|code| code / 100 == 404) {
         return Ok(Response::NotFound);
     }
-    let excerpt: String = String::from_utf8_lossy(body).chars().take(500).collect();
+    // Only a registry's own error is shown. Otherwise, a table could read the pages of any server that the cluster can reach.
+    let excerpt = match (json["error_code"].as_u64(), json["message"].as_str()) {
+        (Some(code), Some(message)) => format!("error {code}: {message:.500}"),
+        _ => format!("the response body has {} bytes", body.len()),
+    };
     if status.is_success() || status.is_redirection() || status == StatusCode::NOT_FOUND {
         let error = Error::invalid(format!("{url} returned {status}, but not a schema registry response"));
         return Ok(Response::Foreign(
@@ -328,12 +323,6 @@ fn classify(method: &Method, url: &str, status: StatusCode, body: &[u8]) -> Resu
         _ => Error::invalid(what),
     }
     .with_detail(excerpt))
-}
-
-/// Percent-encodes a subject for use as a URL path segment.
-fn escaped(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~');
-    text.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
 }
 
 fn secret(text: String) -> Result<HeaderValue> {
@@ -390,4 +379,38 @@ fn no_pem(path: &str, error: &dyn std::fmt::Display) -> Error {
         "Java key stores are not supported. Convert one with `keytool -importkeystore -srckeystore OLD \
          -destkeystore new.p12 -deststoretype pkcs12`, then `openssl pkcs12 -in new.p12 -nodes -out new.pem`.",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_connector_kinds::kafka::{KIND, of_format};
+    use weir_net::outbound::HOSTS_OPTION;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_allowed_hosts_restrict_the_registries_of_keys_and_values() {
+        let (url, requests) = mock::registry(&[], &[]).await;
+        let options = [("avro-confluent.url", url.as_str()), ("key.avro-confluent.url", &url), (HOSTS_OPTION, "other")];
+        let table = ConnectorSpec {
+            kind: KIND,
+            options: options.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        };
+        for is_key in [false, true] {
+            let registry = Registry::new(&of_format(&table, is_key), "avro-confluent").unwrap();
+            assert_eq!(registry.schema(1, SchemaType::Avro).await.unwrap_err().code, Code::PermissionDenied);
+        }
+        assert!(requests.lock().is_empty());
+    }
+
+    #[test]
+    fn errors_show_only_the_messages_of_a_registry() {
+        let url = "http://registry".parse().unwrap();
+        let detail = |status, body: &str| match classify(&Method::GET, &url, status, body.as_bytes()) {
+            Ok(Response::Foreign(error)) | Err(error) => error.detail.unwrap(),
+            Ok(_) => panic!("{body} was accepted"),
+        };
+        assert_eq!(detail(StatusCode::OK, "private"), "the response body has 7 bytes");
+        assert_eq!(detail(StatusCode::CONFLICT, r#"{"error_code":409,"message":"no"}"#), "error 409: no");
+    }
 }
