@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn every_format_is_known_by_its_name_and_has_its_options_on_the_page() {
         assert_eq!(ALL.iter().chain([&&PARQUET]).map(|format| format.name).collect::<Vec<_>>(), NAMES);
-        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/connectors");
+        let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/connectors");
         let pages = ["formats.md", "avro.md", "change-formats.md"];
         let page = pages.map(|page| fs::read_to_string(docs.join(page)).unwrap()).concat();
         for format in ALL.iter().chain([&&AVRO_FILES, &&PARQUET]) {

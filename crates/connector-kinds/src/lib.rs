@@ -8,7 +8,6 @@ pub mod formats;
 pub mod generated;
 pub mod secrets;
 
-// These modules are symlinks into the connectors' directories, which `cargo package` follows.
 pub mod blackhole;
 pub mod client;
 pub mod datagen;
@@ -97,9 +96,9 @@ mod tests {
     fn every_connector_has_a_page_with_its_options_and_people_are_led_there() {
         let here = Path::new(env!("CARGO_MANIFEST_DIR"));
         let read = |path: &Path| fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        let overview = read(&here.join("../../../docs/connectors/README.md"));
+        let overview = read(&here.join("../../docs/connectors/README.md"));
         for kind in nameable() {
-            let page = read(&here.join(format!("../../../docs/connectors/{kind}.md")));
+            let page = read(&here.join(format!("../../docs/connectors/{kind}.md")));
             for option in kind.descriptor().options {
                 assert!(page.contains(option.key), "{kind}: {}", option.key);
             }

@@ -1,8 +1,7 @@
 //! Sources and sinks: Kafka, files, the stream store, generators, and sinks that print or discard rows.
 //!
-//! Each connector has one directory: `kind` has its planning code, `control` has its JobManager code, and the rest runs
-//! on TaskManagers. The first two are compiled as separate crates, so that the planner and the JobManager need not link
-//! the dataflow runtime. `CONTRIBUTING.md` explains how to add a connector.
+//! This crate has the code that runs on TaskManagers. The planning code of a connector is in `weir-connector-kinds`, and its
+//! JobManager code is in `weir-connector-control`. `CONTRIBUTING.md` explains how to add a connector.
 //!
 //! A source's position counts records from the start of a split, and resuming from any position yields exactly the
 //! records after it. A sink makes all output that precedes a barrier durable before the barrier is acknowledged.

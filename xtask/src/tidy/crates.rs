@@ -31,7 +31,7 @@ const MAY_LINK: [(&str, &[&str]); 30] = [
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
     ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
     ("weir-store-client", &["weir-types", "weir-net", "weir-proto"]),
-    ("weir-kafka-client", &["weir-types"]),
+    ("weir-kafka-client", &["weir-types", "weir-net"]),
     (
         "weir-stream-store",
         &["weir-types", "weir-net", "weir-access", "weir-durable", "weir-proto", "weir-service", "weir-store-client"],
@@ -40,6 +40,7 @@ const MAY_LINK: [(&str, &[&str]); 30] = [
         "weir-connector-control",
         &[
             "weir-types",
+            "weir-net",
             "weir-connector-kinds",
             "weir-coordination",
             "weir-durable",
@@ -51,6 +52,7 @@ const MAY_LINK: [(&str, &[&str]); 30] = [
         "weir-connectors",
         &[
             "weir-types",
+            "weir-net",
             "weir-connector-kinds",
             "weir-connector-control",
             "weir-durable",
@@ -191,16 +193,8 @@ pub(super) struct Source {
     pub(super) text: String,
 }
 
-/// A symbolic link.
-pub(super) struct Link {
-    /// Its path from the workspace's root.
-    pub(super) path: String,
-    /// What it says.
-    pub(super) target: String,
-}
-
 /// Checks every crate's manifest, and that `sources` keep to it.
-pub(super) fn check(sources: &[Source], links: &[Link], problems: &mut Vec<String>) -> Result<()> {
+pub(super) fn check(sources: &[Source], problems: &mut Vec<String>) -> Result<()> {
     let metadata = run::metadata()?;
     let packages = metadata["packages"].as_array().context("cargo metadata lists no packages")?;
     let directory = |package: &Value| {
@@ -209,7 +203,6 @@ pub(super) fn check(sources: &[Source], links: &[Link], problems: &mut Vec<Strin
     };
     let directories: Vec<String> =
         packages.iter().map(directory).collect::<Option<_>>().context("a package lies outside the workspace")?;
-    let led_to = led_to(links, &directories);
     for (package, directory) in packages.iter().zip(&directories) {
         let name = package["name"].as_str().context("a package has no name")?;
         if !std::fs::read_to_string(run::root().join(directory).join("Cargo.toml"))?
@@ -221,7 +214,7 @@ pub(super) fn check(sources: &[Source], links: &[Link], problems: &mut Vec<Strin
             problems.push(format!("{name}: say in xtask/src/tidy/crates.rs what it may link"));
             continue;
         };
-        let is_own = |source: &&Source| owner(&source.path, &directories, &led_to) == Some(directory);
+        let is_own = |source: &&Source| owner(&source.path, &directories) == Some(directory);
         let own: Vec<&Source> = sources.iter().filter(is_own).collect();
         for dependency in package["dependencies"].as_array().context("a package has no dependencies")? {
             let linked = dependency["name"].as_str().context("a dependency has no name")?;
@@ -240,27 +233,9 @@ pub(super) fn check(sources: &[Source], links: &[Link], problems: &mut Vec<Strin
     Ok(())
 }
 
-/// The package that a source belongs to: the innermost that it lies in, unless a link of another one leads there.
-fn owner<'a>(path: &str, directories: &'a [String], led_to: &'a [(String, String)]) -> Option<&'a String> {
-    let leads = |(to, _): &&(String, String)| path == to || lies_in(path, to);
-    let innermost = || directories.iter().filter(|directory| lies_in(path, directory)).max();
-    led_to.iter().find(leads).map(|(_, package)| package).or_else(innermost)
-}
-
-/// The files and folders that symbolic links lead to, and the packages that these lie in.
-fn led_to(links: &[Link], directories: &[String]) -> Vec<(String, String)> {
-    let follow = |Link { path, target }: &Link| {
-        let mut parts: Vec<&str> = path.split('/').collect();
-        parts.pop();
-        for part in target.split('/') {
-            match part {
-                ".." => parts.truncate(parts.len().saturating_sub(1)),
-                part => parts.push(part),
-            }
-        }
-        Some((parts.join("/"), owner(path, directories, &[])?.clone()))
-    };
-    links.iter().filter_map(follow).collect()
+/// Returns the directory of the innermost package that contains a source file.
+fn owner<'a>(path: &str, directories: &'a [String]) -> Option<&'a String> {
+    directories.iter().filter(|directory| lies_in(path, directory)).max()
 }
 
 fn lies_in(path: &str, directory: &str) -> bool {
@@ -271,8 +246,7 @@ fn lies_in(path: &str, directory: &str) -> bool {
 /// `build.rs` for one of the build.
 fn unused(name: &str, directory: &str, own: &[&Source], called: &str, kind: Option<&str>) -> Option<String> {
     let may_use = |source: &&&Source| {
-        // What a module leads to from elsewhere is a part of the crate itself.
-        let within = source.path.strip_prefix(directory).map_or("src/", |within| within.trim_start_matches('/'));
+        let within = source.path.strip_prefix(directory).unwrap_or_default().trim_start_matches('/');
         match kind {
             Some("build") => within == "build.rs",
             Some("dev") => within != "build.rs",
@@ -373,13 +347,10 @@ mod tests {
 
     #[test]
     fn a_source_belongs_to_the_package_that_compiles_it() {
-        let link = Link { path: "a/kinds/src/files".to_owned(), target: "../../src/files/kind".to_owned() };
-        let sources =
-            [file("a/kinds/src/lib.rs", ""), file("a/src/files/kind/x.rs", ""), file("a/src/files/mod.rs", "")];
+        let sources = [file("a/kinds/src/lib.rs", ""), file("a/src/files/mod.rs", "")];
         let directories = ["a".to_owned(), "a/kinds".to_owned()];
-        let led_to = led_to(&[link], &directories);
-        let owners = sources.each_ref().map(|source| owner(&source.path, &directories, &led_to).unwrap().as_str());
-        assert_eq!(owners, ["a/kinds", "a/kinds", "a"]);
+        let owners = sources.each_ref().map(|source| owner(&source.path, &directories).unwrap().as_str());
+        assert_eq!(owners, ["a/kinds", "a"]);
     }
 
     #[test]

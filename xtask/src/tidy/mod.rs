@@ -1,6 +1,7 @@
 //! Checks the project rules that neither rustc nor clippy checks:
 //!
 //! - Files have a header, stay within the size limit, and contain no leftover markers.
+//! - There are no symbolic links, and no module has a path attribute.
 //! - Crates have only the permitted dependencies, and only the permitted code uses the network.
 //! - The pages that list error codes and metrics are complete.
 //! - The paths and links that pages mention exist.
@@ -16,7 +17,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use crate::run;
-use crates::{Link, Source};
+use crates::Source;
 
 const LINES_MAX: usize = 700;
 
@@ -39,10 +40,9 @@ pub(crate) fn check() -> Result<()> {
     let mut suites = String::new();
     let mut sources = Vec::new();
     let mut pages = Vec::new();
-    let mut links = Vec::new();
     for path in &files {
-        if let Ok(target) = std::fs::read_link(run::root().join(path)) {
-            links.push(Link { path: path.clone(), target: target.display().to_string() });
+        if run::root().join(path).is_symlink() {
+            problems.push(format!("{path}: is a symbolic link: use a regular file"));
             continue;
         }
         let Ok(text) = std::fs::read_to_string(run::root().join(path)) else { continue };
@@ -60,7 +60,7 @@ pub(crate) fn check() -> Result<()> {
             pages.push(Source { path: path.clone(), text });
         }
     }
-    crates::check(&sources, &links, &mut problems)?;
+    crates::check(&sources, &mut problems)?;
     problems.extend(sources.iter().filter_map(network::beside));
     paths::check(&files, &pages, &sources, &mut problems);
     let codes = std::fs::read_to_string(run::root().join("crates/types/src/error.rs"))?;
@@ -116,10 +116,20 @@ fn source(path: &str, text: &str, problems: &mut Vec<String>) {
     if !text.starts_with("//!") {
         problems.push(format!("{path}:1: does not open with `//!`: what is this file for, what does it promise?"));
     }
+    for (number, line) in (1..).zip(text.lines()) {
+        if is_path_attribute(line) {
+            problems.push(format!("{path}:{number}: has a path attribute: move the module to its default location"));
+        }
+    }
     let lines = text.lines().count();
     if lines > LINES_MAX {
         problems.push(format!("{path}: has {lines} lines, more than {LINES_MAX}: split it"));
     }
+}
+
+fn is_path_attribute(line: &str) -> bool {
+    let line: String = line.split_whitespace().collect();
+    line.starts_with("#[") && (line.contains("#[path=") || line.starts_with("#[cfg_attr(") && line.contains(",path="))
 }
 
 /// The names given to `counter!`, `gauge!` and `histogram!` that are not only a test's.
@@ -181,5 +191,11 @@ mod tests {
         let text =
             "metrics::counter!(\"weir_a_total\");\nhistogram!(\n    \"weir_b_seconds\", 1);\ngauge!(\"weir_test_c\")";
         assert_eq!(metric_names(text), ["weir_a_total", "weir_b_seconds"]);
+    }
+
+    #[test]
+    fn path_attributes_are_found() {
+        let lines = [r#"  #[path = "a.rs"]"#, r#"#[cfg_attr(test, path = "a.rs")]"#, "let path = 1;"];
+        assert_eq!(lines.map(is_path_attribute), [true, true, false]);
     }
 }

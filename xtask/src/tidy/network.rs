@@ -3,7 +3,10 @@
 use super::crates::Source;
 
 /// How code opens a socket, or has a library do so.
-const OPENERS: [&str; 13] = [
+const OPENERS: [&str; 16] = [
+    "UnixDatagram::",
+    "client::conn",
+    "connect_plain",
     "TcpListener::bind",
     "TcpStream::connect",
     "TcpSocket::",
@@ -22,34 +25,34 @@ const OPENERS: [&str; 13] = [
 /// What is no part of a server or of the command line.
 const OUTSIDE: [&str; 5] = ["benches/", "crates/testkit/", "integration-tests/", "stream-store/examples/", "xtask/"];
 
-/// Who else may. They reach other people's servers, by the CAs, logins and deadlines that their users configure, and must never show
-/// a node's certificate there.
-const EXCEPTIONS: [&str; 6] = [
-    // Kafka's brokers, and whoever gives tokens for them.
-    "crates/kafka-client/src/connection/mod.rs",
-    "crates/kafka-client/src/connection/token.rs",
-    // Schema registries.
-    "crates/connectors/src/format/registry/mod.rs",
+/// The files that may use one of the openers. Connections for tables have no exception: they use `weir_net::outbound`.
+const EXCEPTIONS: [(&str, &str); 4] = [
+    // These check whether a server of the cluster is listening.
+    ("cli/src/connect.rs", "connect_plain"),
+    ("jobmanager/src/cluster/presence.rs", "connect_plain"),
     // Only tests compile this mock of a registry.
-    "crates/connectors/src/format/registry/mock.rs",
-    // The keys of whoever issues people's tokens.
-    "jobmanager/src/access/issuer.rs",
-    // Sends nothing: it asks the system which address this machine has towards a JobManager.
-    "taskmanager/src/config.rs",
+    ("crates/connectors/src/format/registry/mock.rs", "TcpListener::bind"),
+    // This sends nothing. It finds the address of this machine on the route to a JobManager.
+    ("taskmanager/src/config.rs", "UdpSocket::"),
 ];
 
 /// Whether a source opens sockets beside `weir-net`. Tests may play the other side anywhere.
 pub(super) fn beside(Source { path, text }: &Source) -> Option<String> {
     let is_test = path.split('/').any(|part| part == "tests" || part.ends_with("tests.rs"));
     let is_free = path.starts_with("crates/net/") || OUTSIDE.iter().any(|outside| path.starts_with(outside));
-    if is_test || is_free || EXCEPTIONS.contains(&path.as_str()) {
+    if is_test || is_free {
         return None;
     }
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     // The clients that are generated for services dial by themselves, if they are asked to.
     let generated = code.split("Client::connect(").collect::<Vec<_>>();
     let dials = generated.iter().rev().skip(1).any(|before| !before.ends_with("Store"));
-    let opener = OPENERS.into_iter().find(|opener| code.contains(opener)).or(dials.then_some("a client's connect"))?;
+    let is_forbidden = |opener: &&str| code.contains(opener) && !EXCEPTIONS.contains(&(path.as_str(), opener));
+    let is_connector = path.starts_with("crates/connector") || path.starts_with("crates/kafka-client/");
+    if is_connector && code.split("weir_net::").skip(1).any(|item| !item.starts_with("outbound")) {
+        return Some(format!("{path}: a connector may use only the module outbound of weir-net"));
+    }
+    let opener = OPENERS.into_iter().find(is_forbidden).or(dials.then_some("a client's connect"))?;
     Some(format!("{path}: uses {opener}: listen and dial through weir-net, or list it in xtask/src/tidy/network.rs"))
 }
 
@@ -67,5 +70,16 @@ mod tests {
             assert!(!is_found("jobmanager/src/a.rs", &format!("#[cfg(test)]\nmod tests {{ {text} }}")));
         }
         assert!(!is_found("cli/src/a.rs", "StoreClient::connect(a)"));
+    }
+
+    #[test]
+    fn connectors_may_use_only_the_outbound_path() {
+        let is_found = |text: &str| {
+            beside(&Source { path: "crates/connectors/src/a.rs".to_owned(), text: text.to_owned() }).is_some()
+        };
+        assert_eq!(
+            ["weir_net::outbound::connect", "weir_net::Dial", "connect_plain(a)"].map(is_found),
+            [false, true, true]
+        );
     }
 }
