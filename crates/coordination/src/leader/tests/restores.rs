@@ -88,3 +88,18 @@ fn nothing_is_made_ready_for_an_attempt_that_was_cancelled_while_its_snapshot_wa
     let effects = cluster.tell(read(placements, Ok(Vec::new())));
     assert!(effects.is_empty(), "{effects:?}");
 }
+
+#[test]
+fn connector_state_follows_its_split_to_another_subtask() {
+    let (mut cluster, placements, _) = restarting();
+    // One subtask read both splits, and the new attempt has two subtasks.
+    let mut stored = part("src", "a", 3);
+    stored.splits.push(split("b"));
+    for split in &mut stored.splits {
+        split.context.state = weir_types::split_state::SplitState::new(split.split.as_bytes()).unwrap();
+    }
+    let effects = cluster.tell(read(placements, Ok(vec![stored])));
+    let [Effect::Prepare { prepared, .. }] = effects.as_slice() else { panic!("{effects:?}") };
+    let states = prepared.splits.iter().map(|split| (split.index.0, split.position.context.state.as_bytes()));
+    assert_eq!(states.collect::<Vec<_>>(), [(0, &b"a"[..]), (1, &b"b"[..])]);
+}
