@@ -4,6 +4,8 @@
 mod calendar;
 mod fit;
 mod footer;
+mod page_header;
+mod page_limits;
 pub(crate) mod read;
 #[cfg(test)]
 mod tests;

@@ -12,7 +12,7 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::RowGroupMetaData;
 use weir_types::{Code, Error, Result};
 
-use super::{calendar, fit, footer};
+use super::{calendar, fit, footer, page_limits};
 use crate::format::DecodeError;
 
 /// The approximate size limit of a batch.
@@ -65,6 +65,7 @@ impl Reader {
         let row_count = metadata.metadata().file_metadata().num_rows().unsigned_abs();
         let has_legacy_calendar = calendar::is_legacy(metadata.metadata().file_metadata());
         let batches = guarded(|| {
+            let pages = Arc::new(file.try_clone()?);
             let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
             let places = wanted.fields().iter().filter_map(|field| fit::place(builder.schema().fields(), field.name()));
             let columns = ProjectionMask::roots(builder.parquet_schema(), places);
@@ -77,6 +78,7 @@ impl Reader {
             }
             let width = |group: &RowGroupMetaData| group.total_byte_size().unsigned_abs() / rows(group).max(1);
             let fitting = BATCH_BYTES / groups.iter().map(width).max().unwrap_or(0).max(1);
+            let fitting = fitting.min(page_limits::check(&pages, &groups[first..], &columns)?);
             let groups = (first..groups.len()).collect();
             let builder = builder.with_projection(columns).with_row_groups(groups);
             // With an offset the library stops at the row count of the footer, which would hide rows beyond it.
@@ -138,7 +140,10 @@ fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> Result<T> {
         Ok(Err(ParquetError::External(error))) => match error.downcast::<std::io::Error>() {
             Ok(error) if error.raw_os_error().is_some() => return Err(Error::io("could not read the file", &error)),
             Ok(error) => error.to_string(),
-            Err(error) => error.to_string(),
+            Err(error) => match error.downcast::<Error>() {
+                Ok(explained) => return Err(*explained),
+                Err(error) => error.to_string(),
+            },
         },
         Ok(Err(error)) => error.to_string(),
         Err(_) => "its structure is inconsistent".to_owned(),

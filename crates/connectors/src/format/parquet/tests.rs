@@ -306,3 +306,25 @@ fn int96_timestamps_keep_their_nanoseconds_and_never_wrap() {
     let error = read(include_bytes!("../../../testdata/formats/pyarrow.parquet"), &wanted, 0).unwrap_err();
     assert_eq!(error.detail.as_deref(), Some("column at: a date/time value is out of range for its type"));
 }
+
+#[test]
+fn an_oversized_page_is_rejected_only_if_its_column_is_read() {
+    let mut file = written(&[numbers(0..100)], "ZSTD");
+    // The header of a data page of 1 GiB that is compressed to one byte.
+    let header = [0x15, 0, 0x15, 0x80, 0x80, 0x80, 0x80, 0x08, 0x15, 2, 0];
+    file[4..4 + header.len()].copy_from_slice(&header);
+    let error = read(&file, &[field("n", DataType::Int32)], 0).unwrap_err();
+    assert_eq!(error.message, "a page of column \"n\" would need more than 128 MiB of memory");
+    assert_eq!(read(&file, &[], 99).unwrap(), "{}\n");
+}
+
+#[test]
+fn a_long_dictionary_value_limits_the_rows_of_a_batch() {
+    let long = "x".repeat(512 << 10);
+    let values = StringArray::from_iter_values(std::iter::repeat_n("", 999).chain([long.as_str()]));
+    let rows = RecordBatch::try_from_iter([("s", Arc::new(values) as ArrayRef)]).unwrap();
+    let schema = rows.schema();
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(&written(&[rows], "UNCOMPRESSED")).unwrap();
+    assert_eq!(Reader::open(file, schema, 0, 1000).unwrap().next().unwrap().unwrap().num_rows(), 128);
+}
