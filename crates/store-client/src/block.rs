@@ -176,10 +176,10 @@ impl<'a> Records<'a> {
     /// The key of the record at `index`.
     pub fn key(&self, index: usize) -> Option<&'a [u8]> {
         let ends = self.key_ends?;
+        let end = u32::from_le_bytes(*ends.get(index)?) as usize;
         if self.key_bits.is_some_and(|bits| bits[index / 8] & (1 << (index % 8)) == 0) {
             return None;
         }
-        let end = u32::from_le_bytes(*ends.get(index)?) as usize;
         let start = index.checked_sub(1).map_or(0, |before| u32::from_le_bytes(ends[before]) as usize);
         Some(&self.keys[start..end])
     }

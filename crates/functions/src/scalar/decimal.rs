@@ -80,13 +80,13 @@ pub(crate) fn parse_decimal(text: &str, scale: i8) -> Option<i128> {
         return None;
     }
     let mut digits: i128 = 0;
-    let mut seen_scale = -exponent;
+    let mut seen_scale = -i64::from(exponent);
     for (index, digit) in whole.bytes().chain(fraction.bytes()).enumerate() {
         let behind = index >= whole.len();
         match digits.checked_mul(10).and_then(|digits| digits.checked_add(i128::from(digit - b'0'))) {
             Some(more) => {
                 digits = more;
-                seen_scale += i32::from(behind);
+                seen_scale += i64::from(behind);
             }
             // Ignore fractional digits that do not fit in 128 bits.
             None if behind => break,
@@ -197,4 +197,15 @@ fn arithmetic(arguments: &Arguments<'_>, operator: Arithmetic) -> Result<Columna
     let array =
         PrimitiveArray::<Decimal128Type>::from_iter(values).with_precision_and_scale(precision, result_scale)?;
     arguments.finish(Arc::new(array) as ArrayRef)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extreme_exponents_round_to_zero_or_do_not_fit() {
+        assert_eq!(read("1.5e-2147483648", 10, 2), Some(0));
+        assert_eq!(read("1.5e2147483647", 10, 2), None);
+    }
 }

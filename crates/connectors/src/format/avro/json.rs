@@ -1,6 +1,7 @@
 //! Converts between Avro's JSON and binary encodings, so that the decoder and encoder only handle binary. Also converts
 //! schema defaults, which use nearly the same JSON syntax.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use serde_json::Value;
@@ -14,10 +15,14 @@ use super::write::{push_bytes, push_count, push_long};
 /// The maximum nesting depth of a value.
 const DEPTH_MAX: usize = 64;
 
+/// The maximum number of bytes of JSON that are read to expand one default. A default can omit fields that have defaults
+/// themselves, so a small schema can describe a huge or infinite value.
+const DEFAULT_BYTES_MAX: usize = 1 << 20;
+
 /// Appends the binary encoding of a field's default. The default of a union is an untagged value of one of its
 /// branches.
 pub(super) fn write_default(schema: &Schema, id: Id, value: &Value, out: &mut Vec<u8>) -> Result<(), DecodeError> {
-    Writer { schema, names_branches: false }.write(id, &value.to_string(), out, 0)
+    Writer { schema, names_branches: false, budget: Cell::new(DEFAULT_BYTES_MAX) }.write(id, &value.to_string(), out, 0)
 }
 
 /// Converts a JSON-encoded record to binary, and appends it to `out`.
@@ -25,13 +30,15 @@ pub(super) fn to_binary(schema: &Schema, record: &[u8], out: &mut Vec<u8>) -> Re
     let record = std::str::from_utf8(record).map_err(|_| DecodeError::of("the data is not valid UTF-8"))?;
     let whole: &RawValue = serde_json::from_str(record)
         .map_err(|error| DecodeError::of(format!("the record is not valid JSON: {error}")))?;
-    Writer { schema, names_branches: true }.write(schema.root, whole.get(), out, 0)
+    Writer { schema, names_branches: true, budget: Cell::new(usize::MAX) }.write(schema.root, whole.get(), out, 0)
 }
 
 struct Writer<'a> {
     schema: &'a Schema,
     /// Whether a union value is wrapped in an object whose only key names the branch.
     names_branches: bool,
+    /// The number of bytes of JSON that may still be read.
+    budget: Cell<usize>,
 }
 
 /// The members of an object as raw JSON, so that numbers keep all their digits.
@@ -51,6 +58,10 @@ impl Writer<'_> {
         if depth > DEPTH_MAX {
             return Err(DecodeError::of(format!("nested deeper than {DEPTH_MAX} levels")));
         }
+        let Some(budget) = self.budget.get().checked_sub(value.len()) else {
+            return Err(DecodeError::of(format!("a default expands to more than {DEFAULT_BYTES_MAX} bytes")));
+        };
+        self.budget.set(budget);
         match kind {
             Kind::Null if value == "null" => {}
             Kind::Null => return Err(misfit()),
@@ -91,7 +102,10 @@ impl Writer<'_> {
                 for field in fields {
                     let written = match (members.get(&field.name), &field.default) {
                         (Some(value), _) => self.write(field.of, value.get(), out, depth + 1),
-                        (None, Some(default)) => write_default(self.schema, field.of, default, out),
+                        (None, Some(default)) if self.names_branches => {
+                            write_default(self.schema, field.of, default, out)
+                        }
+                        (None, Some(default)) => self.write(field.of, &default.to_string(), out, depth + 1),
                         (None, None) => Err(DecodeError::of("the field is missing")),
                     };
                     written.map_err(|flaw| flaw.within(&field.name))?;
@@ -216,4 +230,16 @@ pub(super) fn show(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_that_contains_itself_is_rejected() {
+        let recursive = r#"{"type": "record", "name": "A", "fields": [{"name": "f", "type": "A", "default": {}}]}"#;
+        let converted = Schema::parse(recursive).and_then(|schema| to_binary(&schema, b"{}", &mut Vec::new()));
+        assert!(converted.is_err());
+    }
 }

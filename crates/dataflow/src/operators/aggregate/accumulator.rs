@@ -560,6 +560,18 @@ pub(crate) fn add_wide(a: i128, b: i128) -> i128 {
     if a == OVERFLOW || b == OVERFLOW {
         return OVERFLOW;
     }
-    let sum = a + b;
-    if sum.abs() >= WIDE_LIMIT { OVERFLOW } else { sum }
+    a.checked_add(b).filter(|sum| sum.unsigned_abs() < WIDE_LIMIT.unsigned_abs()).unwrap_or(OVERFLOW)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sum_beyond_38_digits_overflows() {
+        let largest = WIDE_LIMIT - 1;
+        assert_eq!(add_wide(largest - 1, 1), largest);
+        assert_eq!(add_wide(largest, largest), OVERFLOW);
+        assert_eq!(add_wide(i128::MIN / 2, i128::MIN / 2), OVERFLOW);
+    }
 }

@@ -153,7 +153,7 @@ impl Words {
 
     fn spread(&mut self) {
         if let Some((first, rows)) = self.dense.take() {
-            let present = (first..).zip(rows).filter(|(_, row)| *row != NONE);
+            let present = (first..=i64::MAX).zip(rows).filter(|(_, row)| *row != NONE);
             self.map.extend(present);
         }
     }

@@ -213,7 +213,7 @@ pub(super) fn write_number(number: &str, out: &mut String) {
         "" => "0",
         significant => significant,
     };
-    let Ok(exponent) = exponent.parse::<i64>() else {
+    let Ok(exponent) = exponent.parse::<i32>().map(i64::from) else {
         // The exponent is out of range for a BigDecimal.
         return out.push_str(number);
     };
@@ -293,6 +293,7 @@ mod tests {
     #[test]
     fn numbers_keep_all_digits_and_are_written_as_in_java() {
         for (text, expected) in [
+            ("1e-9223372036854775808", "1e-9223372036854775808"),
             ("12345678901234567890123", "12345678901234567890123"),
             ("0.12345678901234567890123", "0.12345678901234567890123"),
             ("1.50", "1.50"),

@@ -191,8 +191,8 @@ impl Translation<'_> {
         }
     }
 
-    /// Translates a character class, after its `[`.
-    fn class(&mut self) -> Result<(), Refused> {
+    /// Translates the start of a character class, after its `[`.
+    fn open_class(&mut self) {
         self.out.push('[');
         if self.rest.next_if_eq(&'^').is_some() {
             self.out.push('^');
@@ -200,14 +200,26 @@ impl Translation<'_> {
         if self.rest.next_if_eq(&']').is_some() {
             self.out.push_str(r"\]");
         }
+    }
+
+    /// Translates a character class and the classes nested in it, after its `[`.
+    fn class(&mut self) -> Result<(), Refused> {
+        self.open_class();
+        let mut depth = 1_usize;
         let mut before = '[';
         while let Some(next) = self.rest.next() {
             match next {
                 ']' => {
                     self.out.push(']');
-                    return Ok(());
+                    depth -= 1;
+                    if depth == 0 {
+                        return Ok(());
+                    }
                 }
-                '[' => self.class()?,
+                '[' => {
+                    self.open_class();
+                    depth += 1;
+                }
                 '\\' => self.escape(true)?,
                 // Escape `--`, `~~` and `[:`, which are special in the crate but not in Java.
                 '-' | '~' if before == next => {
@@ -363,5 +375,11 @@ mod tests {
         ] {
             assert_eq!(translate(pattern), Err(reason), "{pattern}");
         }
+    }
+
+    #[test]
+    fn deeply_nested_classes_do_not_overflow_the_stack() {
+        assert!(matches!(translate(&"[".repeat(1_000_000)), Err(Refused::Malformed)));
+        assert_eq!(translate("[a[^b]c]d").ok().as_deref(), Some("[a[^b]c]d"));
     }
 }
