@@ -21,7 +21,7 @@ pub(super) struct Newest {
     interval: Duration,
     /// The number of rows received since the last flush.
     rows: usize,
-    records: HashMap<(String, Vec<u8>), Waiting>,
+    records: HashMap<(String, Option<Vec<u8>>), Waiting>,
     /// The deadline of the next flush, or `None` if the buffer is empty.
     due: Option<Instant>,
 }
@@ -52,7 +52,7 @@ impl Newest {
 
     /// Buffers a record, replacing any earlier one with the same key. Returns whether the buffer must now be flushed.
     pub(super) fn keep(&mut self, record: &NewRecord<'_>) -> bool {
-        let key = (record.topic.to_owned(), record.key.unwrap_or_default().to_vec());
+        let key = (record.topic.to_owned(), record.key.map(<[u8]>::to_vec));
         let header = |(name, value): &(&str, Option<&[u8]>)| ((*name).to_owned(), value.map(<[u8]>::to_vec));
         let waiting = Waiting {
             partition: record.partition,
@@ -87,7 +87,7 @@ impl Newest {
                 topic: &topic,
                 partition: waiting.partition,
                 timestamp: waiting.timestamp,
-                key: Some(&key),
+                key: key.as_deref(),
                 value: waiting.value.as_deref(),
                 headers: &headers,
             };
@@ -121,8 +121,11 @@ mod tests {
         assert!(!newest.keep(&record(b"a", None)));
         assert!(newest.keep(&record(b"b", Some(b"2"))));
         assert_eq!(newest.due(), Some(due), "the first one counts");
-        let kept = |key: &[u8]| newest.records[&("t".to_owned(), key.to_vec())].value.clone();
+        let kept = |key: &[u8]| newest.records[&("t".to_owned(), Some(key.to_vec()))].value.clone();
         assert_eq!((kept(b"a"), kept(b"b"), newest.records.len()), (None, Some(b"2".to_vec()), 2));
+        newest.keep(&record(b"", None));
+        newest.keep(&NewRecord { topic: "t", ..NewRecord::default() });
+        assert_eq!(newest.records.len(), 4, "a null key differs from an empty key");
     }
 
     #[test]

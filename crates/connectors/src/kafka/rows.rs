@@ -17,7 +17,7 @@ use weir_dataflow::warnings::SourceWarnings;
 use weir_kafka_client::{Batch, Record};
 use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::SourceSpec;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use super::metadata;
 use crate::format;
@@ -138,6 +138,8 @@ impl Rows {
         if let Some(kept) = self.with_keys(&rows) {
             let lost = kept.false_count();
             skipped += lost;
+            let loss = "records without a value for a NOT NULL key column were skipped";
+            self.warnings.raise(loss, Error::new(Code::MalformedRecord, format!("table {}: {loss}", self.table)));
             counter!("weir_source_records_skipped_total", "table" => self.table.clone()).increment(lost as u64);
             rows = filter_record_batch(&rows, &kept).map_err(|error| unfit(&error))?;
             let records = from.unwrap_or_else(|| (0..kept.len() as u32).collect());
@@ -203,7 +205,10 @@ impl Rows {
         let keys: Vec<&[u8]> = of.iter().filter_map(|item| item.record.key).collect();
         let with_keys: Vec<&Item<'_>> = of.iter().copied().filter(|item| item.record.key.is_some()).collect();
         decoder.prepare(&keys).await?;
-        let decoded = decoder.decode(&keys, |index| format!("the key of {}", with_keys[index].place()))?;
+        let mut decoded = decoder.decode(&keys, |index| format!("the key of {}", with_keys[index].place()))?;
+        // A malformed key does not skip its record here. Its columns are read as NULL.
+        decoded.misfits += std::mem::take(&mut decoded.skipped);
+        decoded.count_losses(&self.table, &self.warnings);
         if keys.len() == of.len() && decoded.records.is_none() {
             return Ok(decoded.rows);
         }
