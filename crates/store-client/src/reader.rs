@@ -316,6 +316,8 @@ impl Reader {
                 let block = ReadBlock { partition, first: next, block: header.block(&frames), rows, end };
                 self.ready.push_back(Ready::Block(block, credit));
                 next = last;
+                // If a later frame is damaged, the next read must not fetch this block again.
+                self.fetched.insert(partition, next);
             } else {
                 unreturned += credit;
             }
