@@ -3,6 +3,7 @@
 
 mod audit;
 mod calls;
+mod hosts;
 mod http;
 mod logins;
 mod namespaces;
