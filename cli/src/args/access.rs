@@ -1,52 +1,58 @@
-//! `weir login`, `weir token …`, `weir audit`.
+//! The arguments of `weir token` and `weir audit`.
 
 use clap::{Args as ClapArgs, Subcommand};
 use weir_service::units::TimeSpan;
 
+use super::examples;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Make a token, and print it: it cannot be shown again
+    /// Create an access token and print it; the token cannot be shown again
+    #[command(after_help = examples(&["weir token create ann --role developer:shop --expires-in 90d"]))]
     Create {
-        /// Whom it stands for: owns what is made with it
+        /// User that the token authenticates, who owns the jobs and snapshots created with it
         user: String,
-        /// `viewer:NAMESPACE`, `operator:NAMESPACE`, `developer:NAMESPACE` or `admin`; `*` is every namespace; may be repeated
+        /// Role to grant: `viewer:NAMESPACE`, `operator:NAMESPACE`, `developer:NAMESPACE` or `admin`, where the
+        /// namespace `*` means all; may be repeated
         #[arg(long = "role", value_name = "ROLE", required = true)]
         roles: Vec<String>,
-        /// Refuse it after this long, for example `90d`; default: never
+        /// Lifetime of the token, for example `90d`; default: unlimited
         #[arg(long, value_name = "DURATION")]
         expires_in: Option<TimeSpan>,
-        /// What it is for
+        /// Description of the token's purpose
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
     },
-    /// List tokens
+    /// List access tokens
+    #[command(after_help = examples(&["weir token list --all"]))]
     List {
-        /// Those that have expired or were revoked, too
+        /// Include expired and revoked tokens
         #[arg(short, long)]
         all: bool,
     },
-    /// Refuse a token from now on; jobs that were submitted with it run on
+    /// Revoke an access token; jobs that were submitted with it keep running
+    #[command(after_help = examples(&["weir token revoke ID"]))]
     Revoke {
-        /// Its id, as `weir token list` shows it
+        /// Token id, as listed by `weir token list`
         id: String,
     },
 }
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct AuditArgs {
-    /// Of this user only
+    /// Show only this user's requests
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
-    /// About this namespace only
+    /// Show only requests for this namespace
     #[arg(long, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// Since this time, or since so long ago, for example `2h`
+    /// Show only entries since this time, or within this duration, for example `2h`
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
-    /// Only what was refused
+    /// Show only denied requests
     #[arg(long)]
     pub refused: bool,
-    /// Only the newest so many
+    /// Show only the latest N entries
     #[arg(short = 'n', long, value_name = "N")]
     pub limit: Option<u32>,
 }

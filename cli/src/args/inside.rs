@@ -1,4 +1,4 @@
-//! `weir snapshots …`: the commands that look into a snapshot's files.
+//! The arguments of the `weir snapshots` commands that read a snapshot's files.
 
 use std::path::PathBuf;
 
@@ -11,10 +11,10 @@ use super::snapshots::SnapshotArgs;
 pub(crate) struct InspectArgs {
     #[command(flatten)]
     pub snapshot: SnapshotArgs,
-    /// Count rows in so many equal ranges of key hashes; default: the job's parallelism, which gives rows per subtask
+    /// Count rows in N equal ranges of key hashes; default: the job's parallelism, which gives the rows per subtask
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub ranges: Option<u32>,
-    /// Name so many of the keys with the most rows
+    /// Show the N keys with the most rows
     #[arg(long, value_name = "N", default_value_t = 5)]
     pub heaviest: usize,
 }
@@ -23,19 +23,20 @@ pub(crate) struct InspectArgs {
 pub(crate) struct QueryArgs {
     #[command(flatten)]
     pub snapshot: SnapshotArgs,
-    /// The query: tables are operator.table, or just the table's name if one operator has it, or in the schema `snapshot`
+    /// SQL query. Refer to a state table as OPERATOR.TABLE, or as TABLE if the name is unique; metadata tables are in
+    /// the schema `snapshot`
     #[arg(required_unless_present = "tables")]
     pub sql: Option<String>,
     /// List the tables that can be queried, with their columns
     #[arg(long, conflicts_with = "sql")]
     pub tables: bool,
-    /// Another snapshot to query with it, `SNAPSHOT=NAME`: its tables are NAME.operator.table; may be repeated
+    /// Make another snapshot's tables available as NAME.OPERATOR.TABLE; may be repeated
     #[arg(long = "and", value_name = "SNAPSHOT=NAME")]
     pub others: Vec<String>,
     /// Print comma-separated values instead of a table
     #[arg(long, conflicts_with = "json")]
     pub csv: bool,
-    /// Memory for sorts, joins and aggregates; beyond it they use temporary files
+    /// Memory limit for sorts, joins and aggregations, above which they spill to temporary files
     #[arg(long, value_name = "SIZE", default_value = "256MiB")]
     pub memory: ByteSize,
 }
@@ -44,13 +45,13 @@ pub(crate) struct QueryArgs {
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     pub snapshot: SnapshotArgs,
-    /// The table, operator.table or just its name; may be repeated; default: all
+    /// Table to export, as OPERATOR.TABLE or TABLE; may be repeated; default: all tables
     #[arg(short, long = "table", value_name = "TABLE")]
     pub tables: Vec<String>,
-    /// What to write
+    /// Output format
     #[arg(short, long, value_enum)]
     pub format: ExportFormat,
-    /// A file that does not exist yet, `-` for standard output, or a directory for one file per table
+    /// Destination: a new file, `-` for standard output, or a directory for one file per table
     #[arg(short, long, value_name = "FILE|DIR", value_hint = ValueHint::AnyPath)]
     pub output: PathBuf,
 }
@@ -59,7 +60,7 @@ pub(crate) struct ExportArgs {
 pub(crate) enum ExportFormat {
     /// Comma-separated values with a header
     Csv,
-    /// One JSON object a line
+    /// One JSON object per line
     Jsonl,
     /// Parquet
     Parquet,

@@ -1,4 +1,6 @@
-//! The command line, in Flink's manner where Flink has the command.
+//! The command-line arguments of `weir`. Commands that Flink also has use Flink's names and flags.
+//!
+//! Doc comments on commands and flags are their help text, from which `docs/operations/commands.md` is generated.
 
 pub(crate) mod access;
 pub(crate) mod inside;
@@ -6,6 +8,7 @@ pub(crate) mod policy;
 pub(crate) mod quota;
 pub(crate) mod snapshots;
 pub(crate) mod sql;
+mod stream;
 
 use std::path::PathBuf;
 
@@ -17,12 +20,14 @@ use policy::PolicyCommand;
 use quota::QuotaCommand;
 use snapshots::{AnnotationArgs, SnapshotsCommand};
 use sql::SqlArgs;
+pub(crate) use stream::{AppendArgs, GroupCommand, ReadArgs, StreamCommand, TransactionCommand};
 
 use crate::identity::{NamespaceArgs, OwnerArgs, ScopeArgs};
 
-/// Runs SQL jobs over streams of events, and looks after their snapshots.
+/// Run SQL jobs on event streams, and manage their checkpoints and savepoints
 #[derive(Debug, Parser)]
 #[command(name = "weir", version, arg_required_else_help = true, max_term_width = 100)]
+#[command(after_help = examples(&["weir quickstart", "weir cluster start", "weir sql", "weir run -d clicks.sql"]))]
 pub(crate) struct Args {
     #[command(flatten)]
     pub global: Global,
@@ -30,82 +35,102 @@ pub(crate) struct Args {
     pub command: Command,
 }
 
-/// Over the options that every command takes: a command's own come first.
-const EVERYWHERE: &str = "Options of every command";
+/// Formats the examples that end a command's help. Every command needs at least one.
+fn examples(lines: &[&str]) -> String {
+    format!("Examples:\n  {}", lines.join("\n  "))
+}
 
-/// Options that every command takes.
+/// The help heading of the global options, which are listed after a command's own options.
+const GLOBAL: &str = "Global options";
+
+/// The options that every command accepts.
 #[derive(Clone, Debug, ClapArgs)]
 pub(crate) struct Global {
-    /// Where the cluster is: the address of its JobManager, or of several, with commas; default: the local cluster's in --dir, else
+    /// JobManager address, or several separated by commas; default: that of the local cluster in --dir, else
     /// 127.0.0.1:6123
-    #[arg(short = 'm', long, help_heading = EVERYWHERE, global = true, env = "WEIR_JOBMANAGER", value_name = "HOST:PORT")]
+    #[arg(short = 'm', long, help_heading = GLOBAL, global = true, env = "WEIR_JOBMANAGER", value_name = "HOST:PORT")]
     pub jobmanager: Option<String>,
-    /// Where its streams are: the address of the stream store; default: the local cluster's in --dir, else 127.0.0.1:6124
-    #[arg(long, help_heading = EVERYWHERE, global = true, env = "WEIR_STORE", value_name = "HOST:PORT")]
+    /// Stream store address; default: that of the local cluster in --dir, else 127.0.0.1:6124
+    #[arg(long, help_heading = GLOBAL, global = true, env = "WEIR_STORE", value_name = "HOST:PORT")]
     pub store: Option<String>,
-    /// Speak TLS, with the nodes of the CA in this file; default: the local cluster's in --dir, if that is meant
-    #[arg(long, help_heading = EVERYWHERE, global = true, env = "WEIR_CA", value_name = "FILE", value_hint = ValueHint::FilePath)]
+    /// CA certificate for TLS; default: that of the local cluster in --dir, when connecting to that cluster
+    #[arg(long, help_heading = GLOBAL, global = true, env = "WEIR_CA", value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub ca: Option<PathBuf>,
-    /// Directory of a cluster on this machine, with its data and logs
-    #[arg(long, help_heading = EVERYWHERE, global = true, env = "WEIR_DIR", default_value = "weir-cluster", value_name = "DIR", value_hint = ValueHint::DirPath)]
+    /// Directory that holds the data and logs of a local cluster
+    #[arg(long, help_heading = GLOBAL, global = true, env = "WEIR_DIR", default_value = "weir-cluster", value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub dir: PathBuf,
-    /// File that says who you are, and in which namespace your jobs are; default: weir/config.toml in $XDG_CONFIG_HOME or ~/.config
-    #[arg(long, help_heading = EVERYWHERE, global = true, env = "WEIR_CONFIG", value_name = "FILE", value_hint = ValueHint::FilePath)]
+    /// Configuration file with the default owner and namespace; default: weir/config.toml in $XDG_CONFIG_HOME or
+    /// ~/.config
+    #[arg(long, help_heading = GLOBAL, global = true, env = "WEIR_CONFIG", value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
-    /// File with the token that proves who you are, which only you can read; WEIR_TOKEN goes before it, `weir login` after it
-    #[arg(long, help_heading = EVERYWHERE, global = true, env = "WEIR_TOKEN_FILE", value_name = "FILE", value_hint = ValueHint::FilePath)]
+    /// File that contains your access token and that only you can read. Precedence: WEIR_TOKEN, this file, `weir login`
+    #[arg(long, help_heading = GLOBAL, global = true, env = "WEIR_TOKEN_FILE", value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub token_file: Option<PathBuf>,
-    /// Print JSON for programs instead of tables for people
-    #[arg(long, help_heading = EVERYWHERE, global = true)]
+    /// Print machine-readable JSON instead of tables
+    #[arg(long, help_heading = GLOBAL, global = true)]
     pub json: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Start, stop and look at a local cluster of separate processes
+    /// Start and stop a local cluster, or show a cluster's status and members
+    #[command(after_help = examples(&["weir cluster start", "weir cluster status"]))]
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Ask queries, and see their results here; declare tables and views for everybody
+    /// Open the SQL shell, or run statements with -e or -f
+    #[command(after_help = examples(&[
+        "weir sql",
+        "weir sql -e 'SELECT * FROM clicks LIMIT 10'",
+        "weir sql -f report.sql --format csv",
+    ]))]
     Sql(SqlArgs),
-    /// Submit a SQL script as a job, and follow it until it ends
+    /// Submit a SQL script as a job, and follow the job until it ends
+    #[command(after_help = examples(&["weir run -d -p 4 clicks.sql", "weir run -s sp-1422dc62-2 --plan clicks.sql"]))]
     Run(RunArgs),
-    /// Show how a script would run, without running it
+    /// Show the execution plan of a script without running it
+    #[command(after_help = examples(&["weir explain -p 4 clicks.sql"]))]
     #[command(alias = "info")]
     Explain {
-        /// The script; `-` for standard input
+        /// SQL script, or `-` for standard input
         script: PathBuf,
         #[command(flatten)]
         plan: PlanArgs,
     },
     /// List jobs
+    #[command(after_help = examples(&["weir list --all"]))]
     List {
-        /// Running and restarting jobs only
+        /// List only running and restarting jobs
         #[arg(short, long)]
         running: bool,
-        /// Scheduled jobs only: accepted, but not running yet
+        /// List only scheduled jobs, which are accepted but not yet running
         #[arg(short, long)]
         scheduled: bool,
-        /// Ended jobs too; the default lists those that have not ended
+        /// Include jobs that have ended
         #[arg(short, long)]
         all: bool,
         #[command(flatten)]
         scope: ScopeArgs,
     },
-    /// Look at one job
+    /// Inspect a job
+    #[command(after_help = examples(&["weir job show clicks"]))]
     #[command(subcommand)]
     Job(JobCommand),
-    /// Take a savepoint of a running job, or dispose of one with -d
+    /// Take a savepoint of a running job, or delete a savepoint with -d
+    #[command(after_help = examples(&[
+        "weir savepoint clicks --name before-upgrade",
+        "weir savepoint -d sp-1422dc62-1",
+    ]))]
     Savepoint {
-        /// The job: name, id, or the first 8 digits of an id or more
+        /// Job name, id, or id prefix of at least 8 digits
         #[arg(required_unless_present = "dispose")]
         job: Option<String>,
-        /// Parent directory for the savepoint; default: the cluster's own
+        /// Parent directory of the savepoint; default: the cluster's savepoint directory
         #[arg(value_hint = ValueHint::DirPath)]
         directory: Option<PathBuf>,
-        /// Dispose of the savepoint with this id or path
+        /// Delete the savepoint with this id or path
         #[arg(short = 'd', long, value_name = "PATH", conflicts_with_all = ["job", "directory"])]
         dispose: Option<String>,
-        /// With -d: even if it is pinned, or the last good one of its job
+        /// With -d: delete the savepoint even if it is pinned or is its job's last usable snapshot
         #[arg(long, requires = "dispose")]
         force: bool,
         #[command(flatten)]
@@ -114,47 +139,51 @@ pub(crate) enum Command {
         wait: WaitArgs,
     },
     /// Take a checkpoint of a running job now
+    #[command(after_help = examples(&["weir checkpoint clicks"]))]
     Checkpoint {
-        /// The job: name, id, or the first 8 digits of an id or more
+        /// Job name, id, or id prefix of at least 8 digits
         job: String,
         #[command(flatten)]
         wait: WaitArgs,
     },
     /// Take a savepoint and stop the job
+    #[command(after_help = examples(&["weir stop clicks", "weir stop --drain clicks"]))]
     Stop {
-        /// Parent directory for the savepoint; default: the cluster's own
+        /// Parent directory of the savepoint; default: the cluster's savepoint directory
         #[arg(short = 'p', long, value_name = "DIR", value_hint = ValueHint::DirPath)]
         savepoint_path: Option<PathBuf>,
         /// Send the maximum watermark first, so that every open window fires
         #[arg(short = 'd', long)]
         drain: bool,
-        /// The job: name, id, or the first 8 digits of an id or more
+        /// Job name, id, or id prefix of at least 8 digits
         job: String,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Run a job at another parallelism: it takes a checkpoint and goes on from that
+    /// Change a job's parallelism by restarting it from a new checkpoint
+    #[command(after_help = examples(&["weir rescale clicks -p 4"]))]
     Rescale {
-        /// The job: name, id, or the first 8 digits of an id or more
+        /// Job name, id, or id prefix of at least 8 digits
         job: String,
-        /// Its parallelism from now on
+        /// New parallelism
         #[arg(short, long)]
         parallelism: u32,
         /// Return as soon as the job restarts
         #[arg(short, long)]
         detached: bool,
-        /// Name of this request: given again, it is carried out once
+        /// Idempotency key: repeating the command with the same key rescales the job only once
         #[arg(long, value_name = "ID")]
         request_id: Option<String>,
         #[command(flatten)]
         namespace: NamespaceArgs,
     },
-    /// Stop a job at once, without a savepoint
+    /// Stop a job immediately, without a savepoint
+    #[command(after_help = examples(&["weir cancel clicks"]))]
     Cancel {
-        /// The job: name, id, or the first 8 digits of an id or more
+        /// Job name, id, or id prefix of at least 8 digits
         #[arg(required_unless_present = "with_savepoint")]
         job: Option<String>,
-        /// Flink's flag for what `weir stop` does.
+        /// Flink's flag for cancelling with a savepoint. Weir's equivalent is `weir stop`.
         #[arg(short = 's', long = "withSavepoint", hide = true, num_args = 0..=1, value_name = "DIR")]
         with_savepoint: Option<Option<String>>,
         /// Do not wait for exactly-once sinks; their transactions may stay open until the JobManager reaches them again
@@ -163,61 +192,79 @@ pub(crate) enum Command {
         #[command(flatten)]
         namespace: NamespaceArgs,
     },
-    /// Look at checkpoints and savepoints, annotate them, delete them
+    /// List, inspect, annotate and delete checkpoints and savepoints
+    #[command(after_help = examples(&["weir snapshots list --job clicks"]))]
     #[command(subcommand)]
     Snapshots(SnapshotsCommand),
-    /// Retention policies: which savepoints are kept, and when they are taken by themselves
+    /// Manage policies for savepoint retention and scheduled savepoints
+    #[command(after_help = examples(&["weir policy set job:clicks --every 6h --keep-last 4"]))]
     #[command(subcommand)]
     Policy(PolicyCommand),
-    /// Look at quotas on snapshots, and set them
+    /// Show and set quotas
+    #[command(after_help = examples(&["weir quota show namespace:shop"]))]
     #[command(subcommand)]
     Quota(QuotaCommand),
-    /// Streams of the stream store
+    /// Manage, read and write the streams of the stream store
+    #[command(after_help = examples(&["weir stream read demo/clicks -n 10"]))]
     #[command(subcommand)]
     Stream(StreamCommand),
-    /// Reader groups of the stream store
+    /// Manage the reader groups of the stream store
+    #[command(after_help = examples(&["weir group list"]))]
     #[command(subcommand)]
     Group(GroupCommand),
-    /// Keep a token for the cluster: it is asked for, or read from standard input
+    /// Save an access token for the cluster; prompts for the token, or reads it from standard input
+    #[command(after_help = examples(&["weir login -m weir.example.com:6123 --ca ca.crt"]))]
     Login,
-    /// Forget the token that is kept for the cluster
+    /// Remove the saved access token for the cluster
+    #[command(after_help = examples(&["weir logout"]))]
     Logout,
-    /// Show whom the cluster takes you for, and your roles
+    /// Show your user name and roles
+    #[command(after_help = examples(&["weir whoami"]))]
     Whoami,
-    /// Tokens that people and programs log in with
+    /// Create, list and revoke access tokens
+    #[command(after_help = examples(&["weir token create ann --role developer:shop"]))]
     #[command(subcommand)]
     Token(TokenCommand),
-    /// Show who did what, and who was refused
+    /// Show the audit log of changes and denied requests
+    #[command(after_help = examples(&["weir audit --user ann --since 2h"]))]
     Audit(AuditArgs),
-    /// Make a CA, and certificates that secure servers which are configured by hand; again, to renew them
+    /// Create a CA and node certificates for manually configured servers, or renew the certificates
+    #[command(after_help = examples(&["weir certificates certs store jobmanager/1 taskmanager/tm-1"]))]
     Certificates(crate::commands::certificates::CertificatesArgs),
-    /// Ask servers whether they can do their work, as health checks do; fails unless all can
+    /// Check that servers are ready; fails unless all of them are
+    #[command(after_help = examples(&["weir ready 127.0.0.1:6125 --wait 30s"]))]
     Ready {
-        /// Their HTTP addresses
+        /// HTTP addresses of the servers
         #[arg(required = true, value_name = "HOST:PORT")]
         addresses: Vec<String>,
-        /// Wait so long for them
+        /// Maximum time to wait for the servers to become ready
         #[arg(long, value_name = "TIME", default_value = "0s")]
         wait: weir_service::units::TimeSpan,
     },
-    /// See a job run, be stopped with a savepoint and resumed at another parallelism, with its result verified
+    /// Run a demo job on a temporary cluster, restore it from a savepoint, and verify its result
+    #[command(after_help = examples(&["weir quickstart", "weir quickstart --input events.jsonl.gz --script my.sql"]))]
     Quickstart(QuickstartArgs),
-    /// Print a completion script for a shell
+    /// Print a shell completion script
+    #[command(after_help = examples(&["weir completions bash"]))]
     Completions {
-        /// Which shell
+        /// Shell to generate the script for
         shell: Shell,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Start one stream store, one JobManager or several, and some TaskManagers
+    /// Start a local cluster with a stream store, JobManagers and TaskManagers
+    #[command(after_help = examples(&["weir cluster start", "weir cluster start --taskmanagers 3 --slots 4 --port 0"]))]
     Start(StartArgs),
-    /// Stop the cluster in --dir
+    /// Stop the local cluster in --dir
+    #[command(after_help = examples(&["weir cluster stop"]))]
     Stop,
     /// Show the cluster's processes and slots
+    #[command(after_help = examples(&["weir cluster status"]))]
     Status,
-    /// Look at the cluster's JobManagers, add and remove some
+    /// List, add and remove JobManagers
+    #[command(after_help = examples(&["weir cluster members list"]))]
     #[command(subcommand)]
     Members(MembersCommand),
 }
@@ -225,16 +272,19 @@ pub(crate) enum ClusterCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum MembersCommand {
     /// List the JobManagers
+    #[command(after_help = examples(&["weir cluster members list"]))]
     List,
     /// Add a JobManager that was started with --join
+    #[command(after_help = examples(&["weir cluster members add 4=jm4.example.com:6123"]))]
     Add {
-        /// Its number, which no other has or ever had, and its address
+        /// Member number and address of the JobManager; the number must never have been used in this cluster
         #[arg(value_name = "N=HOST:PORT")]
         member: String,
     },
-    /// Remove a JobManager; its process may be stopped afterwards
+    /// Remove a JobManager, after which its process can be stopped
+    #[command(after_help = examples(&["weir cluster members remove 2"]))]
     Remove {
-        /// Its number
+        /// Member number of the JobManager
         #[arg(value_name = "N")]
         member: u64,
     },
@@ -242,55 +292,55 @@ pub(crate) enum MembersCommand {
 
 #[derive(Clone, Debug, ClapArgs)]
 pub(crate) struct StartArgs {
-    /// Number of JobManagers: one, three or five; one leads, and another one goes on if it is lost; default: all that --dir has,
-    /// else one
+    /// Number of JobManagers: 1, or 3 or 5 for high availability; default: the number already in --dir, else 1
     #[arg(long, value_name = "N", value_parser = group_size)]
     pub jobmanagers: Option<u32>,
     /// Number of TaskManagers
     #[arg(short = 't', long, default_value_t = 2)]
     pub taskmanagers: u32,
-    /// Slots of each TaskManager
+    /// Number of slots per TaskManager
     #[arg(long, default_value_t = 2)]
     pub slots: u32,
-    /// Port of the JobManager's API; the store and the HTTP pages take the following ones. 0: any free ports
+    /// Port of the JobManager's API; the store and the HTTP endpoints use the next ports. 0 selects free ports
     #[arg(long, default_value_t = 6123, value_parser = clap::value_parser!(u16).range(..=65_532))]
     pub port: u16,
-    /// Without certificates and logins: every user of this machine may do everything
+    /// Disable TLS and authentication, which gives every user of this machine full access
     #[arg(long)]
     pub unsecured: bool,
-    /// Whether the cluster ends with this very process, however that ends.
+    /// Whether the cluster stops when this process exits, even if the process is killed.
     #[arg(skip)]
     pub exit_with_parent: bool,
 }
 
 fn group_size(text: &str) -> Result<u32, String> {
-    text.parse().ok().filter(|size| [1, 3, 5].contains(size)).ok_or_else(|| "write 1, 3 or 5".to_owned())
+    text.parse().ok().filter(|size| [1, 3, 5].contains(size)).ok_or_else(|| "must be 1, 3 or 5".to_owned())
 }
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct RunArgs {
-    /// The script; `-` for standard input
+    /// SQL script, or `-` for standard input
     pub script: PathBuf,
     /// Return as soon as the job is accepted
     #[arg(short, long)]
     pub detached: bool,
-    /// Start from this savepoint or checkpoint: its id or its directory
+    /// Restore from this savepoint or checkpoint, given by id or directory
     #[arg(short = 's', long, value_name = "SNAPSHOT")]
     pub from_savepoint: Option<String>,
-    /// Drop state of the snapshot that no operator of the script takes
+    /// Discard snapshot state that matches no operator of the script
     #[arg(short = 'n', long)]
     pub allow_non_restored_state: bool,
-    /// Let the job write again what is committed already to the same stream or directory: now, and whenever it falls back
+    /// Allow the job to repeat output that is already committed to the same stream or directory, both now and when it
+    /// falls back to an older snapshot
     #[arg(long)]
     pub allow_duplicates: bool,
-    /// Whose the snapshot is afterwards: its own (no-claim), or the job's, which deletes it once it is superseded (claim);
-    /// stronger than the script's execution.state-recovery.claim-mode
+    /// Claim mode: with `claim`, the job owns the snapshot and deletes it once it is superseded; with `no-claim`, the
+    /// snapshot is kept. Overrides the script's execution.state-recovery.claim-mode
     #[arg(long, alias = "claimMode", value_name = "claim|no-claim", requires = "from_savepoint")]
     pub claim_mode: Option<String>,
-    /// Only show what the restore would do; fails as the restore itself would
+    /// Show what the restore would do without starting the job; fails if the restore would be rejected
     #[arg(long = "plan", requires = "from_savepoint", conflicts_with = "detached")]
     pub only_plan: bool,
-    /// Name of this request: given again, it finds the job that the first one has started, and starts none
+    /// Idempotency key: repeating the command with the same key returns the same job
     #[arg(long, value_name = "ID")]
     pub request_id: Option<String>,
     #[command(flatten)]
@@ -299,16 +349,16 @@ pub(crate) struct RunArgs {
 
 #[derive(Clone, Debug, Default, ClapArgs)]
 pub(crate) struct PlanArgs {
-    /// Parallelism of the job; stronger than the script's SET
+    /// Parallelism of the job; overrides SET in the script
     #[arg(short, long)]
     pub parallelism: Option<u32>,
-    /// With how few subtasks the job may run while slots are missing; by default it waits for slots
+    /// Minimum parallelism at which the job may run when there are too few slots; default: wait for all slots
     #[arg(long, value_name = "N")]
     pub min_parallelism: Option<u32>,
     /// Name of the job; default: the script's pipeline.name, else its file name
     #[arg(long)]
     pub name: Option<String>,
-    /// A job option as in SET, stronger than the script's; may be repeated
+    /// Set a job option, overriding SET in the script; may be repeated
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
     #[command(flatten)]
@@ -319,10 +369,10 @@ pub(crate) struct PlanArgs {
 
 #[derive(Clone, Debug, ClapArgs)]
 pub(crate) struct WaitArgs {
-    /// Give up on the snapshot after this long, its time in queues included, for example `90s`
+    /// Timeout for the snapshot, including time spent queued, for example `90s`
     #[arg(long, value_name = "DURATION")]
     pub timeout: Option<weir_service::units::TimeSpan>,
-    /// Name of this request: given again, it finds what the first one has started, and starts nothing
+    /// Idempotency key: repeating the command with the same key returns the same snapshot
     #[arg(long, value_name = "ID")]
     pub request_id: Option<String>,
     #[command(flatten)]
@@ -333,172 +383,13 @@ pub(crate) struct WaitArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobCommand {
-    /// Show a job with its chains, subtasks and newest snapshots
+    /// Show a job's status, operator chains, subtasks and latest snapshots
+    #[command(after_help = examples(&["weir job show clicks"]))]
     Show {
-        /// The job: name, id, or the first 8 digits of an id or more
+        /// Job name, id, or id prefix of at least 8 digits
         job: String,
         #[command(flatten)]
         namespace: NamespaceArgs,
-    },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum StreamCommand {
-    /// Create a stream
-    Create {
-        /// `scope/stream`
-        stream: String,
-        /// Number of partitions
-        #[arg(short, long, default_value_t = 1)]
-        partitions: u32,
-        /// Delete old records once a partition holds more than this, for example `1GiB`
-        #[arg(long, value_name = "SIZE")]
-        retention_bytes: Option<weir_service::units::ByteSize>,
-        /// Delete records older than this, for example `7d`
-        #[arg(long, value_name = "DURATION")]
-        retention_time: Option<weir_service::units::TimeSpan>,
-        /// Acknowledge before records are fsynced
-        #[arg(long)]
-        no_fsync: bool,
-        /// Succeed if the stream exists already with the same options
-        #[arg(long)]
-        if_not_exists: bool,
-    },
-    /// List streams
-    List,
-    /// Show a stream's partitions
-    Describe {
-        /// `scope/stream`
-        stream: String,
-    },
-    /// List who needs a stream's records: from where on, and how much that keeps from being deleted
-    Pins {
-        /// `scope/stream`
-        stream: String,
-    },
-    /// Let go of records that are held for snapshots of a cluster that is lost; these cannot go on from there any more
-    Unpin {
-        /// `scope/stream`
-        stream: String,
-        /// Who holds them, as `weir stream pins` says
-        #[arg(required = true, value_name = "HOLDER")]
-        holders: Vec<String>,
-    },
-    /// Append records, one a line, from a file or standard input
-    Append(AppendArgs),
-    /// Print records
-    Read(ReadArgs),
-    /// List transactions, or abort one
-    #[command(subcommand)]
-    Transactions(TransactionCommand),
-    /// Delete the oldest records
-    Truncate {
-        /// `scope/stream`
-        stream: String,
-        /// Partition and the offset before which records go, `P=OFFSET`; may be repeated
-        #[arg(long = "before", value_name = "P=OFFSET", required = true)]
-        before: Vec<String>,
-        /// Even where a snapshot still needs the records
-        #[arg(long)]
-        force: bool,
-    },
-    /// Delete a stream and all its records
-    Delete {
-        /// `scope/stream`
-        stream: String,
-        /// Even if snapshots, reader groups or transactions need it
-        #[arg(long)]
-        force: bool,
-    },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum TransactionCommand {
-    /// List a stream's transactions that are not over, and how the latest ended
-    List {
-        /// `scope/stream`
-        stream: String,
-    },
-    /// Abort open or prepared transactions: committed readers will never see their records
-    Abort {
-        /// `scope/stream`
-        stream: String,
-        /// The transactions
-        #[arg(required = true)]
-        transactions: Vec<String>,
-        /// Even prepared ones, which a job may be about to commit: it fails then, for its output is lost
-        #[arg(long)]
-        force: bool,
-    },
-}
-
-#[derive(Debug, ClapArgs)]
-pub(crate) struct AppendArgs {
-    /// `scope/stream`
-    pub stream: String,
-    /// The file, also one compressed by gzip or bzip2; `-` for standard input, which is the default
-    #[arg(value_hint = ValueHint::FilePath)]
-    pub file: Option<PathBuf>,
-    /// JSON field whose text becomes the record's key, which picks the partition
-    #[arg(short, long, value_name = "FIELD")]
-    pub key: Option<String>,
-    /// Create the stream with so many partitions if it does not exist
-    #[arg(short, long, value_name = "PARTITIONS")]
-    pub create: Option<u32>,
-    /// Take lines byte for byte, without checking that they are JSON objects; empty ones are left out
-    #[arg(long, conflicts_with = "key")]
-    pub raw: bool,
-    /// Leave out lines that are no JSON objects or lack the key, and say which
-    #[arg(long)]
-    pub skip_malformed: bool,
-    /// Append under this name, each line once: if the command is killed and run again, it goes on where it was
-    #[arg(long, value_name = "NAME")]
-    pub producer: Option<String>,
-    /// With --producer: go on with what is written to the file later, also when it is rotated
-    #[arg(short, long, requires_all = ["producer", "file"])]
-    pub follow: bool,
-}
-
-#[derive(Debug, ClapArgs)]
-pub(crate) struct ReadArgs {
-    /// `scope/stream`
-    pub stream: String,
-    /// One partition only
-    #[arg(short, long)]
-    pub partition: Option<u32>,
-    /// From this offset on; default: the oldest record
-    #[arg(long, default_value_t = 0)]
-    pub from: u64,
-    /// At most so many records
-    #[arg(short = 'n', long)]
-    pub limit: Option<u64>,
-    /// Wait for new records after the last one
-    #[arg(short, long)]
-    pub follow: bool,
-    /// `committed` leaves out aborted records and waits for transactions to be decided; `uncommitted` shows everything
-    #[arg(long, value_name = "ISOLATION", default_value_t)]
-    pub isolation: weir_types::store::Isolation,
-    /// Print partition and offset before each record
-    #[arg(short, long)]
-    pub verbose: bool,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum GroupCommand {
-    /// List reader groups
-    List,
-    /// Show a group's members, positions and checkpoints
-    Describe {
-        /// Name of the group
-        group: String,
-    },
-    /// Delete a group, such as one that a job of a lost cluster has left behind
-    Delete {
-        /// Name of the group
-        group: String,
-        /// Even if it belongs to a job, or has readers
-        #[arg(long)]
-        force: bool,
     },
 }
 
@@ -507,16 +398,16 @@ pub(crate) struct QuickstartArgs {
     /// Keep cluster data and logs in this directory instead of a temporary one
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub keep: Option<PathBuf>,
-    /// Events to generate
+    /// Number of events to generate
     #[arg(long, default_value_t = 200_000, conflicts_with = "input")]
     pub events: u64,
-    /// JSON-lines file, also one compressed by gzip or bzip2, to load instead of generated events; needs --script
+    /// JSON Lines file to load instead of generated events, optionally compressed with gzip or bzip2; requires --script
     #[arg(long, value_name = "FILE", requires = "script", value_hint = ValueHint::FilePath)]
     pub input: Option<PathBuf>,
-    /// Script to run on --input: it reads the stream `quickstart/input` and writes one stream, `quickstart/output`
+    /// Script to run on --input; it must read the stream `quickstart/input` and write the stream `quickstart/output`
     #[arg(long, value_name = "FILE", requires = "input", value_hint = ValueHint::FilePath)]
     pub script: Option<PathBuf>,
-    /// JSON field of the input that picks the partition
+    /// JSON field of the input that determines the partition
     #[arg(long, value_name = "FIELD", requires = "input")]
     pub key: Option<String>,
 }

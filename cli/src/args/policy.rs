@@ -1,15 +1,21 @@
-//! `weir policy …`.
+//! The arguments of `weir policy`.
 
 use clap::{Args as ClapArgs, Subcommand};
 use weir_service::units::TimeSpan;
 
+use super::examples;
 use crate::identity::{NamespaceArgs, OwnerArgs, ScopeArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PolicyCommand {
-    /// Set the retention policy of a job or of a namespace, in place of the one it had
+    /// Set or replace the retention policy of a job or namespace
+    #[command(after_help = examples(&[
+        "weir policy set job:clicks --every 6h --keep-last 4",
+        "weir policy set namespace:shop --cron '0 3 * * *' --keep-for 7d",
+    ]))]
     Set(SetArgs),
-    /// Show one policy, and when its savepoints are due
+    /// Show a policy and the times of its next savepoints
+    #[command(after_help = examples(&["weir policy show job:clicks"]))]
     Show {
         /// `job:NAMESPACE/NAME`, `job:NAME` or `namespace:NAME`
         level: String,
@@ -17,8 +23,10 @@ pub(crate) enum PolicyCommand {
         namespace: NamespaceArgs,
     },
     /// List policies
+    #[command(after_help = examples(&["weir policy list"]))]
     List(ScopeArgs),
-    /// Remove a policy; nothing is deleted or taken because of it any more
+    /// Remove a policy, which stops its scheduled savepoints and deletions
+    #[command(after_help = examples(&["weir policy remove job:clicks"]))]
     Remove {
         /// `job:NAMESPACE/NAME`, `job:NAME` or `namespace:NAME`
         level: String,
@@ -31,24 +39,24 @@ pub(crate) enum PolicyCommand {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct SetArgs {
-    /// `job:NAMESPACE/NAME`, `job:NAME` or `namespace:NAME`; a job's own policy takes the place of its namespace's
+    /// `job:NAMESPACE/NAME`, `job:NAME` or `namespace:NAME`; a job's policy overrides that of its namespace
     pub level: String,
-    /// Keep the newest so many savepoints of each job
+    /// Keep the latest N savepoints of each job
     #[arg(long, value_name = "N")]
     pub keep_last: Option<u32>,
-    /// Keep savepoints for so long after they completed, for example `7d`
+    /// Keep savepoints for this duration after they complete, for example `7d`
     #[arg(long, value_name = "DURATION")]
     pub keep_for: Option<TimeSpan>,
-    /// Keep savepoints that bear this label; may be repeated
+    /// Keep savepoints that have this label; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub keep_label: Vec<String>,
-    /// Take a savepoint of each running job so often, for example `6h`
+    /// Take a savepoint of each running job at this interval, for example `6h`
     #[arg(long, value_name = "DURATION", conflicts_with = "cron")]
     pub every: Option<TimeSpan>,
-    /// Take a savepoint of each running job when this cron expression says so, in UTC, for example `0 3 * * *`
+    /// Take a savepoint of each running job on this cron schedule, in UTC, for example `0 3 * * *`
     #[arg(long, value_name = "EXPRESSION")]
     pub cron: Option<String>,
-    /// Change nothing; show which savepoints the policy would delete now
+    /// Show which savepoints the policy would delete now, without changing anything
     #[arg(long)]
     pub dry_run: bool,
     #[command(flatten)]

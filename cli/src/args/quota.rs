@@ -1,4 +1,4 @@
-//! `weir quota …`.
+//! The arguments of `weir quota`.
 
 use std::str::FromStr;
 
@@ -7,20 +7,24 @@ use weir_service::units::{ByteSize, TimeSpan};
 use weir_types::Error;
 use weir_types::quota::{QuotaDimension, QuotaLimits};
 
+use super::examples;
 use crate::identity::{NamespaceArgs, ScopeArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Set limits of a level; what is already there stays, only new snapshots are refused
+    /// Set quota limits for the cluster, a namespace, an owner or a job; existing snapshots are kept
+    #[command(after_help = examples(&["weir quota set namespace:shop --savepoints 20 --bytes 10GiB"]))]
     Set(SetArgs),
-    /// Show the limits of a level, how much of each is used, and what uses it
+    /// Show the limits and current usage of the cluster, a namespace, an owner or a job
+    #[command(after_help = examples(&["weir quota show namespace:shop"]))]
     Show {
         /// `cluster`, `namespace:NAME`, `owner:NAME`, `job:NAMESPACE/NAME` or `job:NAME`
         level: String,
         #[command(flatten)]
         namespace: NamespaceArgs,
     },
-    /// List all levels that are used or limited; with a namespace, those that lie in it
+    /// List the quota levels that have usage or limits, optionally within one namespace
+    #[command(after_help = examples(&["weir quota list"]))]
     List(ScopeArgs),
 }
 
@@ -32,38 +36,38 @@ pub(crate) struct SetArgs {
     pub level: String,
     #[command(flatten)]
     pub namespace: NamespaceArgs,
-    /// Savepoints that may be kept, or `unlimited`
+    /// Maximum number of savepoints, or `unlimited`
     #[arg(long, value_name = "N")]
     pub savepoints: Option<Limit<u64>>,
-    /// Completed checkpoints that may be kept, or `unlimited`
+    /// Maximum number of retained checkpoints, or `unlimited`
     #[arg(long, value_name = "N")]
     pub retained_checkpoints: Option<Limit<u64>>,
-    /// Bytes of all snapshots, for example `10GiB`, or `unlimited`
+    /// Maximum total size of all snapshots, for example `10GiB`, or `unlimited`
     #[arg(long, value_name = "SIZE")]
     pub bytes: Option<Limit<ByteSize>>,
-    /// Snapshots that may be under way at the same time; more wait for their turn
+    /// Maximum number of concurrent snapshots; further snapshots are queued
     #[arg(long, value_name = "N")]
     pub in_flight: Option<Limit<u64>>,
-    /// Least time from one savepoint to the next, for example `10min`
+    /// Minimum interval between savepoints, for example `10min`
     #[arg(long, value_name = "DURATION")]
     pub minimum_interval: Option<Limit<TimeSpan>>,
-    /// While a savepoint is older than this, no new one is taken, for example `30d`
+    /// Reject new savepoints while an existing one is older than this, for example `30d`
     #[arg(long, value_name = "DURATION")]
     pub age: Option<Limit<TimeSpan>>,
-    /// Take this limit away, so that the default applies again; may be repeated
+    /// Remove this limit, so that the default applies again; may be repeated
     #[arg(long, value_name = "DIMENSION", value_parser = dimension)]
     pub unset: Vec<QuotaDimension>,
-    /// Take all limits of the level away
+    /// Remove all limits of the level
     #[arg(long, conflicts_with_all =
         ["savepoints", "retained_checkpoints", "bytes", "in_flight", "minimum_interval", "age", "unset"])]
     pub remove: bool,
-    /// Change nothing; say what would already exceed the limits
+    /// Show which limits would already be exceeded, without changing anything
     #[arg(long)]
     pub dry_run: bool,
 }
 
 impl SetArgs {
-    /// The limits that are given.
+    /// Returns the limits that the flags specify.
     pub(crate) fn limits(&self) -> QuotaLimits {
         let ms = |span: TimeSpan| u64::try_from(span.0.as_millis()).unwrap_or(QuotaLimits::UNLIMITED);
         QuotaLimits {
@@ -77,7 +81,7 @@ impl SetArgs {
     }
 }
 
-/// A limit, or none against any default.
+/// A limit, or `unlimited`, which overrides any default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Limit<T> {
     Of(T),

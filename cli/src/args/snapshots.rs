@@ -1,29 +1,39 @@
-//! `weir snapshots …`, and what is said about a savepoint as it is taken.
+//! The arguments of `weir snapshots`, and the annotations of a new savepoint.
 
 use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum, ValueHint};
 use weir_service::units::TimeSpan;
 
+use super::examples;
 use super::inside::{ExportArgs, InspectArgs, QueryArgs};
 use crate::identity::{NamespaceArgs, OwnerArgs, ScopeArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotsCommand {
-    /// List checkpoints and savepoints, failed and refused ones too
+    /// List checkpoints and savepoints, including failed and rejected ones
+    #[command(after_help = examples(&[
+        "weir snapshots list --job clicks --savepoints",
+        "weir snapshots list --sort bytes -n 10",
+    ]))]
     List(ListArgs),
-    /// Give up one that is under way or waits for its turn; its files are deleted, its job goes on. An import that is still
-    /// being looked at is named by the directory that it is looked at in
+    /// Cancel a queued or running snapshot or import, and delete its files
+    ///
+    /// The job keeps running. To cancel an import that is still being validated, give the directory in which it is
+    /// being validated.
+    #[command(after_help = examples(&["weir snapshots cancel sp-1422dc62-3"]))]
     Cancel(SnapshotArgs),
-    /// Show one with all that is known of it
+    /// Show the details of a snapshot
+    #[command(after_help = examples(&["weir snapshots show before-upgrade"]))]
     Show {
         #[command(flatten)]
         snapshot: SnapshotArgs,
-        /// Print the script of its job only
+        /// Print only the SQL script of the snapshot's job
         #[arg(long)]
         query: bool,
     },
-    /// Set labels (KEY=VALUE) and remove labels (KEY-)
+    /// Set or remove a snapshot's labels
+    #[command(after_help = examples(&["weir snapshots label sp-1422dc62-1 release=2.4 draft-"]))]
     Label {
         #[command(flatten)]
         snapshot: SnapshotArgs,
@@ -31,63 +41,83 @@ pub(crate) enum SnapshotsCommand {
         #[arg(required = true, value_name = "KEY=VALUE|KEY-")]
         changes: Vec<String>,
     },
-    /// Say something about a snapshot
+    /// Set a snapshot's note
+    #[command(after_help = examples(&["weir snapshots note sp-1422dc62-1 'Taken before the schema change'"]))]
     Note {
         #[command(flatten)]
         snapshot: SnapshotArgs,
-        /// The note; empty: none
+        /// New note; an empty string removes the note
         text: String,
     },
-    /// Give a snapshot another name
+    /// Rename a snapshot
+    #[command(after_help = examples(&["weir snapshots rename sp-1422dc62-1 before-upgrade"]))]
     Rename {
         #[command(flatten)]
         snapshot: SnapshotArgs,
-        /// The name; empty: none
+        /// New name; an empty string removes the name
         name: String,
     },
-    /// Keep a snapshot whatever policies say
+    /// Pin a snapshot, which protects it from automatic deletion
+    #[command(after_help = examples(&["weir snapshots pin before-upgrade"]))]
     Pin(SnapshotArgs),
-    /// Let go of a pinned snapshot
+    /// Unpin a snapshot
+    #[command(after_help = examples(&["weir snapshots unpin before-upgrade"]))]
     Unpin(SnapshotArgs),
-    /// Say what became of one and why: what every node said about it, in one timeline; also of one that is gone, by its id
+    /// Explain a snapshot's outcome with a timeline of events from all nodes
+    ///
+    /// A deleted snapshot can still be explained by its id.
+    #[command(after_help = examples(&["weir snapshots explain sp-1422dc62-1"]))]
     Explain(SnapshotArgs),
-    /// Copy a savepoint of another cluster into this one
+    /// Copy another cluster's savepoint into this cluster
+    #[command(after_help = examples(&["weir snapshots import /backup/savepoint-1422dc62-1 --name migrated"]))]
     Import(ImportArgs),
     /// Delete snapshots and their files
+    #[command(after_help = examples(&["weir snapshots delete sp-1422dc62-1 sp-1422dc62-2"]))]
     Delete(DeleteArgs),
-    /// Find and remove what nobody needs any more: leftovers of failed snapshots, orphaned files, stray pins
+    /// Remove the files of failed snapshots, orphaned files and stale stream pins
+    #[command(after_help = examples(&["weir snapshots gc --dry-run"]))]
     Gc {
-        /// Only say what would be removed
+        /// Show what would be removed, without removing it
         #[arg(long)]
         dry_run: bool,
-        /// Leave directories alone that changed later than so long ago; default: 10min
+        /// Skip directories that were modified within this duration; default: 10min
         #[arg(long, value_name = "DURATION")]
         older_than: Option<TimeSpan>,
     },
-    /// See what is in one: operators, tables, rows, skew, watermarks, source positions
+    /// Summarise a snapshot's operators, tables, rows, skew, watermarks and source positions
+    #[command(after_help = examples(&["weir snapshots inspect before-upgrade"]))]
     Inspect(InspectArgs),
-    /// Run SQL over the state in one, on its files alone
+    /// Query a snapshot's state with SQL, by reading its files directly
+    #[command(after_help = examples(&[
+        "weir snapshots query before-upgrade --tables",
+        "weir snapshots query before-upgrade 'SELECT * FROM groups LIMIT 10'",
+    ]))]
     Query(QueryArgs),
-    /// Compare two: rows added, removed and changed per table, source progress
+    /// Compare the state tables and source positions of two snapshots
+    #[command(after_help = examples(&["weir snapshots diff sp-1422dc62-1 sp-1422dc62-2"]))]
     Diff {
-        /// The earlier one: id, name, or directory
+        /// Id, name or directory of the earlier snapshot
         from: String,
-        /// The later one
+        /// Id, name or directory of the later snapshot
         to: String,
         #[command(flatten)]
         namespace: NamespaceArgs,
     },
-    /// Write state tables of one as CSV, JSON lines or Parquet
+    /// Export a snapshot's state tables as CSV, JSON Lines or Parquet
+    #[command(after_help = examples(&["weir snapshots export before-upgrade -t groups -f parquet -o groups.parquet"]))]
     Export(ExportArgs),
-    /// Read every byte of one and compare it with the checksums in its manifest: a directory is read here and needs no
-    /// cluster, anything else by the JobManager, which enters the outcome into the catalogue
+    /// Verify a snapshot's files against the checksums in its manifest
+    ///
+    /// A directory is verified locally, without a cluster. A snapshot given by id or name is verified by the
+    /// JobManager, which records the outcome in the catalogue.
+    #[command(after_help = examples(&["weir snapshots verify before-upgrade"]))]
     Verify(SnapshotArgs),
 }
 
-/// A snapshot that is meant.
+/// The arguments that select a snapshot.
 #[derive(Clone, Debug, ClapArgs)]
 pub(crate) struct SnapshotArgs {
-    /// Id, name, or directory
+    /// Snapshot id, name or directory
     pub snapshot: String,
     #[command(flatten)]
     pub namespace: NamespaceArgs,
@@ -95,39 +125,39 @@ pub(crate) struct SnapshotArgs {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ImportArgs {
-    /// The savepoint's directory, where the JobManager sees it; it stays as it is
+    /// Directory of the savepoint on the JobManager's file system; it is not modified
     #[arg(value_hint = ValueHint::DirPath)]
     pub path: PathBuf,
-    /// Name for people
+    /// Name of the savepoint
     #[arg(long)]
     pub name: Option<String>,
-    /// A sentence for people
+    /// Free-form note about the savepoint
     #[arg(long)]
     pub note: Option<String>,
-    /// A label to select by; may be repeated
+    /// Label for filtering and retention policies; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub label: Vec<String>,
-    /// Keep it whatever policies say
+    /// Pin the savepoint, which protects it from automatic deletion
     #[arg(long)]
     pub pin: bool,
     #[command(flatten)]
     pub owner: OwnerArgs,
     #[command(flatten)]
     pub namespace: NamespaceArgs,
-    /// Give up after this long, reading and waiting included; default: 1h
+    /// Timeout for the import, including time spent reading and queued; default: 1h
     #[arg(long, value_name = "DURATION")]
     pub timeout: Option<TimeSpan>,
-    /// Name of this request: given again, it finds what the first one has imported, and imports nothing
+    /// Idempotency key: repeating the command with the same key returns the same savepoint
     #[arg(long, value_name = "ID")]
     pub request_id: Option<String>,
 }
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct DeleteArgs {
-    /// Ids, names, or directories
+    /// Snapshot ids, names or directories
     #[arg(required = true, value_name = "SNAPSHOT")]
     pub snapshots: Vec<String>,
-    /// Even if it is pinned, or the last good one of its job
+    /// Delete a snapshot even if it is pinned or is its job's last usable one
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]
@@ -138,50 +168,51 @@ pub(crate) struct DeleteArgs {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ListArgs {
-    /// Of this job only: name, id, or the first 8 digits of an id or more
+    /// List only this job's snapshots; give its name, id, or id prefix of at least 8 digits
     #[arg(long)]
     pub job: Option<String>,
-    /// Savepoints only
+    /// List only savepoints
     #[arg(long, conflicts_with = "checkpoints")]
     pub savepoints: bool,
-    /// Checkpoints only
+    /// List only checkpoints
     #[arg(long)]
     pub checkpoints: bool,
-    /// In this state only: queued, in-progress, committing, completed, output-lost, damaged, unrestorable, failed, deleting; may be repeated
+    /// List only snapshots in this state: queued, in-progress, committing, completed, output-lost, damaged,
+    /// unrestorable, failed or deleting; may be repeated
     #[arg(long, value_name = "STATE")]
     pub state: Vec<String>,
-    /// Failed and refused ones only
+    /// List only failed and rejected snapshots
     #[arg(long, conflicts_with = "state")]
     pub failed: bool,
-    /// Of this owner only
+    /// List only this owner's snapshots
     #[arg(long)]
     pub owner: Option<String>,
     #[command(flatten)]
     pub scope: ScopeArgs,
-    /// With this label only; may be repeated
+    /// List only snapshots with this label; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub label: Vec<String>,
-    /// Triggered since then: a time in UTC, or how long ago
+    /// List only snapshots triggered since this UTC time, or within this duration
     #[arg(long, value_name = "TIME|DURATION")]
     pub since: Option<String>,
-    /// Triggered before then: a time in UTC, or how long ago
+    /// List only snapshots triggered before this UTC time, or more than this duration ago
     #[arg(long, value_name = "TIME|DURATION")]
     pub until: Option<String>,
-    /// In this order, ascending
+    /// Sort in ascending order of this column
     #[arg(long, value_enum, default_value = "time")]
     pub sort: Sort,
-    /// In descending order
+    /// Sort in descending order
     #[arg(long)]
     pub reverse: bool,
-    /// Only the last so many of the order: the newest, the largest
+    /// Show only the last N in the sort order, such as the latest or the largest
     #[arg(short = 'n', long)]
     pub limit: Option<u32>,
-    /// What users and policies have deleted, instead
+    /// List the snapshots that users and policies have deleted
     #[arg(long, conflicts_with_all = ["savepoints", "checkpoints", "state", "failed", "owner", "label", "since", "until", "sort", "reverse", "limit"])]
     pub deleted: bool,
 }
 
-/// What snapshots are sorted by.
+/// The sort key of a snapshot list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Sort {
     Time,
@@ -193,22 +224,22 @@ pub(crate) enum Sort {
     Name,
 }
 
-/// What is said about a savepoint as it is taken, and what may go for it.
+/// The annotations of a new savepoint, and whether it may evict older ones.
 #[derive(Clone, Debug, Default, ClapArgs)]
 pub(crate) struct AnnotationArgs {
-    /// Name for people
+    /// Name of the savepoint
     #[arg(long)]
     pub name: Option<String>,
-    /// A sentence for people
+    /// Free-form note about the savepoint
     #[arg(long)]
     pub note: Option<String>,
-    /// A label to select by; may be repeated
+    /// Label for filtering and retention policies; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub label: Vec<String>,
-    /// Keep it whatever policies say
+    /// Pin the savepoint, which protects it from automatic deletion
     #[arg(long)]
     pub pin: bool,
-    /// Where a quota would refuse it, delete the oldest savepoints that nobody needs to make room
+    /// If a quota would reject the savepoint, make room by deleting the oldest savepoints that are not needed
     #[arg(long)]
     pub evict_oldest: bool,
 }

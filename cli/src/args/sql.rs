@@ -1,4 +1,4 @@
-//! `weir sql`.
+//! The arguments of `weir sql`.
 
 use std::path::PathBuf;
 
@@ -8,25 +8,25 @@ use crate::identity::{NamespaceArgs, OwnerArgs};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct SqlArgs {
-    /// Run these statements, show their results, and end; may be repeated
+    /// Run these statements, print their results and exit; may be repeated
     #[arg(short = 'e', long = "execute", value_name = "SQL")]
     pub execute: Vec<String>,
-    /// The same for the statements of a file; `-` for standard input
+    /// Run the statements in this file and exit; `-` reads standard input
     #[arg(short = 'f', long, value_name = "FILE", conflicts_with = "execute", value_hint = ValueHint::FilePath)]
     pub file: Option<PathBuf>,
-    /// How rows are shown; `json` is an object a line
+    /// Output format; `json` prints one object per line
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub format: Option<Format>,
-    /// Show every change of the result as it comes: +I a new row, -U and +U one that changes, -D one that goes
+    /// Print every change of the result: +I (insert), -U (before an update), +U (after an update), -D (delete)
     #[arg(long)]
     pub changelog: bool,
-    /// End each query after so many rows
+    /// Stop each query after this many rows
     #[arg(short = 'n', long, value_name = "ROWS")]
     pub limit: Option<u64>,
-    /// Parallelism of the jobs; stronger than SET
+    /// Parallelism of the jobs; overrides SET
     #[arg(short, long)]
     pub parallelism: Option<u32>,
-    /// An option as in SET, and stronger; may be repeated
+    /// Set a job option, overriding SET; may be repeated
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
     #[command(flatten)]
@@ -35,7 +35,7 @@ pub(crate) struct SqlArgs {
     pub namespace: NamespaceArgs,
 }
 
-/// How rows are shown.
+/// The output format of query results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     Table,
