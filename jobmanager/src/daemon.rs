@@ -41,6 +41,9 @@ const DEPOSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Weir's JobManager: jobs, snapshots and TaskManagers
 #[derive(Debug, clap::Parser)]
 #[command(name = "weir-jobmanager", version)]
+#[command(
+    after_help = "Examples:\n  weir-jobmanager --config /etc/weir/jobmanager.toml\n  weir-jobmanager --print-config"
+)]
 pub struct Args {
     /// Keep all metadata in this directory
     #[arg(long, value_name = "DIR")]

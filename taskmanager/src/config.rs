@@ -342,6 +342,9 @@ impl weir_service::config::Config for Config {
 /// Weir's TaskManager: runs subtasks of jobs in its slots
 #[derive(Debug, clap::Parser)]
 #[command(name = "weir-taskmanager", version)]
+#[command(
+    after_help = "Examples:\n  weir-taskmanager --config /etc/weir/taskmanager.toml\n  weir-taskmanager --print-config"
+)]
 pub struct Args {
     /// A JobManager's address; may be repeated
     #[arg(long, value_name = "HOST:PORT")]

@@ -85,6 +85,7 @@ impl weir_service::config::Config for Config {
 /// Weir's stream store: partitioned, durable streams and reader groups
 #[derive(Debug, clap::Parser)]
 #[command(name = "weir-store", version)]
+#[command(after_help = "Examples:\n  weir-store --config /etc/weir/store.toml\n  weir-store --print-config")]
 pub struct Args {
     /// Keep all data in this directory
     #[arg(long, value_name = "DIR")]
