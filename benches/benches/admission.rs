@@ -115,6 +115,7 @@ fn full() -> State {
             in_flight: Some(1 << 10),
             minimum_interval_ms: Some(1),
             age_ms: Some(1 << 40),
+            ..QuotaLimits::default()
         };
         state.apply(Millis(0), Command::SetQuota { request: None, level, limits: Some(limits) }).unwrap();
     }

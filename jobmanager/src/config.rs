@@ -184,7 +184,7 @@ impl Default for SnapshotConfig {
     }
 }
 
-/// Limits on snapshots. An unset value means no limit. Sizes and durations are written with units, such as `10GiB` and
+/// Quota limits. An unset value means no limit. Sizes and durations are written with units, such as `10GiB` and
 /// `30d`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -201,6 +201,16 @@ pub struct LimitsConfig {
     pub minimum_interval: Option<TimeSpan>,
     /// While a savepoint is older than this, no new one is taken.
     pub age: Option<TimeSpan>,
+    /// The maximum number of task slots that jobs and queries reserve.
+    pub slots: Option<u64>,
+    /// The maximum number of jobs and queries that have not ended.
+    pub running_jobs: Option<u64>,
+    /// The maximum number of declared databases, tables, views and functions.
+    pub declarations: Option<u64>,
+    /// The maximum number of stream partitions.
+    pub partitions: Option<u64>,
+    /// The maximum number of bytes in streams.
+    pub stream_bytes: Option<ByteSize>,
 }
 
 impl From<LimitsConfig> for QuotaLimits {
@@ -213,6 +223,11 @@ impl From<LimitsConfig> for QuotaLimits {
             in_flight: config.in_flight,
             minimum_interval_ms: config.minimum_interval.map(ms),
             age_ms: config.age.map(ms),
+            slots: config.slots,
+            running_jobs: config.running_jobs,
+            declarations: config.declarations,
+            partitions: config.partitions,
+            stream_bytes: config.stream_bytes.map(|size| size.0),
         }
     }
 }
@@ -251,7 +266,7 @@ pub struct Config {
     pub scheduling: SchedulingConfig,
     /// Snapshot directories and timing.
     pub snapshots: SnapshotConfig,
-    /// The default snapshot quotas.
+    /// The default quotas.
     pub quotas: QuotaConfig,
     /// TLS certificates.
     pub security: Security,
@@ -282,6 +297,7 @@ impl Default for Config {
 
 impl weir_service::config::Config for Config {
     fn validate(&self) -> Result<()> {
+        self.quota_defaults().job.check_for_job()?;
         let HeartbeatConfig { interval_ms, timeout_ms, .. } = self.heartbeat;
         if interval_ms == 0 || timeout_ms < 2 * interval_ms {
             return Err(Error::invalid(format!(

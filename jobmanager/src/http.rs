@@ -182,6 +182,11 @@ fn quota_json(quota: &pb::Quota) -> Value {
         "queued": quota.queued,
         "since_last_savepoint_ms": quota.since_last_savepoint_ms,
         "oldest_savepoint_ms": quota.oldest_savepoint_ms,
+        "slots": quota.slots,
+        "running_jobs": quota.running_jobs,
+        "declarations": quota.declarations,
+        "partitions": quota.partitions,
+        "stream_bytes": quota.stream_bytes,
         "consumers": quota.consumers.iter().map(consumer).collect::<Vec<_>>(),
     })
 }

@@ -1,4 +1,4 @@
-//! `weir quota`: sets snapshot quotas, and shows their usage and the snapshots that consume them.
+//! `weir quota`: sets quotas, and shows their usage and the snapshots that consume them.
 
 use std::io::IsTerminal;
 
@@ -49,6 +49,7 @@ async fn set(global: &Global, args: SetArgs) -> Result<()> {
     }
     let mut text = if args.dry_run { "Nothing was changed. Limits would be:\n" } else { "" }.to_owned();
     text += &limits_table(std::slice::from_ref(&quota), true);
+    text += store_note(&quota);
     for excess in &reply.exceeded {
         let dimension = named(&excess.dimension);
         let used = amount(dimension, Some(excess.used));
@@ -69,6 +70,7 @@ async fn show(global: &Global, level: &QuotaLevel) -> Result<()> {
         return output::print_json(&quota_json(&quota));
     }
     let mut text = limits_table(std::slice::from_ref(&quota), true);
+    text += store_note(&quota);
     if quota.checkpoint_reserve > 0 {
         let reserve = output::bytes(quota.checkpoint_reserve);
         text += &format!("\nSavepoints must leave {reserve} for the next checkpoints of running jobs.\n");
@@ -108,7 +110,7 @@ fn limits_table(quotas: &[pb::Quota], all: bool) -> String {
     let mut rows = Vec::new();
     for quota in quotas {
         let (limits, set) = (limits(quota.limits), limits(quota.set));
-        for dimension in QuotaDimension::ALL {
+        for dimension in dimensions(quota) {
             let used = used(quota, dimension);
             let limit = limits.get(dimension);
             if !all && limit.is_none() && used.is_none_or(|used| used == 0) {
@@ -140,6 +142,22 @@ fn limits_table(quotas: &[pb::Quota], all: bool) -> String {
     output::table(&header[..if bars { 7 } else { 6 }], &[2, 3, 4], rows)
 }
 
+/// Returns the dimensions that apply to the quota's level.
+fn dimensions(quota: &pb::Quota) -> impl Iterator<Item = QuotaDimension> {
+    let is_job = matches!(quota.level.parse(), Ok(QuotaLevel::Job { .. }));
+    QuotaDimension::ALL.into_iter().filter(move |dimension| !is_job || dimension.applies_to_jobs())
+}
+
+/// Returns a note if the level has limits on streams but their usage is unknown, and otherwise an empty string.
+fn store_note(quota: &pb::Quota) -> &'static str {
+    let limits = limits(quota.limits);
+    if quota.partitions.is_none() && (limits.partitions.is_some() || limits.stream_bytes.is_some()) {
+        "\nThe stream store did not report its usage. It keeps its previous limits until the JobManager reaches it.\n"
+    } else {
+        ""
+    }
+}
+
 fn used(quota: &pb::Quota, dimension: QuotaDimension) -> Option<u64> {
     match dimension {
         QuotaDimension::Savepoints => Some(quota.savepoints),
@@ -148,6 +166,11 @@ fn used(quota: &pb::Quota, dimension: QuotaDimension) -> Option<u64> {
         QuotaDimension::InFlight => Some(quota.in_flight),
         QuotaDimension::MinimumInterval => quota.since_last_savepoint_ms,
         QuotaDimension::Age => quota.oldest_savepoint_ms,
+        QuotaDimension::Slots => quota.slots,
+        QuotaDimension::RunningJobs => quota.running_jobs,
+        QuotaDimension::Declarations => quota.declarations,
+        QuotaDimension::Partitions => quota.partitions,
+        QuotaDimension::StreamBytes => quota.stream_bytes,
     }
 }
 
@@ -162,7 +185,7 @@ fn amount(dimension: QuotaDimension, amount: Option<u64>) -> String {
     match (amount, dimension) {
         (None, _) => "-".to_owned(),
         (Some(QuotaLimits::UNLIMITED), _) => "unlimited".to_owned(),
-        (Some(bytes), QuotaDimension::Bytes) => output::bytes(bytes),
+        (Some(bytes), QuotaDimension::Bytes | QuotaDimension::StreamBytes) => output::bytes(bytes),
         (Some(ms), QuotaDimension::MinimumInterval | QuotaDimension::Age) => TimeSpan::ms(ms).to_string(),
         (Some(count), _) => output::count(count),
     }
@@ -196,7 +219,7 @@ fn excess_json(excess: &pb::QuotaExcess) -> Value {
 }
 
 fn quota_json(quota: &pb::Quota) -> Value {
-    let dimensions = QuotaDimension::ALL.into_iter().map(|dimension| {
+    let dimensions = dimensions(quota).map(|dimension| {
         let value = json!({
             "used": used(quota, dimension),
             "limit": limits(quota.limits).get(dimension),

@@ -142,6 +142,7 @@ pub const CALLS: &[Call] = &[
     call(GROUPS, "DeleteGroup", DEVELOPER).audited(),
     call(GROUPS, "Assign", Who::Admin),
     call(GROUPS, "NoteRefusal", Who::Admin),
+    call("weir.store.v1.Quotas", "SyncQuotas", Who::JobManagers),
     call("weir.access.v1.Keyrings", "SetKeyring", Who::JobManagers),
     call("weir.members.v1.Members", "Exchange", Who::JobManagers),
     call("weir.diagnostics.v1.Diagnostics", "SnapshotEvents", Who::JobManagers),

@@ -42,6 +42,7 @@ fn limits(words: &[&str], prefix: &str) -> QuotaLimits {
         in_flight: of(QuotaDimension::InFlight),
         minimum_interval_ms: of(QuotaDimension::MinimumInterval),
         age_ms: of(QuotaDimension::Age),
+        ..QuotaLimits::default()
     }
 }
 

@@ -60,6 +60,7 @@ impl Annotations {
     pub fn changed(&self, change: &AnnotationChange) -> Result<Self> {
         let AnnotationChange { name, note, set_labels, remove_labels, pinned } = change;
         if let Some(key) = remove_labels.iter().find(|key| set_labels.contains_key(*key)) {
+            check_name("label key", key)?;
             return Err(Error::invalid(format!("label {key:?} is both set and removed")));
         }
         let mut changed = self.clone();

@@ -87,6 +87,28 @@ macro_rules! name_id {
     };
 }
 
+/// The maximum length of a name that may contain any characters, such as the name of a job or a table.
+pub const NAME_BYTES_MAX: usize = 1024;
+
+/// Rejects a string that is longer than `bytes_max`.
+///
+/// # Errors
+/// `INVALID_ARGUMENT`, which quotes only the beginning of the string.
+pub fn check_length(what: &str, text: &str, bytes_max: usize) -> Result<()> {
+    if text.len() > bytes_max {
+        let beginning = format!("{}…", truncated(text, 32));
+        return Err(Error::invalid(format!("{what} {beginning:?} is too long"))
+            .with_detail(format!("it has {} bytes, but the maximum is {bytes_max}", text.len()))
+            .with_hint(format!("Use a shorter {what}.")));
+    }
+    Ok(())
+}
+
+/// Returns the longest prefix of `text` that has at most `bytes_max` bytes.
+pub fn truncated(text: &str, bytes_max: usize) -> &str {
+    (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+}
+
 /// Rejects names that would be unsafe as a file name or unreadable in tabular output.
 ///
 /// # Errors
@@ -94,6 +116,7 @@ macro_rules! name_id {
 pub fn check_name(what: &str, name: &str) -> Result<()> {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if name.is_empty() || name.len() > 128 || name.starts_with('.') || !name.chars().all(legal) {
+        let name = truncated(name, NAME_BYTES_MAX);
         return Err(Error::invalid(format!("{name:?} is not a valid {what}"))
             .with_hint("Use 1 to 128 letters, digits, '.', '_' or '-', not starting with a dot."));
     }

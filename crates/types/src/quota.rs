@@ -1,5 +1,6 @@
 //! Quota levels, dimensions and limits, and the quota error that all interfaces report.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -174,17 +175,32 @@ pub enum QuotaDimension {
     MinimumInterval,
     /// Maximum age of a savepoint, in milliseconds.
     Age,
+    /// Number of task slots that jobs and queries reserve.
+    Slots,
+    /// Number of jobs and queries that have not ended.
+    RunningJobs,
+    /// Number of declared databases, tables, views and functions.
+    Declarations,
+    /// Number of stream partitions.
+    Partitions,
+    /// Number of bytes in streams.
+    StreamBytes,
 }
 
 impl QuotaDimension {
     /// All dimensions, in display order.
-    pub const ALL: [QuotaDimension; 6] = [
+    pub const ALL: [QuotaDimension; 11] = [
         QuotaDimension::Savepoints,
         QuotaDimension::RetainedCheckpoints,
         QuotaDimension::Bytes,
         QuotaDimension::InFlight,
         QuotaDimension::MinimumInterval,
         QuotaDimension::Age,
+        QuotaDimension::Slots,
+        QuotaDimension::RunningJobs,
+        QuotaDimension::Declarations,
+        QuotaDimension::Partitions,
+        QuotaDimension::StreamBytes,
     ];
 
     /// The name users see.
@@ -196,7 +212,17 @@ impl QuotaDimension {
             QuotaDimension::InFlight => "in_flight",
             QuotaDimension::MinimumInterval => "minimum_interval",
             QuotaDimension::Age => "age",
+            QuotaDimension::Slots => "slots",
+            QuotaDimension::RunningJobs => "running_jobs",
+            QuotaDimension::Declarations => "declarations",
+            QuotaDimension::Partitions => "partitions",
+            QuotaDimension::StreamBytes => "stream_bytes",
         }
+    }
+
+    /// Returns whether the dimension can be limited for a job. Declarations and streams do not belong to a job.
+    pub fn applies_to_jobs(self) -> bool {
+        !matches!(self, Self::Declarations | Self::Partitions | Self::StreamBytes)
     }
 }
 
@@ -222,6 +248,21 @@ pub struct QuotaLimits {
     /// The maximum savepoint age in milliseconds. No new savepoint is taken while an older one exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub age_ms: Option<u64>,
+    /// The maximum number of task slots that jobs and queries reserve.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slots: Option<u64>,
+    /// The maximum number of jobs and queries that have not ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub running_jobs: Option<u64>,
+    /// The maximum number of declared databases, tables, views and functions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub declarations: Option<u64>,
+    /// The maximum number of stream partitions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<u64>,
+    /// The maximum number of bytes in streams.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream_bytes: Option<u64>,
 }
 
 impl QuotaLimits {
@@ -230,14 +271,39 @@ impl QuotaLimits {
 
     /// The limit of one dimension.
     pub fn get(&self, dimension: QuotaDimension) -> Option<u64> {
+        let mut limits = *self;
+        *limits.get_mut(dimension)
+    }
+
+    /// Returns the limit of one dimension for modification.
+    pub fn get_mut(&mut self, dimension: QuotaDimension) -> &mut Option<u64> {
         match dimension {
-            QuotaDimension::Savepoints => self.savepoints,
-            QuotaDimension::RetainedCheckpoints => self.retained_checkpoints,
-            QuotaDimension::Bytes => self.bytes,
-            QuotaDimension::InFlight => self.in_flight,
-            QuotaDimension::MinimumInterval => self.minimum_interval_ms,
-            QuotaDimension::Age => self.age_ms,
+            QuotaDimension::Savepoints => &mut self.savepoints,
+            QuotaDimension::RetainedCheckpoints => &mut self.retained_checkpoints,
+            QuotaDimension::Bytes => &mut self.bytes,
+            QuotaDimension::InFlight => &mut self.in_flight,
+            QuotaDimension::MinimumInterval => &mut self.minimum_interval_ms,
+            QuotaDimension::Age => &mut self.age_ms,
+            QuotaDimension::Slots => &mut self.slots,
+            QuotaDimension::RunningJobs => &mut self.running_jobs,
+            QuotaDimension::Declarations => &mut self.declarations,
+            QuotaDimension::Partitions => &mut self.partitions,
+            QuotaDimension::StreamBytes => &mut self.stream_bytes,
         }
+    }
+
+    /// Checks that these limits can be set for a job.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`, naming a dimension that does not apply to jobs.
+    pub fn check_for_job(&self) -> Result<()> {
+        for dimension in QuotaDimension::ALL {
+            if !dimension.applies_to_jobs() && self.get(dimension).is_some() {
+                return Err(Error::invalid(format!("a job cannot have a limit of {}", dimension.as_str()))
+                    .with_hint("Set the limit for the cluster, a namespace or an owner."));
+            }
+        }
+        Ok(())
     }
 
     /// Returns these limits, with the unset ones taken from `other`.
@@ -250,6 +316,11 @@ impl QuotaLimits {
             in_flight: self.in_flight.or(other.in_flight),
             minimum_interval_ms: self.minimum_interval_ms.or(other.minimum_interval_ms),
             age_ms: self.age_ms.or(other.age_ms),
+            slots: self.slots.or(other.slots),
+            running_jobs: self.running_jobs.or(other.running_jobs),
+            declarations: self.declarations.or(other.declarations),
+            partitions: self.partitions.or(other.partitions),
+            stream_bytes: self.stream_bytes.or(other.stream_bytes),
         }
     }
 }
@@ -278,6 +349,69 @@ impl QuotaDefaults {
             QuotaLevel::Job { .. } => self.job,
         }
     }
+}
+
+/// The limits in force.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quotas {
+    /// The default limits, from the leader's configuration.
+    pub defaults: QuotaDefaults,
+    /// The limits set at run time, which override the defaults per dimension.
+    pub set: BTreeMap<QuotaLevel, QuotaLimits>,
+}
+
+impl Quotas {
+    /// The limits of a level.
+    pub fn limits(&self, level: &QuotaLevel) -> QuotaLimits {
+        self.set.get(level).copied().unwrap_or_default().or(self.defaults.of(level))
+    }
+
+    /// Checks that a level may use `requested` more of a dimension. A request for nothing is accepted even above the
+    /// limit. `used` is called only if the level has a limit.
+    ///
+    /// # Errors
+    /// `QUOTA_EXCEEDED`, without a hint.
+    pub fn check(
+        &self,
+        level: &QuotaLevel,
+        dimension: QuotaDimension,
+        requested: u64,
+        used: impl FnOnce() -> u64,
+    ) -> Result<()> {
+        let Some(limit) = self.limits(level).get(dimension) else { return Ok(()) };
+        let used = used();
+        if requested > limit.saturating_sub(used) {
+            return Err(QuotaExceeded { level: level.clone(), dimension, limit, used, requested }.into_error());
+        }
+        Ok(())
+    }
+
+    /// Returns only the limits that the stream store enforces.
+    #[must_use]
+    pub fn for_streams(&self) -> Self {
+        let project = |limits: &QuotaLimits| QuotaLimits {
+            partitions: limits.partitions,
+            stream_bytes: limits.stream_bytes,
+            ..QuotaLimits::default()
+        };
+        let defaults = QuotaDefaults {
+            cluster: project(&self.defaults.cluster),
+            namespace: project(&self.defaults.namespace),
+            owner: project(&self.defaults.owner),
+            job: QuotaLimits::default(),
+        };
+        let set = self.set.iter().map(|(level, limits)| (level.clone(), project(limits)));
+        Self { defaults, set: set.filter(|(_, limits)| *limits != QuotaLimits::default()).collect() }
+    }
+}
+
+/// The resources that streams use in the stream store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StreamUsage {
+    /// The number of partitions.
+    pub partitions: u64,
+    /// The total size of the segment files.
+    pub bytes: u64,
 }
 
 /// A quota violation: `used + requested` would exceed `limit`.

@@ -12,16 +12,63 @@ use crate::pb::metadata::v1 as pb;
 
 impl From<&QuotaLimits> for pb::QuotaLimits {
     fn from(limits: &QuotaLimits) -> Self {
-        let QuotaLimits { savepoints, retained_checkpoints, bytes, in_flight, minimum_interval_ms, age_ms } = *limits;
-        Self { savepoints, retained_checkpoints, bytes, in_flight, minimum_interval_ms, age_ms }
+        let QuotaLimits {
+            savepoints,
+            retained_checkpoints,
+            bytes,
+            in_flight,
+            minimum_interval_ms,
+            age_ms,
+            slots,
+            running_jobs,
+            declarations,
+            partitions,
+            stream_bytes,
+        } = *limits;
+        Self {
+            savepoints,
+            retained_checkpoints,
+            bytes,
+            in_flight,
+            minimum_interval_ms,
+            age_ms,
+            slots,
+            running_jobs,
+            declarations,
+            partitions,
+            stream_bytes,
+        }
     }
 }
 
 impl From<pb::QuotaLimits> for QuotaLimits {
     fn from(limits: pb::QuotaLimits) -> Self {
-        let pb::QuotaLimits { savepoints, retained_checkpoints, bytes, in_flight, minimum_interval_ms, age_ms } =
-            limits;
-        Self { savepoints, retained_checkpoints, bytes, in_flight, minimum_interval_ms, age_ms }
+        let pb::QuotaLimits {
+            savepoints,
+            retained_checkpoints,
+            bytes,
+            in_flight,
+            minimum_interval_ms,
+            age_ms,
+            slots,
+            running_jobs,
+            declarations,
+            partitions,
+            stream_bytes,
+        } = limits;
+        Self {
+            savepoints,
+            retained_checkpoints,
+            bytes,
+            in_flight,
+            minimum_interval_ms,
+            age_ms,
+            slots,
+            running_jobs,
+            declarations,
+            partitions,
+            stream_bytes,
+        }
     }
 }
 

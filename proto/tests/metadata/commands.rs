@@ -1,5 +1,7 @@
 //! Tests that arbitrary command sequences have the same effect on every replica, and round-trip through their encoding.
 
+use weir_types::quota::QuotaDimension;
+
 use super::*;
 
 fn kind() -> impl Strategy<Value = SnapshotKind> {
@@ -12,17 +14,14 @@ fn level() -> impl Strategy<Value = QuotaLevel> {
 }
 
 fn limits() -> impl Strategy<Value = Option<QuotaLimits>> {
-    let limit = || prop::option::weighted(0.3, 0u64..40);
-    prop::option::of((limit(), limit(), limit(), limit(), limit(), limit()).prop_map(
-        |(savepoints, retained_checkpoints, bytes, in_flight, minimum_interval_ms, age_ms)| QuotaLimits {
-            savepoints,
-            retained_checkpoints,
-            bytes,
-            in_flight,
-            minimum_interval_ms,
-            age_ms,
-        },
-    ))
+    let values = prop::collection::vec(prop::option::weighted(0.3, 0u64..40), QuotaDimension::ALL.len());
+    prop::option::of(values.prop_map(|values| {
+        let mut limits = QuotaLimits::default();
+        for (dimension, value) in QuotaDimension::ALL.into_iter().zip(values) {
+            *limits.get_mut(dimension) = value;
+        }
+        limits
+    }))
 }
 
 fn change_of_annotations() -> impl Strategy<Value = AnnotationChange> {

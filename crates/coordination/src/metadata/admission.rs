@@ -7,10 +7,8 @@
 //! - A snapshot is charged at all of its levels or at none.
 //! - Limits are checked only on admission and on grants, so lowering a limit does not affect existing charges.
 
-use std::collections::BTreeMap;
-
 use weir_types::ids::{JobId, Nonce, SnapshotId};
-use weir_types::quota::{QuotaDefaults, QuotaDimension, QuotaExceeded, QuotaLevel, QuotaLimits};
+use weir_types::quota::{QuotaDimension, QuotaExceeded, QuotaLevel, QuotaLimits};
 use weir_types::snapshot::{SnapshotKind, SnapshotState};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
@@ -21,22 +19,6 @@ use crate::checkpoint::Trigger;
 
 /// The maximum number of savepoints listed in a hint.
 const NAMED_MAX: usize = 3;
-
-/// The limits in force.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Quotas {
-    /// The default limits, from the leader's configuration.
-    pub defaults: QuotaDefaults,
-    /// The limits set at run time, which override the defaults per dimension.
-    pub set: BTreeMap<QuotaLevel, QuotaLimits>,
-}
-
-impl Quotas {
-    /// The limits of a level.
-    pub fn limits(&self, level: &QuotaLevel) -> QuotaLimits {
-        self.set.get(level).copied().unwrap_or_default().or(self.defaults.of(level))
-    }
-}
 
 /// Selects the savepoints that a hint suggests deleting.
 #[derive(Clone, Copy)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use weir_types::ids::JobId;
-use weir_types::quota::{QuotaDimension, QuotaExceeded, QuotaLevel, QuotaLimits};
+use weir_types::quota::{QuotaDimension, QuotaExceeded, QuotaLevel, QuotaLimits, StreamUsage};
 use weir_types::time::Millis;
 
 use super::{Account, Clock, JobRecord, SharedRecord, SnapshotEntry, State};
@@ -35,6 +35,14 @@ pub struct Usage {
     pub last_savepoint_at: Option<Millis>,
     /// When the oldest completed savepoint was admitted.
     pub oldest_savepoint_at: Option<Millis>,
+    /// The number of task slots that jobs and queries have reserved.
+    pub slots: u64,
+    /// The number of jobs and queries that have not ended.
+    pub running_jobs: u64,
+    /// The number of declared objects, or `None` for a job level.
+    pub declarations: Option<u64>,
+    /// The usage of streams. It is not replicated, so it is `None` unless the caller adds the stream store's report.
+    pub streams: Option<StreamUsage>,
     /// The clock state with which these timestamps are interpreted.
     pub clock: Clock,
 }
@@ -50,7 +58,23 @@ impl Usage {
             QuotaDimension::InFlight => Some(self.in_flight),
             QuotaDimension::MinimumInterval => self.last_savepoint_at.map(|at| self.clock.since(now, at)),
             QuotaDimension::Age => self.oldest_savepoint_at.map(|at| self.clock.since(now, at)),
+            QuotaDimension::Slots => Some(self.slots),
+            QuotaDimension::RunningJobs => Some(self.running_jobs),
+            QuotaDimension::Declarations => self.declarations,
+            QuotaDimension::Partitions => self.streams.map(|streams| streams.partitions),
+            QuotaDimension::StreamBytes => self.streams.map(|streams| streams.bytes),
         }
+    }
+
+    /// Returns the limits that the usage exceeds.
+    pub fn exceeded(&self, now: Millis) -> Vec<QuotaExceeded> {
+        let exceeded = |dimension: QuotaDimension| {
+            let limit = self.limits.get(dimension)?;
+            let used = self.used(dimension, now)?;
+            let over = used > limit && dimension != QuotaDimension::MinimumInterval;
+            over.then(|| QuotaExceeded { level: self.level.clone(), dimension, limit, used, requested: 0 })
+        };
+        QuotaDimension::ALL.into_iter().filter_map(exceeded).collect()
     }
 }
 
@@ -71,6 +95,10 @@ impl State {
             queued: sums.map_or(0, |sums| sums.queued),
             last_savepoint_at: sums.and_then(|sums| sums.savepoints.last()).map(|((_, at), _)| *at),
             oldest_savepoint_at: self.oldest_savepoint(level),
+            slots: self.slots_at(level),
+            running_jobs: self.running_jobs_at(level).count() as u64,
+            declarations: self.declared.count_at(level),
+            streams: None,
             clock: self.clock,
         }
     }
@@ -79,7 +107,10 @@ impl State {
     pub fn quota_levels(&self) -> BTreeSet<QuotaLevel> {
         let live = self.jobs.values().filter(|job| !job.state.is_terminal());
         let of_jobs = live.flat_map(|job| QuotaLevel::of(&job.namespace, &job.owner, &job.name));
-        let used = self.snapshots.levels().cloned().chain(of_jobs);
+        let of_declarations = self.declared.iter().flat_map(|(namespace, record)| {
+            [QuotaLevel::Namespace(namespace.to_owned()), QuotaLevel::Owner(record.owner.clone())]
+        });
+        let used = self.snapshots.levels().cloned().chain(of_jobs).chain(of_declarations);
         used.chain(self.quotas.set.keys().cloned()).chain([QuotaLevel::Cluster]).collect()
     }
 
@@ -96,14 +127,7 @@ impl State {
     /// overrides are removed.
     pub fn would_exceed(&self, now: Millis, level: &QuotaLevel, limits: Option<QuotaLimits>) -> Vec<QuotaExceeded> {
         let limits = limits.unwrap_or_default().or(self.quotas.defaults.of(level));
-        let usage = self.usage(level);
-        let exceeded = |dimension: QuotaDimension| {
-            let limit = limits.get(dimension)?;
-            let used = usage.used(dimension, now)?;
-            let over = used > limit && dimension != QuotaDimension::MinimumInterval;
-            over.then(|| QuotaExceeded { level: level.clone(), dimension, limit, used, requested: 0 })
-        };
-        QuotaDimension::ALL.into_iter().filter_map(exceeded).collect()
+        Usage { limits, ..self.usage(level) }.exceeded(now)
     }
 
     /// Bytes that deleting a snapshot would free: its own, and those of the files that only it refers to.

@@ -44,7 +44,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
     let reader = store::ReaderActor { reader: "nobody".to_owned(), epoch: 9 };
     let by = store::Actor { kind: Some(store::actor::Kind::Reader(reader)) };
     match call.name {
-        "Exchange" | "Session" | "Deliver" | "SnapshotEvents" | "SetKeyring" => (Node, Vec::new()),
+        "Exchange" | "Session" | "Deliver" | "SnapshotEvents" | "SetKeyring" | "SyncQuotas" => (Node, Vec::new()),
         "WhoAmI" | "ClusterStatus" | "ListMembers" | "ListJobs" | "ListSnapshots" | "StreamSnapshots" => {
             (Viewer, Vec::new())
         }
@@ -206,7 +206,9 @@ async fn every_call_is_made_by_who_may_and_by_nobody_else() {
 
     for call in CALLS {
         let server = match call.service.rsplit('.').next() {
-            Some("Streams" | "Groups" | "Keyrings") => Dial::new(Whom::STORE, &site.cluster.address("store")),
+            Some("Streams" | "Groups" | "Keyrings" | "Quotas") => {
+                Dial::new(Whom::STORE, &site.cluster.address("store"))
+            }
             Some("DataPlane") => Dial::new(Whom::TaskManagers, &exchange),
             _ => Dial::new(Whom::JobManagers, &site.cluster.jobmanagers()[0]),
         };
