@@ -1,10 +1,9 @@
 //! `weir login`, `weir logout`, `weir whoami`, `weir token …`, `weir audit`.
 
-use std::io::{BufRead, IsTerminal, Read};
+use std::io::{BufRead, IsTerminal, Read, StdinLock};
 
+use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 use serde_json::{Value, json};
-use termion::input::TermRead;
-use termion::raw::IntoRawMode;
 use weir_access::tokens;
 use weir_proto::pb::access::v1 as pb;
 use weir_proto::pb::client::v1::ClusterStatusRequest;
@@ -87,10 +86,7 @@ fn show(global: &Global, identity: &pb::Identity) -> Result<()> {
 fn typed_token() -> Result<Secret> {
     let mut input = std::io::stdin().lock();
     let line = if input.is_terminal() {
-        report::say("Token: ");
-        let line = std::io::stderr().into_raw_mode().and_then(|_unseen| TermRead::read_line(&mut input));
-        report::say("\n");
-        line.map(Option::unwrap_or_default)
+        prompt_without_echo("Token: ", &mut input)
     } else {
         input.take(TOKEN_BYTES_MAX).lines().next().unwrap_or_else(|| Ok(String::new()))
     };
@@ -100,6 +96,37 @@ fn typed_token() -> Result<Secret> {
             .with_hint("An admin can create one with `weir token create`."));
     }
     Ok(Secret::new(line.trim()))
+}
+
+/// Reads a line from the terminal without showing it. Raw mode lifts the terminal's limit on the length of a line, and
+/// keeps Ctrl-C from ending the process before the terminal is restored.
+fn prompt_without_echo(prompt: &str, terminal: &mut StdinLock<'_>) -> std::io::Result<String> {
+    let original = tcgetattr(&*terminal)?;
+    let mut raw = original.clone();
+    raw.make_raw();
+    tcsetattr(&*terminal, OptionalActions::Now, &raw)?;
+    report::say(prompt);
+    let line = read_raw_line(&mut *terminal);
+    tcsetattr(&*terminal, OptionalActions::Now, &original)?;
+    report::say("\n");
+    line
+}
+
+/// Reads keys until Enter. Ctrl-C and Ctrl-D return an empty line.
+fn read_raw_line(keys: impl BufRead) -> std::io::Result<String> {
+    const CTRL_C: u8 = 0x03;
+    const CTRL_D: u8 = 0x04;
+    const BACKSPACE: u8 = 0x7f;
+    let mut line = Vec::new();
+    for key in keys.take(TOKEN_BYTES_MAX).bytes() {
+        match key? {
+            b'\r' | b'\n' => break,
+            CTRL_C | CTRL_D => return Ok(String::new()),
+            BACKSPACE => line.truncate(line.len().saturating_sub(1)),
+            byte => line.push(byte),
+        }
+    }
+    Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
 /// `weir token …`.

@@ -50,7 +50,9 @@ impl Names {
 /// Returns the length in bytes of the partial word at the end of `text`, and the completions that can replace it.
 pub(super) fn complete(text: &str, names: &Names) -> (usize, Vec<String>) {
     let statement = split(text).pop().filter(|statement| !statement.is_whole).map_or("", |statement| statement.text);
-    if let Some(begun) = quoted(statement) {
+    if statement.matches('\'').count() % 2 == 1 {
+        // The cursor is inside a string literal.
+        let begun = text.rsplit('\'').next().unwrap_or_default();
         let found = names.options.iter().filter(|option| option.starts_with(begun));
         return (begun.len(), found.take(OFFERED_MAX).cloned().collect());
     }
@@ -76,7 +78,7 @@ pub(super) fn complete(text: &str, names: &Names) -> (usize, Vec<String>) {
 }
 
 /// Returns whether `letter` can be part of an identifier.
-pub(super) fn is_part(letter: char) -> bool {
+fn is_part(letter: char) -> bool {
     letter.is_alphanumeric() || matches!(letter, '_' | '$')
 }
 
@@ -86,13 +88,6 @@ fn next_letter(text: &str) -> usize {
 
 fn starts(name: &str, begun: &str) -> bool {
     name.get(..begun.len()).is_some_and(|first| first.eq_ignore_ascii_case(begun))
-}
-
-/// Returns the content of the unterminated string literal at the end of `statement`, if there is one.
-fn quoted(statement: &str) -> Option<&str> {
-    let quotes = statement.matches('\'').count();
-    let begun = statement.rsplit('\'').next()?;
-    (quotes % 2 == 1).then_some(begun)
 }
 
 fn has_word(text: &str, word: &str) -> bool {
@@ -143,6 +138,7 @@ mod tests {
     #[test]
     fn within_quotes_options_are_meant() {
         assert_eq!(complete("CREATE TABLE t (a INT) WITH ('conn", &names()), (4, vec!["connector".to_owned()]));
+        assert_eq!(offered("SET 'conn "), [""; 0]);
         assert_eq!(offered("SET 'a' = 'b"), [""; 0]);
     }
 }

@@ -13,14 +13,23 @@ use super::session::{Next, Session};
 use super::statements::{split, words};
 use crate::output;
 
-const HELP: &str = "A statement ends with a semicolon and may span several lines.
-  SELECT …                          shows rows here; Ctrl-C ends the query
-  INSERT INTO t SELECT …            starts a background job; `weir list` shows it
-  CREATE TABLE|VIEW|FUNCTION …      persistent and shared; CREATE TEMPORARY … for this session only
-  SHOW TABLES|VIEWS|CREATE TABLE t  lists objects, or shows a definition
-  DESCRIBE t, EXPLAIN SELECT …      shows columns, or a query plan
-  SET 'key' = 'value', SET, RESET   options for later statements
-  HELP, QUIT                        also EXIT, or Ctrl-D
+const HELP: &str = "\
+A statement ends with a semicolon and may span several lines.
+
+  SELECT …                      Run a query; Ctrl-C stops it
+  INSERT INTO t SELECT …        Start a background job (see `weir list`)
+  CREATE TABLE|VIEW|FUNCTION …  Create an object that the cluster stores
+  CREATE TEMPORARY …            Create an object for this session only
+  SHOW TABLES|VIEWS|FUNCTIONS   List objects
+  SHOW CREATE TABLE t           Show the definition of a table
+  DESCRIBE t                    Show the columns of a table or view
+  DESCRIBE FUNCTION f           Show the signature of a function
+  EXPLAIN SELECT …              Show the plan of a query
+  SET 'key' = 'value'           Set an option for later statements
+  SET, RESET                    List or reset the options
+  CLEAR                         Clear the screen
+  HELP                          Show this text
+  QUIT, EXIT, Ctrl-D            Exit the shell
 ";
 
 /// The maximum number of tables whose columns are loaded for completion.
@@ -39,7 +48,7 @@ const SETTINGS: [&str; 5] = [
 pub(super) async fn run(mut session: Session) -> Result<()> {
     let mut editor = Editor::open(Names { options: options(), ..Names::default() })?;
     output::print("Statements end with a semicolon. Type HELP; for help, QUIT; to exit. Tab completes names.\n")?;
-    editor.names.tables = tables(&session).await;
+    editor.set_tables(tables(&session).await);
     loop {
         // Blocking is fine, because nothing else needs to run during input.
         let text = match editor.read()? {
@@ -51,7 +60,7 @@ pub(super) async fn run(mut session: Session) -> Result<()> {
             return Ok(());
         }
         if split(&text).iter().any(|statement| changes_names(statement.text)) {
-            editor.names.tables = tables(&session).await;
+            editor.set_tables(tables(&session).await);
         }
     }
 }
