@@ -10,6 +10,7 @@ pub mod disk;
 #[doc(hidden)] // The pure state machine of reader groups, for the simulation; it is no part of the library's promises.
 pub mod group;
 mod partition;
+mod quota;
 pub mod server;
 mod store;
 mod stream;

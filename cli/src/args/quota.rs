@@ -12,8 +12,8 @@ use crate::identity::{NamespaceArgs, ScopeArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Set quota limits for the cluster, a namespace, an owner or a job; existing snapshots are kept
-    #[command(after_help = examples(&["weir quota set namespace:shop --savepoints 20 --bytes 10GiB"]))]
+    /// Set quota limits for the cluster, a namespace, an owner or a job; nothing that exists is stopped or deleted
+    #[command(after_help = examples(&["weir quota set namespace:shop --savepoints 20 --bytes 10GiB", "weir quota set namespace:shop --slots 16 --stream-bytes 500GiB"]))]
     Set(SetArgs),
     /// Show the limits and current usage of the cluster, a namespace, an owner or a job
     #[command(after_help = examples(&["weir quota show namespace:shop"]))]
@@ -28,9 +28,24 @@ pub(crate) enum QuotaCommand {
     List(ScopeArgs),
 }
 
+/// The arguments that change individual limits.
+const LIMIT_ARGS: [&str; 12] = [
+    "savepoints",
+    "retained_checkpoints",
+    "bytes",
+    "in_flight",
+    "minimum_interval",
+    "age",
+    "slots",
+    "running_jobs",
+    "declarations",
+    "partitions",
+    "stream_bytes",
+    "unset",
+];
+
 #[derive(Debug, ClapArgs)]
-#[command(group = ArgGroup::new("change").required(true).multiple(true)
-    .args(["savepoints", "retained_checkpoints", "bytes", "in_flight", "minimum_interval", "age", "unset", "remove"]))]
+#[command(group = ArgGroup::new("change").required(true).multiple(true).args(LIMIT_ARGS).arg("remove"))]
 pub(crate) struct SetArgs {
     /// `cluster`, `namespace:NAME`, `owner:NAME`, `job:NAMESPACE/NAME` or `job:NAME`
     pub level: String,
@@ -54,12 +69,26 @@ pub(crate) struct SetArgs {
     /// Reject new savepoints while an existing one is older than this, for example `30d`
     #[arg(long, value_name = "DURATION")]
     pub age: Option<Limit<TimeSpan>>,
+    /// Maximum number of task slots for jobs and queries, or `unlimited`
+    #[arg(long, value_name = "N")]
+    pub slots: Option<Limit<u64>>,
+    /// Maximum number of jobs and queries that have not ended, or `unlimited`
+    #[arg(long, value_name = "N")]
+    pub running_jobs: Option<Limit<u64>>,
+    /// Maximum number of declared databases, tables, views and functions, or `unlimited`
+    #[arg(long, value_name = "N")]
+    pub declarations: Option<Limit<u64>>,
+    /// Maximum number of stream partitions, or `unlimited`
+    #[arg(long, value_name = "N")]
+    pub partitions: Option<Limit<u64>>,
+    /// Maximum total size of all streams, for example `500GiB`, or `unlimited`
+    #[arg(long, value_name = "SIZE")]
+    pub stream_bytes: Option<Limit<ByteSize>>,
     /// Remove this limit, so that the default applies again; may be repeated
     #[arg(long, value_name = "DIMENSION", value_parser = dimension)]
     pub unset: Vec<QuotaDimension>,
     /// Remove all limits of the level
-    #[arg(long, conflicts_with_all =
-        ["savepoints", "retained_checkpoints", "bytes", "in_flight", "minimum_interval", "age", "unset"])]
+    #[arg(long, conflicts_with_all = LIMIT_ARGS)]
     pub remove: bool,
     /// Show which limits would already be exceeded, without changing anything
     #[arg(long)]
@@ -77,6 +106,11 @@ impl SetArgs {
             in_flight: self.in_flight.map(|limit| limit.in_units(|count| count)),
             minimum_interval_ms: self.minimum_interval.map(|limit| limit.in_units(ms)),
             age_ms: self.age.map(|limit| limit.in_units(ms)),
+            slots: self.slots.map(|limit| limit.in_units(|count| count)),
+            running_jobs: self.running_jobs.map(|limit| limit.in_units(|count| count)),
+            declarations: self.declarations.map(|limit| limit.in_units(|count| count)),
+            partitions: self.partitions.map(|limit| limit.in_units(|count| count)),
+            stream_bytes: self.stream_bytes.map(|limit| limit.in_units(|size| size.0)),
         }
     }
 }

@@ -17,10 +17,12 @@ use weir_proto::list::List;
 use weir_proto::pb::access::v1::Keyring;
 use weir_proto::pb::access::v1::keyrings_client::KeyringsClient;
 use weir_proto::pb::store::v1 as pb;
+use weir_proto::pb::store::v1::quotas_client::QuotasClient;
 use weir_proto::pb::store::v1::streams_client::StreamsClient;
 use weir_proto::{from_status, pb::common::v1 as common};
 use weir_types::backoff::Backoff;
 use weir_types::ids::{ClusterId, Epoch, PartitionId, PinHolder, ProducerId, StoreId, Term};
+use weir_types::quota::{QuotaLevel, Quotas, StreamUsage};
 use weir_types::store::{
     Appended, Pin, PinHold, ProducerStamp, StoreAddress, StreamInfo, StreamOptions, TruncateReport,
 };
@@ -146,6 +148,25 @@ impl StoreClient {
     pub async fn set_keyring(&self, json: String) -> Result<()> {
         let mut keyrings = KeyringsClient::new(Calls::new(self.channel.clone(), self.authority.clone()));
         call(keyrings.set_keyring(Keyring { json })).await.map(drop)
+    }
+
+    /// Replaces the store's limits on streams, and returns the usage of each level that has streams. The leading
+    /// JobManager calls this.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED` for other callers; `FENCED`, `UNAVAILABLE`.
+    pub async fn sync_quotas(&self, quotas: &Quotas) -> Result<BTreeMap<QuotaLevel, StreamUsage>> {
+        let json = serde_json::to_string(quotas)
+            .map_err(|error| Error::internal("could not encode the quotas").with_detail(error.to_string()))?;
+        let mut client = QuotasClient::new(Calls::new(self.channel.clone(), self.authority.clone()));
+        let reply = call(client.sync_quotas(pb::SyncQuotasRequest { json })).await?;
+        reply
+            .usage
+            .into_iter()
+            .map(|(level, pb::StreamUsage { partitions, bytes })| {
+                Ok((level.parse()?, StreamUsage { partitions, bytes }))
+            })
+            .collect()
     }
 
     /// Waits up to `patience` for the store to respond.

@@ -8,9 +8,12 @@ use weir_coordination::metadata::{DeletedRecord, State};
 use weir_proto::pb::access::v1 as access;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::access::{Role, Secret};
-use weir_types::ids::{JobId, RequestId};
+use weir_types::ids::{JobId, RequestId, check_length};
 use weir_types::quota::{QuotaLevel, check_namespace, check_owner, or_default};
 use weir_types::{Code, Result};
+
+/// The maximum length of a directory in a request. The catalogue stores it even if the snapshot fails.
+const PATH_BYTES_MAX: usize = 4096;
 
 /// A client request that is subject to authorisation.
 pub(crate) trait Request: Send + 'static {
@@ -64,8 +67,11 @@ impl<'a> Parts<'a> {
         Self { for_admins: is_asked.then_some(what), ..self }
     }
 
-    /// Rejects invalid owner and namespace names.
+    /// Rejects invalid owner and namespace names, and directories that are too long.
     pub(super) fn check_names(&self) -> Result<()> {
+        if let Some(directory) = &self.directory {
+            check_length("directory", directory, PATH_BYTES_MAX)?;
+        }
         let (owner, namespace) = match &self.about {
             About::Cluster(_) => (None, None),
             About::Job(_, namespace) | About::Snapshot { namespace, .. } => (None, namespace.as_deref()),

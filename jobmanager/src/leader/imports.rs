@@ -7,7 +7,7 @@ use weir_coordination::checkpoint::{Event as Step, Trigger, short, snapshot_id};
 use weir_coordination::leader::Event as Decide;
 use weir_coordination::metadata::{Import, SnapshotEntry};
 use weir_proto::pb::client::v1 as pb;
-use weir_types::ids::{JobId, RequestId};
+use weir_types::ids::{JobId, NAME_BYTES_MAX, RequestId, truncated};
 use weir_types::quota::{check_namespace, check_owner, or_default};
 use weir_types::snapshot::{Annotations, SnapshotKind};
 use weir_types::time::Millis;
@@ -20,7 +20,9 @@ use crate::snapshots::import::{self, Examined};
 use crate::snapshots::stoppable::Stopper;
 
 /// The maximum number of concurrent imports. Each uses one I/O thread.
-const AT_ONCE_MAX: usize = 4;
+const AT_ONCE_MAX: usize = 8;
+/// The maximum number of concurrent imports into one namespace.
+const NAMESPACE_AT_ONCE_MAX: usize = 4;
 /// The default timeout of an import.
 const TIMEOUT_MS: u64 = 3_600_000;
 
@@ -28,6 +30,7 @@ const TIMEOUT_MS: u64 = 3_600_000;
 #[derive(Debug)]
 pub(super) struct Examination {
     directory: String,
+    namespace: String,
     /// The time at which the import is aborted.
     deadline: Millis,
     /// Cancels the validation.
@@ -41,23 +44,28 @@ impl Leader {
             Err(error) => return answer(to, Err(error)),
         };
         let Some(to) = self.find_again(&id, to) else { return };
-        let in_flight = self.core.jobs().filter_map(|(_, snapshots)| snapshots.in_flight());
-        let under_way = in_flight.filter(|(reservation, _)| reservation.trigger == Trigger::Import).count();
-        if self.examining.len() + under_way >= AT_ONCE_MAX {
-            let error =
-                Error::new(Code::ResourceExhausted, format!("{AT_ONCE_MAX} savepoints are already being imported"));
-            return answer(to, Err(error.with_hint("Try again when one of them is done.")));
+        let namespace = or_default(request.namespace.clone());
+        if let Err(error) = check_capacity(&self.importing_namespaces(), &namespace) {
+            return answer(to, Err(error));
         }
         self.waiters.entry(id.clone()).or_default().push(to);
         tracing::info!(request = %id, directory, "checking a savepoint before import");
         let stopper = Stopper::default();
         let stop = stopper.token();
         let deadline = self.clock.now().plus(request.timeout_ms.unwrap_or(TIMEOUT_MS));
-        self.examining.insert(id.clone(), Examination { directory: directory.clone(), deadline, stopper });
+        self.examining.insert(id.clone(), Examination { directory: directory.clone(), namespace, deadline, stopper });
         self.work(async move {
             let examined = import::examine(directory, stop).await.map(Box::new);
             Event::Examined { request: id, wanted: Box::new(request), examined }
         });
+    }
+
+    /// Returns the namespace of each import in progress, or `None` while its catalogue entry is being committed.
+    fn importing_namespaces(&self) -> Vec<Option<String>> {
+        let in_flight = self.core.jobs().filter_map(|(_, snapshots)| snapshots.in_flight());
+        let imports = in_flight.filter(|(reservation, _)| reservation.trigger == Trigger::Import);
+        let reserved = imports.map(|(reservation, _)| self.entry(&reservation.snapshot).map(|entry| entry.namespace));
+        self.examining.values().map(|examination| Some(examination.namespace.clone())).chain(reserved).collect()
     }
 
     pub(super) fn on_examined(
@@ -93,7 +101,7 @@ impl Leader {
             directory: format!("{root}/savepoint-{}-{}", short(&job), manifest.barrier),
             snapshot,
             job,
-            job_name: manifest.job_name,
+            job_name: truncated(&manifest.job_name, NAME_BYTES_MAX).to_owned(),
             owner,
             namespace,
             annotations: Annotations { name, note, labels, pinned },
@@ -129,7 +137,7 @@ impl Leader {
 
     /// Aborts the validations whose deadline has passed.
     pub(super) fn expire_examinations(&self, now: Millis) {
-        for Examination { directory, deadline, stopper } in self.examining.values() {
+        for Examination { directory, deadline, stopper, .. } in self.examining.values() {
             if *deadline <= now && !stopper.is_stopped() {
                 let error = Error::new(Code::Timeout, format!("the import of {directory} took too long"));
                 stopper.stop(error.with_hint("Import it again with a longer --timeout."));
@@ -158,6 +166,19 @@ impl Leader {
     }
 }
 
+/// Checks that `namespace` may start another import. An import whose namespace is unknown counts towards all of them.
+fn check_capacity(importing: &[Option<String>], namespace: &str) -> Result<()> {
+    let own = importing.iter().filter(|other| other.as_deref().is_none_or(|other| other == namespace)).count();
+    let message = if own >= NAMESPACE_AT_ONCE_MAX {
+        format!("{NAMESPACE_AT_ONCE_MAX} savepoints are already being imported into namespace {namespace}")
+    } else if importing.len() >= AT_ONCE_MAX {
+        format!("{AT_ONCE_MAX} savepoints are already being imported")
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(Code::ResourceExhausted, message).with_hint("Try again when one of them is done."))
+}
+
 /// Validates an import request, and returns its request id and directory.
 fn check(request: &pb::ImportSnapshotRequest) -> Result<(RequestId, String)> {
     let pb::ImportSnapshotRequest {
@@ -179,4 +200,22 @@ fn check(request: &pb::ImportSnapshotRequest) -> Result<(RequestId, String)> {
     check_namespace(&or_default(namespace.clone()))?;
     Annotations { name: name.clone(), note: note.clone(), labels: labels.clone(), pinned: *pinned }.check()?;
     Ok((request_id(id)?, directory))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_namespace_cannot_take_all_import_slots() {
+        let mut importing = Vec::new();
+        let admitted = ["a", "b", "c"].map(|namespace| {
+            let before = importing.len();
+            while check_capacity(&importing, namespace).is_ok() {
+                importing.push(Some(namespace.to_owned()));
+            }
+            importing.len() - before
+        });
+        assert_eq!(admitted, [4, 4, 0]);
+    }
 }

@@ -28,6 +28,7 @@ mod rescale;
 mod restores;
 mod sessions;
 mod snapshots;
+mod store_quotas;
 mod takeover;
 mod verifying;
 mod views;
@@ -65,6 +66,7 @@ use confirmations::AwaitedSnapshot;
 use imports::Examination;
 use jobs::Submission;
 use sessions::Session;
+use store_quotas::StoreQuotas;
 use verifying::Verifying;
 
 /// The action to take after a command has been committed.
@@ -97,6 +99,7 @@ pub(crate) struct Leader {
     term: Term,
     node: Node<Machine>,
     store: StoreClient,
+    store_quotas: StoreQuotas,
     planner: Planner,
     authorizer: Authorizer,
     events: mpsc::Sender<Event>,
@@ -277,7 +280,7 @@ impl Leader {
         match then {
             Then::Core(then) => self.tell(leader::Event::Committed(then, reply)),
             Then::Submitted(request, job, warnings, to) => self.on_submitted(&request, &job, warnings, reply, to),
-            Then::QuotaSet(_, level, to) => self.on_quota_set(&level, reply, to),
+            Then::QuotaSet(_, level, to) => self.on_quota_set(level, reply, to),
             Then::Detached(job, to) => self.on_detached(job, reply, to),
             Then::Done(to) => answer(to, reply.map(drop)),
             Then::Marked(snapshot, answer) => self.on_marked_deleted(snapshot, reply, answer),

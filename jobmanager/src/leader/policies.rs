@@ -4,7 +4,7 @@ use weir_coordination::leader::Event as Decide;
 use weir_coordination::metadata::{Command, PolicyRecord, Reply};
 use weir_proto::convert::catalogue::policy_to_client;
 use weir_proto::pb::client::v1 as pb;
-use weir_types::ids::RequestId;
+use weir_types::ids::{NAME_BYTES_MAX, RequestId, check_length};
 use weir_types::quota::QuotaLevel;
 use weir_types::retention::RetentionPolicy;
 use weir_types::{Error, Result};
@@ -22,6 +22,9 @@ impl Leader {
         }
         let checked = || -> Result<(RequestId, QuotaLevel, String, RetentionPolicy)> {
             let level = self.state(|state| state.find_level(&request.level))?;
+            if let QuotaLevel::Job { name, .. } = &level {
+                check_length("job name", name, NAME_BYTES_MAX)?;
+            }
             let id = request_id(&request.request_id)?;
             let by = request.owner.clone();
             let policy = checked_policy(request)?;

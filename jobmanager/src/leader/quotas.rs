@@ -1,14 +1,16 @@
 //! Handles client requests to set and list quotas.
 
-use weir_coordination::metadata::{Command, Reply, SnapshotEntry, Usage};
+use weir_coordination::metadata::{Command, Reply, SnapshotEntry, State, Usage};
 use weir_proto::pb::client::v1 as pb;
+use weir_types::ids::{NAME_BYTES_MAX, check_length};
 use weir_types::quota::{QuotaDimension, QuotaExceeded, QuotaLevel, QuotaLimits};
 use weir_types::snapshot::SnapshotKind;
 use weir_types::{Error, Result};
 
+use super::store_quotas::StoreUsage;
 use super::{Leader, Then, answer};
 use crate::cluster::metadata::now;
-use crate::event::Answer;
+use crate::event::{Answer, Event};
 
 /// The maximum number of snapshots that are listed as a level's consumers.
 const CONSUMERS_MAX: usize = 10;
@@ -21,7 +23,8 @@ impl Leader {
             Err(error) => return answer(to, Err(error)),
         };
         if request.dry_run {
-            return answer(to, Ok(self.quota_reply(&level, Some(limits))));
+            return self
+                .answer_with_usage(to, move |state, streams| Ok(quota_reply(state, streams, &level, Some(limits))));
         }
         let id = match super::jobs::request_id(&request.request_id) {
             Ok(id) => id,
@@ -39,8 +42,28 @@ impl Leader {
         self.commit(command, Then::QuotaSet(id, level, to));
     }
 
-    pub(super) fn on_quota_set(&self, level: &QuotaLevel, reply: Reply, to: Answer<pb::SetQuotaReply>) {
-        answer(to, reply.map(|_| self.quota_reply(level, None)));
+    pub(super) fn on_quota_set(&self, level: QuotaLevel, reply: Reply, to: Answer<pb::SetQuotaReply>) {
+        self.answer_with_usage(to, move |state, streams| reply.map(|_| quota_reply(state, streams, &level, None)));
+    }
+
+    pub(super) fn list_quotas(&self, request: pb::ListQuotasRequest, to: Answer<pb::ListQuotasReply>) {
+        self.answer_with_usage(to, move |state, streams| quotas_view(state, streams, &request));
+    }
+
+    /// Responds with `view` once the stream store has received the current limits and reported its usage, or has failed
+    /// to do so.
+    fn answer_with_usage<T: Send + 'static>(
+        &self,
+        to: Answer<T>,
+        view: impl FnOnce(&State, Option<&StoreUsage>) -> Result<T> + Send + 'static,
+    ) {
+        let store_quotas = self.store_quotas.clone();
+        let node = self.node.clone();
+        self.work(async move {
+            let streams = store_quotas.sync().await;
+            answer(to, node.read(|machine| view(&machine.0, streams.as_ref())));
+            None::<Event>
+        });
     }
 
     /// Returns the level and its explicitly set limits after applying `request`.
@@ -53,48 +76,59 @@ impl Leader {
         let mut limits = new.or(self.state(|state| state.quotas.set.get(&level).copied().unwrap_or_default()));
         for name in &request.unset {
             let dimension = QuotaDimension::ALL.into_iter().find(|dimension| dimension.as_str() == name);
-            match dimension.ok_or_else(|| Error::invalid(format!("{name:?} is not a quota dimension")))? {
-                QuotaDimension::Savepoints => limits.savepoints = None,
-                QuotaDimension::RetainedCheckpoints => limits.retained_checkpoints = None,
-                QuotaDimension::Bytes => limits.bytes = None,
-                QuotaDimension::InFlight => limits.in_flight = None,
-                QuotaDimension::MinimumInterval => limits.minimum_interval_ms = None,
-                QuotaDimension::Age => limits.age_ms = None,
-            }
+            let dimension = dimension.ok_or_else(|| Error::invalid(format!("{name:?} is not a quota dimension")))?;
+            *limits.get_mut(dimension) = None;
+        }
+        if let QuotaLevel::Job { name, .. } = &level {
+            check_length("job name", name, NAME_BYTES_MAX)?;
+            limits.check_for_job()?;
         }
         Ok((level, limits))
     }
+}
 
-    /// Builds a reply with a level's usage and exceeded limits. For a dry run, `limits` replaces the current limits.
-    fn quota_reply(&self, level: &QuotaLevel, limits: Option<QuotaLimits>) -> pb::SetQuotaReply {
-        self.state(|state| {
-            let mut usage = state.usage(level);
-            if let Some(limits) = limits {
-                usage.set = limits;
-                usage.limits = limits.or(state.quotas.defaults.of(level));
-            }
-            let exceeded = state.would_exceed(now(), level, Some(usage.set));
-            let exceeded = exceeded.into_iter().map(|QuotaExceeded { level, dimension, limit, used, .. }| {
-                pb::QuotaExcess { level: level.to_string(), dimension: dimension.as_str().to_owned(), limit, used }
-            });
-            pb::SetQuotaReply { quota: Some(quota(&usage, &[])), exceeded: exceeded.collect() }
-        })
+/// Builds a reply with a level's usage and exceeded limits. For a dry run, `limits` replaces the current limits.
+fn quota_reply(
+    state: &State,
+    streams: Option<&StoreUsage>,
+    level: &QuotaLevel,
+    limits: Option<QuotaLimits>,
+) -> pb::SetQuotaReply {
+    let mut usage = usage(state, streams, level);
+    if let Some(limits) = limits {
+        usage.set = limits;
+        usage.limits = limits.or(state.quotas.defaults.of(level));
     }
+    let exceeded = usage.exceeded(now()).into_iter().map(|QuotaExceeded { level, dimension, limit, used, .. }| {
+        pb::QuotaExcess { level: level.to_string(), dimension: dimension.as_str().to_owned(), limit, used }
+    });
+    pb::SetQuotaReply { quota: Some(quota(&usage, &[])), exceeded: exceeded.collect() }
+}
 
-    pub(super) fn quotas_view(&self, request: &pb::ListQuotasRequest) -> Result<pb::ListQuotasReply> {
-        let level = request.level.as_deref().map(|level| self.state(|state| state.find_level(level))).transpose()?;
-        let lies_in = |level: &QuotaLevel| {
-            request.namespace.as_deref().is_none_or(|namespace| level.namespace() == Some(namespace))
-        };
-        Ok(self.state(|state| {
-            let view = |level: &QuotaLevel| quota(&state.usage(level), &state.consumers(level, CONSUMERS_MAX));
-            let quotas = match level {
-                Some(level) => vec![view(&level)],
-                None => state.quota_levels().iter().filter(|level| lies_in(level)).map(view).collect(),
-            };
-            pb::ListQuotasReply { quotas }
-        }))
+fn quotas_view(
+    state: &State,
+    streams: Option<&StoreUsage>,
+    request: &pb::ListQuotasRequest,
+) -> Result<pb::ListQuotasReply> {
+    let view = |level: &QuotaLevel| quota(&usage(state, streams, level), &state.consumers(level, CONSUMERS_MAX));
+    if let Some(level) = &request.level {
+        return Ok(pb::ListQuotasReply { quotas: vec![view(&state.find_level(level)?)] });
     }
+    let mut levels = state.quota_levels();
+    levels.extend(streams.into_iter().flat_map(StoreUsage::keys).cloned());
+    if let Some(namespace) = request.namespace.as_deref() {
+        levels.retain(|level| level.namespace() == Some(namespace));
+    }
+    Ok(pb::ListQuotasReply { quotas: levels.iter().map(view).collect() })
+}
+
+/// Returns the usage of a level, including that of its streams if the store has reported it.
+fn usage(state: &State, streams: Option<&StoreUsage>, level: &QuotaLevel) -> Usage {
+    let streams = match level {
+        QuotaLevel::Job { .. } => None,
+        _ => streams.map(|streams| streams.get(level).copied().unwrap_or_default()),
+    };
+    Usage { streams, ..state.usage(level) }
 }
 
 fn quota(usage: &Usage, consumers: &[&SnapshotEntry]) -> pb::Quota {
@@ -120,6 +154,11 @@ fn quota(usage: &Usage, consumers: &[&SnapshotEntry]) -> pb::Quota {
         queued: usage.queued,
         since_last_savepoint_ms: usage.used(QuotaDimension::MinimumInterval, now),
         oldest_savepoint_ms: usage.used(QuotaDimension::Age, now),
+        slots: Some(usage.slots),
+        running_jobs: Some(usage.running_jobs),
+        declarations: usage.declarations,
+        partitions: usage.used(QuotaDimension::Partitions, now),
+        stream_bytes: usage.used(QuotaDimension::StreamBytes, now),
         consumers: consumers.iter().map(consumer).collect(),
     }
 }

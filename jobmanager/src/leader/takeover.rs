@@ -19,6 +19,7 @@ use weir_types::{Error, Result};
 use super::Leader;
 use super::clock::Clock;
 use super::commits::Commits;
+use super::store_quotas::StoreQuotas;
 use crate::access::Authorizer;
 use crate::cluster::metadata::{Machine, propose};
 use crate::config::Config;
@@ -71,7 +72,9 @@ impl Leader {
             });
         }
         let core = core_config(&config, checkpoint_root.clone(), savepoint_root.clone());
+        let store_quotas = StoreQuotas::new(node.clone(), store.clone());
         let mut leader = Self {
+            store_quotas: store_quotas.clone(),
             core: Core::new(core, cluster.clone(), term, uuid::Uuid::new_v4().as_u128()),
             untold: VecDeque::new(),
             is_telling: false,
@@ -107,6 +110,10 @@ impl Leader {
             node,
             config,
         };
+        leader.work(async move {
+            store_quotas.run().await;
+            None::<Event>
+        });
         leader.remember_hosts();
         leader.tell(Decide::TakeOver);
         Ok(leader)

@@ -1,8 +1,8 @@
 //! Appends blocks to a partition with group commit: many blocks share one write and one fsync.
 //!
-//! An append checks producers and transactions, writes, fsyncs (unless the stream has `os` durability), publishes to
-//! readers, and replies, in that order. A failed write, for example on a full disk, is truncated away and the log
-//! remains usable. A failed fsync poisons the partition, which then rejects appends.
+//! An append checks producers, transactions and quotas, writes, fsyncs (unless the stream has `os` durability),
+//! publishes to readers, and replies, in that order. A failed write, for example on a full disk, is truncated away and
+//! the log remains usable. A failed fsync poisons the partition, which then rejects appends.
 //!
 //! Transaction markers take the same path but are always fsynced, because the log must hold a transaction's outcome
 //! before the store may discard its own record of it.
@@ -90,17 +90,16 @@ impl Partition {
                 Ok(verdict)
             });
             match verdict {
-                Err(error) => {
-                    let producer = job.producer.as_ref().map(|stamp| display(&stamp.producer));
-                    warn!(stream = %self.setup.stream, partition = %self.setup.id, offset = %next, producer,
-                        code = %error.code, %error, "append refused");
-                    answer(job, Err(error));
-                }
+                Err(error) => self.reject(job, next, error),
                 Ok(Verdict::Duplicate(base_offset)) => {
                     placed.push(Placed { job, result: Appended { base_offset, duplicate: true }, frame: None });
                 }
                 Ok(Verdict::Append) => {
                     let mut header = FrameHeader::new(&job.block, next, now, job.producer.clone());
+                    if let Err(error) = self.setup.account.try_charge(&self.setup.stream, header.frame_len() as u64) {
+                        self.reject(job, next, error);
+                        continue;
+                    }
                     header.unsynced_before = writer.unsynced_before(position);
                     let before = job.producer.as_ref().and_then(|stamp| writer.producers.record(stamp, next, now));
                     let result = Appended { base_offset: next, duplicate: false };
@@ -114,6 +113,13 @@ impl Partition {
             }
         }
         placed
+    }
+
+    fn reject(&self, job: AppendJob, offset: Offset, error: Error) {
+        let producer = job.producer.as_ref().map(|stamp| display(&stamp.producer));
+        warn!(stream = %self.setup.stream, partition = %self.setup.id, %offset, producer, code = %error.code, %error,
+            "append refused");
+        answer(job, Err(error));
     }
 
     fn commit(&self, writer: &mut Writer, now: Millis, placed: Vec<Placed>) {
@@ -136,6 +142,7 @@ impl Partition {
             Err(error) => {
                 metrics::counter!("weir_store_failed_writes_total").increment(1);
                 self.log_failed_append(writer, &error);
+                self.setup.account.release(new().map(|(header, _)| header.frame_len() as u64).sum());
                 for Placed { job, frame, .. } in placed.iter().rev() {
                     if let (Some((_, before)), Some(stamp)) = (frame, &job.producer) {
                         writer.producers.restore(&stamp.producer, before.clone());
@@ -174,6 +181,7 @@ impl Partition {
         let written = self.write(&mut writer, markers.iter().map(|header| (header, &nothing)))?;
         writer.position += written;
         self.sync(&mut writer)?;
+        self.setup.account.charge(written);
         self.publish(&mut writer, now, markers.iter());
         Ok(())
     }

@@ -34,6 +34,7 @@ pub(crate) use segment_index::SegmentSummary;
 
 use crate::config::StoreConfig;
 use crate::disk::{Disk, io_error, remove, replace_file, sync_dir};
+use crate::quota::StreamAccount;
 use crate::stream::{Fences, Transactions};
 use producers::Producers;
 use segment::{index_path, log_path};
@@ -58,6 +59,8 @@ pub(crate) struct PartitionSetup {
     pub(crate) fences: Arc<Fences>,
     /// The transactions, shared by all partitions of the stream.
     pub(crate) transactions: Arc<Transactions>,
+    /// The quota account, shared by all partitions of the stream.
+    pub(crate) account: Arc<StreamAccount>,
 }
 
 pub(crate) struct Partition {
@@ -252,6 +255,7 @@ impl Partition {
         // committed after a crash.
         let mut view = self.view.write();
         view.sealed.drain(..gone.len());
+        self.setup.account.release(gone.iter().map(|segment| segment.len).sum());
         let head = view.head;
         view.decisions.forget_before(head);
         Ok(gone.len())
@@ -404,6 +408,7 @@ impl Partition {
         self.sync(writer)?;
         self.cover(writer);
         let file = self.begin_segment(writer.next)?;
+        self.setup.account.charge(segment::FILE_HEADER_LEN);
         let mut view = self.view.write();
         let sealed = view.active;
         view.sealed.push_back(sealed);

@@ -16,6 +16,7 @@ use weir_types::{Code, Error, Result};
 
 use super::Context;
 use super::authenticator::StoreAuthenticator;
+use super::owners::stream_key;
 use super::streams::status;
 use crate::group::no_group;
 
@@ -116,7 +117,7 @@ impl Context {
         match wants.about {
             About::Stream(name) => {
                 let stream: StreamName = name.parse()?;
-                check(&stream, format!("stream {stream}"))?;
+                check(&stream, stream_key(&stream))?;
                 if !matches!(caller.login, Login::Job(_)) && self.touches_a_job(&stream, &wants) {
                     caller.check_admin("acting on the producers or transactions of a job")?;
                 }

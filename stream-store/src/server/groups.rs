@@ -12,7 +12,9 @@ use weir_proto::convert::store::cut_from_pb;
 use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::groups_server::Groups;
 use weir_types::group::{CheckpointOwner, GroupActor, GroupSpec};
-use weir_types::ids::{Attempt, Epoch, GroupName, JobId, PartitionId, ReaderId, SnapshotId};
+use weir_types::ids::{
+    Attempt, Epoch, GroupName, JobId, NAME_BYTES_MAX, PartitionId, ReaderId, SnapshotId, check_length,
+};
 use weir_types::stream::{StreamCut, StreamName};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
@@ -208,6 +210,9 @@ impl Groups for GroupsService {
             (CheckpointOwner::User(_), Some(proved)) => CheckpointOwner::User(proved.to_owned()),
             (said, _) => said,
         };
+        if let CheckpointOwner::User(name) = &owner {
+            check_length("owner", name, NAME_BYTES_MAX).map_err(status)?;
+        }
         let supersedes = supersedes.into_iter().map(snapshot).collect::<Result<_, _>>()?;
         let group = group_name(group)?;
         let id = snapshot(id)?;

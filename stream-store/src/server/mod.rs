@@ -10,6 +10,7 @@ mod authorize;
 pub mod daemon;
 mod groups;
 mod owners;
+mod quotas;
 mod read;
 mod streams;
 
@@ -21,6 +22,7 @@ use weir_access::Guarded;
 use weir_net::{Listener, grpc};
 use weir_proto::pb::access::v1::keyrings_server::KeyringsServer;
 use weir_proto::pb::store::v1::groups_server::GroupsServer;
+use weir_proto::pb::store::v1::quotas_server::QuotasServer;
 use weir_proto::pb::store::v1::streams_server::StreamsServer;
 use weir_store_client::wire::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 use weir_types::{Error, Result};
@@ -54,6 +56,7 @@ pub async fn serve(
     let stopping = CancellationToken::new();
     let authenticator = StoreAuthenticator::open(&store);
     let keyrings = KeyringsServer::new(authenticator.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let quotas = QuotasServer::new(quotas::QuotasService::open(&store, authenticator.owners()).await);
     let context = Context { store: store.clone(), authenticator: authenticator.clone(), stopping: stopping.clone() };
     let groups = GroupsServer::new(groups::GroupsService(context.clone()));
     let streams = StreamsServer::new(streams::StreamsService(context))
@@ -67,6 +70,7 @@ pub async fn serve(
         .add_service(Guarded::new(Admission::new(streams, store.clone()), authenticator.clone()))
         .add_service(Guarded::new(Admission::new(groups, store.clone()), authenticator.clone()))
         .add_service(Guarded::new(Admission::new(keyrings, store.clone()), authenticator.clone()))
+        .add_service(Guarded::new(Admission::new(quotas, store.clone()), authenticator.clone()))
         .add_service(weir_proto::diagnostics::server(weir_service::events::recall))
         .serve_with_incoming_shutdown(grpc::incoming(listener), async move { stop.cancelled().await });
     let server = std::pin::pin!(server);

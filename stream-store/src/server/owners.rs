@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::sync::Mutex;
 use weir_types::Result;
+use weir_types::stream::StreamName;
 
 use super::authenticator::{read, write};
 
@@ -61,4 +62,9 @@ impl Owners {
     async fn save(&self, owners: &BTreeMap<String, String>) -> Result<()> {
         write(self.file.clone(), serde_json::json!(owners).to_string()).await
     }
+}
+
+/// Returns the key under which a stream's owner is recorded. The audit log uses the same text.
+pub(super) fn stream_key(stream: &StreamName) -> String {
+    format!("stream {stream}")
 }

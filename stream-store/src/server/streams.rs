@@ -64,7 +64,8 @@ impl Streams for StreamsService {
         let options = options.try_into().map_err(status)?;
         let name = stream_name(&stream)?;
         let exists = || self.exists(&name);
-        let create = self.0.store.create_stream(&name, options, if_not_exists);
+        let owner = pass.call_context.caller.owner().map(str::to_owned);
+        let create = self.0.store.create_stream_as(owner, &name, options, if_not_exists);
         let created = self
             .0
             .authenticator

@@ -7,6 +7,7 @@ mod committer;
 mod groups;
 mod leader_terms;
 mod maintenance;
+mod open_files;
 mod standstill;
 mod store_id;
 mod streams;
@@ -24,6 +25,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
 use tracing::{error, info, warn};
 use weir_types::ids::{Epoch, PartitionId, PinHolder, ProducerId, StoreId};
+use weir_types::quota::{QuotaLevel, Quotas, StreamUsage};
 use weir_types::store::{Appended, Isolation, Pin, PinHold, ProducerStamp, StreamInfo, StreamOptions, TruncateReport};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Error, Result};
@@ -33,6 +35,7 @@ use crate::config::StoreConfig;
 use crate::disk::{Disk, RealDisk, create_dir, lock_dir, remove, sync_dir};
 use crate::group::Groups;
 use crate::partition::{Cursor, Slice};
+use crate::quota::{QuotaLedger, levels_of};
 use crate::stream::StreamState;
 use committer::Committers;
 use leader_terms::Terms;
@@ -58,6 +61,7 @@ pub(crate) struct Inner {
     /// Held while the files of deleted streams are removed from the trash.
     pub(crate) emptying: tokio::sync::Mutex<()>,
     pub(crate) groups: Groups,
+    pub(crate) quotas: QuotaLedger,
     terms: Terms,
     /// The store's own id, followed by the ids of the lost stores that it replaces.
     ids: Vec<StoreId>,
@@ -140,13 +144,16 @@ impl Store {
         }
         let config = Arc::new(config);
         let streams = open_streams(&config, &disk)?;
+        let quotas = QuotaLedger::default();
         for stream in streams.values().flatten() {
+            stream.open_account(&quotas, levels_of(&stream.name, None));
             stream.resume_pins(clock.now());
             stream.resume_transactions(clock.now());
         }
         info!(data_dir = %root.display(), streams = streams.len(), "store opened");
         let inner = Arc::new(Inner {
             groups: Groups::open(root.join("groups"), clock.now())?,
+            quotas,
             terms: Terms::open(&root)?,
             ids: store_id::of(&root),
             committers: Committers::start(&config, &clock)?,
@@ -192,16 +199,28 @@ impl Store {
     /// Creates a stream. With `if_not_exists`, succeeds if the stream already exists with the same options.
     ///
     /// # Errors
-    /// `ALREADY_EXISTS`, `INVALID_ARGUMENT` for invalid options, or an I/O error.
+    /// `ALREADY_EXISTS`, `INVALID_ARGUMENT` for invalid options, `QUOTA_EXCEEDED`, `RESOURCE_EXHAUSTED` if the stream
+    /// needs too many open files, or an I/O error.
     pub async fn create_stream(
         &self,
         name: &StreamName,
         options: StreamOptions,
         if_not_exists: bool,
     ) -> Result<StreamInfo> {
+        self.create_stream_as(None, name, options, if_not_exists).await
+    }
+
+    /// Creates a stream like [`Store::create_stream`], and also charges it to the quota of `owner`.
+    pub(crate) async fn create_stream_as(
+        &self,
+        owner: Option<String>,
+        name: &StreamName,
+        options: StreamOptions,
+        if_not_exists: bool,
+    ) -> Result<StreamInfo> {
         let inner = Arc::clone(&self.inner);
         let name = name.clone();
-        blocking(move || inner.create_stream(&name, options, if_not_exists)).await
+        blocking(move || inner.create_stream(owner, &name, options, if_not_exists)).await
     }
 
     /// Deletes a stream with all its data and reader groups. The name becomes available immediately, and the call
@@ -262,7 +281,8 @@ impl Store {
     /// Appends a block and waits until it is durable.
     ///
     /// # Errors
-    /// As [`Store::submit`]; `SEQUENCE_GAP` and `FENCED` for stamped blocks; `RESOURCE_EXHAUSTED` if the disk is full.
+    /// As [`Store::submit`]; `SEQUENCE_GAP` and `FENCED` for stamped blocks; `QUOTA_EXCEEDED`; `RESOURCE_EXHAUSTED` if
+    /// the disk is full.
     pub async fn append(
         &self,
         name: &StreamName,
@@ -385,6 +405,16 @@ impl Store {
     pub async fn maintain(&self) -> Result<()> {
         let inner = Arc::clone(&self.inner);
         blocking(move || inner.maintain()).await
+    }
+
+    /// Replaces the limits on partitions and stream bytes. They apply until the store is closed.
+    pub fn set_quotas(&self, quotas: Quotas) {
+        self.inner.quotas.set_limits(quotas);
+    }
+
+    /// Returns the usage of each quota level that has streams.
+    pub fn quota_usage(&self) -> BTreeMap<QuotaLevel, StreamUsage> {
+        self.inner.quotas.usage()
     }
 
     /// Returns the settings with which the store was opened.

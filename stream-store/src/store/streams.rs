@@ -17,6 +17,7 @@ use weir_types::{Code, Error, Result};
 use super::Inner;
 use crate::config::StoreConfig;
 use crate::disk::{Disk, create_dir, io_error, remove, sync_dir};
+use crate::quota::levels_of;
 use crate::stream::{Pins, StreamState, check_options};
 
 /// The character that marks the names of deleted streams in the trash. It cannot occur in a scope.
@@ -63,6 +64,7 @@ impl Inner {
 
     pub(crate) fn create_stream(
         &self,
+        owner: Option<String>,
         name: &StreamName,
         options: StreamOptions,
         if_not_exists: bool,
@@ -84,6 +86,9 @@ impl Inner {
             };
             return Err(Error::new(Code::AlreadyExists, format!("stream {name} already exists")).with_detail(detail));
         }
+        let levels = levels_of(name, owner);
+        self.quotas.check_partitions(&levels, options.partitions)?;
+        self.check_open_files(name, options.partitions)?;
         let dir = self.new_stream_dir(name, &deleted);
         let unfinished = self.config.data_dir.join("trash").join(format!("new-{}-{}", name.scope(), name.stream()));
         remove(&unfinished)?;
@@ -96,6 +101,7 @@ impl Inner {
             // Move the directory back to the trash. Otherwise it would block the name of a stream that is not listed.
             let _ = fs::rename(&dir, &unfinished);
         })?);
+        stream.open_account(&self.quotas, levels);
         let info = stream.info();
         self.streams.write().insert(name.clone(), Ok(stream));
         info!(stream = %name, partitions = options.partitions, "stream created");

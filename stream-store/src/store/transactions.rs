@@ -5,7 +5,7 @@
 //! and acknowledge. Each step is durable when it returns, and can be retried.
 
 use weir_types::Result;
-use weir_types::ids::TransactionId;
+use weir_types::ids::{NAME_BYTES_MAX, TransactionId, truncated};
 use weir_types::store::{FamilyDecided, FamilyDecision, TransactionInfo, TransactionSpec};
 use weir_types::stream::{StreamCut, StreamName};
 
@@ -90,7 +90,8 @@ impl Store {
     pub async fn abort_transactions(&self, name: &StreamName, ids: Vec<TransactionId>, reason: &str) -> Result<()> {
         let stream = self.inner.stream(name)?;
         let now = self.inner.clock.now();
-        let reason = reason.to_owned();
+        // A long reason is truncated instead of rejected, so that the abort still takes effect.
+        let reason = truncated(reason, NAME_BYTES_MAX).to_owned();
         blocking(move || stream.abort_transactions(&ids, &reason, now)).await
     }
 

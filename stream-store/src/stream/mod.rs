@@ -22,6 +22,7 @@ use tracing::{error, warn};
 use weir_service::log_throttle::LogThrottle;
 use weir_types::error::Facts;
 use weir_types::ids::{Epoch, PartitionId, PinHolder, ProducerId};
+use weir_types::quota::{QuotaLevel, StreamUsage};
 use weir_types::store::{PartitionInfo, Pin, RecordFormat, StreamInfo, StreamOptions, TruncateReport};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::time::Millis;
@@ -34,6 +35,7 @@ pub(crate) use transactions::Transactions;
 use crate::config::StoreConfig;
 use crate::disk::{Disk, corrupt, from_json, read_file, replace_file, to_json};
 use crate::partition::{Partition, PartitionSetup};
+use crate::quota::{QuotaLedger, StreamAccount};
 use pins::about;
 use weir_store_client::arrow_block::decode_schema;
 use weir_store_client::block::RecordBlock;
@@ -66,6 +68,7 @@ pub(crate) struct StreamState {
     pub(crate) pins: Mutex<Pins>,
     pub(crate) fences: Arc<Fences>,
     pub(crate) transactions: Arc<Transactions>,
+    pub(crate) account: Arc<StreamAccount>,
     retention_is_held: AtomicBool,
     /// Limits the rate of warnings about failed maintenance.
     log_throttle: Mutex<LogThrottle>,
@@ -111,6 +114,7 @@ impl StreamState {
             tail: &tail,
             fences: &fences,
             transactions: &transactions,
+            account: &Arc::default(),
         };
         for partition in 0..options.partitions {
             surroundings.of(partition).create()?;
@@ -131,6 +135,7 @@ impl StreamState {
         let schema = options.arrow_schema.as_deref().map(decode_schema).transpose();
         let schema = schema.map_err(|error| corrupt(&path, 0, &error.to_string()))?;
         let pins = Pins::read(dir)?;
+        let account = Arc::default();
         let (tail, _) = watch::channel(0);
         let fences = Fences::open(dir, config.max_producers_per_partition)?;
         let transactions = Transactions::open(dir)?;
@@ -143,6 +148,7 @@ impl StreamState {
             tail: &tail,
             fences: &fences,
             transactions: &transactions,
+            account: &account,
         };
         let open = |partition| {
             let opened = surroundings.of(partition).open().map(Arc::new);
@@ -165,9 +171,16 @@ impl StreamState {
             pins: Mutex::new(pins),
             fences,
             transactions,
+            account,
             retention_is_held: AtomicBool::new(false),
             log_throttle: Mutex::default(),
         })
+    }
+
+    /// Starts to charge the stream at `levels`. Must be called before anything else can write to the stream.
+    pub(crate) fn open_account(&self, ledger: &QuotaLedger, levels: Vec<QuotaLevel>) {
+        let bytes = self.open_partitions().map(|partition| partition.bytes()).sum();
+        self.account.open(ledger, levels, StreamUsage { partitions: self.options.partitions.into(), bytes });
     }
 
     pub(crate) fn partition(&self, partition: PartitionId) -> Result<&Arc<Partition>> {
@@ -217,6 +230,7 @@ impl StreamState {
 
     pub(crate) fn mark_deleted(&self) {
         self.deleted.store(true, Ordering::Release);
+        self.account.close();
         self.tail.send_modify(|growth| *growth += 1);
     }
 
@@ -381,6 +395,7 @@ struct Surroundings<'a> {
     tail: &'a watch::Sender<u64>,
     fences: &'a Arc<Fences>,
     transactions: &'a Arc<Transactions>,
+    account: &'a Arc<StreamAccount>,
 }
 
 impl Surroundings<'_> {
@@ -396,6 +411,7 @@ impl Surroundings<'_> {
             tail: self.tail.clone(),
             fences: Arc::clone(self.fences),
             transactions: Arc::clone(self.transactions),
+            account: Arc::clone(self.account),
         }
     }
 }

@@ -93,6 +93,8 @@ impl Core {
             return Err(Error::invalid(format!("job {job} requires a parallelism of at least {least}"))
                 .with_hint("The minimum is set by the job's option 'parallelism.min'."));
         }
+        // The log decides again, but this check avoids a needless checkpoint.
+        turn.state.check_rescale_quota(job, to)?;
         let slots = self.scheduler.slots_within_reach(job);
         // A job with a minimum parallelism accepts fewer slots than it needs, if they are more than it has now.
         let gains = least.is_some() && slots > width(graph);

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use weir_types::declared::{Declaration, DeclarationChange, ObjectKind};
-use weir_types::ids::RequestId;
-use weir_types::quota::{check_namespace, check_owner, or_default};
+use weir_types::ids::{NAME_BYTES_MAX, RequestId, check_length};
+use weir_types::quota::{QuotaDimension, QuotaLevel, check_namespace, check_owner, or_default};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
@@ -16,9 +16,13 @@ use super::command::{Applied, Reply};
 
 /// The maximum number of declared objects per namespace.
 const DECLARED_MAX: usize = 1000;
+/// The maximum total size of a namespace's declarations. Before [`SHARED_SPACE_RULES`], it applies to the cluster.
+const BYTES_MAX: usize = 4 << 20;
 /// The maximum total size of all declarations in the cluster, because every snapshot of the replicated log contains
 /// them.
-const BYTES_MAX: usize = 4 << 20;
+const CLUSTER_BYTES_MAX: usize = 32 << 20;
+/// The version of the rules from which one namespace cannot use all space, and names have a maximum length.
+const SHARED_SPACE_RULES: u32 = 3;
 
 /// A command that changes the declarations of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,8 +100,18 @@ impl Declared {
         Ok(())
     }
 
-    fn check_room(&self, namespace: &str) -> Result<()> {
-        let count = self.iter().filter(|(other, _)| *other == namespace).count();
+    /// Returns the number of objects that count towards a level, or `None` for a job level.
+    pub(super) fn count_at(&self, level: &QuotaLevel) -> Option<u64> {
+        if matches!(level, QuotaLevel::Job { .. }) {
+            return None;
+        }
+        Some(self.iter().filter(|(namespace, record)| level.covers(namespace, &record.owner, "")).count() as u64)
+    }
+
+    fn check_room(&self, namespace: &str, rules: u32) -> Result<()> {
+        let own = || self.iter().filter(|(other, _)| *other == namespace);
+        let count = own().count();
+        let own_bytes: usize = own().map(|(_, record)| record.declaration.text.len()).sum();
         let bytes: usize = self.iter().map(|(_, record)| record.declaration.text.len()).sum();
         let full = |what: String| {
             Err(Error::new(Code::ResourceExhausted, what).with_hint("DROP unused objects, or declare them in scripts."))
@@ -105,8 +119,12 @@ impl Declared {
         if count > DECLARED_MAX {
             return full(format!("namespace {namespace} would have more than {DECLARED_MAX} catalog objects"));
         }
-        if bytes > BYTES_MAX {
-            return full(format!("the cluster's catalog objects would exceed {BYTES_MAX} bytes"));
+        let cluster_bytes_max = if rules >= SHARED_SPACE_RULES { CLUSTER_BYTES_MAX } else { BYTES_MAX };
+        if bytes > cluster_bytes_max {
+            return full(format!("the cluster's catalog objects would exceed {cluster_bytes_max} bytes"));
+        }
+        if own_bytes > BYTES_MAX {
+            return full(format!("the catalog objects of namespace {namespace} would exceed {BYTES_MAX} bytes"));
         }
         Ok(())
     }
@@ -123,11 +141,25 @@ impl State {
         let owner = or_default(owner);
         check_namespace(&namespace)?;
         check_owner(&owner)?;
+        for change in &changes {
+            if let DeclarationChange::Create(Declaration { kind, name, .. }) = change
+                && self.rules >= SHARED_SPACE_RULES
+            {
+                check_length(&format!("{kind} name"), name, NAME_BYTES_MAX)?;
+            }
+        }
         let grows = changes.iter().any(|change| !matches!(change, DeclarationChange::Drop { .. }));
         let mut declared = self.declared.clone();
         changes.into_iter().try_for_each(|change| declared.change(now, &namespace, &owner, change))?;
         if grows {
-            declared.check_room(&namespace)?;
+            declared.check_room(&namespace, self.rules)?;
+        }
+        for level in [QuotaLevel::Cluster, QuotaLevel::Namespace(namespace), QuotaLevel::Owner(owner)] {
+            let used = self.declared.count_at(&level).unwrap_or_default();
+            let added = declared.count_at(&level).unwrap_or_default().saturating_sub(used);
+            self.quotas
+                .check(&level, QuotaDimension::Declarations, added, || used)
+                .map_err(|error| error.with_hint("DROP unused objects, or raise the limit with `weir quota set`."))?;
         }
         self.declared = declared;
         Ok(Applied::default())
@@ -136,6 +168,8 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use weir_types::quota::QuotaLimits;
+
     use super::super::Command;
     use super::*;
 
@@ -172,6 +206,54 @@ mod tests {
         assert_eq!(state.declared.of("other").len(), 2);
         let table = DeclarationChange::Replace(declaration(ObjectKind::Table, "t", "second"));
         assert_eq!(declare(&mut state, "other", vec![table]).unwrap_err().code, Code::NotFound);
+    }
+
+    #[test]
+    fn a_full_namespace_leaves_space_for_others_under_the_new_rules() {
+        let mut state = State::default();
+        let large = || vec![DeclarationChange::Create(declaration(ObjectKind::View, "v", &"x".repeat(BYTES_MAX)))];
+        let small = || vec![create(ObjectKind::Table, "t")];
+        declare(&mut state, "a", large()).unwrap();
+        let error = declare(&mut state, "b", small()).unwrap_err();
+        assert_eq!(error.message, "the cluster's catalog objects would exceed 4194304 bytes");
+        state.rules = SHARED_SPACE_RULES;
+        let error = declare(&mut state, "a", small()).unwrap_err();
+        assert_eq!(error.message, "the catalog objects of namespace a would exceed 4194304 bytes");
+        for namespace in ["b", "c", "d", "e", "f", "g", "h"] {
+            declare(&mut state, namespace, large()).unwrap();
+        }
+        let error = declare(&mut state, "i", small()).unwrap_err();
+        assert_eq!(error.message, "the cluster's catalog objects would exceed 33554432 bytes");
+    }
+
+    #[test]
+    fn a_long_name_from_an_old_log_stays_usable_but_cannot_be_created_again() {
+        let mut state = State::default();
+        let kind = ObjectKind::Table;
+        let name = "n".repeat(NAME_BYTES_MAX + 1);
+        declare(&mut state, "", vec![create(kind, &name)]).unwrap();
+        state.rules = SHARED_SPACE_RULES;
+        declare(&mut state, "", vec![DeclarationChange::Replace(declaration(kind, &name, "second"))]).unwrap();
+        declare(&mut state, "", vec![DeclarationChange::Drop { kind, name: name.clone() }]).unwrap();
+        assert_eq!(declare(&mut state, "", vec![create(kind, &name)]).unwrap_err().code, Code::InvalidArgument);
+        declare(&mut state, "", vec![create(kind, &name[1..])]).unwrap();
+    }
+
+    #[test]
+    fn a_quota_rejects_only_statements_that_add_objects() {
+        for level in ["cluster", "namespace:a", "owner:ada"] {
+            let mut state = State::default();
+            let kind = ObjectKind::Table;
+            declare(&mut state, "a", vec![create(kind, "t"), create(kind, "u")]).unwrap();
+            let limits = QuotaLimits { declarations: Some(1), ..QuotaLimits::default() };
+            state.quotas.set.insert(level.parse().unwrap(), limits);
+            let error = declare(&mut state, "a", vec![create(kind, "v")]).unwrap_err();
+            assert_eq!(error.message, format!("{level} has reached its limit of declarations"));
+            assert_eq!(error.detail.as_deref(), Some("limit 1, used 2, requested 1"));
+            let rename = vec![DeclarationChange::Drop { kind, name: "u".to_owned() }, create(kind, "v")];
+            declare(&mut state, "a", rename).unwrap();
+            assert_eq!(declare(&mut state, "b", vec![create(kind, "t")]).is_ok(), level == "namespace:a");
+        }
     }
 
     #[test]

@@ -26,6 +26,7 @@ mod finding;
 pub(crate) mod fixture;
 mod health;
 mod imports;
+mod job_quotas;
 mod output;
 mod policy;
 mod queue;
@@ -43,13 +44,12 @@ use weir_types::deployment::SplitAssignment;
 use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Parallelism, RequestId};
 use weir_types::job::{JobChange, JobFailure, JobState};
 use weir_types::output::CommittedSink;
-use weir_types::quota::{check_namespace, check_owner, or_default};
+use weir_types::quota::{QuotaLevel, check_namespace, check_owner, or_default};
 use weir_types::restore::ClaimMode;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
 pub use access::{Access, AccessChange, Audit};
-pub use admission::Quotas;
 pub use catalogue::Catalogue;
 pub use claims::Claim;
 pub use clock::{Clock, Moment};
@@ -68,6 +68,7 @@ pub use requests::{Answered, Requests};
 pub use roots::moved;
 pub use shared_files::{Account, SharedFiles, SharedRecord};
 pub use usage::Usage;
+pub use weir_types::quota::Quotas;
 
 /// The current version of the rules by which commands are applied. It increases with each change of behaviour, so that
 /// the logs of older releases replay unchanged.
@@ -75,7 +76,9 @@ pub use usage::Usage;
 /// - 1: the minimum interval between savepoints does not apply to a stop.
 /// - 2: the sinks confirm each commit. Until they have, a job keeps its older checkpoints and does not reach a final
 ///   state.
-pub const RULES: u32 = 2;
+/// - 3: the size limit of declarations applies to each namespace, and the names of new declarations have a maximum
+///   length.
+pub const RULES: u32 = 3;
 
 /// The number of ended jobs that are kept. Beyond it, the oldest jobs without snapshots are dropped.
 const ENDED_JOBS_MAX: usize = 256;
@@ -256,6 +259,7 @@ impl State {
         let namespace = or_default(namespace);
         check_owner(&owner)?;
         check_namespace(&namespace)?;
+        self.check_job_quotas(&QuotaLevel::of(&namespace, &owner, &name), &graph)?;
         if let Some(restore) = &restore {
             self.check_restore(restore)?;
             if restore.claim == ClaimMode::Claim {
@@ -351,6 +355,7 @@ impl State {
     }
 
     fn rescale(&mut self, job: JobId, parallelism: Parallelism) -> Reply {
+        self.check_rescale_quota(&job, parallelism)?;
         let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
         if record.state.is_terminal() {
             let message = format!("job {job} is {} and cannot be rescaled", record.state);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Location;
 use weir_types::graph::{JobGraph, JobOptions, Operator};
 use weir_types::ids::Parallelism;
+use weir_types::ids::{NAME_BYTES_MAX, check_length, truncated};
 use weir_types::{Error, Result};
 
 use super::{Planner, Write, warnings};
@@ -112,7 +113,9 @@ impl Planner<'_> {
         let reasons = lowering.reasons();
         let tables: Vec<&str> = writes.iter().map(|write| write.table.name.as_str()).collect();
         let name = settings.name.clone().or_else(|| self.context.job_name.clone());
-        let name = name.unwrap_or_else(|| format!("insert-into {}", tables.join(", ")));
+        let name =
+            name.unwrap_or_else(|| truncated(&format!("insert-into {}", tables.join(", ")), NAME_BYTES_MAX).to_owned());
+        check_length("job name", &name, NAME_BYTES_MAX)?;
         let mut options = JobOptions { state_ttls: lowering.state_ttls(), ..settings.options.clone() };
         options.set_table_rows(&self.context.sizes);
         let (mut nodes, by_order) = lowering.finish(settings.as_they_come)?;
