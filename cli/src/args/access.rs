@@ -36,6 +36,8 @@ pub(crate) enum TokenCommand {
         /// Token id, as listed by `weir token list`
         id: String,
     },
+    /// Replace the key that signs job tokens, without interrupting running jobs
+    RotateJobKey,
 }
 
 #[derive(Debug, ClapArgs)]

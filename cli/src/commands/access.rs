@@ -170,6 +170,7 @@ pub(crate) async fn token(global: &Global, command: TokenCommand) -> Result<()> 
             let header = ["id", "user", "roles", "state", "created", "expires", "note"];
             output::print(&output::table(&header, &[], tokens.into_iter().map(row)))
         }
+        TokenCommand::RotateJobKey => rotate_job_key(global).await,
         TokenCommand::Revoke { id } => {
             // Accept the token itself in place of its id, because a user who finds a leaked token does not know the id.
             let id = if tokens::is_one(&id) { tokens::hash(&Secret::new(id)).id().to_owned() } else { id };
@@ -181,6 +182,21 @@ pub(crate) async fn token(global: &Global, command: TokenCommand) -> Result<()> 
             output::print(&format!("Token {} of {} is revoked.\n", token.id, token.user))
         }
     }
+}
+
+async fn rotate_job_key(global: &Global) -> Result<()> {
+    let request = pb::RotateJobKeyRequest { request_id: connect::request_id() };
+    let rotate = |mut jobmanager: JobManager, request| async move { jobmanager.rotate_job_key(request).await };
+    let reply = connect::ask(global, request, rotate).await?;
+    output::warn(&reply.warnings);
+    if global.json {
+        return output::print_json(&json!({ "jobs_with_old_tokens": reply.jobs_with_old_tokens }));
+    }
+    let mut text = "The job key was replaced.\n".to_owned();
+    for job in &reply.jobs_with_old_tokens {
+        text += &format!("The old token of job {job} stays valid until the job restarts or ends.\n");
+    }
+    output::print(&text)
 }
 
 fn warned(reply: pb::TokenReply) -> pb::Token {

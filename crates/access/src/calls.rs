@@ -98,6 +98,7 @@ pub const CALLS: &[Call] = &[
     call(CLIENT, "RemoveMember", Who::Admin).audited(),
     call(CLIENT, "CreateToken", Who::Admin).audited(),
     call(CLIENT, "RevokeToken", Who::Admin).audited(),
+    call(CLIENT, "RotateJobKey", Who::Admin).audited(),
     call(CLIENT, "ListTokens", Who::Admin),
     call(CLIENT, "ListAudit", Who::Admin),
     call(STREAMS, "ListStreams", VIEWER).also(Also::Jobs),

@@ -286,6 +286,7 @@ requests! {
     pb::AddMemberRequest: |r| cluster(format!("member {} at {}", r.id, r.address));
     pb::RemoveMemberRequest: |r| cluster(format!("member {}", r.id));
     access::CreateTokenRequest: |r| cluster(format!("token for {} as {}", r.user, r.roles.join(", ")));
+    access::RotateJobKeyRequest: |_| cluster("job key".to_owned());
     // Truncate the id, because a user may pass the token itself by mistake.
     access::RevokeTokenRequest: |r| cluster(format!("token {:.12}", r.id));
 }
@@ -353,5 +354,6 @@ macro_rules! nothing_made {
 nothing_made!(CollectGarbageReply, DeleteSnapshotReply, JobDetail, ListDeletedReply, ListJobsReply, ListMembersReply);
 nothing_made!(ListPoliciesReply, ListQuotasReply, ListSnapshotsReply, PlanRestoreReply, Policy, SetQuotaReply);
 nothing_made!(SnapshotExplanation, SnapshotProgress, VerifySnapshotReply);
+impl Made for access::RotateJobKeyReply {}
 impl Made for () {}
 impl Made for (JobId, watch::Receiver<u64>) {}

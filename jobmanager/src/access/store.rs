@@ -77,9 +77,10 @@ impl Authorizer {
         let mut keyring = Keyring::clone(&self.0.keys.keyring());
         self.state(|state| {
             keyring.tokens = state.access.tokens.clone();
-            let Some(key) = &state.access.job_key else { return };
-            let live = state.jobs.values().filter(|job| !job.state.is_terminal() && job.graph.has_streams());
-            keyring.jobs = live.map(|job| (tokens::hash(&tokens::of_job(key, &job.id)), job_token(job))).collect();
+            for job in state.jobs_with_tokens() {
+                let hashes = state.job_keys(job).map(|key| tokens::hash(&tokens::of_job(key, &job.id)));
+                keyring.jobs.extend(hashes.map(|hash| (hash, job_token(job))));
+            }
         })?;
         serde_json::to_string(&keyring)
             .map_err(|error| Error::internal("could not encode the keyring").with_detail(error.to_string()))

@@ -98,6 +98,8 @@ impl Leader {
         let Some(open) = self.sessions.get(to).filter(|open| open.id == session) else { return };
         if let ToTaskManager::Deploy(deployment) = &mut message {
             deployment.store_address.token = self.authorizer.token_of(&deployment.job);
+            // A restart can end the validity of a token from before a key rotation.
+            self.authorizer.tell_store();
             deployment.roots = self.authorizer.roots_of(&deployment.job);
             self.hosts.note(&deployment.job, &deployment.placements);
         }

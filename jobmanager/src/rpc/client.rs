@@ -328,6 +328,15 @@ impl Client for Service {
         )
     }
 
+    async fn rotate_job_key(
+        &self,
+        request: Request<logins::RotateJobKeyRequest>,
+    ) -> Result<Response<logins::RotateJobKeyReply>, Status> {
+        let (call_context, request) = visited(request)?;
+        let rotate = |request| tokens::rotate_job_key(self.authorizer.clone(), call_context.clone(), request);
+        reply(self.authorizer.pass(&call_context, request, rotate).await)
+    }
+
     async fn list_audit(
         &self,
         request: Request<logins::ListAuditRequest>,

@@ -1,9 +1,10 @@
 //! Handlers of the admin requests for tokens and the audit log.
 
-use weir_access::{CallContext, Caller};
+use weir_access::{CallContext, Caller, tokens};
 use weir_coordination::metadata::AccessChange;
 use weir_proto::pb::access::v1 as pb;
 use weir_types::access::{AuditRecord, Outcome, Token, TokenHash};
+use weir_types::ids::RequestId;
 use weir_types::{Code, Error, Result};
 
 use crate::access::Authorizer;
@@ -61,11 +62,30 @@ pub(super) async fn revoke(
     changed(&authorizer, &hash).await
 }
 
+pub(super) async fn rotate_job_key(
+    authorizer: Authorizer,
+    call_context: CallContext,
+    request: pb::RotateJobKeyRequest,
+) -> Result<pb::RotateJobKeyReply> {
+    check_on(&call_context)?;
+    let request = if request.request_id.is_empty() { None } else { Some(RequestId::new(request.request_id)?) };
+    authorizer.change(AccessChange::RotateJobKey { request, key: tokens::draw()? }).await?;
+    let jobs_with_old_tokens = authorizer.state(|state| {
+        let jobs = state.jobs_with_tokens().filter(|job| state.job_keys(job).count() > 1);
+        jobs.map(|job| job.id.to_string()).collect()
+    })?;
+    Ok(pb::RotateJobKeyReply { jobs_with_old_tokens, warnings: update_store(&authorizer).await })
+}
+
 async fn changed(authorizer: &Authorizer, hash: &TokenHash) -> Result<pb::TokenReply> {
     let token = authorizer.state(|state| state.access.find_token(hash.id()).map(Into::into))??;
+    Ok(pb::TokenReply { token: Some(token), warnings: update_store(authorizer).await })
+}
+
+/// Sends the keyring to the store, and returns a warning if the store did not receive it.
+async fn update_store(authorizer: &Authorizer) -> Vec<String> {
     let warning = "the stream store is not responding: it will be updated as soon as it is reachable";
-    let warnings = if authorizer.store_is_told().await { Vec::new() } else { vec![warning.to_owned()] };
-    Ok(pb::TokenReply { token: Some(token), warnings })
+    if authorizer.store_is_told().await { Vec::new() } else { vec![warning.to_owned()] }
 }
 
 pub(super) async fn list(authorizer: &Authorizer, leader: &LeaderHandle) -> Result<pb::ListTokensReply> {

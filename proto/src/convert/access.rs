@@ -1,10 +1,12 @@
 //! Converts tokens and audit records to and from their client and replicated forms.
 
-use weir_coordination::metadata::{Access, AccessChange, Audit};
+use weir_coordination::metadata::{Access, AccessChange, Audit, RetiredJobKey};
 use weir_types::access::{AuditRecord, Secret, Token, TokenHash};
+use weir_types::ids::{Attempt, JobId};
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
+use super::metadata::request_from_pb;
 use super::{all, required};
 use crate::pb::access::v1 as pb;
 use crate::pb::metadata::v1 as stored;
@@ -71,6 +73,10 @@ impl From<&AccessChange> for stored::AccessChange {
             AccessChange::CreateToken(hash, token) => Change::CreateToken(token_to_pb((hash, token))),
             AccessChange::RevokeToken(hash) => Change::RevokeToken(hash.clone().into()),
             AccessChange::UseJobKey(key) => Change::UseJobKey(key.reveal().to_owned()),
+            AccessChange::RotateJobKey { request, key } => Change::RotateJobKey(stored::RotateJobKey {
+                request: request.as_ref().map(ToString::to_string).unwrap_or_default(),
+                key: key.reveal().to_owned(),
+            }),
             AccessChange::Record(record) => Change::Record(record.into()),
         };
         Self { change: Some(change) }
@@ -85,16 +91,20 @@ impl TryFrom<stored::AccessChange> for AccessChange {
             Change::CreateToken(token) => token_from_pb(token).map(|(hash, token)| Self::CreateToken(hash, token))?,
             Change::RevokeToken(hash) => Self::RevokeToken(hash.try_into()?),
             Change::UseJobKey(key) => Self::UseJobKey(Secret::new(key)),
+            Change::RotateJobKey(stored::RotateJobKey { request, key }) => {
+                Self::RotateJobKey { request: request_from_pb(request)?, key: Secret::new(key) }
+            }
             Change::Record(record) => Self::Record(record.try_into()?),
         })
     }
 }
 
 impl From<&Access> for stored::Access {
-    fn from(Access { tokens, job_key, audit }: &Access) -> Self {
+    fn from(Access { tokens, job_key, retired_job_keys, audit }: &Access) -> Self {
         let [let_in, refused, strangers] = audit.parts().each_ref().map(|part| part.iter().map(Into::into).collect());
         let job_key = job_key.as_ref().map(|key| key.reveal().to_owned());
-        Self { tokens: tokens.iter().map(token_to_pb).collect(), job_key, let_in, refused, strangers }
+        let retired_job_keys = retired_job_keys.iter().map(Into::into).collect();
+        Self { tokens: tokens.iter().map(token_to_pb).collect(), job_key, retired_job_keys, let_in, refused, strangers }
     }
 }
 
@@ -102,11 +112,28 @@ impl TryFrom<stored::Access> for Access {
     type Error = Error;
 
     fn try_from(access: stored::Access) -> Result<Self> {
-        let stored::Access { tokens, job_key, let_in, refused, strangers } = access;
+        let stored::Access { tokens, job_key, retired_job_keys, let_in, refused, strangers } = access;
         Ok(Self {
             tokens: tokens.into_iter().map(token_from_pb).collect::<Result<_>>()?,
             job_key: job_key.map(Secret::new),
+            retired_job_keys: all(retired_job_keys)?,
             audit: Audit::new([all(let_in)?.into(), all(refused)?.into(), all(strangers)?.into()]),
         })
+    }
+}
+
+impl From<&RetiredJobKey> for stored::RetiredJobKey {
+    fn from(RetiredJobKey { key, attempts }: &RetiredJobKey) -> Self {
+        let attempts = attempts.iter().map(|(job, attempt)| (job.to_string(), attempt.0)).collect();
+        Self { key: key.reveal().to_owned(), attempts }
+    }
+}
+
+impl TryFrom<stored::RetiredJobKey> for RetiredJobKey {
+    type Error = Error;
+
+    fn try_from(stored::RetiredJobKey { key, attempts }: stored::RetiredJobKey) -> Result<Self> {
+        let attempts = attempts.into_iter().map(|(job, attempt)| Ok((JobId::new(job)?, Attempt(attempt))));
+        Ok(Self { key: Secret::new(key), attempts: attempts.collect::<Result<_>>()? })
     }
 }

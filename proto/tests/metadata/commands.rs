@@ -84,7 +84,9 @@ fn access() -> impl Strategy<Value = Command> {
         })
     });
     let key = "[a-c]".prop_map(|key| AccessChange::UseJobKey(Secret::new(key)));
-    prop_oneof![token, hash().prop_map(AccessChange::RevokeToken), key, record]
+    let rotation =
+        "[d-f]".prop_map(|key| AccessChange::RotateJobKey { request: key.parse().ok(), key: Secret::new(key) });
+    prop_oneof![token, hash().prop_map(AccessChange::RevokeToken), key, rotation, record]
         .prop_map(|change| Command::Access(Box::new(change)))
 }
 

@@ -6,9 +6,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use weir_types::access::{AuditRecord, Outcome, Secret, Token, TokenHash};
+use weir_types::ids::RequestId;
 use weir_types::quota::check_owner;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
+
+use super::{Applied, Reply, RetiredJobKey, State};
 
 /// The maximum number of stored tokens. At the limit, expired and revoked tokens are evicted.
 const TOKENS_MAX: usize = 4096;
@@ -25,6 +28,13 @@ pub enum AccessChange {
     RevokeToken(TokenHash),
     /// Sets the key from which job tokens are derived, unless one is already set.
     UseJobKey(Secret),
+    /// Replaces the key from which job tokens are derived.
+    RotateJobKey {
+        /// The id with which a retry is recognised.
+        request: Option<RequestId>,
+        /// The new key.
+        key: Secret,
+    },
     /// Adds an audit record, or replaces the `Begun` record of the same call.
     Record(AuditRecord),
 }
@@ -36,30 +46,39 @@ pub struct Access {
     pub tokens: BTreeMap<TokenHash, Token>,
     /// The key from which job tokens are derived, so that every leader gives a job the same token.
     pub job_key: Option<Secret>,
+    /// Earlier job keys that were still in use at the last rotation, oldest first.
+    pub retired_job_keys: Vec<RetiredJobKey>,
     /// The most recent audit records.
     pub audit: Audit,
 }
 
-impl Access {
-    pub(super) fn change(&mut self, now: Millis, change: AccessChange) -> Result<()> {
+impl State {
+    pub(super) fn change_access(&mut self, now: Millis, change: AccessChange) -> Reply {
         match change {
-            AccessChange::CreateToken(hash, token) => return self.create(now, hash, token),
-            AccessChange::RevokeToken(hash) => {
-                let token = self.tokens.get_mut(&hash).ok_or_else(|| no_token(hash.id()))?;
-                token.revoked_at.get_or_insert(now);
+            AccessChange::CreateToken(hash, token) => self.access.create(now, hash, token)?,
+            AccessChange::RevokeToken(hash) => self.access.revoke(now, &hash)?,
+            AccessChange::UseJobKey(key) => drop(self.access.job_key.get_or_insert(key)),
+            AccessChange::RotateJobKey { request, key } => {
+                return self.once(request, |state| state.rotate_job_key(key).map(|()| Applied::default()));
             }
-            AccessChange::UseJobKey(key) => drop(self.job_key.get_or_insert(key)),
-            AccessChange::Record(record) => self.audit.note(record),
+            AccessChange::Record(record) => self.access.audit.note(record),
         }
-        Ok(())
+        Ok(Applied::default())
     }
+}
 
+impl Access {
     /// Returns the token with this user-visible id.
     ///
     /// # Errors
     /// `NOT_FOUND` if there is no such token.
     pub fn find_token(&self, id: &str) -> Result<(&TokenHash, &Token)> {
         self.tokens.iter().find(|(hash, _)| hash.id() == id).ok_or_else(|| no_token(id))
+    }
+
+    fn revoke(&mut self, now: Millis, hash: &TokenHash) -> Result<()> {
+        self.tokens.get_mut(hash).ok_or_else(|| no_token(hash.id()))?.revoked_at.get_or_insert(now);
+        Ok(())
     }
 
     fn create(&mut self, now: Millis, hash: TokenHash, token: Token) -> Result<()> {
@@ -139,7 +158,7 @@ mod tests {
 
     fn create(access: &mut Access, number: usize) -> Result<()> {
         let token = Token { user: "ada".to_owned(), created_at: Millis(number as u64), ..Token::default() };
-        access.change(Millis(1), AccessChange::CreateToken(hash(number), token))
+        access.create(Millis(1), hash(number), token)
     }
 
     fn record(id: u64, user: &str, outcome: Outcome) -> AuditRecord {
@@ -162,7 +181,7 @@ mod tests {
     fn a_retry_does_not_bring_back_a_revoked_token() {
         let mut access = Access::default();
         create(&mut access, 1).unwrap();
-        access.change(Millis(5), AccessChange::RevokeToken(hash(1))).unwrap();
+        access.revoke(Millis(5), &hash(1)).unwrap();
         create(&mut access, 1).unwrap();
         assert_eq!(access.tokens[&hash(1)].revoked_at, Some(Millis(5)));
     }
@@ -172,7 +191,7 @@ mod tests {
         let mut access = Access::default();
         access.tokens.extend((0..TOKENS_MAX).map(|number| (hash(number), Token::default())));
         assert_eq!(create(&mut access, TOKENS_MAX).unwrap_err().code, Code::ResourceExhausted);
-        access.change(Millis(1), AccessChange::RevokeToken(hash(7))).unwrap();
+        access.revoke(Millis(1), &hash(7)).unwrap();
         create(&mut access, TOKENS_MAX).unwrap();
         assert_eq!((access.tokens.len(), access.tokens.contains_key(&hash(7))), (TOKENS_MAX, false));
     }

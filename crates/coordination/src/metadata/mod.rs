@@ -26,6 +26,7 @@ mod finding;
 pub(crate) mod fixture;
 mod health;
 mod imports;
+mod job_keys;
 mod job_quotas;
 mod output;
 mod policy;
@@ -60,6 +61,7 @@ pub use deletion::{DeletedRecord, Deleter, Deletion};
 pub use failures::Failures;
 pub use health::{CheckpointHealth, CheckpointProblem};
 pub use imports::{Import, Origin};
+pub use job_keys::RetiredJobKey;
 pub use output::Output;
 pub use policy::{PolicyRecord, Retention};
 pub use record::{JobRecord, ReaderGroup, RestoreRecord, SnapshotEntry, SourceRecord, Taken};
@@ -201,7 +203,7 @@ impl State {
             Command::EnforcePolicies => self.enforce_policies(now),
             Command::Verified { snapshot, by, findings, damage } => self.verified(now, &snapshot, by, findings, damage),
             Command::CutOff { snapshot, reason } => self.cut_off(&snapshot, reason),
-            Command::Access(change) => self.access.change(now, *change).map(|()| Applied::default()),
+            Command::Access(change) => self.change_access(now, *change),
             Command::Declare(declare) => {
                 let request = declare.request.clone();
                 self.once(request, |state| state.declare(now, *declare))

@@ -68,7 +68,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "DeleteSnapshot" => (Developer, message!(client::DeleteSnapshotRequest, snapshot: snapshot)),
         "CollectGarbage" => (Admin, message!(client::CollectGarbageRequest, dry_run: true)),
         "SetQuota" | "SetPolicy" | "RemovePolicy" | "AddMember" | "RemoveMember" => (Admin, Vec::new()),
-        "CreateToken" | "ListTokens" | "ListAudit" => (Admin, Vec::new()),
+        "CreateToken" | "ListTokens" | "RotateJobKey" | "ListAudit" => (Admin, Vec::new()),
         "RevokeToken" => (Admin, message!(access::RevokeTokenRequest, id: "none")),
         "DescribeStream" | "ListTransactions" | "ListTransactionsInParts" | "ListPins" | "ListPinsInParts" => {
             (Viewer, message!(store::StreamRef, stream: stream))

@@ -73,6 +73,33 @@ fn a_job_reads_and_writes_its_streams_by_a_token_that_ends_with_it() {
     site.refused(&ada, &["stream", "delete", "test/out"], DENIED);
 }
 
+#[test]
+fn a_job_survives_the_rotation_of_the_job_key_and_loses_its_old_token_when_it_restarts() {
+    let site = Site::start(&[]);
+    let input = site.cluster.write("in.jsonl", "{}\n");
+    let append = || site.ok(&site.admin, &["stream", "append", "test/in", &input, "--create", "1"]);
+    let hashes = || keyring(&site)["jobs"].as_object().expect("jobs").keys().cloned().collect::<Vec<_>>();
+    append();
+    let script = "CREATE TABLE t (a INT) WITH ('connector' = 'stream-store', 'stream' = 'test/in');
+        CREATE TABLE o (a INT) WITH ('connector' = 'blackhole'); INSERT INTO o SELECT a FROM t;";
+    let job = site.submit(&site.admin, script, &["-p", "1"]);
+    let shown = || site.json(&site.admin, &["job", "show", &job]);
+    until("the job reads", || shown()["rows_in"] == 1);
+    let old = hashes().remove(0);
+
+    assert_eq!(site.json(&site.admin, &["token", "rotate-job-key"]), json!({ "jobs_with_old_tokens": [job] }));
+    until("the store accepts both tokens", || hashes().len() == 2);
+    assert!(hashes().contains(&old));
+    append();
+    until("the job reads with its old token", || shown()["rows_in"] == 2);
+
+    site.ok(&site.admin, &["rescale", &job, "-p", "2"]);
+    until("the old token has ended", || !hashes().contains(&old));
+    append();
+    until("the job reads with its new token", || shown()["rows_in"] == 1);
+    assert_eq!(shown()["failures_total"], 0);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_jobmanager_the_store_lets_in_whom_it_was_told_of_and_a_job_to_its_streams_only() {
     let mut site = Site::start(&[]);
