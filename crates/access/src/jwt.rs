@@ -24,6 +24,9 @@ const LEEWAY_MS: u64 = 30_000;
 /// The maximum number of keys of an issuer. An unauthenticated caller's token may be checked against each of them.
 const KEYS_MAX: usize = 32;
 
+/// The member of the `events` claim that marks a logout token, which need not declare its type in the header.
+const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
+
 /// A trusted token issuer, and the mapping of its claims to users and roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Issuer {
@@ -62,25 +65,39 @@ pub struct Key {
 struct Header {
     alg: String,
     kid: Option<String>,
+    typ: Option<String>,
     crit: Option<Value>,
 }
 
-/// Parses a JSON Web Key Set and returns its signing keys.
+impl Header {
+    /// Returns whether the declared type, if any, is that of an ID token or an access token (RFC 8725, section 3.11).
+    fn has_login_type(&self) -> bool {
+        let Some(media_type) = self.typ.as_deref().map(str::to_ascii_lowercase) else { return true };
+        matches!(media_type.strip_prefix("application/").unwrap_or(&media_type), "jwt" | "at+jwt" | "jose")
+    }
+}
+
+/// Parses a JSON Web Key Set and returns its usable signing keys, of which there may be none.
+///
+/// No individual key makes the set invalid (RFC 7517, section 5). Otherwise, the caller would keep the previous set,
+/// including keys that the issuer has withdrawn.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` if the set is malformed, or has no signing keys or too many.
+/// `INVALID_ARGUMENT` if `set` is not a JSON object with an array of keys.
 pub fn keys(set: &[u8]) -> Result<Vec<Key>> {
     #[derive(Deserialize)]
     struct Set {
-        keys: Vec<Key>,
+        keys: Vec<Value>,
     }
-    let wrong = |why: String| Error::invalid("the issuer's keys are not a usable JSON Web Key Set").with_detail(why);
-    let Set { mut keys } = serde_json::from_slice(set).map_err(|error| wrong(error.to_string()))?;
-    keys.retain(|key| {
-        ["RSA", "EC", "OKP"].contains(&key.kty.as_str()) && key.r#use.as_ref().is_none_or(|to| to == "sig")
-    });
-    if !(1..=KEYS_MAX).contains(&keys.len()) {
-        return Err(wrong(format!("it has {} public signing keys, but must have 1 to {KEYS_MAX}", keys.len())));
+    let set: Set = serde_json::from_slice(set).map_err(|error| {
+        Error::invalid("the issuer's keys are not a usable JSON Web Key Set").with_detail(error.to_string())
+    })?;
+    let mut keys: Vec<Key> = set.keys.into_iter().filter_map(Key::for_signatures).collect();
+    if keys.is_empty() {
+        tracing::warn!("the issuer's key set has no supported signing key");
+    } else if keys.len() > KEYS_MAX {
+        tracing::warn!(keys = keys.len(), used = KEYS_MAX, "the issuer has too many signing keys");
+        keys.truncate(KEYS_MAX);
     }
     Ok(keys)
 }
@@ -134,7 +151,11 @@ impl Issuer {
         if !meant.any(|key| key.verify(&header.alg, signed.as_bytes(), &signature).is_some()) {
             return Err(refused("the token is not signed with any of the issuer's keys"));
         }
-        json(claims).ok_or_else(malformed)
+        let claims: Value = json(claims).ok_or_else(malformed)?;
+        if !header.has_login_type() || claims["events"].get(LOGOUT_EVENT).is_some() {
+            return Err(refused("the token is neither an access token nor an ID token"));
+        }
+        Ok(claims)
     }
 
     fn user(&self, claims: &Value) -> Result<String> {
@@ -145,10 +166,8 @@ impl Issuer {
         }
         let user = claim(claims, &self.user_claim).as_str().filter(|user| check_owner(user).is_ok());
         user.map(str::to_owned).ok_or_else(|| {
-            refused(format!("the claim {} of the token is not a valid user name", self.user_claim)).with_hint(
-                "Set access.oidc.user_claim to a claim that has 1 to 128 letters, digits, '.', '_', '-', \
-                     '@' or '+'.",
-            )
+            refused(format!("the claim {} of the token is not a valid user name", self.user_claim))
+                .with_hint("Set access.oidc.user_claim to a claim that has 1 to 255 characters and no spaces.")
         })
     }
 
@@ -163,6 +182,24 @@ impl Issuer {
 }
 
 impl Key {
+    /// Parses a member of a key set. Returns `None` if it is malformed, unsupported or not meant for signatures.
+    fn for_signatures(mut member: Value) -> Option<Self> {
+        // Some issuers write the parameters of other key types as null.
+        member.as_object_mut()?.retain(|_, parameter| !parameter.is_null());
+        let may_verify = member
+            .get("key_ops")
+            .is_none_or(|operations| texts(operations).any(|name| matches!(name, "verify" | "sign")));
+        let key: Self = serde_json::from_value(member).ok()?;
+        let is_set = |parameter: &str| bytes(parameter).is_some_and(|bytes| !bytes.is_empty());
+        let is_supported = match (key.kty.as_str(), key.crv.as_str()) {
+            ("RSA", _) => is_set(&key.n) && is_set(&key.e),
+            ("EC", "P-256" | "P-384") => is_set(&key.x) && is_set(&key.y),
+            ("OKP", "Ed25519") => is_set(&key.x),
+            _ => false,
+        };
+        (is_supported && may_verify && key.r#use.as_ref().is_none_or(|purpose| purpose == "sig")).then_some(key)
+    }
+
     fn is_meant_by(&self, header: &Header) -> bool {
         header.kid.is_none() || self.kid.is_none() || self.kid == header.kid
     }

@@ -10,7 +10,7 @@ use crate::error::{Code, Error, Facts, Result};
 use crate::ids::check_name;
 
 /// The default owner and the default namespace.
-const DEFAULT_NAME: &str = "default";
+pub const DEFAULT_NAME: &str = "default";
 
 /// Returns `name`, or `default` if it is empty. This is the only place that applies the default for owners and
 /// namespaces.
@@ -18,15 +18,20 @@ pub fn or_default(name: String) -> String {
     if name.is_empty() { DEFAULT_NAME.to_owned() } else { name }
 }
 
-/// Checks that an owner name is valid in a quota level: 1 to 128 letters, digits or `. _ - @ +`.
+/// The maximum length of an owner name, which is that of an OpenID Connect subject.
+const OWNER_BYTES_MAX: usize = 255;
+
+/// Checks that an owner name consists of letters, digits and ASCII punctuation. Identity providers use names such as
+/// `auth0|123` and URLs. A `..` between slashes is rejected, because scripts may build paths from owner names.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT`.
 pub fn check_owner(owner: &str) -> Result<()> {
-    let legal = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | '@' | '+');
-    if owner.is_empty() || owner.len() > 128 || !owner.chars().all(legal) {
+    let legal = |c: char| c.is_alphanumeric() || c.is_ascii_punctuation();
+    let has_parent_segment = owner.contains('/') && owner.split('/').any(|segment| segment == "..");
+    if !(1..=OWNER_BYTES_MAX).contains(&owner.len()) || !owner.chars().all(legal) || has_parent_segment {
         return Err(Error::invalid(format!("{owner:?} is not a valid owner"))
-            .with_hint("Use 1 to 128 letters, digits, '.', '_', '-', '@' or '+'."));
+            .with_hint("Use 1 to 255 letters, digits or punctuation characters, without spaces or '../'."));
     }
     Ok(())
 }
@@ -448,7 +453,8 @@ mod tests {
 
     #[test]
     fn levels_are_printed_as_they_are_parsed() {
-        for text in ["cluster", "namespace:web", "owner:ada@example.org", "job:web/top pages/by hour"] {
+        for text in ["cluster", "namespace:web", "owner:ada@example.org", "owner:f:1|ada", "job:web/top pages/by hour"]
+        {
             assert_eq!(text.parse::<QuotaLevel>().unwrap().to_string(), text);
         }
         assert_eq!("job:clicks".parse::<QuotaLevel>().unwrap().to_string(), "job:default/clicks");

@@ -43,6 +43,10 @@ impl Keys {
         let mut issuer = config.oidc.issuer()?;
         if let (Some(issuer), Some(file)) = (&mut issuer, &keys_file) {
             issuer.keys = keys_in(file)?;
+            if issuer.keys.is_empty() {
+                return Err(Error::invalid(format!("{} has no supported signing key", file.display()))
+                    .with_hint("Add a public RSA, P-256, P-384 or Ed25519 key."));
+            }
         }
         let keyring = Mutex::new(Arc::new(Keyring { admin, issuer, ..Keyring::default() }));
         Ok(Self { admin_token_file, keys_file, keyring, fetched: tokio::sync::Mutex::default() })

@@ -94,7 +94,7 @@ fn no_token_chooses_how_it_is_checked() {
     for token in ["..", "a.b.c", &signer.sign_under(&json!({ "alg": "ES256", "crit": ["b64"] }), &claims)] {
         assert_eq!(said(&issuer, token), "the token is not a JSON Web Token");
     }
-    assert!(keys(br#"{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}"#).is_err());
+    assert_eq!(keys(br#"{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}"#).unwrap(), []);
 }
 
 #[test]
@@ -103,4 +103,55 @@ fn roles_come_from_their_claim_and_from_groups_that_are_configured() {
     let changed = json!({ "realm": { "roles": ["developer:shop", "offline_access"] }, "groups": ["staff", "admin"] });
     let caller = issuer(&signer.keys().to_string()).identify(&Secret::new(signer.sign(&claims(&changed))), NOW);
     assert_eq!(caller.unwrap().rights.grants(), ["viewer:*", "developer:shop"]);
+}
+
+#[test]
+fn subjects_of_common_providers_are_user_names() {
+    let signer = Signer::new("k").unwrap();
+    let issuer = issuer(&signer.keys().to_string());
+    let user = |subject: &str| said(&issuer, &signer.sign(&claims(&json!({ "sub": subject }))));
+    for subject in ["auth0|0123", "f:0-1:ada", "o'neil@example.org", "repo:a/b:ref:refs/heads/main", &"x".repeat(255)] {
+        assert_eq!(user(subject), subject);
+    }
+    for subject in ["", "ada\n", "ada ", &"x".repeat(256)] {
+        assert_eq!(user(subject), "the claim sub of the token is not a valid user name");
+    }
+}
+
+#[test]
+fn only_access_tokens_and_id_tokens_are_accepted() {
+    let signer = Signer::new("k").unwrap();
+    let issuer = issuer(&signer.keys().to_string());
+    let rejection = "the token is neither an access token nor an ID token";
+    for (media_type, expected) in
+        [("JWT", "ada"), ("application/AT+jwt", "ada"), ("logout+jwt", rejection), ("dpop+jwt", rejection)]
+    {
+        let token = signer.sign_under(&json!({ "alg": "ES256", "typ": media_type }), &claims(&json!({})));
+        assert_eq!(said(&issuer, &token), expected, "{media_type}");
+    }
+    assert_eq!(said(&issuer, &signer.sign(&claims(&json!({ "events": { LOGOUT_EVENT: {} } })))), rejection);
+}
+
+#[test]
+fn unusable_keys_are_skipped_and_do_not_invalidate_their_set() {
+    let good = Signer::new("k").unwrap().keys()["keys"][0].clone();
+    let with = |name: &str, value: Value| {
+        let mut key = good.clone();
+        key[name] = value;
+        key
+    };
+    let parse = |members: &[Value]| keys(json!({ "keys": members }).to_string().as_bytes()).unwrap();
+    let expected: [Key; 1] = [serde_json::from_value(good.clone()).unwrap()];
+    for unusable in [
+        json!(7),
+        with("kid", json!(7)),
+        with("x", Value::Null),
+        with("crv", json!("P-521")),
+        with("use", json!("enc")),
+        with("key_ops", json!(["deriveKey"])),
+    ] {
+        assert_eq!(parse(&[unusable, with("n", Value::Null)]), expected);
+    }
+    assert_eq!(parse(&vec![good; KEYS_MAX + 1]).len(), KEYS_MAX);
+    assert!(keys(b"{}").is_err());
 }

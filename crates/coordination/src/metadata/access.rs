@@ -55,7 +55,10 @@ pub struct Access {
 impl State {
     pub(super) fn change_access(&mut self, now: Millis, change: AccessChange) -> Reply {
         match change {
-            AccessChange::CreateToken(hash, token) => self.access.create(now, hash, token)?,
+            AccessChange::CreateToken(hash, token) => {
+                self.check_owner(&token.user)?;
+                self.access.create(now, hash, token)?;
+            }
             AccessChange::RevokeToken(hash) => self.access.revoke(now, &hash)?,
             AccessChange::UseJobKey(key) => drop(self.access.job_key.get_or_insert(key)),
             AccessChange::RotateJobKey { request, key } => {
@@ -64,6 +67,19 @@ impl State {
             AccessChange::Record(record) => self.access.audit.note(record),
         }
         Ok(Applied::default())
+    }
+
+    /// Checks an owner name by the rules in force, so that an entry that an older release rejected stays rejected.
+    pub(super) fn check_owner(&self, owner: &str) -> Result<()> {
+        if self.rules >= 4 {
+            return check_owner(owner);
+        }
+        let legal = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | '@' | '+');
+        if owner.is_empty() || owner.len() > 128 || !owner.chars().all(legal) {
+            return Err(Error::invalid(format!("{owner:?} is not a valid owner"))
+                .with_hint("Use 1 to 128 letters, digits, '.', '_', '-', '@' or '+'."));
+        }
+        Ok(())
     }
 }
 
@@ -82,7 +98,6 @@ impl Access {
     }
 
     fn create(&mut self, now: Millis, hash: TokenHash, token: Token) -> Result<()> {
-        check_owner(&token.user)?;
         match self.find_token(hash.id()) {
             Ok((known, first)) if *known == hash && (&first.user, &first.rights) == (&token.user, &token.rights) => {
                 return Ok(());
@@ -213,5 +228,15 @@ mod tests {
         (3..10_000).for_each(|id| audit.note(record(id, "", Outcome::Refused)));
         let ids: Vec<u64> = audit.records().iter().map(|record| record.id).collect();
         assert_eq!(ids, [1, 2].into_iter().chain(10_000 - 256..10_000).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_user_name_that_older_rules_rejected_is_rejected_on_replay() {
+        for (rules, tokens) in [(2, 0), (super::super::RULES, 1)] {
+            let mut state = State { rules, ..State::default() };
+            let token = Token { user: "auth0|1".to_owned(), ..Token::default() };
+            let reply = state.change_access(Millis(1), AccessChange::CreateToken(hash(1), token));
+            assert_eq!(state.access.tokens.len(), tokens, "{reply:?}");
+        }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use weir_types::declared::{Declaration, DeclarationChange, ObjectKind};
 use weir_types::ids::{NAME_BYTES_MAX, RequestId, check_length};
-use weir_types::quota::{QuotaDimension, QuotaLevel, check_namespace, check_owner, or_default};
+use weir_types::quota::{QuotaDimension, QuotaLevel, check_namespace, or_default};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
@@ -140,7 +140,7 @@ impl State {
         let namespace = or_default(namespace);
         let owner = or_default(owner);
         check_namespace(&namespace)?;
-        check_owner(&owner)?;
+        self.check_owner(&owner)?;
         for change in &changes {
             if let DeclarationChange::Create(Declaration { kind, name, .. }) = change
                 && self.rules >= SHARED_SPACE_RULES

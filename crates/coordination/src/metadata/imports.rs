@@ -5,7 +5,7 @@
 //! and a placeholder job id that no other job can have. No savepoint is in the catalogue twice.
 
 use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Nonce, Parallelism, RequestId, SnapshotId};
-use weir_types::quota::{check_namespace, check_owner, or_default};
+use weir_types::quota::{check_namespace, or_default};
 use weir_types::snapshot::{Annotations, SnapshotKind, SnapshotState};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
@@ -109,7 +109,7 @@ impl State {
         }
         let owner = or_default(import.owner);
         let namespace = or_default(import.namespace);
-        check_owner(&owner)?;
+        self.check_owner(&owner)?;
         check_namespace(&namespace)?;
         let entry = SnapshotEntry {
             id: import.snapshot.clone(),

@@ -45,7 +45,7 @@ use weir_types::deployment::SplitAssignment;
 use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Parallelism, RequestId};
 use weir_types::job::{JobChange, JobFailure, JobState};
 use weir_types::output::CommittedSink;
-use weir_types::quota::{QuotaLevel, check_namespace, check_owner, or_default};
+use weir_types::quota::{QuotaLevel, check_namespace, or_default};
 use weir_types::restore::ClaimMode;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
@@ -80,7 +80,8 @@ pub use weir_types::quota::Quotas;
 ///   state.
 /// - 3: the size limit of declarations applies to each namespace, and the names of new declarations have a maximum
 ///   length.
-pub const RULES: u32 = 3;
+/// - 4: an owner name may have 255 bytes and any ASCII punctuation.
+pub const RULES: u32 = 4;
 
 /// The number of ended jobs that are kept. Beyond it, the oldest jobs without snapshots are dropped.
 const ENDED_JOBS_MAX: usize = 256;
@@ -259,7 +260,7 @@ impl State {
         } = new;
         let owner = or_default(owner);
         let namespace = or_default(namespace);
-        check_owner(&owner)?;
+        self.check_owner(&owner)?;
         check_namespace(&namespace)?;
         self.check_job_quotas(&QuotaLevel::of(&namespace, &owner, &name), &graph)?;
         if let Some(restore) = &restore {

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use weir_types::ids::{JobId, Nonce, SnapshotId};
 use weir_types::job::JobState;
-use weir_types::quota::check_owner;
 use weir_types::snapshot::{SnapshotKind, SnapshotState, Verification, Verifier};
 use weir_types::time::Millis;
 use weir_types::{Code, Error};
@@ -33,7 +32,7 @@ impl State {
         // A checkpoint always belongs to the job's owner, regardless of who requests it.
         let asked = Some(reserve.owner).filter(|owner| !owner.is_empty() && reserve.kind == SnapshotKind::Savepoint);
         let owner = asked.unwrap_or_else(|| job.owner.clone());
-        check_owner(&owner)?;
+        self.check_owner(&owner)?;
         job.last_barrier = job.last_barrier.max(reserve.barrier);
         if reserve.trigger == Trigger::Scheduled {
             self.retention.scheduled.insert(reserve.job.clone(), now);
