@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use weir_net::NodeName;
 use weir_types::access::{AuditRecord, Outcome, Rights, Role};
 use weir_types::ids::JobId;
+use weir_types::quota::DEFAULT_NAME;
 use weir_types::stream::StreamName;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
@@ -99,6 +100,11 @@ impl Caller {
         matches!(self.login, Login::Token(_) | Login::Oidc | Login::Job(_)).then_some(&self.user)
     }
 
+    /// Returns whether `owner` names this caller. The default owner represents the cluster, even if a user has that name.
+    pub fn is_owner(&self, owner: &str) -> bool {
+        owner == self.user && owner != DEFAULT_NAME
+    }
+
     /// Checks that the caller may make `call` in at least one namespace.
     pub(crate) fn check_call(&self, call: &Call) -> Result<()> {
         // A local admin can read the nodes' keys anyway.
@@ -145,7 +151,7 @@ impl Caller {
     /// # Errors
     /// `PERMISSION_DENIED`.
     pub fn check_own(&self, thing: &str, owner: Option<&str>) -> Result<()> {
-        if self.rights.is_admin() || owner == Some(&self.user) {
+        if self.rights.is_admin() || owner.is_some_and(|owner| self.is_owner(owner)) {
             return Ok(());
         }
         Err(self.denied(format!(
@@ -254,4 +260,18 @@ pub(crate) fn record(
 /// Truncates `text` and replaces its control characters, so that it is safe to print on a terminal.
 fn plain(text: &str) -> String {
     text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_user_owns_the_objects_of_the_default_owner() {
+        for (user, expected) in [("ada", Ok(())), ("default", Err(Code::PermissionDenied))] {
+            let caller =
+                Caller { user: user.to_owned(), login: Login::Oidc, rights: Rights::default(), expires_at: None };
+            assert_eq!(caller.check_own("view v", Some(user)).map_err(|error| error.code), expected);
+        }
+    }
 }

@@ -1,11 +1,12 @@
 //! Middleware that authenticates the caller of a service, and rejects unauthorised calls before reading the request
 //! body.
 //!
-//! Invariant: a streaming call ends within a second after its token expires or is revoked.
+//! Invariant: a streaming call ends within a second after its token expires or is revoked, even if its client has
+//! stopped reading.
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -145,6 +146,10 @@ where
             let Some(token) = token else { return inner.call(Request::from_parts(head, body)).await };
             let watched = |body, is_reply| {
                 let due = Box::pin(tokio::time::sleep(RECHECK_INTERVAL));
+                let body = Arc::new(Mutex::new(Ok(body)));
+                if is_reply {
+                    tokio::spawn(release_when_invalid(Arc::downgrade(&body), authenticator.clone(), token.clone()));
+                }
                 Body::new(WhileGood {
                     body: Some(body),
                     authenticator: authenticator.clone(),
@@ -159,10 +164,30 @@ where
     }
 }
 
+/// A body, or the error with which it was cut off.
+type BodySlot = Mutex<Result<Body>>;
+
+fn lock(body: &BodySlot) -> MutexGuard<'_, Result<Body>> {
+    body.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Drops a response body when its token becomes invalid, which ends the work that produces it. [`WhileGood`] cannot do
+/// this alone, because a body is not polled while the client's flow control window is full.
+async fn release_when_invalid(body: Weak<BodySlot>, authenticator: impl Authenticator, token: Secret) {
+    loop {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        let Some(body) = body.upgrade() else { return };
+        if let Err(error) = authenticator.identify(&token) {
+            *lock(&body) = Err(error);
+            return;
+        }
+    }
+}
+
 /// A request or response body that is cut off when its token becomes invalid.
 struct WhileGood<D> {
     /// `None` once the token has become invalid.
-    body: Option<Body>,
+    body: Option<Arc<BodySlot>>,
     authenticator: D,
     token: Secret,
     due: Pin<Box<Sleep>>,
@@ -175,21 +200,24 @@ impl<D: Authenticator> http_body::Body for WhileGood<D> {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
-        let Some(body) = &mut this.body else { return Poll::Ready(None) };
+        let Some(body) = &this.body else { return Poll::Ready(None) };
         while this.due.as_mut().poll(context).is_ready() {
             if let Err(error) = this.authenticator.identify(&this.token) {
-                this.body = None;
-                let status = to_status(&error);
-                let mut trailers = HeaderMap::new();
-                let end = if this.is_reply { status.add_header(&mut trailers) } else { Err(status) };
-                return Poll::Ready(Some(end.map(|()| Frame::trailers(trailers))));
+                *lock(body) = Err(error);
             }
             this.due.as_mut().reset(Instant::now() + RECHECK_INTERVAL);
         }
-        Pin::new(body).poll_frame(context)
+        let status = match &mut *lock(body) {
+            Ok(body) => return Pin::new(body).poll_frame(context),
+            Err(error) => to_status(error),
+        };
+        this.body = None;
+        let mut trailers = HeaderMap::new();
+        let end = if this.is_reply { status.add_header(&mut trailers) } else { Err(status) };
+        Poll::Ready(Some(end.map(|()| Frame::trailers(trailers))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.as_ref().is_none_or(http_body::Body::is_end_stream)
+        self.body.as_ref().is_none_or(|body| lock(body).as_ref().is_ok_and(http_body::Body::is_end_stream))
     }
 }

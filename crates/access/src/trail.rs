@@ -66,7 +66,7 @@ impl Trail {
 
     /// Counts a rejection. Returns the record if it should be written, or `None` if the rate limit suppresses it.
     pub fn count(&self, record: AuditRecord) -> Option<AuditRecord> {
-        metrics::counter!("weir_calls_refused_total").increment(1);
+        Self::count_in_metrics();
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let is_told_apart = refused.len() < USERS_MAX || refused.contains_key(&record.user);
         let user = if is_told_apart { record.user.clone() } else { String::new() };
@@ -78,6 +78,11 @@ impl Trail {
         }
         *unrecorded = Some(AuditRecord { count: *times - max, ..record });
         None
+    }
+
+    /// Counts a rejection without applying the rate limit, for a call that already has an audit record.
+    pub fn count_in_metrics() {
+        metrics::counter!("weir_calls_refused_total").increment(1);
     }
 
     /// Waits for the window to end. Returns the last suppressed record of each user, with the number of suppressed

@@ -280,6 +280,19 @@ impl Error {
         self.facts = Some(Box::new(facts));
         self
     }
+
+    /// Removes the parts of a job's failure that may quote a record or a value. Only the detail and the hint may do so,
+    /// and never those of an outage, an I/O error or an exceeded limit.
+    #[must_use]
+    pub fn without_record_data(self) -> Self {
+        let may_quote =
+            matches!(self.code, Code::MalformedRecord | Code::InvalidArgument | Code::Unsupported | Code::Internal);
+        if !may_quote || self.detail.is_none() {
+            return self;
+        }
+        Self { detail: None, ..self }
+            .with_hint("A developer who may read the job's input can see the details with `weir job show`.")
+    }
 }
 
 /// Formats the error on one line for logs: `CODE: message (detail)`.

@@ -10,6 +10,7 @@
 pub(crate) mod issuer;
 mod keys;
 mod lists;
+mod redact;
 mod requests;
 mod scope;
 mod store;
@@ -119,7 +120,32 @@ impl Authorizer {
     ) -> Result<T> {
         let subject = self.admit(call_context, &mut request).await?;
         let act = Box::pin(act(request));
-        if call_context.call.is_audited { self.audited(call_context, subject, act).await } else { act.await }
+        let mut reply = if call_context.call.is_audited {
+            self.audited(call_context, subject, act).await?
+        } else {
+            self.audit_denial(call_context, &subject, act.await).await?
+        };
+        let rights = &call_context.caller.rights;
+        if !rights.is_admin() {
+            self.state(|state| reply.redact(rights, state))?;
+        }
+        Ok(reply)
+    }
+
+    /// Returns `result`, after recording it as a rejection if it denies access. A script's tables, for example, can be
+    /// checked only after the call has been admitted.
+    pub(crate) async fn audit_denial<T>(
+        &self,
+        call_context: &CallContext,
+        subject: &Subject,
+        result: Result<T>,
+    ) -> Result<T> {
+        match result {
+            Err(error) if Outcome::of_error(error.code) == Outcome::Refused => {
+                Err(self.refuse(call_context, subject, error).await)
+            }
+            result => result,
+        }
     }
 
     /// Checks that the caller may make `request`, rewrites it with the resolved owner and ids, and returns its audit
@@ -188,6 +214,9 @@ impl Authorizer {
                 Ok(reply) => call_context.record(&subject, Outcome::Done, &reply.made()),
                 Err(error) => call_context.record(&subject, Outcome::of_error(error.code), for_others(error)),
             };
+            if ended.outcome == Outcome::Refused {
+                Trail::count_in_metrics();
+            }
             authorizer.note(AuditRecord { id: begun.id, at: begun.at, ..ended }).await;
             result
         });

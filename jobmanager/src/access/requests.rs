@@ -7,7 +7,7 @@ use weir_access::{CallContext, Caller, Subject, tokens};
 use weir_coordination::metadata::{DeletedRecord, State};
 use weir_proto::pb::access::v1 as access;
 use weir_proto::pb::client::v1 as pb;
-use weir_types::access::{Role, Secret};
+use weir_types::access::{Rights, Role, Secret};
 use weir_types::ids::{JobId, RequestId, check_length};
 use weir_types::quota::{QuotaLevel, check_namespace, check_owner, or_default};
 use weir_types::{Code, Result};
@@ -240,7 +240,7 @@ impl AccessCheck<'_> {
 /// Returns whether the caller may see the quota or policy of `level`.
 pub(super) fn sees_level(caller: &Caller, level: &QuotaLevel) -> bool {
     match level {
-        QuotaLevel::Owner(owner) if *owner == caller.user => true,
+        QuotaLevel::Owner(owner) if caller.is_owner(owner) => true,
         level => level.namespace().map_or(caller.rights.is_admin(), |namespace| caller.rights.sees(namespace)),
     }
 }
@@ -315,12 +315,15 @@ fn tried(what: String, is_dry_run: bool) -> String {
     if is_dry_run { what + " (dry run)" } else { what }
 }
 
-/// A reply that can be summarised for the audit log.
+/// A reply that can be summarised for the audit log and redacted for its caller.
 pub(crate) trait Made: Send + 'static {
     /// Describes the resource that the call created or changed.
     fn made(&self) -> String {
         String::new()
     }
+
+    /// Removes the parts that a caller with these rights may not see.
+    fn redact(&mut self, _rights: &Rights, _state: &State) {}
 }
 
 impl Made for pb::SubmitReply {
@@ -351,8 +354,8 @@ macro_rules! nothing_made {
     ($($reply:ident),+) => {$(impl Made for pb::$reply {})+};
 }
 
-nothing_made!(CollectGarbageReply, DeleteSnapshotReply, JobDetail, ListDeletedReply, ListJobsReply, ListMembersReply);
-nothing_made!(ListPoliciesReply, ListQuotasReply, ListSnapshotsReply, PlanRestoreReply, Policy, SetQuotaReply);
+nothing_made!(CollectGarbageReply, DeleteSnapshotReply, ListDeletedReply, ListMembersReply);
+nothing_made!(ListPoliciesReply, ListSnapshotsReply, PlanRestoreReply, Policy, SetQuotaReply);
 nothing_made!(SnapshotExplanation, SnapshotProgress, VerifySnapshotReply);
 impl Made for access::RotateJobKeyReply {}
 impl Made for () {}

@@ -79,9 +79,10 @@ impl Client for Service {
 
     async fn explain(&self, request: Request<pb::SubmitRequest>) -> Result<Response<pb::ExplainReply>, Status> {
         let (call_context, mut request) = visited(request)?;
-        self.authorizer.admit(&call_context, &mut request).await.map_err(status)?;
+        let subject = self.authorizer.admit(&call_context, &mut request).await.map_err(status)?;
         let reach = self.authorizer.reach(&call_context, &request.namespace);
-        let planned = self.planner.plan(&request, &reach).await.map_err(status)?;
+        let planned = self.planner.plan(&request, &reach).await;
+        let planned = self.authorizer.audit_denial(&call_context, &subject, planned).await.map_err(status)?;
         Ok(Response::new(pb::ExplainReply {
             text: planned.shown + &planned.explain,
             json: planned.explain_json.to_string(),
@@ -123,9 +124,16 @@ impl Client for Service {
     type WatchJobStream = Details;
 
     async fn watch_job(&self, request: Request<pb::JobRequest>) -> Result<Response<Details>, Status> {
+        let call_context = CallContext::of(&request).map_err(status)?;
         let (job, changes) = self.ask(request, Asked::Watch).await?.into_inner();
-        let watched =
-            Watched { leader: self.leader.clone(), job: job.to_string(), changes, shown: false, ended: false };
+        let watched = Watched {
+            authorizer: self.authorizer.clone(),
+            call_context,
+            job: job.to_string(),
+            changes,
+            shown: false,
+            ended: false,
+        };
         let details = futures::stream::unfold(watched, Watched::next);
         let shutdown = self.shutdown.clone();
         let details = futures::StreamExt::take_until(details, async move { shutdown.requested().await });
@@ -372,7 +380,8 @@ fn reply<T>(result: Result<T>) -> Result<Response<T>, Status> {
 
 /// A watch that yields a job's details immediately, after every change, and one last time when the job has ended.
 struct Watched {
-    leader: LeaderHandle,
+    authorizer: Authorizer,
+    call_context: CallContext,
     job: String,
     changes: watch::Receiver<u64>,
     shown: bool,
@@ -393,7 +402,7 @@ impl Watched {
         self.changes.mark_unchanged();
         self.shown = true;
         let job = pb::JobRequest { job: self.job.clone(), ..Default::default() };
-        let detail = ask(&self.leader, |answer| Event::Request(Asked::Job(job, answer))).await;
+        let detail = self.authorizer.ask(&self.call_context, job, Asked::Job).await;
         self.ended |= detail.as_ref().map_or(true, has_ended);
         Some((detail.map_err(status), self))
     }

@@ -61,7 +61,7 @@ pub(super) struct Statements {
 
 impl Statements {
     pub(super) async fn execute(&self, call_context: CallContext, mut request: pb::ExecuteRequest) -> Result<Replies> {
-        self.authorizer.admit(&call_context, &mut request).await?;
+        let subject = self.authorizer.admit(&call_context, &mut request).await?;
         // Require leadership: only the leader is certain to have all earlier declarations.
         self.leader.events().await?;
         let waiting = self.results.wait();
@@ -85,8 +85,9 @@ impl Statements {
             let done = pb::StatementDone { session: submission.session, ..pb::StatementDone::default() };
             return Ok(replies(vec![Said::Done(done)]));
         }
-        let mut planned =
-            self.planner.plan(&submission, &self.authorizer.reach(&call_context, &submission.namespace)).await?;
+        let planned =
+            self.planner.plan(&submission, &self.authorizer.reach(&call_context, &submission.namespace)).await;
+        let mut planned = self.authorizer.audit_denial(&call_context, &subject, planned).await?;
         let changes = std::mem::take(&mut planned.changes);
         if !changes.is_empty() {
             let namespace = submission.namespace.clone();

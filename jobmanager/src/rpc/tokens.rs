@@ -5,6 +5,7 @@ use weir_coordination::metadata::AccessChange;
 use weir_proto::pb::access::v1 as pb;
 use weir_types::access::{AuditRecord, Outcome, Token, TokenHash};
 use weir_types::ids::RequestId;
+use weir_types::quota::DEFAULT_NAME;
 use weir_types::{Code, Error, Result};
 
 use crate::access::Authorizer;
@@ -28,6 +29,12 @@ pub(super) async fn create(
 ) -> Result<pb::TokenReply> {
     check_on(&call_context)?;
     let pb::CreateTokenRequest { hash, user, roles, lifetime_ms, note } = request;
+    if user == DEFAULT_NAME {
+        return Err(Error::invalid(format!(
+            "the user name {DEFAULT_NAME} is reserved for objects that belong to the cluster"
+        ))
+        .with_hint("Choose another name."));
+    }
     if !(1..=ROLES_MAX).contains(&roles.len()) {
         return Err(Error::invalid(format!("a token must have 1 to {ROLES_MAX} roles, not {}", roles.len())));
     }

@@ -58,7 +58,8 @@ impl Core {
                         live.pending_finish = None;
                         live.discovery.end();
                     }
-                    self.coordinate(turn, &job, checkpoint::Event::Ended(error));
+                    // The error becomes the failure of the snapshots in flight, which every viewer can see.
+                    self.coordinate(turn, &job, checkpoint::Event::Ended(error.without_record_data()));
                 }
             }
         }

@@ -5,6 +5,7 @@ mod audit;
 mod calls;
 mod hosts;
 mod http;
+mod leaks;
 mod logins;
 mod namespaces;
 mod paths;
