@@ -62,7 +62,7 @@ fn usage(error: &clap::Error) -> ExitCode {
     let Some(cause) = cause else { error.exit() };
     let rendered = error.render();
     let text = if std::io::stderr().is_terminal() { rendered.ansi().to_string() } else { rendered.to_string() };
-    report::say(&text.replace(&cause.to_string(), &cause.message));
+    report::say_unescaped(&text.replace(&cause.to_string(), &cause.message));
     if let Some(hint) = &cause.hint {
         report::say(&format!("hint: {hint}\n"));
     }

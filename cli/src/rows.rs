@@ -1,38 +1,16 @@
 //! Prints query results to stdout as an aligned table, without buffering all rows.
 
-use std::io::{self, Write};
-
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, SchemaRef};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use weir_functions::calendar;
+use weir_service::escape::one_line;
 use weir_types::{Error, Result};
 
 use crate::output;
 
 /// The number of rows that are buffered to compute column widths. Later rows may widen the columns.
 const ALIGNED_ROWS: usize = 1_000;
-
-/// Standard output; a closed pipe (`weir … | head`) ends the program quietly.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Stdout;
-
-impl Write for Stdout {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        quietly(io::stdout().lock().write(bytes))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        quietly(io::stdout().lock().flush())
-    }
-}
-
-fn quietly<T>(written: io::Result<T>) -> io::Result<T> {
-    match written {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
-        written => written,
-    }
-}
 
 /// A table that is printed a thousand rows at a time.
 #[derive(Debug)]
@@ -51,7 +29,7 @@ impl Aligned {
     pub(crate) fn new(schema: &SchemaRef) -> Self {
         let numeric = |data_type: &DataType| data_type.is_numeric();
         Self {
-            names: schema.fields().iter().map(|field| field.name().clone()).collect(),
+            names: schema.fields().iter().map(|field| one_line(field.name()).into_owned()).collect(),
             has_header: false,
             numeric: schema.fields().iter().map(|field| numeric(field.data_type())).collect(),
             widths: vec![0; schema.fields().len()],
@@ -76,7 +54,8 @@ impl Aligned {
         let columns = columns.collect::<std::result::Result<Vec<_>, _>>().map_err(failed)?;
         for row in 0..batch.num_rows() {
             let shown = columns.iter().zip(batch.columns());
-            let shown = shown.map(|(formatter, column)| one_line(&calendar::shown(formatter, column.as_ref(), row)));
+            let shown = shown
+                .map(|(formatter, column)| one_line(&calendar::shown(formatter, column.as_ref(), row)).into_owned());
             self.waiting.push(shown.collect());
             if self.waiting.len() == ALIGNED_ROWS {
                 self.print()?;
@@ -146,11 +125,6 @@ impl Aligned {
 
 /// The column separator.
 const GAP: &str = "  ";
-
-/// Escapes control characters, so that untrusted data cannot break lines or move the cursor.
-fn one_line(text: &str) -> String {
-    if text.chars().any(char::is_control) { text.escape_debug().to_string() } else { text.to_owned() }
-}
 
 #[cfg(test)]
 mod tests {

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use serde_json::{Value, json};
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::shapes;
+use weir_service::escape::one_line;
 use weir_types::Error;
 
 use crate::commands::snapshots::view::snapshots_table;
@@ -67,7 +68,7 @@ fn health_text(job: &pb::JobDetail) -> String {
         None => "Last good checkpoint: none\n".to_owned(),
     };
     text += &format!("Cause: {}: {}\n", cause.code, cause.message);
-    text.extend(cause.detail.iter().map(|detail| format!("Detail: {detail}\n")));
+    text.extend(cause.detail.iter().map(|detail| format!("Detail: {}\n", one_line(detail))));
     text.extend(cause.hint.iter().map(|hint| format!("Hint: {hint}\n")));
     text
 }
@@ -124,7 +125,7 @@ fn failures_text(job: &pb::JobDetail) -> String {
     let mut text = format!("\nFailures: {}\n", job.failures_total);
     text += &output::table(header, &[1], rows);
     if let Some(detail) = newest.error.as_ref().and_then(|error| error.detail.as_ref()) {
-        text += &format!("Detail of the latest failure: {detail}\n");
+        text += &format!("Detail of the latest failure: {}\n", one_line(detail));
     }
     if let Some(hint) = newest.error.as_ref().and_then(|error| error.hint.as_ref()) {
         text += &format!("Hint: {hint}\n");
@@ -165,7 +166,7 @@ fn warnings_text(chains: &[pb::Chain]) -> String {
         for warning in subtask.warnings.iter().filter(|warning| subtask.state == "RUNNING" || !is_outage(&warning.code))
         {
             text += &format!("\nWarning from subtask {}: {}: {}\n", subtask.index, warning.code, warning.message);
-            text.extend(warning.detail.iter().map(|detail| format!("Detail: {detail}\n")));
+            text.extend(warning.detail.iter().map(|detail| format!("Detail: {}\n", one_line(detail))));
             text.extend(warning.hint.iter().map(|hint| format!("Hint: {hint}\n")));
         }
     }

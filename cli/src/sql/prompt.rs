@@ -99,7 +99,7 @@ async fn carry_out(session: &mut Session, text: &str) -> Result<Next> {
         match command(statement.text) {
             Some(Command::Quit) => return Ok(Next::Stop),
             Some(Command::Help) => output::print(HELP)?,
-            Some(Command::Clear) => output::print("\x1b[H\x1b[2J")?,
+            Some(Command::Clear) => output::print_unescaped(b"\x1b[H\x1b[2J")?,
             None => {
                 let begun = Instant::now();
                 match session.execute(&statement).await {

@@ -13,8 +13,8 @@ use weir_types::{Error, Result};
 
 use super::table::FinalTable;
 use crate::args::sql::Format;
-use crate::output;
-use crate::rows::{Aligned, Stdout};
+use crate::output::{self, Stdout};
+use crate::rows::Aligned;
 
 /// The symbols of the change kinds, indexed by their numeric codes.
 pub(super) const CHANGES: [&str; 4] = ["+I", "-U", "+U", "-D"];
@@ -160,7 +160,7 @@ impl Shown {
         let text: String = text.lines().map(cut).collect();
         let back = if self.drawn > 0 { format!("\x1b[{}F\x1b[J", self.drawn) } else { String::new() };
         (self.drawn, self.is_old, self.count) = (text.lines().count(), false, count as u64);
-        output::print(&(back + &text))
+        output::print_unescaped((back + &text).as_bytes())
     }
 
     /// Prints the remaining output at the end of the query, and returns the number of rows shown.
@@ -189,8 +189,8 @@ impl Shown {
                 Format::Table => {
                     Out::Table(Aligned::new(rows.schema_ref()).within(self.screen.map(|(width, _)| width)))
                 }
-                Format::Csv => Out::Lines(Box::new(RowWriter::new(Written::Csv, rows.schema_ref(), Stdout)?)),
-                Format::Json => Out::Lines(Box::new(RowWriter::new(Written::Jsonl, rows.schema_ref(), Stdout)?)),
+                Format::Csv => Out::Lines(Box::new(RowWriter::new(Written::Csv, rows.schema_ref(), Stdout::new())?)),
+                Format::Json => Out::Lines(Box::new(RowWriter::new(Written::Jsonl, rows.schema_ref(), Stdout::new())?)),
             });
         }
         match &mut self.out {

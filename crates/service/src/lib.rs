@@ -25,6 +25,7 @@
 //! ```
 
 pub mod config;
+pub mod escape;
 pub mod events;
 pub mod failpoint;
 pub mod http;

@@ -6,16 +6,18 @@ use std::path::PathBuf;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::FilterExt;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 use weir_types::{Error, Result};
 
-use crate::events;
 use crate::quiet::Quiet;
 use crate::rotate::RotatingFile;
 use crate::units::{ByteSize, Refusal};
+use crate::{escape, events};
 
 /// Overrides `log.level` in every Weir process that inherits it.
 pub const FILTER_VARIABLE: &str = "WEIR_LOG";
@@ -114,7 +116,7 @@ pub fn init(program: &str, config: &LogConfig) -> Result<()> {
     };
     let is_whole = ["debug", "trace"].iter().any(|level| filter.contains(level));
     let filter = EnvFilter::new(filter).and(Quiet { is_whole });
-    let layer = tracing_subscriber::fmt::layer();
+    let layer = tracing_subscriber::fmt::layer().fmt_fields(EscapedFields);
     let layer = match (open(program, config)?, config.format) {
         (Some(file), LogFormat::Human) => layer.with_ansi(false).with_writer(file).boxed(),
         (Some(file), LogFormat::Json) => layer.json().flatten_event(true).with_writer(file).boxed(),
@@ -131,6 +133,17 @@ pub fn init(program: &str, config: &LogConfig) -> Result<()> {
         tracing::info!(program, version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "process started");
     }
     Ok(())
+}
+
+/// Formats the message and fields of a human-readable log line with their control characters escaped.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape::one_line(&text))
+    }
 }
 
 /// Returns the path of the log file, if one is configured.
@@ -186,5 +199,15 @@ mod tests {
         let error = toml::from_str::<LogConfig>("level = \"verbose\"").unwrap_err().to_string();
         assert!(error.contains("line 1") && error.contains("\nLevels are error"), "{error}");
         assert_eq!(toml::from_str::<LogConfig>("level = \"warning\"").unwrap().level, "warning");
+    }
+
+    #[test]
+    fn an_event_is_one_line_whatever_its_fields_contain() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let layer = tracing_subscriber::fmt::layer().fmt_fields(EscapedFields).with_ansi(false).without_time();
+        let subscriber =
+            tracing_subscriber::registry().with(layer.with_target(false).with_writer(file.reopen().unwrap()));
+        tracing::subscriber::with_default(subscriber, || tracing::error!(record = %"a\x1b[2J\nb", "c\nd"));
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "ERROR c\\nd record=a\\u001b[2J\\nb\n");
     }
 }

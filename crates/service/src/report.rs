@@ -6,6 +6,8 @@ use std::process::ExitCode;
 
 use weir_types::{Code, Error, Result};
 
+use crate::escape;
+
 /// Returns the exit code for an error code, as listed in `docs/operations/errors.md`. Success is 0, and an invalid
 /// command line also exits with 2.
 pub fn exit_code(code: Code) -> u8 {
@@ -73,13 +75,19 @@ pub fn report(error: &Error) {
     let text = render(error);
     let plain = !stderr.is_terminal() || std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     match text.strip_prefix("error") {
-        Some(rest) if !plain => say(&format!("\x1b[1;31merror\x1b[0m{rest}")),
+        Some(rest) if !plain => say_unescaped(&format!("\x1b[1;31merror\x1b[0m{}", escape::lines(rest))),
         _ => say(&text),
     }
 }
 
-/// Prints text on stderr, ignoring write errors such as a closed pipe (`2>&1 | head`).
+/// Prints text on stderr with its control characters escaped. Ignores write errors such as a closed pipe
+/// (`2>&1 | head`).
 pub fn say(text: &str) {
+    say_unescaped(&escape::lines(text));
+}
+
+/// Like [`say`], for text with the program's own terminal sequences. The caller must escape any untrusted part.
+pub fn say_unescaped(text: &str) {
     let _closed = std::io::stderr().write_all(text.as_bytes());
 }
 

@@ -98,7 +98,7 @@ pub(super) async fn show(global: &Global, snapshot: Named, query: bool) -> Resul
         let script = snapshot
             .query
             .ok_or_else(|| Error::not_found(format!("the script of job {} is no longer available", snapshot.job)))?;
-        return output::print(&format!("{}\n", script.trim_end()));
+        return output::print_bytes(format!("{}\n", script.trim_end()).as_bytes());
     }
     if global.json {
         return output::print_json(&weir_proto::shapes::snapshot(&snapshot));

@@ -9,8 +9,8 @@ use super::{named, open};
 use crate::args::Global;
 use crate::args::inside::QueryArgs;
 use crate::args::snapshots::SnapshotArgs;
-use crate::output;
-use crate::rows::{Aligned, Stdout};
+use crate::output::{self, Stdout};
+use crate::rows::Aligned;
 
 /// `weir snapshots query`.
 pub(in crate::commands::snapshots) async fn query(global: &Global, args: QueryArgs) -> Result<()> {
@@ -31,7 +31,7 @@ pub(in crate::commands::snapshots) async fn query(global: &Global, args: QueryAr
     let mut rows = Queries::new(snapshot, further, memory)?.run(&sql).await?;
     if csv || global.json {
         let format = if csv { Format::Csv } else { Format::Json };
-        let mut writer = RowWriter::new(format, rows.schema(), Stdout)?;
+        let mut writer = RowWriter::new(format, rows.schema(), Stdout::new())?;
         while let Some(batch) = rows.next().await? {
             writer.write(&batch)?;
         }
