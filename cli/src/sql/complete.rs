@@ -35,6 +35,8 @@ impl Names {
     /// Parses `DESCRIBE` output, in which each table name is followed by one indented line per column.
     pub(super) fn described(text: &str) -> BTreeMap<String, Vec<String>> {
         let mut tables: Vec<(String, Vec<String>)> = Vec::new();
+        // The line editor writes completions to the terminal itself.
+        let text = weir_service::escape::lines(text);
         for line in text.lines().filter(|line| !line.is_empty()) {
             match (line.strip_prefix("  "), tables.last_mut()) {
                 (Some(column), Some((_, columns))) => {
