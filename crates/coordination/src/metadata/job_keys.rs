@@ -26,7 +26,7 @@ pub struct RetiredJobKey {
 
 impl RetiredJobKey {
     /// Returns whether a subtask of `job` may hold a token of this key.
-    pub fn is_used_by(&self, job: &JobRecord) -> bool {
+    fn is_used_by(&self, job: &JobRecord) -> bool {
         // The restart of one region leaves the subtasks of other regions running.
         let oldest = job.placements.iter().filter_map(|placement| placement.started_in).min().unwrap_or(job.attempt);
         self.attempts.get(&job.id).is_some_and(|last| oldest <= *last)
@@ -61,5 +61,71 @@ impl State {
         self.access.retired_job_keys = retired;
         self.access.job_key = Some(key);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_types::deployment::Placement;
+    use weir_types::ids::{ChainId, SubtaskIndex};
+    use weir_types::time::Millis;
+
+    use super::super::AccessChange;
+    use super::super::fixture::{job, run};
+    use super::super::output::tests::graph_to;
+    use super::*;
+
+    fn state_with_job() -> State {
+        let mut state = State::default();
+        state.access.job_key = Some(Secret::new("old"));
+        run(&mut state, 1, "clicks", None);
+        state.jobs.get_mut(&job(1)).unwrap().graph = graph_to("test/out");
+        state
+    }
+
+    fn rotate(state: &mut State, request: &str, key: &str) -> Result<()> {
+        let change = AccessChange::RotateJobKey { request: Some(request.parse()?), key: Secret::new(key) };
+        state.change_access(Millis(1), change).map(drop)
+    }
+
+    fn restart(state: &mut State, started_in: Option<Attempt>) {
+        let record = state.jobs.get_mut(&job(1)).unwrap();
+        record.attempt.0 += 1;
+        record.placements = vec![Placement {
+            chain: ChainId(0),
+            index: SubtaskIndex(0),
+            task_manager: "tm".parse().unwrap(),
+            slot: 0,
+            data_address: String::new(),
+            started_in,
+        }];
+    }
+
+    fn valid_keys(state: &State) -> Vec<&str> {
+        state.job_keys(&state.jobs[&job(1)]).map(Secret::reveal).collect()
+    }
+
+    #[test]
+    fn a_replaced_key_is_valid_until_every_subtask_has_restarted() {
+        let mut state = state_with_job();
+        rotate(&mut state, "r", "new").unwrap();
+        rotate(&mut state, "r", "retry").unwrap();
+        assert_eq!(valid_keys(&state), ["new", "old"]);
+        restart(&mut state, Some(Attempt(1)));
+        assert_eq!(valid_keys(&state), ["new", "old"]);
+        restart(&mut state, None);
+        assert_eq!(valid_keys(&state), ["new"]);
+    }
+
+    #[test]
+    fn only_keys_in_use_count_towards_the_limit() {
+        let mut state = state_with_job();
+        for number in 0..RETIRED_KEYS_MAX {
+            rotate(&mut state, &format!("r{number}"), "earlier").unwrap();
+        }
+        assert_eq!(rotate(&mut state, "a", "rejected").unwrap_err().code, Code::ResourceExhausted);
+        restart(&mut state, None);
+        rotate(&mut state, "b", "new").unwrap();
+        assert_eq!(valid_keys(&state), ["new", "earlier"]);
     }
 }
