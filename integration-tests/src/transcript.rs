@@ -53,7 +53,7 @@ impl Transcripts {
             rule(r#"("(?:age|minimum_interval)": [{][^}]*"used": )[0-9]+"#, "${1}TIME"),
             rule("((?:age|minimum_interval) +)[0-9]+(?:ms|s|min|h)", "${1}TOOK"),
             rule(r#"("(?:[a-z]+_)*bytes(?:_[a-z]+)*": |"checkpoint_reserve": |bytes=)[1-9][0-9]*"#, "${1}SIZE"),
-            rule(r#"("bytes": [{][^}]*"used": )[1-9][0-9]*"#, "${1}SIZE"),
+            rule(r#"("(?:stream_)?bytes": [{][^}]*"used": )[1-9][0-9]*"#, "${1}SIZE"),
             rule("( bytes +[-0-9]+ +[0-9]+ +)[1-9][0-9]*( +)[1-9][0-9]*", "${1}SIZE${2}SIZE"),
             rule(r#"((?:plan_hash|graph_hash)": "|plan )[0-9a-f]{16}"#, "${1}HASH"),
             rule(" ms=[0-9]+", " ms=TIME"),

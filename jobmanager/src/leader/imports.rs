@@ -20,9 +20,9 @@ use crate::snapshots::import::{self, Examined};
 use crate::snapshots::stoppable::Stopper;
 
 /// The maximum number of concurrent imports. Each uses one I/O thread.
-const AT_ONCE_MAX: usize = 8;
+const AT_ONCE_MAX: usize = 4;
 /// The maximum number of concurrent imports into one namespace.
-const NAMESPACE_AT_ONCE_MAX: usize = 4;
+const NAMESPACE_AT_ONCE_MAX: usize = 3;
 /// The default timeout of an import.
 const TIMEOUT_MS: u64 = 3_600_000;
 
@@ -216,6 +216,6 @@ mod tests {
             }
             importing.len() - before
         });
-        assert_eq!(admitted, [4, 4, 0]);
+        assert_eq!(admitted, [3, 1, 0]);
     }
 }

@@ -97,3 +97,24 @@ fn streams_are_made_and_found_whole_or_not_at_all_however_few_files_may_be_opene
         assert_eq!(read(&store, 0).await, (values(0, 180), None));
     });
 }
+
+#[test]
+fn streams_leave_open_files_for_other_namespaces_and_for_connections() {
+    if !is_alone("streams_leave_open_files_for_other_namespaces_and_for_connections") {
+        return;
+    }
+    runtime().block_on(async {
+        let dir = TempDir::new().unwrap();
+        let store = Store::open(config(dir.path())).unwrap();
+        let create = async |name: &str, partitions| {
+            store.create_stream(&name.parse().unwrap(), StreamOptions::new(partitions), false).await.map(drop)
+        };
+        create("a/large", 49).await.unwrap();
+        let error = create("a/more", 1).await.unwrap_err();
+        assert_eq!(error.message, "namespace a has reached its limit of open files for streams");
+        create("b/large", 24).await.unwrap();
+        let error = create("c/more", 1).await.unwrap_err();
+        assert_eq!(error.code, Code::ResourceExhausted);
+        assert_eq!(error.detail.as_deref(), Some("limit 75, used 75, requested 2"));
+    });
+}

@@ -13,4 +13,6 @@ mod lying;
 #[cfg(test)]
 mod pins;
 #[cfg(test)]
+mod quotas;
+#[cfg(test)]
 mod retention;

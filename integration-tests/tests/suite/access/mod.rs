@@ -9,6 +9,7 @@ mod leaks;
 mod logins;
 mod namespaces;
 mod paths;
+mod quotas;
 mod streams;
 
 use std::io::Write;

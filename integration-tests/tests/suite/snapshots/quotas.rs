@@ -89,6 +89,11 @@ async fn quotas_are_set_shown_and_tried_out() {
             "owner:ada in_flight 0 - - -",
             "owner:ada minimum_interval - - - -",
             "owner:ada age - - - -",
+            "owner:ada slots 0 - - -",
+            "owner:ada running_jobs 0 - - -",
+            "owner:ada declarations 0 - - -",
+            "owner:ada partitions 0 - - -",
+            "owner:ada stream_bytes 0 B - - -",
         ]
     );
     assert_eq!(cluster.weir(&["quota", "set", "owner:ada", "--unset", "bytes"]).code, 0);

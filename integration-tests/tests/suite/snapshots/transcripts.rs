@@ -17,6 +17,8 @@ fn transcripts(cluster: &Cluster) -> Transcripts {
 /// Runs `totals.sql`, which has read everything and takes no checkpoints by itself, without a word of it in the transcript.
 async fn running(cluster: &Cluster, transcripts: &mut Transcripts) -> String {
     append(cluster, "test/in", &readings(0, 1_000));
+    // The sink would create its stream at an unknown time, and the quotas show the number of partitions.
+    assert_eq!(cluster.weir(&["stream", "create", "test/out", "-p", "2"]).code, 0);
     cluster.write("totals.sql", &totals_script("1 h"));
     transcripts.replay(cluster, "run");
     let job = cluster.weir_json(&["list"])[0]["id"].as_str().expect("a job").to_owned();
