@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Error, Facts, Result};
-use crate::ids::check_name;
+use crate::ids::{NAME_BYTES_MAX, check_name, truncated};
 
 /// The default owner and the default namespace.
 pub const DEFAULT_NAME: &str = "default";
@@ -30,6 +30,7 @@ pub fn check_owner(owner: &str) -> Result<()> {
     let legal = |c: char| c.is_alphanumeric() || c.is_ascii_punctuation();
     let has_parent_segment = owner.contains('/') && owner.split('/').any(|segment| segment == "..");
     if !(1..=OWNER_BYTES_MAX).contains(&owner.len()) || !owner.chars().all(legal) || has_parent_segment {
+        let owner = truncated(owner, NAME_BYTES_MAX);
         return Err(Error::invalid(format!("{owner:?} is not a valid owner"))
             .with_hint("Use 1 to 255 letters, digits or punctuation characters, without spaces or '../'."));
     }

@@ -77,7 +77,7 @@ fn stream_quotas_lose_no_rows_and_survive_a_restart_of_the_store() {
     site.ok(&bob, &["stream", "append", "bank/in", &site.cluster.write("row.jsonl", "{}\n"), "--create", "2"]);
     set(&site, "namespace:shop", &["--remove"]);
     wait_for_state(&site, &job, "FINISHED");
-    let output = site.ok(&ada, &["stream", "read", "shop/out"]);
+    let output = site.ok(&ada, &["stream", "read", "shop/out", "--isolation", "committed"]);
     let row = |line| serde_json::from_str::<Value>(line).expect("JSON")["a"].as_u64().expect("a number");
     let mut rows: Vec<u64> = output.lines().map(row).collect();
     rows.sort_unstable();
