@@ -1,4 +1,4 @@
-//! Tab completion of keywords, table names, column names and option keys in the SQL shell.
+//! Tab completion of keywords, function names, table names, column names and option keys in the SQL shell.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,8 @@ const OFFERED_MAX: usize = 100;
 pub(super) struct Names {
     /// Tables and views with their columns.
     pub(super) tables: BTreeMap<String, Vec<String>>,
+    /// The built-in functions, in upper case.
+    pub(super) functions: BTreeSet<&'static str>,
     /// Keys of `WITH (…)` and of `SET`.
     pub(super) options: BTreeSet<String>,
 }
@@ -74,7 +76,8 @@ pub(super) fn complete(text: &str, names: &Names) -> (usize, Vec<String>) {
     let columns: BTreeSet<&String> = named.flat_map(|(_, columns)| columns).collect();
     let own = columns.into_iter().chain(names.tables.keys()).filter(|name| starts(name, begun)).cloned();
     let in_capitals = begun.chars().all(|letter| !letter.is_lowercase());
-    let keywords = keywords().filter(|keyword| starts(keyword, begun));
+    let functions = names.functions.iter().copied().filter(|function| keywords().all(|keyword| keyword != *function));
+    let keywords = keywords().chain(functions).filter(|keyword| starts(keyword, begun));
     let keywords = keywords.map(|keyword| if in_capitals { keyword.to_owned() } else { keyword.to_lowercase() });
     (begun.len(), own.chain(keywords).take(OFFERED_MAX).collect())
 }
@@ -113,7 +116,11 @@ mod tests {
 
     fn names() -> Names {
         let tables = Names::described("clicks\n  page STRING\n  at TIMESTAMP(3), event time\n\npages\n  id BIGINT\n");
-        Names { tables, options: ["connector".to_owned(), "format".to_owned()].into() }
+        Names {
+            tables,
+            functions: ["CAST", "UPPER"].into(),
+            options: ["connector".to_owned(), "format".to_owned()].into(),
+        }
     }
 
     fn offered(text: &str) -> Vec<String> {
@@ -127,6 +134,12 @@ mod tests {
         assert_eq!(offered("SELECT count(*) FROM clicks WHERE pa")[..2], ["page", "pages"]);
         assert_eq!(offered("SELECT 1; SELECT * FROM cl"), ["clicks"]);
         assert_eq!(complete("SELECT ", &names()), (0, Vec::new()));
+    }
+
+    #[test]
+    fn functions_are_offered_once_and_in_the_typed_case() {
+        assert_eq!(offered("SELECT upp"), ["upper"]);
+        assert_eq!(offered("SELECT CAS"), ["CASE", "CAST"]);
     }
 
     #[test]

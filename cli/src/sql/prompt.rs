@@ -46,7 +46,8 @@ const SETTINGS: [&str; 5] = [
 
 /// Reads and executes statements until the user quits.
 pub(super) async fn run(mut session: Session) -> Result<()> {
-    let mut editor = Editor::open(Names { options: options(), ..Names::default() })?;
+    let functions = weir_sql::reference::names().collect();
+    let mut editor = Editor::open(Names { functions, options: options(), ..Names::default() })?;
     output::print("Statements end with a semicolon. Type HELP; for help, QUIT; to exit. Tab completes names.\n")?;
     editor.set_tables(tables(&session).await);
     loop {
@@ -84,7 +85,7 @@ fn options() -> BTreeSet<String> {
     let of_tables = weir_connector_kinds::nameable().flat_map(|kind| kind.descriptor().options);
     let of_formats = weir_connector_kinds::formats::ALL.iter().flat_map(|format| format.options);
     let keys = of_tables.chain(of_formats).map(|option| option.key);
-    let keys = keys.chain(["connector", "format"]).chain(SETTINGS);
+    let keys = keys.chain(["connector", "format"]).chain(SETTINGS).chain(weir_sql::setting_names());
     keys.filter(|key| !key.contains('#')).map(str::to_owned).collect()
 }
 

@@ -11,6 +11,9 @@
 
 mod error;
 
+// The documentation of the built-in functions.
+pub mod reference;
+
 // Job-wide settings from `SET` statements.
 mod settings;
 

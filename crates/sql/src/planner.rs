@@ -298,9 +298,11 @@ impl<'a> Planner<'a> {
                 let text = written.map(|written| written.shown.clone()).ok_or_else(|| unknown(name))?;
                 show::Answer { rows: vec![serde_json::json!({ "result": text })], text }
             }
+            Shown::Function(name) => show::function(name)?,
             Shown::Functions { with_builtin } => {
-                let builtin = if *with_builtin { weir_functions::registry().names() } else { Vec::new() };
-                let mut names: Vec<&str> = self.catalog.functions.keys().map(String::as_str).chain(builtin).collect();
+                let builtin =
+                    if *with_builtin { crate::reference::names().map(str::to_lowercase).collect() } else { Vec::new() };
+                let mut names: Vec<&str> = self.catalog.functions.keys().chain(&builtin).map(String::as_str).collect();
                 names.sort_unstable();
                 show::names("function name", names, like)
             }

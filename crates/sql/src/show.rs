@@ -4,11 +4,15 @@ use std::collections::BTreeSet;
 
 use arrow::datatypes::DataType;
 use serde_json::{Value, json};
+use sqlparser::ast::Ident;
 use weir_connector_kinds::secrets;
 use weir_functions::types;
+use weir_types::Result;
 use weir_types::declared::ObjectKind;
 use weir_types::partition;
 
+use crate::error::{invalid, nearest};
+use crate::reference;
 use crate::relations::text::text;
 use crate::relations::{Column, Origin, Role, Table};
 use crate::syntax::{CreateTable, NamePattern};
@@ -47,6 +51,34 @@ pub(crate) fn tables(catalog: &Catalog, (database, with_tables): (&str, bool), l
     let shown = shown.into_iter().filter(|name| own(name));
     let column = if with_tables { "table name" } else { "view name" };
     names(column, shown.map(|name| name.strip_prefix(database).unwrap_or(name)), like)
+}
+
+/// Describes a built-in function, with one property per row.
+pub(crate) fn function(name: &Ident) -> Result<Answer> {
+    let Some((category, function)) = reference::lookup(&name.value) else {
+        let error = invalid(name.span.start, format!("function {} does not exist", name.value.to_uppercase()));
+        return Err(match nearest(&name.value, reference::names()) {
+            Some(similar) => error.with_hint(format!("Did you mean {similar}?")),
+            None => error.with_hint("SHOW FUNCTIONS lists the functions."),
+        });
+    };
+    let mut properties = vec![("signature", function.signature.to_owned())];
+    if !function.aliases.is_empty() {
+        properties.push(("aliases", function.aliases.join(", ")));
+    }
+    properties.push(("description", function.description.to_owned()));
+    if let Some(example) = function.example {
+        let from = category.input.map(|input| format!(" FROM {input}")).unwrap_or_default();
+        properties.push(("example", format!("SELECT {}{from}", example.expression)));
+        properties.push(("result", example.result.to_owned()));
+    }
+    properties.extend(function.section.map(|section| ("see", format!("docs/sql/{section}"))));
+    let mut answer = Answer::default();
+    for (property, value) in properties {
+        answer.text += &format!("{property:<13}{value}\n");
+        answer.rows.push(json!({ "info name": property, "info value": value }));
+    }
+    Ok(answer)
 }
 
 /// Describes the columns of a table or view that match `like`, one per row.

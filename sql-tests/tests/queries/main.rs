@@ -8,6 +8,7 @@ mod computed;
 mod declarations;
 mod edges;
 mod firsts;
+mod function_reference;
 mod generated;
 mod moves;
 mod nexmark;

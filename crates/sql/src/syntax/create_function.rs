@@ -12,7 +12,7 @@ use weir_types::Result;
 
 use super::places::{DATABASE, apart};
 use super::reader::Reader;
-use super::statement::{CreateFunction, DropFunction, Statement, StatementKind};
+use super::statement::{CreateFunction, DropFunction, Show, Shown, Statement, StatementKind};
 use crate::error::{invalid, unsupported};
 
 /// The UDF classes that have a built-in equivalent, each with the name of that function.
@@ -54,7 +54,7 @@ impl Reader<'_> {
         Ok(DropFunction { name: self.function_name()?, if_exists })
     }
 
-    fn function_name(&mut self) -> Result<Ident> {
+    pub(super) fn function_name(&mut self) -> Result<Ident> {
         let name = self.identifier()?;
         let here = self.here();
         if self.parser.peek_token_ref().token == sqlparser::tokenizer::Token::Period {
@@ -143,6 +143,11 @@ pub(crate) fn resolve(statements: &mut [Statement], database: String) -> Result<
                     let message = format!("function {} does not exist", function.name.value);
                     return Err(invalid(function.name.span.start, message)
                         .with_hint("Only functions that the script has created can be dropped."));
+                }
+            }
+            StatementKind::Show(Show { what: Shown::Function(name), .. }) => {
+                if let Some(builtin) = calls.created.get(&name.value.to_lowercase()) {
+                    name.value = (*builtin).to_owned();
                 }
             }
             StatementKind::Places(places) => {

@@ -143,6 +143,9 @@ impl Reader<'_> {
             if self.peek_word("CATALOG") && matches!(self.parser.peek_nth_token_ref(1).token, Token::Word(_)) {
                 return self.describe_catalog();
             }
+            if self.peek_word("FUNCTION") && matches!(self.parser.peek_nth_token_ref(1).token, Token::Word(_)) {
+                return self.describe_function();
+            }
             self.word("EXTENDED");
             return Ok(StatementKind::Describe(self.table_name()?));
         }

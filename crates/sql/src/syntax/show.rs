@@ -67,6 +67,13 @@ impl Reader<'_> {
         Ok(StatementKind::Show(Show { what: Shown::Names("catalog", vec![said]), like: None }))
     }
 
+    /// Parses `FUNCTION [EXTENDED] name` after `DESCRIBE`.
+    pub(super) fn describe_function(&mut self) -> Result<StatementKind> {
+        self.expect_word("FUNCTION")?;
+        self.word("EXTENDED");
+        Ok(StatementKind::Show(Show { what: Shown::Function(self.function_name()?), like: None }))
+    }
+
     fn name_pattern(&mut self) -> Result<Option<NamePattern>> {
         let negated = self.word("NOT");
         let in_any_case = self.word("ILIKE");

@@ -229,6 +229,8 @@ pub(crate) enum Shown {
     Columns(Ident),
     /// The CREATE statement of a table or view.
     Definition(Ident),
+    /// The documentation of a function.
+    Function(Ident),
     Functions {
         with_builtin: bool,
     },
