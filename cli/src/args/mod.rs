@@ -6,6 +6,8 @@ pub(crate) mod access;
 pub(crate) mod inside;
 pub(crate) mod policy;
 pub(crate) mod quota;
+#[cfg(test)]
+mod reference;
 pub(crate) mod snapshots;
 pub(crate) mod sql;
 mod stream;
@@ -213,7 +215,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Group(GroupCommand),
     /// Save an access token for the cluster; prompts for the token, or reads it from standard input
-    #[command(after_help = examples(&["weir login -m weir.example.com:6123 --ca ca.crt"]))]
+    #[command(after_help = examples(&["weir login -m weir.example.com:6123 --ca ca.pem"]))]
     Login,
     /// Remove the saved access token for the cluster
     #[command(after_help = examples(&["weir logout"]))]

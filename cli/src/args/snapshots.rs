@@ -19,8 +19,7 @@ pub(crate) enum SnapshotsCommand {
     List(ListArgs),
     /// Cancel a queued or running snapshot or import, and delete its files
     ///
-    /// The job keeps running. To cancel an import that is still being validated, give the directory in which it is
-    /// being validated.
+    /// The job keeps running. An import that has no id yet is identified by its source directory.
     #[command(after_help = examples(&["weir snapshots cancel sp-1422dc62-3"]))]
     Cancel(SnapshotArgs),
     /// Show the details of a snapshot

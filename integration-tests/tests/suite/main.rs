@@ -12,3 +12,4 @@ mod results;
 mod snapshots;
 mod support;
 mod tls;
+mod tutorial;

@@ -193,3 +193,19 @@ fn a_command_without_its_subcommand_shows_its_help() {
         assert!(ran.stderr.contains("Commands:") && ran.stderr.contains(subcommand), "{}", ran.stderr);
     }
 }
+
+#[test]
+fn the_help_of_each_server_has_examples_that_parse() {
+    for server in ["weir-jobmanager", "weir-taskmanager", "weir-store"] {
+        // Arguments are parsed in order, so an invalid one is reported before `--help` takes effect.
+        let help = |arguments: &str| {
+            let output = Command::new(binary_path(server)).args(arguments.split_whitespace()).arg("--help").output();
+            let output = output.expect("the server binary");
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            String::from_utf8(output.stdout).expect("UTF-8")
+        };
+        for example in help("").split_once("Examples:\n").expect("examples").1.lines() {
+            help(example.trim().strip_prefix(server).expect("an example of this server"));
+        }
+    }
+}
