@@ -5,11 +5,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::array::{RecordBatch, UInt32Array};
+use arrow::array::{ArrayRef, RecordBatch, UInt32Array};
 use arrow::compute::{SortColumn, SortOptions, interleave_record_batch, lexsort_to_indices, take_record_batch};
 use arrow::datatypes::{Schema, SchemaRef};
 use arrow::error::ArrowError;
-use arrow::util::display::{ArrayFormatter, FormatOptions};
+use arrow::row::{RowConverter, Rows, SortField};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
 
@@ -25,8 +25,8 @@ pub(super) struct FinalTable {
     volatile: Vec<usize>,
     schema: Option<SchemaRef>,
     batches: Vec<RecordBatch>,
-    /// The live rows (oldest first) or the count of unmatched retractions, keyed by the formatted non-volatile columns.
-    places: HashMap<String, RowGroup>,
+    /// The live rows (oldest first) or the count of unmatched retractions, keyed by the encoded non-volatile columns.
+    places: HashMap<Vec<u8>, RowGroup>,
     held: usize,
     there: usize,
 }
@@ -41,13 +41,13 @@ struct RowGroup {
 struct StoredRow {
     /// The batch index and the row index within that batch.
     position: (usize, usize),
-    /// The formatted values of the volatile columns.
-    volatile: String,
+    /// The encoded values of the volatile columns.
+    volatile: Vec<u8>,
 }
 
 impl RowGroup {
     /// Removes the row with these volatile values, or else the oldest. Returns whether there was a row.
-    fn retract(&mut self, volatile: &str) -> bool {
+    fn retract(&mut self, volatile: &[u8]) -> bool {
         if self.rows.is_empty() {
             return false;
         }
@@ -76,16 +76,14 @@ impl FinalTable {
         if batch.rows.num_rows() == 0 {
             return Ok(());
         }
-        let options = FormatOptions::default().with_null("\u{0}");
-        let columns = batch.rows.columns().iter().map(|column| ArrayFormatter::try_new(column.as_ref(), &options));
-        let columns = columns.collect::<Result<Vec<_>, _>>().map_err(unshown)?;
+        let columns = batch.rows.columns().iter().map(encode).collect::<Result<Vec<_>, _>>().map_err(unshown)?;
         let index = self.batches.len();
         for row in 0..batch.rows.num_rows() {
-            let mut key = String::new();
-            let mut volatile = String::new();
+            let mut key = Vec::new();
+            let mut volatile = Vec::new();
             for (number, column) in columns.iter().enumerate() {
-                let text = if self.volatile.contains(&number) { &mut volatile } else { &mut key };
-                text.extend([column.value(row).to_string().as_str(), "\u{1}"]);
+                let bytes = if self.volatile.contains(&number) { &mut volatile } else { &mut key };
+                bytes.extend_from_slice(column.row(row).as_ref());
             }
             let place = self.places.entry(key.clone()).or_default();
             let adds = matches!(batch.change(row), 0 | 2);
@@ -172,13 +170,18 @@ impl FinalTable {
     }
 }
 
+/// Encodes a column in Arrow's row format, in which different values, and sequences of values, have different bytes.
+fn encode(column: &ArrayRef) -> Result<Rows, ArrowError> {
+    RowConverter::new(vec![SortField::new(column.data_type().clone())])?.convert_columns(std::slice::from_ref(column))
+}
+
 fn unshown(error: ArrowError) -> Error {
     Error::internal("the result cannot be shown").with_detail(error.to_string())
 }
 
 #[cfg(test)]
 mod tests {
-    use arrow::array::{AsArray, Int64Array};
+    use arrow::array::{AsArray, Int64Array, ListBuilder, StringBuilder};
     use arrow::datatypes::{DataType, Field, Int64Type};
 
     use super::*;
@@ -203,6 +206,21 @@ mod tests {
         table.add(&batch(&[(1, 1), (2, 2), (0, 7), (3, 5)])).unwrap();
         assert_eq!(table.there, 2);
         assert_eq!(values(table), [5, 2]);
+    }
+
+    #[test]
+    fn rows_that_are_displayed_alike_are_distinct() {
+        let lists = |rows: &[&[&str]]| {
+            let mut lists = ListBuilder::new(StringBuilder::new());
+            for row in rows {
+                lists.append_value(row.iter().map(Some));
+            }
+            RecordBatch::try_from_iter([("list", Arc::new(lists.finish()) as ArrayRef)]).unwrap()
+        };
+        let mut table = FinalTable::new(&pb::StatementJob::default());
+        table.add(&Batch { rows: lists(&[&["a, b"], &["a", "b"]]), changes: None }).unwrap();
+        table.add(&Batch { rows: lists(&[&["a, b"]]), changes: Some(vec![3_u8].into()) }).unwrap();
+        assert_eq!(table.rows().unwrap(), [lists(&[&["a", "b"]])]);
     }
 
     #[test]
