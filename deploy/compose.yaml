@@ -1,5 +1,5 @@
-# A cluster of hosts: three JobManagers, three TaskManagers and the stream store, each in its own container.
-# They speak TLS, and each sees only its own certificate. The image comes first: see docs/operations/containers.md.
+# A cluster of three JobManagers, three TaskManagers and the stream store, each in its own container. The servers use
+# TLS, and each can read only its own certificate. Build the image first; see docs/operations/containers.md.
 #
 #   docker-compose -f deploy/compose.yaml up -d
 #   docker-compose -f deploy/compose.yaml run --rm weir list
@@ -8,10 +8,10 @@ version: "3.9"
 x-host: &host
   image: weir
   restart: unless-stopped
-  # Docker's own first process passes signals on from the very first moment: the kernel keeps them from a server that is the first
-  # process itself and still being loaded.
+  # Use Docker's init process to forward signals. A server that runs as PID 1 would miss signals that arrive before it
+  # has installed its handlers.
   init: true
-  # Longer than a server takes to end in order.
+  # Allow enough time for a graceful shutdown.
   stop_grace_period: 40s
   read_only: true
   tmpfs: /tmp
@@ -67,13 +67,14 @@ x-taskmanager-environment: &taskmanager-environment
   WEIR_TASKMANAGER_SECURITY__CERTIFICATE: /security/node.pem
 
 services:
-  # Makes the CA and the admin's token, once, and new certificates whenever it runs: `docker-compose up certificates` renews them.
+  # Creates the CA and the admin token on its first run, and issues new certificates on every run. To renew them, run
+  # `docker-compose up certificates`.
   certificates:
     image: weir
     command: >-
       weir certificates /var/lib/weir/security store jobmanager/1 jobmanager/2 jobmanager/3
       taskmanager/taskmanager-1 taskmanager/taskmanager-2 taskmanager/taskmanager-3
-    # New volumes belong to root; the files are given to the servers' user.
+    # Root is needed to write to new volumes and to make the servers' user the owner of the files.
     user: "0"
     cap_drop: [ALL]
     cap_add: [CHOWN, DAC_OVERRIDE]
@@ -115,7 +116,7 @@ services:
     environment: {<<: *jobmanager-environment, WEIR_JOBMANAGER_CLUSTER__MEMBER: 3}
     volumes: ["jobmanager-3:/var/lib/weir/jobmanager", "snapshots:/var/lib/weir/snapshots", "jobmanager-3-security:/security:ro"]
 
-  # State that memory has no room for goes to a volume of each TaskManager.
+  # Each TaskManager spills state to its own volume.
   taskmanager-1:
     <<: *taskmanager
     environment:
@@ -138,7 +139,7 @@ services:
       WEIR_TASKMANAGER_EXCHANGE__ADVERTISED_ADDRESS: taskmanager-3:7500
     volumes: ["snapshots:/var/lib/weir/snapshots", "taskmanager-3-security:/security:ro", /var/lib/weir/state]
 
-  # The command line, as the admin: `docker-compose run --rm weir list`.
+  # Runs the CLI as the admin: `docker-compose run --rm weir list`.
   weir:
     image: weir
     entrypoint: [weir]

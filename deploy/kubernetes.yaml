@@ -4,10 +4,11 @@
 #   kubectl apply -n weir -f deploy/kubernetes.yaml
 #   kubectl exec -n weir -i weir-jobmanager-1 -- weir list
 #
-# The first line makes a CA in ./weir-security, and the secrets without which no pod starts; given again, it renews the certificates.
+# The first command creates a CA in ./weir-security, and the secrets that the pods need. Run it again to renew the
+# certificates.
 #
-# Before that: push the image (docs/operations/containers.md) to a registry of yours and name it below, and give `weir-snapshots` a storage class
-# whose volumes several machines can mount at once (ReadWriteMany), such as NFS or CephFS.
+# Before you start, push the image (docs/operations/containers.md) to your registry and set its name below. Also give
+# `weir-snapshots` a storage class that supports ReadWriteMany, such as NFS or CephFS.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: weir}
@@ -23,7 +24,7 @@ spec:
   accessModes: [ReadWriteMany]
   resources: {requests: {storage: 100Gi}}
 ---
-# Servers find each other before they are ready, as they wait for each other.
+# The servers wait for each other, so their names must resolve before they are ready.
 apiVersion: v1
 kind: Service
 metadata: {name: weir-store}
@@ -61,11 +62,11 @@ spec:
   template:
     metadata: {labels: {app: weir-store}}
     spec:
-      # Longer than a server takes to end in order.
+      # Allow enough time for a graceful shutdown.
       terminationGracePeriodSeconds: 40
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch,
         seccompProfile: {type: RuntimeDefault}}
-      # The variables that Kubernetes would add for every service begin as those of Weir do.
+      # Service links would add WEIR_* variables, which the servers read as configuration.
       enableServiceLinks: false
       containers:
         - name: store
@@ -77,7 +78,7 @@ spec:
             - {name: WEIR_STORE_STORAGE__DATA_DIR, value: /var/lib/weir/store/data}
             - {name: WEIR_STORE_SECURITY__CA, value: /security/ca.pem}
             - {name: WEIR_STORE_SECURITY__CERTIFICATE, value: "/security/store.pem"}
-            # Port forwarding and sidecars bring others' connections over loopback.
+            # Port forwarding and sidecars make remote connections appear to be local.
             - {name: WEIR_STORE_SECURITY__TRUST_LOCAL_USERS, value: "false"}
           ports: [{containerPort: 6124}, {containerPort: 6126}]
           readinessProbe: {httpGet: {path: /ready, port: 6126}, periodSeconds: 5}
@@ -107,7 +108,7 @@ spec:
       terminationGracePeriodSeconds: 40
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch,
         seccompProfile: {type: RuntimeDefault}}
-      # The variables that Kubernetes would add for every service begin as those of Weir do.
+      # Service links would add WEIR_* variables, which the servers read as configuration.
       enableServiceLinks: false
       containers:
         - name: jobmanager
@@ -126,10 +127,10 @@ spec:
             - {name: WEIR_JOBMANAGER_SNAPSHOTS__SAVEPOINT_DIR, value: /var/lib/weir/snapshots/savepoints}
             - {name: WEIR_JOBMANAGER_SECURITY__CA, value: /security/ca.pem}
             - {name: WEIR_JOBMANAGER_SECURITY__CERTIFICATE, value: "/security/$(WEIR_JOBMANAGER_CLUSTER__MEMBER).pem"}
-            # Port forwarding and sidecars bring others' connections over loopback.
+            # Port forwarding and sidecars make remote connections appear to be local.
             - {name: WEIR_JOBMANAGER_SECURITY__TRUST_LOCAL_USERS, value: "false"}
             - {name: WEIR_JOBMANAGER_ACCESS__ADMIN_TOKEN_FILE, value: /security/admin.token}
-            # For `kubectl exec … weir`, which takes no token from a file that a group can read.
+            # For `kubectl exec … weir`, because the CLI rejects a group-readable token file.
             - {name: WEIR_TOKEN, valueFrom: {secretKeyRef: {name: weir-jobmanager, key: admin.token}}}
           ports: [{containerPort: 6123}, {containerPort: 6125}]
           readinessProbe: {httpGet: {path: /ready, port: 6125}, periodSeconds: 5}
@@ -148,7 +149,7 @@ spec:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ---
-# One of three JobManagers may be away at a time.
+# At most one of the three JobManagers may be unavailable at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: weir-jobmanager}
@@ -170,7 +171,7 @@ spec:
       terminationGracePeriodSeconds: 40
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch,
         seccompProfile: {type: RuntimeDefault}}
-      # The variables that Kubernetes would add for every service begin as those of Weir do.
+      # Service links would add WEIR_* variables, which the servers read as configuration.
       enableServiceLinks: false
       containers:
         - name: taskmanager
@@ -183,12 +184,12 @@ spec:
             - {name: WEIR_TASKMANAGER_EXCHANGE__ADDRESS, value: "0.0.0.0:7500"}
             - {name: WEIR_TASKMANAGER_EXCHANGE__ADVERTISED_ADDRESS, value: "$(WEIR_TASKMANAGER_ID).weir-taskmanager:7500"}
             - {name: WEIR_TASKMANAGER_HTTP__ADDRESS, value: "0.0.0.0:7501"}
-            # One for each core, and half of the memory: docs/operations/sizing.md.
+            # Use one slot per core and half of the memory; see docs/operations/sizing.md.
             - {name: WEIR_TASKMANAGER_SLOTS, value: "2"}
             - {name: WEIR_TASKMANAGER_MEMORY_BUDGET, value: 2GiB}
             - {name: WEIR_TASKMANAGER_SECURITY__CA, value: /security/ca.pem}
             - {name: WEIR_TASKMANAGER_SECURITY__CERTIFICATE, value: "/security/$(WEIR_TASKMANAGER_ID).pem"}
-            # Port forwarding and sidecars bring others' connections over loopback.
+            # Port forwarding and sidecars make remote connections appear to be local.
             - {name: WEIR_TASKMANAGER_SECURITY__TRUST_LOCAL_USERS, value: "false"}
           ports: [{containerPort: 7500}, {containerPort: 7501}]
           readinessProbe: {httpGet: {path: /ready, port: 7501}, periodSeconds: 5}
@@ -197,7 +198,7 @@ spec:
           volumeMounts: [{name: snapshots, mountPath: /var/lib/weir/snapshots}, {name: tmp, mountPath: /tmp}, {name: state, mountPath: /var/tmp}, {name: security, mountPath: /security, readOnly: true}]
       volumes:
         - {name: tmp, emptyDir: {}}
-        # For state that memory has no room for.
+        # Holds state that is spilled to disk.
         - {name: state, emptyDir: {}}
         - {name: snapshots, persistentVolumeClaim: {claimName: weir-snapshots}}
         - {name: security, secret: {secretName: weir-taskmanager, defaultMode: 0440}}

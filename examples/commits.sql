@@ -1,5 +1,5 @@
--- Changed files per repository and 7-day window of the time at which each change was written. Such times are far out of
--- order, by months for some: the watermark waits for 30 days, and what comes later still is kept apart, not lost.
+-- Counts changed files per repository in 7-day windows of the author time. These times can be out of order by months.
+-- The watermark allows a delay of 30 days, and later rows are written to the table late_changes.
 --
 --     cargo xtask quickstart --input commits.jsonl.gz --script examples/commits.sql
 CREATE TABLE changes (

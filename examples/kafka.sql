@@ -1,9 +1,10 @@
--- Clicks per page and minute, from the Kafka topic clicks into the topic totals, each row once.
+-- Counts clicks per page and minute in the Kafka topic clicks, and writes the results exactly once to the topic totals.
 --
--- If you have no Kafka yet: unpack the newest release of https://kafka.apache.org/downloads (it needs Java 17) and begin there with
+-- To start a local broker (Java 17 is required), unpack a release from https://kafka.apache.org/downloads and run these
+-- commands in its directory:
 --     bin/kafka-storage.sh format --standalone -t $(bin/kafka-storage.sh random-uuid) -c config/server.properties
 --     bin/kafka-server-start.sh -daemon config/server.properties
--- Then, with KAFKA for its directory:
+-- Then set KAFKA to that directory and run:
 --     $KAFKA/bin/kafka-topics.sh --bootstrap-server localhost:9092 --create --topic clicks --partitions 4
 --     $KAFKA/bin/kafka-topics.sh --bootstrap-server localhost:9092 --create --topic totals
 --     $KAFKA/bin/kafka-console-producer.sh --bootstrap-server localhost:9092 --topic clicks < examples/clicks.jsonl

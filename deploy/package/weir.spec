@@ -1,4 +1,4 @@
-# The files are there already: `cargo xtask dist` lays them out, and says which version this is.
+# There is no build step: `cargo xtask dist` provides the files and the version.
 Name: weir
 Version: %{weir_version}
 Release: 1
