@@ -35,15 +35,6 @@ A statement ends with a semicolon and may span several lines.
 /// The maximum number of tables whose columns are loaded for completion.
 const DESCRIBED_MAX: usize = 200;
 
-/// The most common `SET` keys, for completion.
-const SETTINGS: [&str; 5] = [
-    "execution.checkpointing.interval",
-    "parallelism.default",
-    "pipeline.name",
-    "sql-client.execution.result-mode",
-    "table.exec.state.ttl",
-];
-
 /// Reads and executes statements until the user quits.
 pub(super) async fn run(mut session: Session) -> Result<()> {
     let functions = weir_sql::reference::names().collect();
@@ -85,7 +76,7 @@ fn options() -> BTreeSet<String> {
     let of_tables = weir_connector_kinds::nameable().flat_map(|kind| kind.descriptor().options);
     let of_formats = weir_connector_kinds::formats::ALL.iter().flat_map(|format| format.options);
     let keys = of_tables.chain(of_formats).map(|option| option.key);
-    let keys = keys.chain(["connector", "format"]).chain(SETTINGS).chain(weir_sql::setting_names());
+    let keys = keys.chain(["connector", "format"]).chain(weir_sql::setting_names());
     keys.filter(|key| !key.contains('#')).map(str::to_owned).collect()
 }
 
