@@ -2,27 +2,79 @@
 //!
 //! Some functions produce long strings from short ones. A caller that can evaluate a batch in parts sets a limit for
 //! each intermediate column. A function that needs more fails before it allocates that memory, unless a single row
-//! needs it.
+//! needs it. Even for a single row, the results of all functions in one expression have a fixed limit.
 
 use std::cell::Cell;
 
+use arrow::array::{Array, AsArray};
+use arrow::datatypes::DataType;
+use datafusion::common::{Result, exec_err};
+use datafusion::logical_expr::ColumnarValue;
+
+/// The maximum total size of the function results in one evaluation of an expression, and of the arguments of one call.
+pub(crate) const EVALUATION_BYTES_MAX: usize = 256 << 20;
+
 thread_local! {
     static TEXT_BYTES_MAX: Cell<usize> = const { Cell::new(i32::MAX as usize) };
+/// The total size of the function results so far, or `None` outside [`bounded`].
+static RESULT_BYTES: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
 /// Runs `compute` with a thread-local limit: no string column may grow further once it has reached `bytes`.
 pub fn bounded<T>(bytes: usize, compute: impl FnOnce() -> T) -> T {
-    struct Before(usize);
+    struct Before(usize, Option<usize>);
     impl Drop for Before {
         fn drop(&mut self) {
             TEXT_BYTES_MAX.set(self.0);
+            RESULT_BYTES.set(self.1);
         }
     }
-    let _before = Before(TEXT_BYTES_MAX.replace(bytes));
+    let _before = Before(TEXT_BYTES_MAX.replace(bytes), RESULT_BYTES.replace(Some(0)));
     compute()
 }
 
 /// Returns the current limit of this thread.
 pub(crate) fn text_bytes_max() -> usize {
     TEXT_BYTES_MAX.get()
+}
+
+/// Calls a function, and fails if its arguments or the results so far exceed [`EVALUATION_BYTES_MAX`].
+pub(crate) fn metered(
+    arguments: &[ColumnarValue],
+    call: impl FnOnce() -> Result<ColumnarValue>,
+) -> Result<ColumnarValue> {
+    let Some(before) = RESULT_BYTES.get() else { return call() };
+    let bytes = |value: &ColumnarValue| match value {
+        ColumnarValue::Array(array) => value_bytes(array),
+        ColumnarValue::Scalar(scalar) => scalar.size(),
+    };
+    check(arguments.iter().map(bytes).sum())?;
+    let result = call()?;
+    let total = before + bytes(&result);
+    check(total)?;
+    RESULT_BYTES.set(Some(total));
+    Ok(result)
+}
+
+/// Fails if `bytes` exceeds [`EVALUATION_BYTES_MAX`].
+pub(crate) fn check(bytes: usize) -> Result<()> {
+    if bytes > EVALUATION_BYTES_MAX {
+        return exec_err!("its intermediate results need more than {} MiB", EVALUATION_BYTES_MAX >> 20);
+    }
+    Ok(())
+}
+
+/// Returns the approximate size of an array's values. For a slice, only the rows of the slice count.
+pub fn value_bytes(array: &dyn Array) -> usize {
+    let span = |offsets: &[i32]| (offsets[array.len()] - offsets[0]) as usize;
+    let nested = |offsets: &[i32], values: &dyn Array| value_bytes(&values.slice(offsets[0] as usize, span(offsets)));
+    let variable = match array.data_type() {
+        DataType::Utf8 => span(array.as_string::<i32>().value_offsets()),
+        DataType::Binary => span(array.as_binary::<i32>().value_offsets()),
+        DataType::List(_) => nested(array.as_list::<i32>().value_offsets(), array.as_list::<i32>().values()),
+        DataType::Map(..) => nested(array.as_map().value_offsets(), array.as_map().entries()),
+        DataType::Struct(_) => array.as_struct().columns().iter().map(|field| value_bytes(field)).sum(),
+        _ => 0,
+    };
+    variable + array.len() * array.data_type().primitive_width().unwrap_or(size_of::<i32>())
 }

@@ -28,8 +28,9 @@ use weir_stored::pb::expression::v1 as pb;
 use weir_types::graph::ScalarExpr;
 use weir_types::{Code, Error, Result};
 
+use crate::bound::{EVALUATION_BYTES_MAX, bounded};
 use crate::operators::runnable;
-use crate::{expression, failure, registry};
+use crate::{coalesce, expression, failure, registry};
 
 /// The identifier of this encoding in a job graph.
 pub const EXPRESSION_VERSION: &str = "weir 1";
@@ -42,13 +43,16 @@ const DATAFUSION_BEFORE: &str = "55.";
 /// Encodes an expression over columns without qualifiers.
 ///
 /// # Errors
-/// `INTERNAL` for an expression that cannot be written, such as one nested too deeply.
+/// `INTERNAL` for an expression that cannot be written.
 pub fn encode_expr(expr: &Expr, text: String) -> Result<ScalarExpr> {
     let failed =
         |detail: String| Error::internal(format!("the expression {text} cannot be encoded")).with_detail(detail);
-    let message = expression::to_wire(expr).map_err(|error| failed(error.message))?.encode_to_vec();
-    // Decode the message now, because the decoder rejects expressions that are nested too deeply.
-    pb::Expression::decode(&message[..]).map_err(|error| failed(error.to_string()))?;
+    let mut message = expression::to_wire(expr).map_err(|error| failed(error.message))?.encode_to_vec();
+    // The decoder rejects messages that are nested too deeply. Earlier releases cannot read parts, so use them only then.
+    if pb::Expression::decode(&message[..]).is_err() {
+        message = expression::to_parts(expr).map_err(|error| failed(error.message))?.encode_to_vec();
+        pb::Expression::decode(&message[..]).map_err(|error| failed(error.to_string()))?;
+    }
     Ok(ScalarExpr { bytes: [MAGIC, &[VERSION], &message].concat(), text })
 }
 
@@ -105,7 +109,8 @@ pub fn decode_expr(expr: &ScalarExpr, input: &SchemaRef) -> Result<Arc<dyn Physi
 
 fn physical(expr: Expr, schema: &DFSchema) -> datafusion::common::Result<Arc<dyn PhysicalExpr>> {
     let expr = runnable(expr, schema)?;
-    create_physical_expr(&expr, schema, &ExecutionProps::new(), &PhysicalPlanningContext::default())
+    let physical = create_physical_expr(&expr, schema, &ExecutionProps::new(), &PhysicalPlanningContext::default())?;
+    coalesce::replace_calls(physical, schema.as_arrow())
 }
 
 /// Evaluates an expression that reads no columns, exactly as a job would.
@@ -115,8 +120,8 @@ fn physical(expr: Expr, schema: &DFSchema) -> datafusion::common::Result<Arc<dyn
 pub fn evaluate(expr: Expr) -> datafusion::common::Result<ScalarValue> {
     // Evaluation needs a batch with one row, although it reads no column.
     let row = RecordBatch::try_from_iter([("row", Arc::new(NullArray::new(1)) as ArrayRef)])?;
-    let value = physical(expr, &DFSchema::empty())?.evaluate(&row)?;
-    match value {
+    let physical = physical(expr, &DFSchema::empty())?;
+    match bounded(EVALUATION_BYTES_MAX, || physical.evaluate(&row))? {
         ColumnarValue::Scalar(value) => Ok(value),
         ColumnarValue::Array(array) => ScalarValue::try_from_array(&array, 0),
     }

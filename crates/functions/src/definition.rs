@@ -454,7 +454,8 @@ impl ScalarUDFImpl for Function {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let result = args.return_field.data_type();
-        (self.definition.eval)(&Arguments { values: &args.args, rows: args.number_rows, result })
+        let arguments = Arguments { values: &args.args, rows: args.number_rows, result };
+        crate::bound::metered(&args.args, || (self.definition.eval)(&arguments))
     }
 }
 

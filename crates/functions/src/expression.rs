@@ -4,15 +4,20 @@
 //! the evaluation library has changed.
 
 use arrow::datatypes::DataType;
-use datafusion::common::Column;
-use datafusion::logical_expr::expr::{InList, ScalarFunction};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{Column, exec_datafusion_err};
+use datafusion::logical_expr::expr::{InList, Placeholder, ScalarFunction};
 use datafusion::logical_expr::{Between, BinaryExpr, Case, Cast, Like, Operator, TryCast};
 use datafusion::prelude::Expr;
 use weir_stored::pb::expression::v1 as pb;
 use weir_types::{Code, Error, Result};
 
+use crate::shape::Shape;
 use crate::{literal, registry};
 use pb::expression::Kind;
+
+/// The depth of each part of an expression that is encoded in parts.
+const PART_DEPTH: usize = 10;
 
 const OPERATORS: [(Operator, pb::Operator); 16] = [
     (Operator::Eq, pb::Operator::Equal),
@@ -77,6 +82,7 @@ pub(crate) fn to_wire(expr: &Expr) -> Result<pb::Expression> {
             high: Some(boxed(high)?),
             negated: *negated,
         })),
+        Expr::Placeholder(part) => Kind::Part(part.id.parse().map_err(|_| incomplete())?),
         Expr::Not(expr) => Kind::Not(boxed(expr)?),
         Expr::Negative(expr) => Kind::Minus(boxed(expr)?),
         Expr::IsNull(expr) => test(expr, pb::Is::Null)?,
@@ -90,6 +96,40 @@ pub(crate) fn to_wire(expr: &Expr) -> Result<pb::Expression> {
         other => return Err(Error::internal(format!("there is no name for {}", other.variant_name()))),
     };
     Ok(pb::Expression { kind: Some(kind) })
+}
+
+/// Converts an expression of any depth to a list of shallow messages.
+///
+/// # Errors
+/// As for [`to_wire`].
+pub(crate) fn to_parts(expr: &Expr) -> Result<pb::Expression> {
+    let mut parts = Vec::new();
+    let root = expr.clone().transform_up(|node| {
+        if Shape::of(&node).depth < PART_DEPTH {
+            return Ok(Transformed::no(node));
+        }
+        parts.push(node);
+        Ok(Transformed::yes(part_reference(parts.len() - 1)))
+    });
+    parts.push(root.data().map_err(|error| Error::internal(error.to_string()))?);
+    Ok(pb::Expression { kind: Some(Kind::Parts(pb::Parts { parts: all_to_wire(&parts)? })) })
+}
+
+fn from_parts(message: pb::Parts) -> Result<Expr> {
+    let mut parts: Vec<Option<Expr>> = Vec::new();
+    for part in message.parts {
+        let joined = from_wire(part)?.transform_up(|node| {
+            let Expr::Placeholder(reference) = &node else { return Ok(Transformed::no(node)) };
+            let earlier = reference.id.parse::<usize>().ok().and_then(|index| parts.get_mut(index)?.take());
+            earlier.map(Transformed::yes).ok_or_else(|| exec_datafusion_err!("no part {}", reference.id))
+        });
+        parts.push(Some(joined.data().map_err(|_| incomplete())?));
+    }
+    there(parts.pop().flatten())
+}
+
+fn part_reference(index: usize) -> Expr {
+    Expr::Placeholder(Placeholder { id: index.to_string(), field: None })
 }
 
 fn all_to_wire(exprs: &[Expr]) -> Result<Vec<pb::Expression>> {
@@ -182,6 +222,8 @@ pub(crate) fn from_wire(expr: pb::Expression) -> Result<Expr> {
             let high = unboxed(there(high)?)?;
             Expr::Between(Between::new(unboxed(there(operand)?)?, negated, low, high))
         }
+        Kind::Parts(parts) => from_parts(parts)?,
+        Kind::Part(index) => part_reference(index as usize),
         Kind::Not(expr) => Expr::Not(unboxed(expr)?),
         Kind::Minus(expr) => Expr::Negative(unboxed(expr)?),
     })

@@ -4,6 +4,7 @@
 //! the job was planned. The planner writes only expressions that [`codec`] can decode. All functions operate on whole
 //! columns, and their errors name the offending value.
 
+pub mod budget;
 pub mod calendar;
 pub mod codec;
 pub mod definition;
@@ -12,17 +13,20 @@ pub mod nulls;
 pub mod pattern;
 pub mod registry;
 pub mod scan;
+pub mod shape;
 pub mod time;
 pub mod types;
 
 mod bound;
+mod coalesce;
 mod expression;
 mod literal;
 mod operators;
 mod scalar;
 pub mod simplify;
 
-pub use bound::bounded;
+pub use bound::{bounded, value_bytes};
+pub use coalesce::CoalesceExpr;
 pub use codec::{EXPRESSION_VERSION, decode_expr, encode_expr, evaluate};
 pub use operators::negated;
 pub use registry::registry;

@@ -10,10 +10,11 @@
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
 use datafusion::logical_expr::expr::{InList, ScalarFunction};
-use datafusion::logical_expr::{Between, BinaryExpr, Case, ExprSchemable, Operator};
+use datafusion::logical_expr::{Between, BinaryExpr, Case, Operator, lit};
 use datafusion::prelude::Expr;
 
 use crate::scalar::seeded;
+use crate::shape::{ANALYSED_DEPTH_MAX, ExprType, Shape, is_large};
 use crate::{registry, types};
 
 /// The comparison operators for FLOAT and DOUBLE, and the functions that implement them with Java's semantics.
@@ -36,6 +37,9 @@ const COMPARISONS_OF_PARTS: [(Operator, &str); 4] = [
     (Operator::IsNotDistinctFrom, "$nested_same"),
 ];
 
+/// The maximum number of strings that `||` joins without a check of their size.
+const CONCATENATED_MAX: usize = 4;
+
 /// Rewrites an expression into the form that is evaluated.
 ///
 /// # Errors
@@ -43,9 +47,20 @@ const COMPARISONS_OF_PARTS: [(Operator, &str); 4] = [
 pub(crate) fn runnable(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     expr.transform_up(|expr| {
         Ok(match expr {
+            // Unlike the operator, the function limits the size of its result.
+            Expr::BinaryExpr(BinaryExpr { left, op: Operator::StringConcat, right })
+                if concatenated(&left) + concatenated(&right) > CONCATENATED_MAX =>
+            {
+                Transformed::yes(call("concat", vec![*left, *right])?)
+            }
+            // DataFusion evaluates the conditions to infer nullability, which doubles the work at each nested CASE. It
+            // does not do so if the CASE has an operand.
+            Expr::Case(case) if case.expr.is_none() && has_deep_case_in_condition(&case) => {
+                Transformed::yes(Expr::Case(Case { expr: Some(Box::new(lit(true))), ..case }))
+            }
             Expr::BinaryExpr(binary) => binary_as_call(binary, schema)?,
-            // Expanding BETWEEN into two comparisons would evaluate the volatile operand twice.
-            Expr::Between(Between { expr, negated, low, high }) if expr.is_volatile() => {
+            // Expanding BETWEEN into two comparisons would evaluate the operand twice.
+            Expr::Between(Between { expr, negated, low, high }) if expr.is_volatile() || is_large(&expr) => {
                 let between = call("$between", vec![*expr, *low, *high])?;
                 Transformed::yes(if negated { Expr::Not(Box::new(between)) } else { between })
             }
@@ -76,6 +91,23 @@ pub(crate) fn runnable(expr: Expr, schema: &DFSchema) -> Result<Expr> {
 
 fn call(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
     Ok(Expr::ScalarFunction(ScalarFunction::new_udf(registry().function(name)?, arguments)))
+}
+
+/// Returns the number of strings that an expression joins with `||`.
+fn concatenated(expr: &Expr) -> usize {
+    match expr {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::StringConcat, right }) => {
+            concatenated(left) + concatenated(right)
+        }
+        _ => 1,
+    }
+}
+
+fn has_deep_case_in_condition(case: &Case) -> bool {
+    case.when_then_expr.iter().any(|(when, _)| {
+        Shape::of(when).depth > ANALYSED_DEPTH_MAX
+            && when.exists(|node| Ok(matches!(node, Expr::Case(_)))).unwrap_or(true)
+    })
 }
 
 fn is_float(expr: &Expr, schema: &DFSchema) -> Result<bool> {
@@ -127,10 +159,13 @@ pub fn negated(value: &ScalarValue) -> Option<ScalarValue> {
 }
 
 /// Expands COALESCE to a CASE, so that the arguments after the first non-null one are not evaluated and cannot fail.
-/// With a volatile argument, calls `$first_present` instead.
+/// With a volatile argument, calls `$first_present` instead. With a large one, leaves the call to [`crate::coalesce`].
 fn first_not_null(mut args: Vec<Expr>) -> Result<Expr> {
     if args.iter().any(Expr::is_volatile) {
         return call("$first_present", args);
+    }
+    if args.iter().rev().skip(1).any(is_large) {
+        return call("coalesce", args);
     }
     let Some(last) = args.pop() else { return plan_err!("COALESCE without arguments") };
     if args.is_empty() {

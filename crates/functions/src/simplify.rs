@@ -10,10 +10,14 @@ use std::ops::Not;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{InList, ScalarFunction};
-use datafusion::logical_expr::{Between, BinaryExpr, Case, ExprSchemable, Like, Operator, lit};
+use datafusion::logical_expr::{Between, BinaryExpr, Case, Like, Operator, lit};
 use datafusion::prelude::Expr;
 
-use crate::types;
+use crate::shape::{ExprType, is_large};
+use crate::{budget, registry, types};
+
+/// The maximum size of a folded constant. A larger one is computed by the job, so that it is not stored in the plan.
+const CONSTANT_BYTES_MAX: usize = 1 << 20;
 
 /// Simplifies an expression over `schema`, preserving its result type.
 ///
@@ -28,9 +32,19 @@ pub fn simplify(expr: Expr, schema: &DFSchema) -> Result<Expr> {
 /// # Errors
 /// Fails if the expression does not match the schema.
 pub fn simpler(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    budget::check();
     if is_constant(&expr) {
         // A constant that fails to evaluate, such as 1 / 0, is kept and fails when a row reaches it, as in Flink.
-        return Ok(crate::evaluate(expr.clone()).map_or(expr, |value| Expr::Literal(value, None)));
+        let value = crate::evaluate(expr.clone()).ok().filter(|value| value.size() <= CONSTANT_BYTES_MAX);
+        budget::charge(value.as_ref().map_or(0, ScalarValue::size));
+        return Ok(value.map_or(expr, |value| Expr::Literal(value, None)));
+    }
+    if let Some([value, other]) = null_if_operands(&expr)
+        && is_large(value)
+        && !value.is_volatile()
+        && !value.get_type(schema)?.is_nested()
+    {
+        return Ok(registry().function("$null_if")?.call(vec![value.clone(), other.clone()]));
     }
     Ok(match expr {
         Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::And | Operator::Or), right }) => {
@@ -77,6 +91,14 @@ fn is_constant(expr: &Expr) -> bool {
     constant && visited.is_ok()
 }
 
+/// Matches `CASE WHEN a = b THEN NULL ELSE a END`, which is the expansion of `NULLIF(a, b)`.
+fn null_if_operands(expr: &Expr) -> Option<[&Expr; 2]> {
+    let Expr::Case(Case { expr: None, when_then_expr, else_expr: Some(otherwise) }) = expr else { return None };
+    let [(when, then)] = when_then_expr.as_slice() else { return None };
+    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = &**when else { return None };
+    (is_null(then) && left == otherwise).then_some([&**left, &**right])
+}
+
 fn is_null(expr: &Expr) -> bool {
     matches!(expr, Expr::Literal(value, _) if value.is_null())
 }
@@ -95,7 +117,7 @@ fn truth(expr: &Expr) -> Option<bool> {
 
 /// Returns whether the expression is safe to duplicate and to rewrite with comparison rules that do not hold for NaN.
 fn is_plain(expr: &Expr, schema: &DFSchema) -> Result<bool> {
-    Ok(!types::is_float(&expr.get_type(schema)?) && !expr.is_volatile())
+    Ok(!is_large(expr) && !types::is_float(&expr.get_type(schema)?) && !expr.is_volatile())
 }
 
 /// Combines two operands with AND or OR and simplifies the result.

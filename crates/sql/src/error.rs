@@ -23,6 +23,12 @@ pub(crate) fn unsupported(location: Location, what: impl AsRef<str>, hint: impl 
     at(Code::Unsupported, location, &format!("{} is not supported", what.as_ref())).with_hint(hint)
 }
 
+/// Creates the error for a plan that is too deep once its views are inlined, which has no single location.
+pub(crate) fn too_deep() -> Error {
+    Error::new(Code::InvalidSql, "the query is nested too deeply after its views are inlined")
+        .with_hint("Write an intermediate result to a table, and read it in another job.")
+}
+
 /// Adds a script location to an error from another layer.
 pub(crate) fn placed(location: Location, error: Error) -> Error {
     let mut placed = at(error.code, location, &error.message);

@@ -10,6 +10,7 @@ use std::fmt::Write;
 use arrow::datatypes::SchemaRef;
 use serde_json::{Value, json};
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_functions::types;
 use weir_types::changelog::Changelog;
 use weir_types::graph::{
@@ -37,6 +38,7 @@ pub(crate) fn result_table(columns: &[Column], location: Location) -> Table {
         idle_timeout_ms: None,
         time_zone: "UTC".to_owned(),
         unusable: None,
+        option_sources: Default::default(),
     }
 }
 
@@ -105,6 +107,7 @@ fn tree(
     shown: &mut BTreeSet<OperatorId>,
     out: &mut String,
 ) {
+    budget::check();
     let Wiring { graph, chains, .. } = wiring;
     let parallelism = chains.get(&operator.id).map_or(graph.options.parallelism, |(_, parallelism)| *parallelism);
     let indent = "  ".repeat(depth);

@@ -49,7 +49,7 @@ mod show;
 mod planner;
 
 pub use optimize::Joins;
-pub use planner::{PlanContext, Planned, Presentation, plan};
+pub use planner::{PlanContext, Planned, Presentation, TableUse, plan};
 pub use settings::LEGACY_TYPES;
 pub use settings::names as setting_names;
-pub use show::without_secrets;
+pub use syntax::masking::without_secrets;

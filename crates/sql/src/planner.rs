@@ -3,7 +3,9 @@
 mod declare;
 mod inherited;
 mod jobs;
+mod limits;
 mod presentation;
+mod table_use;
 mod warnings;
 
 use std::cell::RefCell;
@@ -13,11 +15,12 @@ use std::sync::Arc;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Ident, Query, Spanned};
 use sqlparser::tokenizer::Location;
+use weir_functions::budget::{self, Cancellation};
+use weir_types::Result;
 use weir_types::declared::{Declaration, DeclarationChange, Session};
 use weir_types::graph::{ConnectorSpec, JobGraph, SinkSpec, TableRows};
 use weir_types::ids::OperatorUid;
 use weir_types::restore::ClaimMode;
-use weir_types::{Error, Result};
 
 use crate::bind::cast::Assignment;
 use crate::bind::{Context, Scope, Value, malformed_pattern};
@@ -35,6 +38,10 @@ use crate::{explain, show};
 use inherited::{DeclaredStatements, Inherited};
 use jobs::{Boundary, Job};
 pub use presentation::Presentation;
+pub use table_use::TableUse;
+
+/// The approximate memory of one JSON row of a `SHOW` statement, without its strings.
+const SHOWN_ROW_BYTES: usize = 1024;
 
 /// The inputs to planning other than the script.
 #[derive(Clone, Debug, Default)]
@@ -60,6 +67,8 @@ pub struct PlanContext {
     /// The zero-based index of the job to plan if the script has [several](Planned::jobs). With `None`, all are
     /// explained.
     pub job_index: Option<usize>,
+    /// The flag with which another thread cancels planning.
+    pub cancellation: Cancellation,
 }
 
 /// The result of planning a script.
@@ -98,6 +107,10 @@ pub struct Planned {
     pub session: Session,
     /// For a shell statement, the changes to the persistent declarations.
     pub changes: Vec<DeclarationChange>,
+    /// The tables for which `changes` stores options, in a definition or in the hint of a view.
+    pub stored_tables: Vec<TableUse>,
+    /// The tables that the job reads and writes.
+    pub tables: Vec<TableUse>,
 }
 
 /// A bound INSERT.
@@ -113,20 +126,10 @@ struct Write {
 ///
 /// # Errors
 /// `INVALID_SQL`, `INVALID_ARGUMENT` or `UNSUPPORTED`, with the location of the cause in the script as
-/// [`weir_types::error::Facts::Position`].
+/// [`weir_types::error::Facts::Position`]. `CANCELLED` after [`PlanContext::cancellation`] was triggered.
 pub fn plan(script: &str, context: &PlanContext) -> Result<Planned> {
-    let failed = |what: &str| Error::internal(format!("the planner {what}"));
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("planner".to_owned()).stack_size(STACK_BYTES);
-        match thread.spawn_scoped(scope, || plan_here(script, context)) {
-            Ok(running) => running.join().unwrap_or_else(|_| Err(failed("failed on this script"))),
-            Err(error) => Err(failed("could not start a thread").with_detail(error.to_string())),
-        }
-    })
+    limits::run(&context.cancellation, || plan_here(script, context))
 }
-
-/// The planner thread's stack size. Weir, sqlparser and DataFusion recurse over syntax trees, which can be deep.
-const STACK_BYTES: usize = 64 << 20;
 
 fn plan_here(script: &str, context: &PlanContext) -> Result<Planned> {
     let named = Inherited::named_in(script, context);
@@ -216,6 +219,7 @@ impl<'a> Planner<'a> {
     }
 
     fn statement(&mut self, statement: &StatementKind, at: Location) -> Result<()> {
+        budget::check();
         match statement {
             StatementKind::CreateTable(definition) => {
                 self.create_table(definition, at)?;
@@ -272,6 +276,7 @@ impl<'a> Planner<'a> {
 
     fn show(&mut self, show: &Show) -> Result<()> {
         let answer = self.answer(show)?;
+        budget::charge(2 * answer.text.len() + answer.rows.len() * SHOWN_ROW_BYTES);
         self.shown.text.push_str(&answer.text);
         self.shown.rows.extend(answer.rows);
         Ok(())
@@ -451,6 +456,7 @@ impl<'a> Planner<'a> {
 
     fn finish(self, statements: usize, is_temporary: bool) -> Result<Planned> {
         let (session, changes) = self.session_and_changes(is_temporary);
+        let stored_tables = self.stored_tables(&changes);
         let is_query = self.context.client.is_some()
             && self.writes.iter().any(|write| write.table.connector.kind == weir_connector_kinds::client::KIND);
         let (mut jobs, job_count) = self.selected_jobs()?;
@@ -479,6 +485,8 @@ impl<'a> Planner<'a> {
             presentation.hidden_columns += job.identity_columns;
         }
         Ok(Planned {
+            stored_tables,
+            tables: job.as_ref().map(|job| job.tables.clone()).unwrap_or_default(),
             graph: job.map(|job| job.graph),
             jobs: job_count,
             explain,

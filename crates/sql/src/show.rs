@@ -6,8 +6,10 @@ use arrow::datatypes::DataType;
 use serde_json::{Value, json};
 use sqlparser::ast::Ident;
 use weir_connector_kinds::secrets;
-use weir_functions::types;
+use weir_functions::{budget, types};
 use weir_types::Result;
+use weir_types::access::Secret;
+use weir_types::connector::MASK;
 use weir_types::declared::ObjectKind;
 use weir_types::partition;
 
@@ -15,7 +17,7 @@ use crate::error::{invalid, nearest};
 use crate::reference;
 use crate::relations::text::text;
 use crate::relations::{Column, Origin, Role, Table};
-use crate::syntax::{CreateTable, NamePattern};
+use crate::syntax::{CreateTable, NamePattern, TableOption};
 use crate::tables::{Catalog, Entry};
 
 /// An optional LIKE filter on names.
@@ -143,26 +145,27 @@ fn notes(table: &Table, index: usize) -> String {
     format!("{origin}{}{}", if is_key { ", primary key" } else { "" }, if is_time { ", event time" } else { "" })
 }
 
-/// Returns the script with the secrets in its table options masked.
-pub fn without_secrets(script: &str) -> String {
-    secrets::masked(script)
+/// Quotes an identifier.
+pub(crate) fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
 }
 
-/// Returns a table's CREATE TABLE statement, with LIKE and ALTER applied. `for_people` masks the secrets.
-pub(crate) fn definition(table: &CreateTable, for_people: bool) -> String {
-    let name = |name: &str| format!("`{}`", name.replace('`', "``"));
-    let listed =
-        |names: &[sqlparser::ast::Ident]| names.iter().map(|column| name(&column.value)).collect::<Vec<_>>().join(", ");
+/// Returns a table's CREATE TABLE statement, with LIKE and ALTER applied. `secret` returns the text to write for the value
+/// of a secret option.
+pub(crate) fn definition(table: &CreateTable, secret: impl Fn(&TableOption, &Secret) -> String) -> String {
+    let listed = |names: &[sqlparser::ast::Ident]| {
+        names.iter().map(|column| quoted(&column.value)).collect::<Vec<_>>().join(", ")
+    };
     let text = |text: &str| format!("'{}'", text.replace('\'', "''"));
     let mut parts: Vec<String> =
-        table.columns.iter().map(|column| format!("{} {}", name(&column.name.value), column.written)).collect();
+        table.columns.iter().map(|column| format!("{} {}", quoted(&column.name.value), column.written)).collect();
     if let Some((column, _)) = &table.watermark {
-        parts.push(format!("WATERMARK FOR {} AS {}", name(&column.value), table.watermark_text));
+        parts.push(format!("WATERMARK FOR {} AS {}", quoted(&column.value), table.watermark_text));
     }
     if !table.primary_key.is_empty() {
         parts.push(format!("PRIMARY KEY ({}) NOT ENFORCED", listed(&table.primary_key)));
     }
-    let mut out = format!("CREATE TABLE {} (\n  {}\n)\n", name(&table.name.value), parts.join(",\n  "));
+    let mut out = format!("CREATE TABLE {} (\n  {}\n)\n", quoted(&table.name.value), parts.join(",\n  "));
     if let Some(comment) = &table.comment {
         out += &format!("COMMENT {}\n", text(comment));
     }
@@ -172,10 +175,11 @@ pub(crate) fn definition(table: &CreateTable, for_people: bool) -> String {
     let mut options: Vec<String> = table
         .options
         .iter()
-        .map(|(option, value)| {
-            (&option.key, if for_people { secrets::shown(&option.key, value) } else { value.as_str() })
+        .map(|(option, value)| match secrets::shown(&option.key, value.reveal()) {
+            MASK => (&option.key, secret(option, value)),
+            plain => (&option.key, plain.to_owned()),
         })
-        .map(|(key, value)| format!("{} = {}", text(key), text(value)))
+        .map(|(key, value)| format!("{} = {}", text(key), text(&value)))
         .collect();
     options.sort_unstable();
     out + &format!("WITH (\n  {}\n);\n", options.join(",\n  "))
@@ -195,6 +199,7 @@ fn is_like(name: &str, pattern: &str) -> bool {
     let mut holds = vec![false; letters.len() + 1];
     holds[0] = true;
     for part in pattern.chars() {
+        budget::check();
         let mut next = vec![false; holds.len()];
         if part == '%' {
             let first = holds.iter().position(|holds| *holds).unwrap_or(holds.len());

@@ -464,7 +464,10 @@ pub const MASK: &str = "******";
 /// Returns whether `value` contains a URL with credentials, such as `https://name:password@host`. This is common for
 /// schema registries.
 pub fn has_login(value: &str) -> bool {
-    value.split("://").skip(1).any(|rest| rest.split('/').next().is_some_and(|host| host.contains('@')))
+    value.split("://").skip(1).filter_map(|rest| rest.split_once('@')).any(|(before, _)| {
+        // A password may contain slashes, so a colon before the first slash does not always introduce a port.
+        before.split_once('/').is_none_or(|(authority, _)| authority.contains(':'))
+    })
 }
 
 /// The name of Debezium's JSON changelog format.

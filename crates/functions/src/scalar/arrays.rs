@@ -13,7 +13,7 @@ use datafusion::logical_expr::ColumnarValue;
 
 use super::lists::{Argument, ListWriter, Lists, element_field, element_of, find, same_array};
 use super::temporal::{column, function};
-use super::write::texts;
+use super::write::{push_repeated, texts};
 use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Signature, Text};
 
 const ANY: &[Param] = &[Param::Any];
@@ -355,10 +355,10 @@ fn array_join(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         for index in places {
             let Some(text) = elements.is_valid(index).then(|| elements.value(index)).or(instead) else { continue };
             if !first {
-                out.push_str(delimiter);
+                push_repeated(out, delimiter);
             }
             first = false;
-            out.push_str(text);
+            push_repeated(out, text);
         }
         Some(())
     })

@@ -1,20 +1,23 @@
-//! Single-evaluation versions of operators that use an operand twice, for volatile operands such as RAND().
+//! Single-evaluation versions of operators that use an operand twice, for large operands and for volatile ones such as
+//! RAND().
 //!
 //! For all other operands, the planner or [`crate::operators`] expands these operators so that optimizer rules can
 //! analyze them.
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BooleanArray};
+use arrow::array::{ArrayRef, AsArray, BooleanArray, Datum};
 use arrow::compute::kernels::cmp::{eq, gt_eq, lt_eq};
 use arrow::compute::kernels::zip::zip;
 use arrow::compute::{and_kleene, is_not_null, nullif, or_kleene};
 use arrow::datatypes::DataType;
+use arrow::error::ArrowError;
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
 use super::temporal::{column, function};
 use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Signature};
+use crate::{registry, types};
 
 const BOOLEAN: Returns = Returns::Always(DataType::Boolean);
 const ANY_3: &[Param] = &[Param::Any, Param::Any, Param::Any];
@@ -32,7 +35,7 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     function("$null_if", &[Param::Any, Param::Any], 2, Returns::Argument(0), Nulls::Maybe, |arguments| {
         let value = column(arguments, 0)?;
         let other = column(arguments, 1)?;
-        arguments.finish(nullif(&value, &eq(&value, &other)?)?)
+        arguments.finish(nullif(&value, &compare(&value, "$float_eq", eq, &other)?)?)
     }),
     Definition {
         name: "$first_present",
@@ -50,7 +53,7 @@ fn columns(arguments: &Arguments<'_>) -> Result<[ArrayRef; 3]> {
 }
 
 fn within(value: &ArrayRef, low: &ArrayRef, high: &ArrayRef) -> Result<BooleanArray> {
-    Ok(and_kleene(&gt_eq(value, low)?, &lt_eq(value, high)?)?)
+    Ok(and_kleene(&compare(value, "$float_gt_eq", gt_eq, low)?, &compare(value, "$float_lt_eq", lt_eq, high)?)?)
 }
 
 /// Evaluates COALESCE without short-circuiting.
@@ -62,4 +65,18 @@ fn first_present(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         found = zip(&is_not_null(&earlier)?, &earlier, &found)?;
     }
     arguments.finish(found)
+}
+
+type ComparisonKernel = fn(&dyn Datum, &dyn Datum) -> Result<BooleanArray, ArrowError>;
+
+/// Compares floating-point numbers with the function `of_floats`, which has Java's semantics, and other values with
+/// `kernel`.
+fn compare(left: &ArrayRef, of_floats: &str, kernel: ComparisonKernel, right: &ArrayRef) -> Result<BooleanArray> {
+    if !types::is_float(left.data_type()) {
+        return Ok(kernel(left, right)?);
+    }
+    let Some(function) = registry().lookup(of_floats) else { return exec_err!("no function {of_floats}") };
+    let values = [left, right].map(|side| ColumnarValue::Array(Arc::clone(side)));
+    let result = (function.eval)(&Arguments { values: &values, rows: left.len(), result: &DataType::Boolean })?;
+    Ok(result.into_array(left.len())?.as_boolean().clone())
 }

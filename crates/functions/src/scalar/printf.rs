@@ -10,6 +10,7 @@ use datafusion::logical_expr::ColumnarValue;
 use super::cast::cast as as_flink;
 use super::temporal::column;
 use super::write::texts;
+use crate::bound::EVALUATION_BYTES_MAX;
 use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Signature};
 
 pub(super) const FUNCTIONS: &[Definition] = &[Definition {
@@ -78,7 +79,10 @@ fn printf(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 fn write(format: &str, values: &[Values], row: usize, out: &mut String) -> Option<()> {
     let mut rest = format;
     let mut next = 0;
-    while let Some((plain, after)) = rest.split_once('%') {
+    // The writer rejects a longer string.
+    while let Some((plain, after)) = rest.split_once('%')
+        && out.len() <= EVALUATION_BYTES_MAX
+    {
         out.push_str(plain);
         let (spec, after) = Spec::read(after)?;
         rest = after;

@@ -9,7 +9,7 @@ use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
 use super::split::{split_index, split_index_by_code};
-use super::write::{flags, numbers, parts, texts};
+use super::write::{flags, numbers, parts, push_repeated, texts};
 use crate::definition::{Arguments, Definition, Eval, Fails, Nulls, Numbers, Param, Returns, Signature, Text};
 
 const STRING: Returns = Returns::Always(DataType::Utf8);
@@ -319,7 +319,7 @@ fn replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         let mut last = 0;
         for (at, found) in text.match_indices(from) {
             out.push_str(&text[last..at]);
-            out.push_str(to);
+            push_repeated(out, to);
             last = at + found.len();
         }
         out.push_str(&text[last..]);
@@ -439,7 +439,7 @@ fn concat_ws(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         let separator = separator.get(row)?;
         for (index, part) in parts.iter().filter_map(|part| part.get(row)).enumerate() {
             if index > 0 {
-                out.push_str(separator);
+                push_repeated(out, separator);
             }
             out.push_str(part);
         }

@@ -7,7 +7,7 @@ use arrow::buffer::{Buffer, OffsetBuffer};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
-use crate::bound::text_bytes_max;
+use crate::bound::{self, EVALUATION_BYTES_MAX, text_bytes_max};
 use crate::definition::Arguments;
 use crate::nulls::NullsBuilder;
 
@@ -72,7 +72,8 @@ impl TextWriter {
     /// # Errors
     /// Fails if the strings exceed the size limit.
     pub(super) fn finish(mut self) -> Result<ArrayRef> {
-        if self.is_full || i32::try_from(self.values.len()).is_err() {
+        bound::check(self.values.len())?;
+        if self.is_full {
             return exec_err!("the strings in one batch use too much memory");
         }
         let values = Buffer::from_vec(self.values.into_bytes());
@@ -114,6 +115,15 @@ pub(super) fn numbers(arguments: &Arguments<'_>, f: impl Fn(usize) -> Option<i32
 pub(super) fn flags(arguments: &Arguments<'_>, f: impl Fn(usize) -> Option<bool>) -> Result<ColumnarValue> {
     let values: BooleanArray = (0..arguments.rows_to_compute()).map(f).collect();
     arguments.finish(Arc::new(values))
+}
+
+/// Appends a string that one row may repeat any number of times. Once the buffer is too large for
+/// [`TextWriter::finish`], the string is dropped.
+#[inline]
+pub(super) fn push_repeated(out: &mut String, text: &str) {
+    if out.len() <= EVALUATION_BYTES_MAX {
+        out.push_str(text);
+    }
 }
 
 #[cfg(test)]

@@ -136,6 +136,11 @@ impl Context<'_> {
                 if left.expr.is_volatile() && a.data_type == left.data_type {
                     return Ok(Value::new(self.udf("$null_if", vec![a.expr, b.expr])?, a.data_type, true));
                 }
+                let is_widened = types::is_exact(&left.data_type) && types::is_exact(&a.data_type);
+                if self.avoids_copies && !a.data_type.is_nested() && (is_widened || a.data_type == left.data_type) {
+                    let value = Value::new(self.udf("$null_if", vec![a.expr, b.expr])?, a.data_type, true);
+                    return self.cast(value, &left.data_type);
+                }
                 let null = Value::literal(ScalarValue::Null);
                 self.case_of(vec![a.expr.eq(b.expr)], vec![null, left.clone()])
             }

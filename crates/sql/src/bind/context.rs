@@ -7,6 +7,7 @@ use datafusion::common::{Column as DfColumn, ScalarValue};
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_functions::types;
 use weir_types::Result;
 use weir_types::graph::{RankFunction, WindowSpec};
@@ -17,11 +18,18 @@ use crate::error::start;
 use crate::relations::{Call, OverWindow, Role, Sort};
 
 /// A bound expression with its type.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Value {
     pub(crate) expr: Expr,
     pub(crate) data_type: DataType,
     pub(crate) nullable: bool,
+}
+
+impl Clone for Value {
+    fn clone(&self) -> Self {
+        budget::charge_expr(&self.expr);
+        Self::new(self.expr.clone(), self.data_type.clone(), self.nullable)
+    }
 }
 
 impl Value {
@@ -31,6 +39,7 @@ impl Value {
 
     /// Creates a constant.
     pub(crate) fn literal(value: ScalarValue) -> Self {
+        budget::charge(value.size());
         let data_type = value.data_type();
         let nullable = value.is_null();
         Self { expr: Expr::Literal(value, None), data_type, nullable }
@@ -76,6 +85,8 @@ pub(crate) struct Context<'a> {
     pub(crate) time_zone: &'a str,
     /// The current expression nesting depth.
     pub(crate) depth: u16,
+    /// Whether operators must not copy their operands. See [`super::copies`].
+    pub(crate) avoids_copies: bool,
 }
 
 impl<'a> Context<'a> {
@@ -86,7 +97,20 @@ impl<'a> Context<'a> {
         let group_window = None;
         let navigation = None;
         let grouping = None;
-        Self { scope, outer: None, at, calls, overs, scalars, group_window, navigation, grouping, time_zone, depth: 0 }
+        Self {
+            scope,
+            outer: None,
+            at,
+            calls,
+            overs,
+            scalars,
+            group_window,
+            navigation,
+            grouping,
+            time_zone,
+            depth: 0,
+            avoids_copies: false,
+        }
     }
 
     pub(super) fn at(self, expr: &ast::Expr) -> Self {

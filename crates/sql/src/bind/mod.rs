@@ -10,6 +10,7 @@ mod calls;
 pub(crate) mod cast;
 mod collections;
 pub(crate) mod context;
+pub(crate) mod copies;
 pub(crate) mod group_window;
 pub(crate) mod grouping;
 mod json;
@@ -26,7 +27,6 @@ mod scope;
 mod special;
 
 use crate::error::{invalid, nearest, refuse_if, start, unsupported};
-use crate::relations::simplify::encoded_depth;
 use crate::relations::{column, internal, substitute};
 use crate::syntax::places::{CATALOG, DATABASE};
 use arrow::datatypes::DataType;
@@ -38,7 +38,7 @@ use scope::Named;
 use sqlparser::ast::{self, Ident};
 use std::ops::ControlFlow;
 use weir_functions::definition::Nulls;
-use weir_functions::{registry, types};
+use weir_functions::{budget, registry, types};
 use weir_types::Result;
 
 pub(crate) use context::{
@@ -49,9 +49,6 @@ pub(crate) use scope::{Outer, Relation, Scope};
 
 /// Maximum nesting depth of an expression. The evaluator traverses expressions recursively on a normal-sized stack.
 const DEPTH_MAX: u16 = 200;
-
-/// Maximum nesting depth of an encoded expression, leaving headroom for the levels added around it.
-const ENCODED_DEPTH_MAX: usize = 75;
 
 /// Returns whether an expression is a subquery, or an EXISTS, IN, ANY or ALL predicate on one.
 pub(crate) fn is_subquery(expr: &ast::Expr) -> bool {
@@ -65,21 +62,13 @@ pub(crate) fn is_subquery(expr: &ast::Expr) -> bool {
 impl<'a> Context<'a> {
     /// Binds an expression.
     pub(crate) fn bind(self, expr: &ast::Expr) -> Result<Value> {
-        let value = self.bind_part(expr)?;
-        if self.depth == 0 && encoded_depth(&value.expr) > ENCODED_DEPTH_MAX {
-            return Err(
-                invalid(self.at(expr).at, "the expression is nested too deeply").with_hint("Split it with a view.")
-            );
-        }
-        Ok(value)
-    }
-
-    fn bind_part(self, expr: &ast::Expr) -> Result<Value> {
-        if self.depth >= DEPTH_MAX {
+        budget::charge(size_of::<Expr>());
+        if self.depth > DEPTH_MAX {
             return Err(invalid(self.at, format!("the expression is nested more than {DEPTH_MAX} levels deep"))
                 .with_hint("Split it with a view, or write IN (…) for a chain of ORs."));
         }
-        let cx = Self { depth: self.depth + 1, ..self.at(expr) };
+        let avoids_copies = self.avoids_copies || copies::are_too_many(expr);
+        let cx = Self { depth: self.depth + 1, avoids_copies, ..self.at(expr) };
         match expr {
             ast::Expr::Identifier(name) => cx.identifier(name),
             ast::Expr::CompoundIdentifier(parts) => cx.compound(parts),
@@ -415,7 +404,11 @@ impl<'a> Context<'a> {
     ) -> Result<Value> {
         let mut conditions = Vec::with_capacity(whens.len());
         let mut results = Vec::with_capacity(whens.len() + 1);
-        let drawn = operand.filter(|operand| is_drawn(operand)).map(|operand| self.bind(operand)).transpose()?;
+        let avoids_copies = self.avoids_copies && whens.iter().all(|when| listed(&when.condition).is_none());
+        let drawn = operand
+            .filter(|operand| avoids_copies || is_drawn(operand))
+            .map(|operand| self.bind(operand))
+            .transpose()?;
         for ast::CaseWhen { condition, result } in whens {
             match operand {
                 Some(_) if drawn.is_some() => {}
@@ -442,7 +435,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Binds a CASE whose operand is nondeterministic, so that the operand is evaluated only once.
+    /// Binds a CASE whose operand is nondeterministic or must not be copied, so that the operand is evaluated only once.
     fn case_of_drawn(self, drawn: Value, whens: &[ast::CaseWhen], results: Vec<Value>) -> Result<Value> {
         let mut compared = vec![drawn];
         for ast::CaseWhen { condition, .. } in whens {

@@ -4,6 +4,7 @@ use arrow::datatypes::DataType;
 use datafusion::logical_expr::Operator;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, BinaryOperator, Spanned};
+use weir_functions::budget;
 use weir_types::Result;
 
 use super::context::{Context, Value};
@@ -69,11 +70,12 @@ impl Context<'_> {
         let (values, _) = self.unify(vec![subject.clone(), low.clone(), high.clone()], "BETWEEN")?;
         let nullable = values.iter().any(|value| value.nullable);
         let [subject, low, high] = [0, 1, 2].map(|index: usize| values[index].expr.clone());
-        if values.iter().any(|value| value.expr.is_volatile()) {
-            // Use a function so that each volatile operand is evaluated only once.
+        if self.avoids_copies || values.iter().any(|value| value.expr.is_volatile()) {
+            // Use a function so that each operand is evaluated only once.
             let between = self.udf("$between_symmetric", vec![subject, low, high])?;
             return Ok(Value::new(between, DataType::Boolean, nullable));
         }
+        [&subject, &subject, &subject, &low, &high].into_iter().for_each(budget::charge_expr);
         let within =
             |low: &Expr, high: &Expr| subject.clone().gt_eq(low.clone()).and(subject.clone().lt_eq(high.clone()));
         Ok(Value::new(within(&low, &high).or(within(&high, &low)), DataType::Boolean, nullable))

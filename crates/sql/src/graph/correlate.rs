@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use datafusion::prelude::Expr;
+use weir_functions::shape::ExprType;
 use weir_types::graph::{LookupJoinSpec, OperatorSpec, UnnestSpec};
 use weir_types::{Error, Result};
 
@@ -70,7 +71,6 @@ impl Memory {
 
     /// Adds an expression over the table's columns to the projection, unless already present, and returns its index.
     fn add(&mut self, expr: &Expr) -> Result<usize> {
-        use datafusion::logical_expr::ExprSchemable;
         if let Some(place) = self.exprs.iter().position(|known| known == expr) {
             return Ok(place);
         }

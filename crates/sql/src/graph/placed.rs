@@ -1,5 +1,6 @@
 //! Derives how a node's output is partitioned, so that operators with the same keys are chained without an exchange.
 
+use weir_functions::budget;
 use weir_types::graph::{Output, OverMode};
 
 use crate::lower::{Input, Node, NodeKind};
@@ -7,6 +8,7 @@ use crate::relations::column_index;
 
 /// Returns the output columns by which a node's rows are hash-partitioned, or `None` if there are no such columns.
 pub(super) fn placed_by(nodes: &[Node], index: usize) -> Option<Vec<usize>> {
+    budget::check();
     match &nodes[index].kind {
         NodeKind::Group(group) => Some((0..group.keys.len()).collect()),
         NodeKind::Window(window) => Some((0..window.keys.len()).collect()),
@@ -33,6 +35,7 @@ pub(super) fn placed_by(nodes: &[Node], index: usize) -> Option<Vec<usize>> {
 
 /// Returns whether a node's output is totally ordered by event time.
 pub(super) fn is_sorted(nodes: &[Node], index: usize) -> bool {
+    budget::check();
     match (&nodes[index].kind, nodes[index].inputs.as_slice()) {
         (NodeKind::Over(over), _) => over.keys.is_empty() && over.mode == OverMode::EventTime,
         (NodeKind::Calc { .. }, [Input { from, output: Output::Main, .. }]) => is_sorted(nodes, *from),

@@ -7,6 +7,7 @@ use datafusion::common::Column as DfColumn;
 use datafusion::prelude::Expr;
 use weir_connector_kinds::formats::PRIMARY_KEY;
 use weir_functions::encode_expr;
+use weir_functions::shape::Shape;
 use weir_types::Result;
 use weir_types::connector::KEY_FIELDS;
 use weir_types::graph::{
@@ -16,10 +17,14 @@ use weir_types::graph::{
 
 use super::scan::Scan;
 use super::schema::schema_of;
+use crate::error::too_deep;
 use crate::lower::{GroupNode, JoinNode, WindowNode};
 use crate::relations::simplify::{guard, guard_predicate, simplify};
 use crate::relations::text::{duration, text};
 use crate::relations::{Column, Origin, Table, substitute};
+
+/// The maximum depth of an expression in a job, including implicit casts and inlined views. Evaluation is recursive.
+const EVALUATED_DEPTH_MAX: usize = 1_000;
 
 /// Encodes an expression over numbered columns for an input of this schema.
 pub(super) fn encode(expr: &Expr, input: &SchemaRef) -> Result<ScalarExpr> {
@@ -28,6 +33,9 @@ pub(super) fn encode(expr: &Expr, input: &SchemaRef) -> Result<ScalarExpr> {
 
 /// Encodes `guarded`, using the original `expr` for its display text.
 fn encode_as(expr: &Expr, guarded: Expr, input: &SchemaRef) -> Result<ScalarExpr> {
+    if Shape::of(&guarded).depth > EVALUATED_DEPTH_MAX {
+        return Err(too_deep());
+    }
     let name = |index: usize| input.fields().get(index).map_or("?".to_owned(), |field| field.name().clone());
     let shown = text(expr, &name);
     let named = substitute(&guarded, &mut |index| Expr::Column(DfColumn::new_unqualified(name(index))));

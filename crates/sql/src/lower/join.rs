@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
+use weir_functions::budget;
 use weir_types::graph::{JoinKind, TimeBounds, join_side};
 use weir_types::{Error, Result};
 
 use super::lowering::{Joined, Lowering, Piece};
 use super::node::{Input, JoinNode, Node, NodeKind};
-use super::piece::{MERGED_DEPTH_MAX, PreCalc, merge, repeats};
+use super::piece::{PreCalc, is_shallow, merge, repeats};
 use crate::relations::join::{Reads, of_right};
-use crate::relations::simplify::{conjunction, conjuncts, encoded_depth};
+use crate::relations::simplify::{conjunction, conjuncts};
 use crate::relations::{Join, Kind, Rel, column, columns_of, substitute};
 
 /// Returns whether a relation is a join, possibly under projections and filters.
@@ -28,14 +29,14 @@ pub(super) fn is_below(rel: &Rel) -> bool {
 impl Lowering<'_> {
     /// Lowers a relation to pieces, with a filter and a projection applied to it.
     pub(super) fn selected(&mut self, rel: &Arc<Rel>, predicate: Option<Expr>, exprs: Vec<Expr>) -> Result<Vec<Piece>> {
+        budget::check();
         match &rel.kind {
             Kind::Join(join) => self.join(rel, join, predicate, &exprs),
             Kind::Calc { input, predicate: own, exprs: below } if is_below(input) => {
                 let piece = Piece { node: 0, predicate: own.clone(), exprs: below.clone() };
                 let merged = merge(&piece, predicate.as_ref(), &exprs);
-                let shallow = |expr: &Expr| encoded_depth(expr) <= MERGED_DEPTH_MAX;
                 if !repeats(below, predicate.as_ref(), &exprs)
-                    && merged.exprs.iter().chain(&merged.predicate).all(shallow)
+                    && merged.exprs.iter().chain(&merged.predicate).all(is_shallow)
                 {
                     return self.selected(input, merged.predicate, merged.exprs);
                 }

@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_types::Result;
 use weir_types::changelog::Takes;
 use weir_types::graph::WindowSpec;
@@ -88,6 +89,7 @@ impl<'a> Lowering<'a> {
     }
 
     fn pieces(&mut self, rel: &Arc<Rel>) -> Result<Vec<Piece>> {
+        budget::check();
         let whole = |node: usize| Piece::whole(node, rel.columns.len());
         match &rel.kind {
             Kind::Scan(table) => {

@@ -4,8 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use datafusion::logical_expr::{ExprSchemable, lit};
+use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
+use weir_functions::shape::{ExprType, Shape};
 use weir_types::Result;
 use weir_types::graph::AggregateSpec;
 
@@ -26,7 +27,7 @@ impl Lowering<'_> {
     ) -> Piece {
         if !repeats(&piece.exprs, predicate, exprs) {
             let merged = merge(&piece, predicate, exprs);
-            if merged.exprs.iter().chain(&merged.predicate).all(|expr| encoded_depth(expr) <= MERGED_DEPTH_MAX) {
+            if merged.exprs.iter().chain(&merged.predicate).all(is_shallow) {
                 return merged;
             }
         }
@@ -77,7 +78,15 @@ impl Lowering<'_> {
 }
 
 /// The maximum encoded depth of a merged expression. It leaves headroom for expressions that later wrap it.
-pub(super) const MERGED_DEPTH_MAX: usize = 85;
+const MERGED_DEPTH_MAX: usize = 85;
+
+/// The maximum depth of a merged expression if each operator of a chain counts as a level.
+const MERGED_CHAIN_MAX: usize = 500;
+
+/// Returns whether an expression is shallow enough to be the result of a merge.
+pub(super) fn is_shallow(expr: &Expr) -> bool {
+    Shape::of(expr).depth <= MERGED_CHAIN_MAX && encoded_depth(expr) <= MERGED_DEPTH_MAX
+}
 
 pub(super) fn merge(piece: &Piece, predicate: Option<&Expr>, exprs: &[Expr]) -> Piece {
     let over = |expr: &Expr| substitute(expr, &mut |index| piece.exprs[index].clone());

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field};
-use datafusion::logical_expr::ExprSchemable;
 use weir_functions::registry;
+use weir_functions::shape::ExprType;
 use weir_types::graph::AggregateFunction;
 use weir_types::{Error, Result};
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use weir_functions::budget;
 use weir_types::ids::OperatorUid;
 
 use super::lowering::Lowering;
@@ -52,6 +53,7 @@ impl Lowering<'_> {
     }
 
     fn same_rows(&self, a: &[Input], b: &[Input]) -> bool {
+        budget::check();
         let same = |a: &Input, b: &Input| {
             let from = &self.nodes[a.from];
             let other = &self.nodes[b.from];

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use datafusion::prelude::Expr;
+use weir_functions::budget;
 use weir_types::graph::{JoinKind, WindowSpec};
 use weir_types::ids::OperatorUid;
 use xxhash_rust::xxh3::xxh3_64;
@@ -238,6 +239,7 @@ impl Uids {
 
     /// Returns the form of the origin of a relation's rows, ignoring filters and projections.
     fn rows_form(&self, rel: &Rel) -> String {
+        budget::charge(size_of::<OperatorUid>());
         match &rel.kind {
             Kind::Scan(table) => self.source_uid(table),
             Kind::Calc { input, .. } | Kind::Window { input, .. } | Kind::StateTtl { input, .. } => {
@@ -254,6 +256,7 @@ impl Uids {
             | Kind::Join(_) => self.aggregate_uid(rel),
             Kind::Union(inputs) => {
                 let forms: Vec<String> = inputs.iter().map(|input| self.rows_form(input)).collect();
+                budget::charge(forms.iter().map(String::len).sum());
                 format!("union({})", forms.join("|"))
             }
         }
@@ -261,6 +264,7 @@ impl Uids {
 
     /// Returns the form of a column, resolved to the table and aggregate columns that it derives from.
     pub(super) fn column_form(&self, rel: &Rel, index: usize) -> String {
+        budget::charge(size_of::<OperatorUid>());
         match &rel.kind {
             Kind::Scan(table) => self.table_column_form(table, index),
             Kind::Calc { input, exprs, .. } => text(&exprs[index], &|index| self.column_form(input, index)),
@@ -285,6 +289,7 @@ impl Uids {
             },
             Kind::Union(inputs) => {
                 let forms: Vec<String> = inputs.iter().map(|input| self.column_form(input, index)).collect();
+                budget::charge(forms.iter().map(String::len).sum());
                 format!("union({})", forms.join("|"))
             }
         }
@@ -312,6 +317,7 @@ impl Uids {
 /// Returns whether a relation has the same rows as its upstream tables or aggregates, ignoring filters. A join, Top-N,
 /// pattern, lookup or UNNEST in between makes this false.
 fn has_rows_of_above(rel: &Rel) -> bool {
+    budget::check();
     match &rel.kind {
         Kind::Scan(_) | Kind::Aggregate { .. } | Kind::Group { .. } => true,
         Kind::Calc { input, .. }

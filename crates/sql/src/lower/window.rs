@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
-use datafusion::logical_expr::{ExprSchemable, lit};
+use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
+use weir_functions::shape::ExprType;
 use weir_functions::types;
 use weir_types::graph::{WindowColumn, WindowSpec};
 use weir_types::{Error, Result};

@@ -1,7 +1,8 @@
 //! Derives the predicates that a condition implies.
 
-use datafusion::logical_expr::{BinaryExpr, ExprSchemable, Operator};
+use datafusion::logical_expr::{BinaryExpr, Operator};
 use datafusion::prelude::Expr;
+use weir_functions::shape::ExprType;
 use weir_functions::types;
 
 use crate::relations::join::Reads;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use datafusion::logical_expr::Operator;
 use datafusion::prelude::Expr;
+use weir_functions::budget;
 use weir_types::connector::Subset;
 use weir_types::graph::{ConnectorSpec, JoinKind, RankFunction, TableRows};
 
@@ -100,6 +101,7 @@ impl<'a> Facts<'a> {
     }
 
     pub(super) fn of(&mut self, rel: &Arc<Rel>) -> Rc<RelStats> {
+        budget::check();
         if let Some((_, known)) = self.known.get(&Arc::as_ptr(rel)) {
             return Rc::clone(known);
         }

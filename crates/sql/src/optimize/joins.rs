@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
+use weir_functions::budget;
 use weir_types::Result;
 use weir_types::graph::{JoinKind, TimeBounds};
 
@@ -176,6 +177,7 @@ fn is_of_script(rel: &Rel) -> bool {
 
 /// Returns whether a relation is a chain of inner joins that includes a cross join, ignoring filters and projections.
 pub(super) fn makes_all_pairs(rel: &Rel) -> bool {
+    budget::check();
     match &rel.kind {
         Kind::Calc { input, .. } => makes_all_pairs(input),
         Kind::Join(join) if join.is_movable() => {

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use datafusion::prelude::Expr;
+use weir_functions::budget;
 use weir_types::Result;
 use weir_types::graph::{ConnectorSpec, TableRows};
 use weir_types::ids::OperatorUid;
@@ -107,6 +108,7 @@ impl<'a> Optimizer<'a> {
 
     /// Optimises `rel` and pushes down the filters that are cheaper inside it. The caller must apply the others.
     fn offered(&mut self, rel: &Arc<Rel>, filters: &[Expr]) -> Result<Filtered> {
+        budget::check();
         if !filters.is_empty() && self.shared.contains(&Arc::as_ptr(rel)) && !joins::makes_all_pairs(rel) {
             return Ok((self.offered(rel, &[])?.0, vec![false; filters.len()]));
         }

@@ -9,8 +9,9 @@
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
-use datafusion::logical_expr::{BinaryExpr, ExprSchemable, Operator, binary_expr};
+use datafusion::logical_expr::{BinaryExpr, Operator, binary_expr};
 use datafusion::prelude::Expr;
+use weir_functions::shape::ExprType;
 use weir_functions::types;
 use weir_types::Result;
 use weir_types::graph::{AggregateFunction, JoinKind};

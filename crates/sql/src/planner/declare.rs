@@ -4,16 +4,20 @@ use std::sync::Arc;
 
 use sqlparser::ast::{Ident, Query};
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_types::Result;
-use weir_types::connector::Partitions;
+use weir_types::access::Secret;
+use weir_types::connector::{MASK, Partitions};
 
 use super::Planner;
+use super::inherited::TABLE_SECRET;
 use crate::bind::{Context, Scope, Value};
 use crate::error::invalid;
 use crate::query::{Binder, with_names};
 use crate::relations::{Column, Rel, Role};
-use crate::show;
+use crate::show::{self, quoted};
 use crate::syntax::data_type::SqlType;
+use crate::syntax::masking::without_secrets;
 use crate::syntax::places::{Places, prefix};
 use crate::syntax::temporary::swap;
 use crate::syntax::{Alter, ColumnDefinition, ColumnKind, CreateTable, CreateView, Insert, alter_table, table_like};
@@ -78,8 +82,19 @@ impl Planner<'_> {
         if let Some(at) = definition.distributed {
             self.catalog.remark(format!("line {}: DISTRIBUTED has no effect: no connector has buckets", at.line));
         }
-        let written =
-            DeclarationText { text: show::definition(definition, false), shown: show::definition(definition, true) };
+        let text = show::definition(definition, |_, value| value.reveal().to_owned());
+        // The catalog keeps three texts and the definition.
+        budget::charge(4 * text.len());
+        let for_session = show::definition(definition, |option, value| match &option.source {
+            Some(source) => format!("{TABLE_SECRET}{source}"),
+            None => value.reveal().to_owned(),
+        });
+        let written = DeclarationText {
+            text: Secret::new(text),
+            for_session: Secret::new(for_session),
+            tables: vec![Arc::new(table.clone())],
+            shown: show::definition(definition, |_, _| MASK.to_owned()),
+        };
         self.catalog.written.insert(table.name.clone(), written);
         self.catalog.entries.insert(table.name.clone(), Entry::table(table)?);
         Ok(())
@@ -114,11 +129,12 @@ impl Planner<'_> {
     /// Plans `ALTER VIEW from RENAME TO to`.
     pub(super) fn rename_view(&mut self, from: &Ident, to: &Ident) -> Result<()> {
         self.declared(to, false)?;
-        match self.catalog.entries.remove(&from.value) {
-            Some(Entry::View(rel)) => {
-                let written = self.catalog.written.remove(&from.value).unwrap_or_default();
-                let text = written.text.replacen(&format!("`{}`", from.value), &format!("`{}`", to.value), 1);
-                let written = DeclarationText { shown: text.clone(), text };
+        match self.catalog.entries.remove(&from.value).zip(self.catalog.written.remove(&from.value)) {
+            Some((Entry::View(rel), written)) => {
+                let text = written.text.reveal().replacen(&quoted(&from.value), &quoted(&to.value), 1);
+                let shown = without_secrets(&text);
+                let written =
+                    DeclarationText { text: Secret::new(text), for_session: Secret::new(&shown), shown, ..written };
                 self.catalog.written.insert(to.value.clone(), written);
                 self.catalog.entries.insert(to.value.clone(), Entry::View(rel));
                 Ok(())
@@ -201,6 +217,7 @@ impl Planner<'_> {
         if !(is_view && view.replace) && self.declared(&view.name, view.if_not_exists)? {
             return Ok(());
         }
+        self.catalog.hinted_in_view.take();
         let mut rel = Binder::new(&self.catalog, self.time_zone()).within().query(&view.query, at)?;
         if !view.columns.is_empty() {
             rel = with_names(rel, &view.columns.iter().collect::<Vec<_>>())?;
@@ -214,9 +231,14 @@ impl Planner<'_> {
                 .with_hint("Give them distinct aliases with AS."));
             }
         }
-        let columns = rel.columns.iter().map(|column| format!("`{}`", column.name)).collect::<Vec<_>>().join(", ");
-        let written = format!("CREATE VIEW `{}` ({columns}) AS {};\n", view.name.value, view.written);
-        let written = DeclarationText { shown: written.clone(), text: written };
+        let columns = rel.columns.iter().map(|column| quoted(&column.name)).collect::<Vec<_>>().join(", ");
+        let text = format!("CREATE VIEW {} ({columns}) AS {};\n", quoted(&view.name.value), view.written);
+        let written = DeclarationText {
+            shown: without_secrets(&text),
+            for_session: Secret::new(&text),
+            text: Secret::new(text),
+            tables: self.catalog.hinted_in_view.take(),
+        };
         self.catalog.written.insert(view.name.value.clone(), written);
         self.catalog.entries.insert(view.name.value.clone(), Entry::View(rel));
         Ok(())

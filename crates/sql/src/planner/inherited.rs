@@ -7,18 +7,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
+use weir_types::access::Secret;
 use weir_types::declared::{Declaration, DeclarationChange, ObjectKind, Session};
 use weir_types::{Error, Result};
 
-use super::{PlanContext, Planner};
+use super::{PlanContext, Planner, TableUse};
 use crate::error::invalid;
 use crate::syntax::places::Places;
 use crate::syntax::{DropFunction, Statement, StatementKind, script};
-use crate::tables::{Broken, Entry};
+use crate::tables::{Broken, DeclarationText, Entry};
+
+/// The prefix of a value in a session's table that stands for the same option of a persistent table, whose name follows.
+/// `CREATE TEMPORARY TABLE … LIKE` writes it instead of a secret, because the session is sent to the client.
+pub(super) const TABLE_SECRET: &str = "secret:table:";
 
 /// The existing declarations that a script may need.
 pub(super) struct Inherited<'c> {
     declared: Vec<&'c Declaration>,
+    /// All persistent declarations, including shadowed ones.
+    persistent: &'c [Declaration],
     /// Whether `declared` contains all visible declarations.
     pub(super) is_all: bool,
     session: Option<&'c Session>,
@@ -42,6 +50,7 @@ impl<'c> Inherited<'c> {
         let shared = catalogue.iter().filter(|declared| !is_database(declared) && !is_hidden(declared));
         Self {
             declared: shared.chain(temporary).collect(),
+            persistent: catalogue,
             is_all: true,
             session: session.as_ref(),
             databases: if session.is_some() { databases } else { databases.lent() },
@@ -65,6 +74,7 @@ impl<'c> Inherited<'c> {
         let mut waiting = std::mem::take(&mut all.declared);
         loop {
             let is_named = |declared: &&Declaration| {
+                budget::check();
                 let own = declared.name.rsplit('.').next().unwrap_or_default();
                 text.contains(&own.to_lowercase())
             };
@@ -100,7 +110,30 @@ impl<'c> Inherited<'c> {
             StatementKind::CreateFunction(_) => {}
             _ => return Err(invalid(START, "the stored statement is not a declaration")),
         }
+        let is_persistent = self.persistent.as_ptr_range().contains(&std::ptr::from_ref(declared));
+        let of_table = match &mut statement.kind {
+            StatementKind::CreateTable(table) => table.options.as_mut_slice(),
+            _ => &mut [],
+        };
+        for (option, value) in of_table.iter_mut().chain(statement.hints.iter_mut().flat_map(|hint| &mut hint.options))
+        {
+            if is_persistent {
+                option.source = Some(declared.name.clone());
+            } else if let Some(source) = value.reveal().strip_prefix(TABLE_SECRET).map(str::to_owned) {
+                *value = self.persistent_option(&source, &option.key).ok_or_else(|| {
+                    invalid(START, format!("table {source} no longer has the option '{}'", option.key))
+                })?;
+                option.source = Some(source);
+            }
+        }
         Ok(statement)
+    }
+
+    fn persistent_option(&self, table: &str, key: &str) -> Option<Secret> {
+        let declared = self.persistent.iter().find(|other| other.kind == ObjectKind::Table && other.name == table)?;
+        budget::charge(declared.text.len());
+        let StatementKind::CreateTable(table) = self.statement(declared).ok()?.kind else { return None };
+        table.options.into_iter().find(|(option, _)| option.key == key).map(|(_, value)| value)
     }
 
     /// Returns the implicit DROP that must precede `statement` so that it can shadow an inherited object, if any.
@@ -174,12 +207,15 @@ impl Planner<'_> {
             let count = waiting.len();
             errors.clear();
             let mut failed = Vec::new();
-            for statement in waiting {
+            for mut statement in waiting {
                 let name = declared_name(&statement.kind);
                 let declared = inherited.declared.iter().find(|declared| is_called(declared, &name));
                 let database = declared.map_or("", |declared| &declared.database);
                 self.catalog.places = inherited.databases.within(database);
-                if let Err(error) = self.statement(&statement.kind, statement.location) {
+                self.catalog.hints = std::mem::take(&mut statement.hints);
+                let planned = self.statement(&statement.kind, statement.location);
+                statement.hints = std::mem::take(&mut self.catalog.hints);
+                if let Err(error) = planned {
                     errors.push((name, error));
                     failed.push(statement);
                 }
@@ -219,7 +255,8 @@ impl Planner<'_> {
                 Entry::Table(..) => ObjectKind::Table,
                 Entry::View(_) => ObjectKind::View,
             };
-            let text = self.catalog.written.get(name).map(|written| written.text.clone()).unwrap_or_default();
+            let text =
+                self.catalog.written.get(name).map(|written| written.text.reveal().to_owned()).unwrap_or_default();
             known.insert((kind, name.clone()), text);
         }
         let broken = self.catalog.broken.iter().filter(|(name, _)| !self.catalog.entries.contains_key(*name));
@@ -249,13 +286,34 @@ impl Planner<'_> {
             }
             let declared = Declaration { kind, name, text, database: database.clone() };
             match temporary.iter_mut().find(|own| same_name(own, &declared)) {
-                Some(own) => *own = declared,
-                None if is_temporary => temporary.push(declared),
+                Some(own) => *own = self.for_session(declared),
+                None if is_temporary => temporary.push(self.for_session(declared)),
                 None if before.is_some() => changes.push(DeclarationChange::Replace(declared)),
                 None => changes.push(DeclarationChange::Create(declared)),
             }
         }
         (Session { settings: self.set.clone(), database, temporary }, changes)
+    }
+
+    /// Removes the secrets that come from persistent declarations.
+    fn for_session(&self, declared: Declaration) -> Declaration {
+        match self.text_of(&declared) {
+            Some(written) => Declaration { text: written.for_session.reveal().to_owned(), ..declared },
+            None => declared,
+        }
+    }
+
+    /// See [`super::Planned::stored_tables`].
+    pub(super) fn stored_tables(&self, changes: &[DeclarationChange]) -> Vec<TableUse> {
+        let stored = changes.iter().filter_map(|change| match change {
+            DeclarationChange::Create(new) | DeclarationChange::Replace(new) => self.text_of(new),
+            DeclarationChange::Drop { .. } => None,
+        });
+        stored.flat_map(|written| &written.tables).map(|table| TableUse::of(table)).collect()
+    }
+
+    fn text_of(&self, declared: &Declaration) -> Option<&DeclarationText> {
+        if declared.kind.shares_names_with(ObjectKind::Table) { self.catalog.written.get(&declared.name) } else { None }
     }
 }
 

@@ -6,11 +6,12 @@
 use std::sync::Arc;
 
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_types::graph::{JobGraph, JobOptions, Operator};
 use weir_types::ids::{NAME_BYTES_MAX, Parallelism, check_length, truncated};
 use weir_types::{Error, Result};
 
-use super::{Planner, Write, warnings};
+use super::{Planner, TableUse, Write, warnings};
 use crate::lower::{Lowering, Node, NodeKind, changelog};
 use crate::optimize::Optimizer;
 use crate::relations::Rel;
@@ -18,10 +19,15 @@ use crate::settings::Settings;
 use crate::tables::flink_options::common_idle_timeout_ms;
 use crate::{explain, graph};
 
+/// The approximate memory of the JSON object that describes one column in a plan.
+const EXPLAINED_COLUMN_BYTES: usize = 512;
+
 /// A job planned from one or more INSERTs.
 pub(super) struct Job {
     pub(super) graph: JobGraph,
     reasons: explain::Reasons,
+    /// See [`super::Planned::tables`].
+    pub(super) tables: Vec<TableUse>,
     /// Warnings for the user.
     pub(super) remarks: Vec<String>,
     /// See [`super::Presentation::volatile_columns`].
@@ -41,7 +47,11 @@ pub(super) struct Boundary {
 
 impl Job {
     pub(super) fn explained(&self) -> (String, serde_json::Value) {
-        (explain::text(&self.graph, &self.reasons), explain::json(&self.graph, &self.reasons))
+        let columns = self.graph.operators.iter().flat_map(|operator| operator.schema.fields());
+        columns.for_each(|column| budget::charge(EXPLAINED_COLUMN_BYTES + column.size()));
+        let text = explain::text(&self.graph, &self.reasons);
+        budget::charge(2 * text.len());
+        (text, explain::json(&self.graph, &self.reasons))
     }
 
     /// Returns the text and JSON plans of jobs that run one after the other.
@@ -132,6 +142,7 @@ impl Planner<'_> {
         };
         let (volatile_columns, identity_columns) = nodes.iter().find_map(of_client).unwrap_or_default();
         changelog::assign_state_ttls(&mut nodes, &options);
+        let tables = nodes.iter().filter_map(TableUse::of_node).collect();
         let graph = graph::build(nodes, name, options)?;
         // By default, use one phase at parallelism 1, where pre-aggregation would only add work.
         let two_phases = settings.two_phases.unwrap_or(graph.options.parallelism > Parallelism::ONE);
@@ -150,6 +161,6 @@ impl Planner<'_> {
             )
         };
         let remarks = told_apart.map(remark).collect();
-        Ok(Job { graph, reasons, remarks, volatile_columns, identity_columns })
+        Ok(Job { graph, reasons, tables, remarks, volatile_columns, identity_columns })
     }
 }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use datafusion::logical_expr::ExprSchemable;
+use weir_functions::budget;
+use weir_functions::shape::ExprType;
 use weir_types::Result;
 use weir_types::graph::{RankFunction, SortColumn};
 
@@ -57,6 +58,7 @@ impl Presentation {
 
 /// Returns the maximum row count implied by a `LIMIT` in the relation, its subqueries or its UNION branches.
 fn rows_max(rel: &Rel) -> Option<u64> {
+    budget::check();
     match &rel.kind {
         Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => rows_max(input),
         Kind::Rank { input, ranking, .. } if ranking.keys.is_empty() && ranking.function == RankFunction::RowNumber => {

@@ -11,6 +11,7 @@ use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_types::Result;
 use weir_types::graph::WindowSpec;
 
@@ -195,6 +196,7 @@ fn closing(aggregate: Rel) -> Arc<Rel> {
 /// input is updating, if windows vary in length because of a time zone, or if the rows come from an operator that emits
 /// each before the watermark closes its window.
 fn keeps_windows(rel: &Rel) -> bool {
+    budget::check();
     match &rel.kind {
         Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => keeps_windows(input),
         Kind::Window { zone: Some(_), .. } => true,

@@ -84,12 +84,13 @@ impl<'a> Binder<'a> {
         if let [name] = names
             && let Some(rel) = self.ctes.get(&name.value)
         {
+            self.catalog.depths.borrow_mut().check(rel)?;
             return Ok(Arc::clone(rel));
         }
         let ident = self.catalog.places.table(names, at)?;
         let at = start(ident.span, at);
         match self.catalog.find(&ident)? {
-            Some(Entry::View(rel)) => Ok(rel),
+            Some(Entry::View(rel)) => self.catalog.depths.borrow_mut().check(&rel).map(|()| rel),
             Some(Entry::Table(table, rows)) => {
                 if !table.kind().descriptor().source {
                     return Err(invalid(at, format!("table {} cannot be read", table.name))

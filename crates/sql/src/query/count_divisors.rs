@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::{Transformed, TreeNode};
-use datafusion::logical_expr::{BinaryExpr, ExprSchemable, Operator};
+use datafusion::logical_expr::{BinaryExpr, Operator};
 use datafusion::prelude::Expr;
+use weir_functions::shape::ExprType;
 use weir_functions::types;
 use weir_types::graph::AggregateFunction;
 

@@ -12,6 +12,7 @@ use super::binder::Source;
 use crate::error::{invalid, placed, refuse_if, start, unsupported};
 use crate::relations::join::region::{Region, Set, Step};
 use crate::relations::{Kind, Rel, join};
+use crate::syntax::masking::shown_hint;
 
 /// The error hint that shows the syntax of query hints.
 pub(crate) const UID_HINT: &str = "SELECT /*+ STATE_UID('name') */ … GROUP BY … names the state of that aggregate; STATE_TTL('t' = '1 h') \
@@ -47,7 +48,7 @@ fn calls(hints: &[ast::OptimizerHint], at: Location) -> Result<Vec<(String, Stri
                 }
                 rest = behind.strip_prefix(',').unwrap_or(behind);
             }
-            _ => return Err(unsupported(at, format!("the query hint {text}"), UID_HINT)),
+            _ => return Err(unsupported(at, format!("the query hint {}", shown_hint(text)), UID_HINT)),
         }
     }
 }

@@ -5,10 +5,11 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::logical_expr::{ExprSchemable, Operator};
+use datafusion::logical_expr::Operator;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, GroupByExpr, Ident, Query, Select, SetExpr, Visit, Visitor};
 use sqlparser::tokenizer::Location;
+use weir_functions::shape::ExprType;
 use weir_types::Result;
 
 use super::binder::{Binder, Source};

@@ -9,6 +9,7 @@ use datafusion::logical_expr::{BinaryExpr, Case, Operator};
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, Spanned, TableFactor, TableVersion};
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_types::Result;
 
 use super::binder::{Binder, Source, idents, renamed_columns};
@@ -245,6 +246,7 @@ fn calls_proctime(expr: &Expr) -> bool {
 
 /// Returns whether a column is an unmodified `PROCTIME()`.
 fn is_proctime(rel: &Rel, index: usize) -> bool {
+    budget::check();
     let through = |expr: &Expr, below: &dyn Fn(usize) -> bool| match column_index(expr) {
         Some(index) => below(index),
         None => calls_proctime(expr),

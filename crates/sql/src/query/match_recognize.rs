@@ -9,10 +9,11 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use datafusion::logical_expr::{ExprSchemable, lit};
+use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Spanned, TableFactor};
 use sqlparser::tokenizer::Location;
+use weir_functions::shape::ExprType;
 use weir_types::{Error, Result};
 
 use super::binder::{Binder, Source, aliased};

@@ -184,7 +184,7 @@ impl Item<'_> {
 const COLUMNS_MAX: usize = 4_000;
 
 /// The maximum number of terms in a column's expression after all views are inlined.
-const WEIGHT_MAX: u32 = 10_000;
+const WEIGHT_MAX: u32 = crate::bind::copies::COPIES_MAX;
 
 /// Returns the name implied by an expression without an alias, such as a column or field reference.
 fn implied_name(expr: &ast::Expr) -> Option<String> {

@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
-use datafusion::logical_expr::{Case, ExprSchemable, Operator, binary_expr, lit};
+use datafusion::logical_expr::{Case, Operator, binary_expr, lit};
 use datafusion::prelude::Expr;
+use weir_functions::shape::ExprType;
 use weir_types::graph::AggregateFunction;
 use weir_types::{Error, Result};
 

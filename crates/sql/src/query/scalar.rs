@@ -346,7 +346,9 @@ fn is_computable(expr: &Expr) -> bool {
     let row = RecordBatch::try_new_with_options(Arc::clone(&nothing), Vec::new(), &options);
     let encoded = weir_functions::encode_expr(expr, String::new());
     let expr = encoded.and_then(|encoded| weir_functions::decode_expr(&encoded, &nothing));
-    expr.ok().zip(row.ok()).is_none_or(|(expr, row)| expr.evaluate(&row).is_ok())
+    expr.ok()
+        .zip(row.ok())
+        .is_none_or(|(expr, row)| weir_functions::bounded(usize::MAX, || expr.evaluate(&row)).is_ok())
 }
 
 /// Collects the rows of each key, and returns that relation and an expression for the key's only value. Several rows

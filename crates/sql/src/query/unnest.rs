@@ -6,6 +6,7 @@ use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Spanned, TableAlias, TableFactor};
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_types::Result;
 
 use super::binder::{Binder, Source};
@@ -100,6 +101,7 @@ impl Binder<'_> {
 
 /// Returns whether an expression is a declared MULTISET column or the result of COLLECT. Its type is that of a MAP.
 fn is_multiset(rel: &Rel, expr: &Expr) -> bool {
+    budget::check();
     let Some(index) = column_index(expr) else {
         return matches!(expr, Expr::ScalarFunction(call) if call.func.name() == "$multiset");
     };

@@ -31,6 +31,7 @@ impl Catalog {
                 idle_timeout_ms: None,
                 time_zone: "UTC".to_owned(),
                 unusable: None,
+                option_sources: Default::default(),
             })
         });
         Arc::clone(table)

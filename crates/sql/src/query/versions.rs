@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
-use datafusion::logical_expr::{ExprSchemable, lit};
+use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{JoinConstraint, Spanned, TableFactor, TableVersion};
 use sqlparser::tokenizer::Location;
+use weir_functions::shape::ExprType;
 use weir_functions::types;
 use weir_types::Result;
 use weir_types::connector::DELETED_COLUMN;

@@ -6,6 +6,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, Tr
 use datafusion::common::{Column as DfColumn, DFSchema};
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_types::{Error, Result};
 
 /// The special meaning of a column that its data type does not express.
@@ -74,7 +75,7 @@ impl Role {
 }
 
 /// A column of a relation.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Debug, PartialEq)]
 pub(crate) struct Column {
     pub(crate) name: String,
     pub(crate) data_type: DataType,
@@ -88,6 +89,14 @@ pub(crate) struct Column {
     pub(crate) at: Option<Location>,
     /// The number of terms in the column's expression after all views are inlined.
     pub(crate) weight: u32,
+}
+
+/// Every relation copies the columns of its input, so this charges for the relations of a plan.
+impl Clone for Column {
+    fn clone(&self) -> Self {
+        budget::charge(size_of::<Self>() + self.name.len());
+        Self { name: self.name.clone(), data_type: self.data_type.clone(), ..*self }
+    }
 }
 
 impl Column {
@@ -116,6 +125,7 @@ pub(crate) fn column(index: usize) -> Expr {
 
 /// Returns the index of a column reference created by [`column`], or `None` for any other expression.
 pub(crate) fn column_index(expr: &Expr) -> Option<usize> {
+    budget::check();
     match expr {
         Expr::Column(column) => column.name.strip_prefix('#')?.parse().ok(),
         _ => None,
@@ -124,9 +134,16 @@ pub(crate) fn column_index(expr: &Expr) -> Option<usize> {
 
 /// Replaces each column reference in `expr` with `with(index)`.
 pub(crate) fn substitute(expr: &Expr, with: &mut dyn FnMut(usize) -> Expr) -> Expr {
+    if column_index(expr).is_none() {
+        budget::charge_expr(expr);
+    }
     let replaced = expr.clone().transform(|expr| {
         Ok(match column_index(&expr) {
-            Some(index) => Transformed::new(with(index), true, TreeNodeRecursion::Jump),
+            Some(index) => {
+                let replacement = with(index);
+                budget::charge_expr(&replacement);
+                Transformed::new(replacement, true, TreeNodeRecursion::Jump)
+            }
             None => Transformed::no(expr),
         })
     });
@@ -148,6 +165,7 @@ pub(crate) fn columns_of(expr: &Expr, into: &mut impl FnMut(usize)) {
 
 /// Returns a schema of `columns` in which they are named `#0`, `#1`, …
 pub(crate) fn numbered_schema(columns: &[Column]) -> Result<DFSchema> {
+    budget::check();
     let fields: Vec<Field> = columns
         .iter()
         .enumerate()

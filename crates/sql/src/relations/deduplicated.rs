@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
+use weir_functions::budget;
 use weir_types::graph::RankFunction;
 
 use super::column::{Column, Role, column, column_index};
@@ -41,6 +42,7 @@ struct Replacing<'f> {
 impl Replacing<'_> {
     /// Returns the rewritten relation, or `None` if it is unchanged.
     fn of(&mut self, rel: &Arc<Rel>) -> Option<Arc<Rel>> {
+        budget::check();
         if let Some(known) = self.known.get(&Arc::as_ptr(rel)) {
             return known.clone();
         }

@@ -4,6 +4,8 @@
 //! Flink's `GROUP BY TUMBLE(…)` accepts it anyway: watermarks still flow, and rows that are late for their window are
 //! dropped.
 
+use weir_functions::budget;
+
 use std::sync::Arc;
 
 use super::column::{Column, Role, column, column_index};
@@ -32,6 +34,7 @@ pub(crate) fn is_padded_time(rel: &Rel, index: usize) -> bool {
 }
 
 fn was_event_time(rel: &Rel, index: usize, may_be_padded: bool) -> bool {
+    budget::check();
     if rel.columns[index].role.is_event_time() {
         return true;
     }

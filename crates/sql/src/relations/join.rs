@@ -14,6 +14,7 @@ use std::sync::Arc;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{BinaryExpr, Operator};
 use datafusion::prelude::Expr;
+use weir_functions::budget;
 use weir_types::Result;
 use weir_types::graph::{JoinKind, TimeBounds};
 
@@ -92,6 +93,7 @@ pub(crate) fn join(
 
 /// Filters a relation by all `conditions`, pushing them into a join where possible.
 pub(crate) fn filtered(rel: Arc<Rel>, conditions: Vec<Expr>) -> Result<Arc<Rel>> {
+    budget::check();
     if conditions.is_empty() {
         return Ok(rel);
     }
@@ -111,6 +113,7 @@ pub(crate) fn filtered(rel: Arc<Rel>, conditions: Vec<Expr>) -> Result<Arc<Rel>>
 
 /// Returns whether `rel` is a join, possibly under correlates.
 fn gives_pairs(rel: &Rel) -> bool {
+    budget::check();
     match &rel.kind {
         Kind::Join(_) => true,
         Kind::Correlate { input, .. } => gives_pairs(input),
@@ -135,6 +138,7 @@ fn calc(rel: Arc<Rel>, conditions: Vec<Expr>) -> Result<Arc<Rel>> {
 
 /// Attaches a STATE_UID name to the join at the top of `rel`. Returns `None` if there is no such join.
 pub(crate) fn with_hint(rel: &Arc<Rel>, hint: &str) -> Option<Arc<Rel>> {
+    budget::check();
     let kind = match &rel.kind {
         Kind::Join(join) => Kind::Join(Box::new(Join { hint: Some(hint.to_owned()), ..(**join).clone() })),
         Kind::Calc { input, predicate, exprs } => {
@@ -148,6 +152,7 @@ pub(crate) fn with_hint(rel: &Arc<Rel>, hint: &str) -> Option<Arc<Rel>> {
 
 /// Sets the state TTL of the join input that has exactly these columns. Returns `None` if there is no such input.
 pub(crate) fn with_ttl(rel: &Arc<Rel>, columns: Range<usize>, ttl_ms: u64) -> Option<Arc<Rel>> {
+    budget::check();
     let kind = match &rel.kind {
         Kind::Join(join) => {
             let (mut join, width) = ((**join).clone(), join.left.columns.len());

@@ -4,6 +4,7 @@ pub(crate) mod column;
 pub(crate) mod correlate;
 pub(crate) mod decorrelate;
 pub(crate) mod deduplicated;
+pub(crate) mod depth;
 pub(crate) mod former_time;
 pub(crate) mod join;
 pub(crate) mod outer;

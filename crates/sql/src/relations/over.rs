@@ -10,6 +10,7 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{BinaryExpr, Operator};
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_types::Result;
 use weir_types::graph::Frame;
 
@@ -76,6 +77,7 @@ pub(crate) fn time_of(expr: &Expr, input: &Rel) -> Option<Time> {
 
 /// Returns whether an expression is `PROCTIME()` or a column defined as such.
 fn is_clock(expr: &Expr, input: &Rel) -> bool {
+    budget::check();
     let Some(index) = column_index(expr) else {
         return matches!(expr, Expr::ScalarFunction(call) if call.func.name() == "proctime");
     };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_types::graph::{AggregateFunction, Frame, JoinKind, RankFunction, TimeBounds, WindowSpec};
 
 use super::column::{Column, column_index};
@@ -227,6 +228,7 @@ pub(crate) struct Lookup {
 
 /// Returns the tables that a relation scans with no stateful operator in between.
 pub(crate) fn tables(rel: &Rel) -> Vec<Arc<Table>> {
+    budget::charge(size_of::<Arc<Table>>());
     match &rel.kind {
         Kind::Scan(table) => vec![Arc::clone(table)],
         Kind::Calc { input, .. }

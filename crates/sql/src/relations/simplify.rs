@@ -4,9 +4,14 @@ use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{BinaryExpr, Case, Operator, lit};
 use datafusion::prelude::Expr;
+use weir_functions::budget;
+use weir_functions::shape::is_large;
 use weir_types::Result;
 
 use super::column::{Column, internal, numbered_schema};
+
+/// The maximum number of operands in a chain of ANDs or ORs that a job evaluates. Each operand adds a level of recursion.
+const CHAIN_MAX: usize = 200;
 
 /// Simplifies an expression over `columns` without changing its type.
 pub(crate) fn simplify(expr: Expr, columns: &[Column]) -> Result<Expr> {
@@ -28,13 +33,16 @@ pub(crate) fn conjuncts(predicate: &Expr) -> Vec<Expr> {
 
 /// Combines expressions with AND. Returns `None` if there are none.
 pub(crate) fn conjunction(exprs: impl IntoIterator<Item = Expr>) -> Option<Expr> {
-    exprs.into_iter().reduce(Expr::and)
+    exprs.into_iter().reduce(Expr::and).inspect(budget::charge_expr)
 }
 
 /// Returns `expr` with each occurrence of `old` replaced by `new`.
 pub(crate) fn replaced(expr: &Expr, old: &Expr, new: &Expr) -> Expr {
     let replaced = expr.clone().transform_down(|part| match part == *old {
-        true => Ok(Transformed::new(new.clone(), true, TreeNodeRecursion::Jump)),
+        true => {
+            budget::charge_expr(new);
+            Ok(Transformed::new(new.clone(), true, TreeNodeRecursion::Jump))
+        }
         false => Ok(Transformed::no(part)),
     });
     // Neither the closure nor the traversal can fail.
@@ -69,15 +77,15 @@ fn guarded(expr: Expr) -> datafusion::common::Result<Expr> {
     flatten(expr, op, &mut operands);
     let operands = operands.into_iter().map(guarded).collect::<datafusion::common::Result<Vec<_>>>()?;
     let segments = segments(operands, op);
-    let join = |parts: &[Expr]| parts.iter().cloned().reduce(|left, right| binary(left, op, right));
-    let all = join(&segments).unwrap_or_else(|| lit(op == Operator::And));
+    let all = chain(segments.clone(), op);
     if segments.len() < 2 {
         return Ok(all);
     }
     if let [first, rest] = segments.as_slice()
-        && first.is_volatile()
+        && (first.is_volatile() || (is_large(first) && !is_large(rest)))
     {
-        // Use the volatile operand as the CASE operand, so that it is evaluated only once.
+        budget::charge_expr(rest);
+        // Use the first operand as the CASE operand, so that it is evaluated only once.
         let decisive = lit(op == Operator::Or);
         let unknown = lit(ScalarValue::Boolean(None));
         let whens = vec![(decisive.clone(), decisive), (lit(op == Operator::And), rest.clone())];
@@ -90,7 +98,7 @@ fn guarded(expr: Expr) -> datafusion::common::Result<Expr> {
         }));
     }
     let decided = |segment: Expr| if op == Operator::And { segment.is_false() } else { segment.is_true() };
-    let before = segments[..segments.len() - 1].iter().cloned();
+    let before = segments[..segments.len() - 1].iter().cloned().inspect(budget::charge_expr);
     let whens = before.map(|segment| (Box::new(decided(segment)), Box::new(lit(op == Operator::Or)))).collect();
     Ok(Expr::Case(Case { expr: None, when_then_expr: whens, else_expr: Some(Box::new(all)) }))
 }
@@ -111,18 +119,25 @@ fn flatten(expr: Expr, op: Operator, into: &mut Vec<Expr>) {
 
 /// Combines the operands with `op` into segments, starting a new segment at each operand that can fail.
 fn segments(operands: Vec<Expr>, op: Operator) -> Vec<Expr> {
-    let mut segments: Vec<Expr> = Vec::new();
+    let mut segments: Vec<Vec<Expr>> = Vec::new();
     for operand in operands {
-        match segments.pop() {
-            None => segments.push(operand),
-            Some(last) if can_fail(&operand) => segments.extend([last, operand]),
-            Some(last) => segments.push(binary(last, op, operand)),
+        match segments.last_mut() {
+            Some(last) if !can_fail(&operand) => last.push(operand),
+            _ => segments.push(vec![operand]),
         }
     }
-    segments
+    segments.into_iter().map(|segment| chain(segment, op)).collect()
 }
 
-/// Returns the nesting depth of the expression's protobuf encoding. The decoder rejects more than 100 levels.
+/// Combines the operands with AND or OR, in groups of at most [`CHAIN_MAX`].
+fn chain(operands: Vec<Expr>, op: Operator) -> Expr {
+    if operands.len() > CHAIN_MAX {
+        return chain(operands.chunks(CHAIN_MAX).map(|group| chain(group.to_vec(), op)).collect(), op);
+    }
+    operands.into_iter().reduce(|left, right| binary(left, op, right)).unwrap_or_else(|| lit(op == Operator::And))
+}
+
+/// Returns the nesting depth of the expression's protobuf encoding. Beyond 100 levels, it is encoded in parts.
 pub(crate) fn encoded_depth(expr: &Expr) -> usize {
     if let Expr::BinaryExpr(BinaryExpr { left, op, right }) = expr {
         // A chain of the same operator is encoded as a flat list.

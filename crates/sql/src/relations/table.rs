@@ -1,5 +1,7 @@
 //! The planner's representation of a declared table.
 
+use std::collections::BTreeMap;
+
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
 use weir_types::connector::{ConnectorKind, KEY_FIELDS};
@@ -45,6 +47,8 @@ pub(crate) struct Table {
     pub(crate) watermark: Option<Watermark>,
     pub(crate) primary_key: Vec<usize>,
     pub(crate) connector: ConnectorSpec,
+    /// See [`crate::TableUse::option_sources`].
+    pub(crate) option_sources: BTreeMap<String, String>,
     pub(crate) late_rows_table: Option<String>,
     /// The idle timeout of the table's partitions, if the table sets its own.
     pub(crate) idle_timeout_ms: Option<u64>,

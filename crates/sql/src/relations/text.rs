@@ -3,22 +3,27 @@
 
 use datafusion::common::ScalarValue;
 use datafusion::prelude::Expr;
+use weir_functions::budget;
 use weir_functions::types;
 
 use super::column::column_index;
 
+/// The approximate length of the text of one operator or call, without its operands.
+const NODE_BYTES: usize = 16;
+
 /// Formats an expression, using `name` for its columns.
 pub(crate) fn text(expr: &Expr, name: &dyn Fn(usize) -> String) -> String {
     if let Some(index) = column_index(expr) {
-        return name(index);
+        return charged(name(index));
     }
+    budget::charge(NODE_BYTES);
     let of = |expr: &Expr| text(expr, name);
     let inner = |expr: &Expr| match expr {
         Expr::BinaryExpr(_) | Expr::Between(_) | Expr::Like(_) | Expr::Not(_) => format!("({})", text(expr, name)),
         _ => text(expr, name),
     };
     match expr {
-        Expr::Literal(value, _) => literal(value),
+        Expr::Literal(value, _) => charged(literal(value)),
         Expr::Alias(alias) => of(&alias.expr),
         Expr::BinaryExpr(binary) => format!("{} {} {}", inner(&binary.left), binary.op, inner(&binary.right)),
         Expr::Not(operand) => format!("NOT {}", inner(operand)),
@@ -105,6 +110,11 @@ fn function(function: &str, args: &[Expr], name: &dyn Fn(usize) -> String) -> St
             format!("{}({})", name.to_uppercase(), args.join(", "))
         }
     }
+}
+
+fn charged(text: String) -> String {
+    budget::charge(text.len());
+    text
 }
 
 fn local(time: &str, zone: &str) -> String {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
+use weir_functions::budget;
 use weir_types::graph::AggregateFunction;
 
 use super::column::{Column, Role, column};
@@ -15,6 +16,7 @@ use super::table::Table;
 impl Rel {
     /// Returns the direct inputs of this relation.
     pub(crate) fn inputs(&self) -> Vec<&Arc<Rel>> {
+        budget::check();
         match &self.kind {
             Kind::Scan(_) => Vec::new(),
             Kind::Calc { input, .. }

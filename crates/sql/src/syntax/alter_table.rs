@@ -1,11 +1,13 @@
 //! Parses `ALTER TABLE` and applies it to a table definition. Statements planned earlier keep the old definition.
 
-use sqlparser::ast::Ident;
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{Expr, Ident, visit_expressions};
 use sqlparser::tokenizer::Token;
 use weir_types::Result;
 
 use super::reader::Reader;
-use super::statement::{Alter, Change, ColumnDefinition, ColumnPosition, CreateTable};
+use super::statement::{Alter, Change, ColumnDefinition, ColumnKind, ColumnPosition, CreateTable};
 use crate::error::invalid;
 
 impl Reader<'_> {
@@ -111,6 +113,7 @@ pub(crate) fn changed(old: &CreateTable, alter: &Alter) -> Result<CreateTable> {
             if table.columns.iter().any(|column| column.name.value == to.value) {
                 return Err(invalid(to.span.start, format!("column {} already exists", to.value)));
             }
+            check_unreferenced(&table, from)?;
             let names = table.primary_key.iter_mut().chain(&mut table.partitioned_by);
             let names = names.chain(table.watermark.iter_mut().map(|(column, _)| column));
             names.filter(|name| name.value == from.value).for_each(|name| name.value.clone_from(&to.value));
@@ -134,6 +137,32 @@ pub(crate) fn changed(old: &CreateTable, alter: &Alter) -> Result<CreateTable> {
         Change::Items { items, places, modify } => add(&mut table, items, places, *modify)?,
     }
     Ok(table)
+}
+
+/// Rejects renaming a column that a computed column or the watermark expression reads, as Flink does.
+fn check_unreferenced(table: &CreateTable, name: &Ident) -> Result<()> {
+    let check = |expr: &Expr, user: &str| {
+        let found = visit_expressions(expr, |part| {
+            let is_reference = match part {
+                Expr::Identifier(column) => column.value == name.value,
+                Expr::CompoundIdentifier(path) => matches!(path.as_slice(), [first, second, ..]
+                    if first.value == name.value || (first.value == table.name.value && second.value == name.value)),
+                _ => false,
+            };
+            if is_reference { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        if found.is_continue() {
+            return Ok(());
+        }
+        Err(invalid(name.span.start, format!("column {} cannot be renamed, because {user} uses it", name.value))
+            .with_hint("DROP that first, and ADD it again with the new name."))
+    };
+    for column in &table.columns {
+        if let ColumnKind::Computed(expr) = &column.kind {
+            check(expr, &format!("computed column {}", column.name.value))?;
+        }
+    }
+    table.watermark.iter().try_for_each(|(_, expr)| check(expr, "the WATERMARK"))
 }
 
 fn add(table: &mut CreateTable, items: &CreateTable, places: &[(String, ColumnPosition)], modify: bool) -> Result<()> {

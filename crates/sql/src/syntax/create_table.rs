@@ -2,6 +2,7 @@
 
 use sqlparser::tokenizer::{Location, Token};
 use weir_types::Result;
+use weir_types::access::Secret;
 
 use super::reader::{Reader, is_word};
 use super::statement::{ColumnDefinition, ColumnKind, CreateTable, TableOption};
@@ -83,7 +84,7 @@ impl Reader<'_> {
     }
 
     /// Parses `('key' = 'value', …)`.
-    pub(super) fn options(&mut self) -> Result<Vec<(TableOption, String)>> {
+    pub(super) fn options(&mut self) -> Result<Vec<(TableOption, Secret)>> {
         let mut options = Vec::new();
         self.expect(&Token::LParen)?;
         while !self.parser.consume_token(&Token::RParen) {
@@ -96,13 +97,13 @@ impl Reader<'_> {
         Ok(options)
     }
 
-    fn table_option(&mut self) -> Result<(TableOption, String)> {
+    fn table_option(&mut self) -> Result<(TableOption, Secret)> {
         let location = self.here();
         let key = self.text("an option's key in single quotes")?;
         self.expect(&Token::Eq)?;
         let value_location = self.here();
         let value = self.text("the option's value in single quotes")?;
-        Ok((TableOption { key, location, value_location }, value))
+        Ok((TableOption { key, location, value_location, source: None }, Secret::new(value)))
     }
 
     pub(super) fn table_item(&mut self, table: &mut CreateTable) -> Result<()> {

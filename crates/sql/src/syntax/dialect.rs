@@ -9,6 +9,7 @@ use sqlparser::dialect::{Dialect, GenericDialect};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
+use weir_functions::budget;
 
 use super::clauses;
 
@@ -75,10 +76,13 @@ impl Dialect for FlinkDialect {
     }
 
     fn parse_infix(&self, parser: &mut Parser, expr: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
+        budget::charge(size_of::<Expr>());
         clauses::infix(parser, expr)
     }
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        // This also bounds backtracking, because every attempt is charged.
+        budget::charge(size_of::<Expr>());
         if let Some(parsed) = clauses::prefix(parser) {
             return Some(parsed);
         }

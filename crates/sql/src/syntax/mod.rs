@@ -10,6 +10,7 @@ mod create_table;
 pub(crate) mod data_type;
 pub(crate) mod dialect;
 pub(crate) mod legacy;
+pub(crate) mod masking;
 pub(crate) mod match_recognize;
 pub(crate) mod places;
 mod reader;

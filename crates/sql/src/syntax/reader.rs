@@ -3,6 +3,7 @@
 use sqlparser::ast::{Expr, Ident, Query};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
+use weir_functions::budget;
 use weir_types::Result;
 
 use super::places::Places;
@@ -164,6 +165,7 @@ pub(crate) fn is_word(token: &TokenWithSpan, word: &str) -> bool {
 
 /// Returns the script's text between two locations.
 pub(super) fn slice(script: &str, from: Location, to: Location) -> &str {
+    budget::check();
     let offset = |location: Location| {
         let line_start = match location.line {
             0 | 1 => 0,

@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{Expr, Ident};
 use sqlparser::parser::Parser;
-use sqlparser::tokenizer::{Location, Token};
+use sqlparser::tokenizer::{Location, Token, Whitespace};
 use weir_types::Result;
 
 use super::dialect::FlinkDialect;
@@ -17,6 +17,9 @@ const STATEMENT_TOKENS_MAX: usize = 20_000;
 
 /// The maximum number of statements in a script. It bounds the nesting depth of views.
 const STATEMENTS_MAX: usize = 1000;
+
+/// The maximum recursion depth of the parser. It allows an expression of the maximum depth inside nested queries.
+const RECURSION_MAX: usize = 256;
 
 /// Parses a whole script, starting with the databases in `places`.
 pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
@@ -37,7 +40,7 @@ pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
         }
     }
     let hints = table_hints::behind_names(&tokens)?;
-    let parser = Parser::new(&FlinkDialect).with_tokens_with_locations(tokens);
+    let parser = Parser::new(&FlinkDialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(tokens);
     let mut reader = Reader { parser, script, last: start, places };
     let mut statements = Vec::new();
     let mut in_set: Option<Location> = None;
@@ -212,7 +215,13 @@ impl Reader<'_> {
     fn view(&mut self, name: Ident, (replace, if_not_exists): (bool, bool), columns: Vec<Ident>) -> Result<CreateView> {
         let from = self.here();
         let query = self.query()?;
-        let written = self.written_since(from);
+        // A hint after the last table name is a comment to the parser, but belongs to the query.
+        let following = (self.parser.index()..).map(|index| self.parser.token_at(index));
+        let hints = following.take_while(|token| matches!(token.token, Token::Whitespace(_))).filter(|token| matches!(&token.token, Token::Whitespace(Whitespace::MultiLineComment(text)) if text.starts_with('+')));
+        let written = match hints.last() {
+            Some(hint) => slice(self.script, from, hint.span.end).to_owned(),
+            None => self.written_since(from),
+        };
         Ok(CreateView { name, is_temporary: false, replace, altered: false, written, if_not_exists, columns, query })
     }
 

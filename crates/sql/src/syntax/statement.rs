@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use sqlparser::ast::{Expr, Ident, Query, VisitMut, visit_expressions_mut};
 use sqlparser::tokenizer::Location;
+use weir_types::access::Secret;
 
 use super::data_type::SqlType;
 use super::places::Places;
@@ -113,7 +114,7 @@ pub(crate) struct CreateTable {
     pub(crate) watermark: Option<(Ident, Expr)>,
     pub(crate) primary_key: Vec<Ident>,
     pub(crate) partitioned_by: Vec<Ident>,
-    pub(crate) options: Vec<(TableOption, String)>,
+    pub(crate) options: Vec<(TableOption, Secret)>,
     pub(crate) end: Location,
     /// The `LIKE other (…)` clause, until it has been expanded.
     pub(crate) like: Option<Like>,
@@ -179,7 +180,7 @@ pub(crate) struct Alter {
 #[derive(Clone, Debug)]
 pub(super) enum Change {
     Rename(Ident),
-    Set(Vec<(TableOption, String)>),
+    Set(Vec<(TableOption, Secret)>),
     Reset(Vec<String>),
     /// `ADD` or `MODIFY` of columns, a watermark or a primary key, with the requested column positions.
     Items {
@@ -236,12 +237,15 @@ pub(crate) enum Shown {
     },
 }
 
-/// The key of an option in `WITH (…)`, with the locations of the key and the value.
+/// The key of an option in `WITH (…)`, with the locations of the key and the value. Any value may be a password,
+/// so each is kept in a [`Secret`].
 #[derive(Clone, Debug)]
 pub(crate) struct TableOption {
     pub(crate) key: String,
     pub(crate) location: Location,
     pub(crate) value_location: Location,
+    /// The persistent table or view that specifies the option, or `None` if the script or its session does.
+    pub(crate) source: Option<String>,
 }
 
 /// A column of a `CREATE TABLE`.
@@ -332,7 +336,7 @@ pub(super) const PARTS: [&str; 6] = ["METADATA", "GENERATED", "CONSTRAINTS", "WA
 #[derive(Debug)]
 pub(crate) struct TableHint {
     pub(crate) at: Location,
-    pub(crate) options: Vec<(TableOption, String)>,
+    pub(crate) options: Vec<(TableOption, Secret)>,
     /// The start of the token that precedes the hint.
     pub(super) behind: Location,
     pub(super) taken: Cell<bool>,

@@ -7,8 +7,10 @@ use std::cell::Cell;
 
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer, Whitespace};
 use weir_types::Result;
+use weir_types::access::Secret;
 
 use super::dialect::FlinkDialect;
+use super::masking::shown_hint;
 use super::reader::{is_word, string_literal};
 use super::statement::{Statement, TableHint, TableOption};
 use crate::error::unsupported;
@@ -38,8 +40,8 @@ pub(crate) fn behind_names(tokens: &[TokenWithSpan]) -> Result<Vec<TableHint>> {
 }
 
 /// Parses `OPTIONS('key' = 'value', …)`.
-fn options(text: &str, at: Location) -> Result<Vec<(TableOption, String)>> {
-    let refused = || unsupported(at, format!("the hint {} here", text.trim()), PLACES);
+fn options(text: &str, at: Location) -> Result<Vec<(TableOption, Secret)>> {
+    let refused = || unsupported(at, format!("the hint {} here", shown_hint(text)), PLACES);
     let mut tokens = Tokenizer::new(&FlinkDialect, text).tokenize().map_err(|_| refused())?;
     tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
     let [Token::Word(name), Token::LParen, options @ .., Token::RParen] = tokens.as_slice() else {
@@ -51,7 +53,10 @@ fn options(text: &str, at: Location) -> Result<Vec<(TableOption, String)>> {
     let option = |option: &[Token]| match option {
         [key, Token::Eq, value] => {
             let (key, value) = string_literal(key).zip(string_literal(value)).ok_or_else(refused)?;
-            Ok((TableOption { key: key.to_owned(), location: at, value_location: at }, value.to_owned()))
+            Ok((
+                TableOption { key: key.to_owned(), location: at, value_location: at, source: None },
+                Secret::new(value),
+            ))
         }
         _ => Err(refused()),
     };

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use sqlparser::ast::Ident;
+use weir_types::access::Secret;
 use weir_types::declared::ObjectKind;
 use weir_types::{Error, Result};
 
 use super::{create, upsert};
 use crate::error::invalid;
+use crate::relations::depth::RelDepths;
 use crate::relations::{Kind, Rel, Table};
 use crate::syntax::places::Places;
 use crate::syntax::{CreateTable, TableHint};
@@ -30,9 +32,14 @@ pub(crate) struct Broken {
 }
 
 /// The CREATE statement of a table or view.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct DeclarationText {
-    pub(crate) text: String,
+    /// The complete statement, for the persistent catalog.
+    pub(crate) text: Secret,
+    /// The statement for the client's session. It contains only the secrets that the client has sent.
+    pub(crate) for_session: Secret,
+    /// The tables for which the statement specifies options.
+    pub(crate) tables: Vec<Arc<Table>>,
     /// The statement with secrets masked, for display.
     pub(crate) shown: String,
 }
@@ -69,10 +76,14 @@ pub(crate) struct Catalog {
     pub(crate) functions: BTreeMap<String, String>,
     /// Warnings for the user.
     pub(crate) remarks: RefCell<Vec<String>>,
+    /// The tables to which hints were applied since the current view began.
+    pub(crate) hinted_in_view: RefCell<Vec<Arc<Table>>>,
     /// The variants of tables that OPTIONS hints have produced.
     hinted: RefCell<Vec<Entry>>,
     /// Whether queries keep the state layout of releases without the optimiser. See [`crate::Joins::AsWritten`].
     pub(crate) as_written: bool,
+    /// The depths of the views and common table expressions that queries have read.
+    pub(crate) depths: RefCell<RelDepths>,
     /// The counter for `number`.
     numbers: Cell<usize>,
     /// The shared single-row table. See [`crate::query::values`].
@@ -111,6 +122,7 @@ impl Catalog {
         let Some(Entry::Table(declared, _)) = &found else { return Ok(found) };
         let Some(hint) = self.hints.iter().find(|hint| hint.taken_by(name)) else { return Ok(found) };
         let table = create::with_options(declared, &hint.options, hint.at)?;
+        self.hinted_in_view.borrow_mut().push(Arc::new(table.clone()));
         let mut hinted = self.hinted.borrow_mut();
         let is_same = |known: &&Entry| matches!(known, Entry::Table(known, _) if **known == table);
         if let Some(known) = hinted.iter().find(is_same) {

@@ -1,6 +1,6 @@
 //! Binds the columns of `CREATE TABLE` and validates its options against the connector's descriptor.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
@@ -8,6 +8,7 @@ use sqlparser::ast::Spanned;
 use sqlparser::tokenizer::Location;
 use weir_functions::types;
 use weir_types::Result;
+use weir_types::access::Secret;
 use weir_types::connector::{LATE_ROWS_TABLE, Partitions};
 use weir_types::graph::ConnectorSpec;
 
@@ -53,7 +54,9 @@ fn with_connector(definition: &CreateTable, connector: ConnectorSpec, at: Locati
         idle_timeout_ms: flink_options::idle_timeout_ms(&definition.options)?,
         time_zone: time_zone.to_owned(),
         unusable: None,
+        option_sources: BTreeMap::new(),
     };
+    record_sources(&mut table, &definition.options);
     stored_columns(definition, &mut table)?;
     computed_columns(definition, &mut table, time_zone)?;
     match &definition.watermark {
@@ -99,12 +102,12 @@ impl Table {
 }
 
 /// Returns a copy of the table in which the `given` options override the declared ones.
-pub(crate) fn with_options(table: &Table, given: &[(TableOption, String)], at: Location) -> Result<Table> {
+pub(crate) fn with_options(table: &Table, given: &[(TableOption, Secret)], at: Location) -> Result<Table> {
     let kind = table.kind();
     if kind == unavailable::KIND {
         return Ok(table.clone());
     }
-    let option = |key: &str| TableOption { key: key.to_owned(), location: at, value_location: at };
+    let option = |key: &str| TableOption { key: key.to_owned(), location: at, value_location: at, source: None };
     // The connector stores options such as `value.format` without their prefix.
     let is_given = |key: &str| {
         given
@@ -112,8 +115,8 @@ pub(crate) fn with_options(table: &Table, given: &[(TableOption, String)], at: L
             .any(|(option, _)| option.key == key || option.key.strip_prefix(metadata::VALUE_PREFIX) == Some(key))
     };
     let own = table.connector.options.iter().filter(|(key, _)| !is_given(key));
-    let own = own.map(|(key, value)| (option(key), value.clone()));
-    let options: Vec<_> = std::iter::once((option("connector"), kind.to_string())).chain(own).collect();
+    let own = own.map(|(key, value)| (option(key), Secret::new(value)));
+    let options: Vec<_> = std::iter::once((option("connector"), Secret::new(kind.as_str()))).chain(own).collect();
     if given.iter().any(|(option, _)| option.key == "connector") {
         return Err(invalid(at, format!("a hint cannot change the connector of table {}", table.name))
             .with_hint("Declare another table: CREATE TABLE … WITH (…) LIKE …."));
@@ -122,9 +125,23 @@ pub(crate) fn with_options(table: &Table, given: &[(TableOption, String)], at: L
     let late_rows_table = connector.options.get(LATE_ROWS_TABLE).cloned();
     let idle_timeout_ms = flink_options::idle_timeout_ms(given)?.or(table.idle_timeout_ms);
     let mut table = Table { connector, late_rows_table, idle_timeout_ms, ..table.clone() };
+    record_sources(&mut table, given);
     check_upserts(&table, at)?;
     declared::check_hint(&mut table, at)?;
     Ok(table)
+}
+
+/// Records where the options come from, with and without the prefix that the connector may remove from their keys.
+fn record_sources(table: &mut Table, options: &[(TableOption, Secret)]) {
+    for (option, _) in options {
+        let Some(source) = &option.source else {
+            table.option_sources.remove(&option.key);
+            continue;
+        };
+        for key in option.key.strip_prefix(metadata::VALUE_PREFIX).into_iter().chain([option.key.as_str()]) {
+            table.option_sources.insert(key.to_owned(), source.clone());
+        }
+    }
 }
 
 fn check_upserts(table: &Table, at: Location) -> Result<()> {

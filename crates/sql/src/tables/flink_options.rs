@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use weir_types::access::Secret;
 use weir_types::options::refused;
 use weir_types::{Result, units};
 
@@ -58,8 +59,9 @@ pub(super) fn is_known(key: &str) -> bool {
 }
 
 /// Returns the idle timeout that the options set, if any.
-pub(super) fn idle_timeout_ms(options: &[(TableOption, String)]) -> Result<Option<u64>> {
+pub(super) fn idle_timeout_ms(options: &[(TableOption, Secret)]) -> Result<Option<u64>> {
     let Some((option, value)) = options.iter().find(|(option, _)| option.key == IDLE_TIMEOUT) else { return Ok(None) };
+    let value = value.reveal();
     let refuse = |why| placed(option.value_location, refused(IDLE_TIMEOUT, value, why));
     units::option_duration_ms(value).map(Some).map_err(refuse)
 }

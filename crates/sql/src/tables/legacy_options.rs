@@ -3,12 +3,13 @@
 //! The simple ones are translated. All others are rejected with the options written in today's style, because their defaults differ.
 
 use weir_connector_kinds::secrets;
+use weir_types::access::Secret;
 use weir_types::{Error, Result};
 
 use crate::error::invalid;
 use crate::syntax::TableOption;
 
-type Options = Vec<(TableOption, String)>;
+type Options = Vec<(TableOption, Secret)>;
 
 /// The legacy keys that are translated automatically, with their current names.
 const KEYS: [(&str, &str); 7] = [
@@ -64,7 +65,7 @@ const OBSOLETE: [&str; 11] = [
 ];
 
 /// Returns the options with legacy keys translated to current ones.
-pub(crate) fn modern(options: &[(TableOption, String)]) -> Result<Options> {
+pub(crate) fn modern(options: &[(TableOption, Secret)]) -> Result<Options> {
     let Some(connector) = value_of(options, "connector.type") else {
         let is_old = |key: &str| key.starts_with("connector.") || key == "format.type" || key == "update-mode";
         return match options.iter().find(|(option, _)| is_old(&option.key)) {
@@ -75,7 +76,7 @@ pub(crate) fn modern(options: &[(TableOption, String)]) -> Result<Options> {
     let mut modern = Options::with_capacity(options.len());
     for (option, value) in options {
         let key = option.key.as_str();
-        if IMPLIED.iter().any(|(known, implied)| *known == key && value.eq_ignore_ascii_case(implied)) {
+        if IMPLIED.iter().any(|(known, implied)| *known == key && value.reveal().eq_ignore_ascii_case(implied)) {
             continue;
         }
         let known = KEYS.iter().find(|(known, _)| *known == key);
@@ -87,23 +88,23 @@ pub(crate) fn modern(options: &[(TableOption, String)]) -> Result<Options> {
     Ok(modern)
 }
 
-fn value_of<'o>(options: &'o [(TableOption, String)], key: &str) -> Option<&'o str> {
-    options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.as_str())
+fn value_of<'o>(options: &'o [(TableOption, Secret)], key: &str) -> Option<&'o str> {
+    options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.reveal())
 }
 
 /// Creates the error for a legacy option. Its hint lists all of the table's options in the current style.
-fn rejected(old: &TableOption, options: &[(TableOption, String)]) -> Error {
+fn rejected(old: &TableOption, options: &[(TableOption, Secret)]) -> Error {
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));
     let current = options.iter().filter_map(|(option, value)| {
         let key = current_key(&option.key, options)?;
-        Some(format!("{} = {}", quoted(&key), quoted(secrets::shown(&key, value))))
+        Some(format!("{} = {}", quoted(&key), quoted(secrets::shown(&key, value.reveal()))))
     });
     invalid(old.location, format!("option '{}' uses the legacy syntax of Flink before 1.11", old.key))
         .with_hint(format!("Write WITH ({}).", current.collect::<Vec<_>>().join(", ")))
 }
 
 /// Returns the current key for a legacy key, or `None` if the option is no longer needed.
-fn current_key(key: &str, options: &[(TableOption, String)]) -> Option<String> {
+fn current_key(key: &str, options: &[(TableOption, Secret)]) -> Option<String> {
     // The class name is now the value of `sink.partitioner` itself.
     if key == "connector.sink-partitioner" && value_of(options, "connector.sink-partitioner-class").is_some() {
         return None;

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use sqlparser::tokenizer::Location;
+use weir_functions::budget;
 use weir_types::Result;
+use weir_types::access::Secret;
 use weir_types::connector::{ConnectorKind, Descriptor, OptionKind};
 use weir_types::graph::ConnectorSpec;
 use weir_types::options::parse_boolean;
@@ -16,14 +18,14 @@ use crate::syntax::TableOption;
 const VALUE_FORMAT: &str = "value.format";
 
 /// Returns a warning if `format` overrides a different `value.format`.
-pub(crate) fn overridden_format(options: &[(TableOption, String)]) -> Option<String> {
-    let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value);
+pub(crate) fn overridden_format(options: &[(TableOption, Secret)]) -> Option<String> {
+    let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.reveal());
     let (used, ignored) = given("format").zip(given(VALUE_FORMAT)).filter(|(used, ignored)| used != ignored)?;
     Some(format!("option '{VALUE_FORMAT}' = '{ignored}' is ignored, because 'format' = '{used}' takes precedence"))
 }
 
 /// Checks the options of a table against the descriptor of its connector. `end` is the end of the statement.
-pub(super) fn connector(options: &[(TableOption, String)], end: Location) -> Result<ConnectorSpec> {
+pub(super) fn connector(options: &[(TableOption, Secret)], end: Location) -> Result<ConnectorSpec> {
     let options = &super::legacy_options::modern(options)?;
     let names = || weir_connector_kinds::nameable().map(ConnectorKind::as_str);
     let list = || names().collect::<Vec<_>>().join(", ");
@@ -31,6 +33,7 @@ pub(super) fn connector(options: &[(TableOption, String)], end: Location) -> Res
         return Err(invalid(end, "the table has no option 'connector'")
             .with_hint(format!("Add WITH ('connector' = '…'). Connectors are {}.", list())));
     };
+    let name = name.reveal();
     let Some(kind) = weir_connector_kinds::nameable().find(|kind| kind.as_str() == name) else {
         let error = invalid(option.value_location, format!("there is no connector '{name}'"));
         return Err(match nearest(name, names()) {
@@ -47,9 +50,11 @@ pub(super) fn connector(options: &[(TableOption, String)], end: Location) -> Res
         options = without_repeated_value_options(&options);
     }
     options.iter().try_for_each(|(option, _)| flink_options::check_needs_no_class(option))?;
-    let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.as_str());
+    let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.reveal());
     let mut values = BTreeMap::new();
     for (option, value) in options.iter().filter(|(option, _)| option.key != "connector") {
+        let value = value.reveal();
+        budget::charge(option.key.len() + value.len());
         let Some(spec) = descriptor.option(&option.key) else {
             if flink_options::is_known(&option.key) {
                 continue;
@@ -70,7 +75,7 @@ pub(super) fn connector(options: &[(TableOption, String)], end: Location) -> Res
             .with_hint("Remove it, or declare the table with another format."));
         }
         spec.check(&option.key, value).map_err(|error| placed(option.value_location, error))?;
-        if values.insert(option.key.clone(), value.clone()).is_some() {
+        if values.insert(option.key.clone(), value.to_owned()).is_some() {
             return Err(invalid(option.location, format!("option '{}' is given twice", option.key)));
         }
     }
@@ -85,8 +90,8 @@ pub(super) fn connector(options: &[(TableOption, String)], end: Location) -> Res
 }
 
 /// Removes each option `value.x` for which `x` is given with the same value.
-fn without_repeated_value_options(options: &[(TableOption, String)]) -> Vec<(TableOption, String)> {
-    let is_repeated = |(option, value): &(TableOption, String)| {
+fn without_repeated_value_options(options: &[(TableOption, Secret)]) -> Vec<(TableOption, Secret)> {
+    let is_repeated = |(option, value): &(TableOption, Secret)| {
         let plain = option.key.strip_prefix(super::metadata::VALUE_PREFIX);
         options.iter().any(|(other, same)| plain == Some(other.key.as_str()) && same == value)
     };
@@ -95,7 +100,7 @@ fn without_repeated_value_options(options: &[(TableOption, String)]) -> Vec<(Tab
 
 /// Rewrites enumerated and Boolean values to the spelling that the descriptor declares. Flink accepts them in any letter case, and
 /// connectors compare them exactly.
-fn with_declared_spelling(descriptor: &Descriptor, options: &[(TableOption, String)]) -> Vec<(TableOption, String)> {
+fn with_declared_spelling(descriptor: &Descriptor, options: &[(TableOption, Secret)]) -> Vec<(TableOption, Secret)> {
     let declared = |key: &str, value: &str| match descriptor.option(key)?.kind {
         OptionKind::Choice(words) if !words.contains(&value) => {
             words.iter().find(|word| word.eq_ignore_ascii_case(value)).map(|word| (*word).to_owned())
@@ -103,8 +108,8 @@ fn with_declared_spelling(descriptor: &Descriptor, options: &[(TableOption, Stri
         OptionKind::Boolean => parse_boolean(value).map(|value| value.to_string()),
         _ => None,
     };
-    let respell = |(option, value): &(TableOption, String)| {
-        (option.clone(), declared(&option.key, value).unwrap_or_else(|| value.clone()))
+    let respell = |(option, value): &(TableOption, Secret)| {
+        (option.clone(), declared(&option.key, value.reveal()).map_or_else(|| value.clone(), Secret::new))
     };
     options.iter().map(respell).collect()
 }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use weir_types::access::Secret;
 use weir_types::changelog::Takes;
 use weir_types::connector::{Connector, ConnectorKind, Descriptor, Partitions};
 use weir_types::graph::ConnectorSpec;
@@ -39,8 +40,8 @@ pub(super) fn placeholder() -> ConnectorSpec {
 }
 
 /// Returns whether the options name an unknown connector, or a format that their connector does not support.
-pub(super) fn is_named_in(options: &[(TableOption, String)]) -> bool {
-    let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.as_str());
+pub(super) fn is_named_in(options: &[(TableOption, Secret)]) -> bool {
+    let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.reveal());
     let Some(name) = given("connector") else { return false };
     let Some(kind) = weir_connector_kinds::nameable().find(|kind| kind.as_str() == name) else { return true };
     let formats = kind.descriptor().formats;

@@ -19,6 +19,7 @@ use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{BinaryExpr, CaseExpr, Column, LikeExpr, Literal};
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_expr_common::physical_expr::is_volatile;
+use weir_functions::CoalesceExpr;
 
 type Expr = Arc<dyn PhysicalExpr>;
 
@@ -98,9 +99,7 @@ fn count(expr: &Expr, reach: RowCoverage, uses: &mut HashMap<Expr, Uses>) {
     let behind_first = match expr.downcast_ref::<BinaryExpr>().map(BinaryExpr::op) {
         Some(Operator::And) => RowCoverage::Few,
         Some(Operator::Or) => RowCoverage::Most,
-        _ if expr.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| call.name() == "coalesce") => {
-            RowCoverage::Few
-        }
+        _ if expr.downcast_ref::<CoalesceExpr>().is_some() => RowCoverage::Few,
         _ => RowCoverage::All,
     };
     let mut reach = reach;

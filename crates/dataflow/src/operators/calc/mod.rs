@@ -23,6 +23,7 @@ use datafusion::logical_expr::ColumnarValue;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::utils::collect_columns;
+use weir_functions::value_bytes;
 use weir_state::memory::Memory;
 use weir_state::{RestoredRows, Since};
 use weir_types::graph::{CalcSpec, Output, ScalarExpr};
@@ -35,6 +36,9 @@ use crate::operators::portion::WIDE_BYTES;
 use crate::select::Filter;
 use common_subexpressions::share;
 use unsettled::Unsettled;
+
+/// The maximum size of the columns that are computed at once, and therefore of one computed row.
+const ROW_BYTES_MAX: usize = 128 << 20;
 
 /// A decoded expression, with its SQL text for error messages.
 #[derive(Clone, Debug)]
@@ -325,12 +329,17 @@ impl Calc {
             Projection::Columns(columns) => columns,
             Projection::Computed { reads, .. } => reads,
         };
+        if reads.len() > batch.rows.num_columns() {
+            // Repeated columns share their memory here, but the filter and later operators copy each of them.
+            let columns = reads.iter().filter_map(|index| batch.rows.columns().get(*index));
+            check_width(columns.map(|column| value_bytes(column)).sum())?;
+        }
         let Batch { rows, ops } = mask.filter(narrowed(&batch.rows, reads)?, batch.ops)?;
         let columns = match &self.projection {
             Projection::Columns(_) => rows.columns().to_vec(),
             Projection::Computed { shared, exprs, .. } => {
                 let rows = extended(rows.clone(), shared)?;
-                exprs.iter().map(|expr| expr.evaluate_array(&rows)).collect::<Result<Vec<_>>>()?
+                evaluate_all(exprs, &rows)?
             }
         };
         let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
@@ -338,6 +347,27 @@ impl Calc {
             .map_err(|error| misfit(&error))?;
         Ok(Some(Batch { rows, ops }))
     }
+}
+
+/// Evaluates one column for each expression, and stops as soon as the columns are too large together.
+fn evaluate_all(exprs: &[Expr], rows: &RecordBatch) -> Result<Vec<ArrayRef>> {
+    let mut columns = Vec::with_capacity(exprs.len());
+    let mut bytes = 0;
+    for expr in exprs {
+        let column = expr.evaluate_array(rows)?;
+        bytes += value_bytes(&column);
+        check_width(bytes)?;
+        columns.push(column);
+    }
+    Ok(columns)
+}
+
+fn check_width(bytes: usize) -> Result<()> {
+    if bytes > ROW_BYTES_MAX {
+        return Err(Error::invalid(format!("a computed row is larger than {} MiB", ROW_BYTES_MAX >> 20))
+            .with_hint("Select fewer or shorter values."));
+    }
+    Ok(())
 }
 
 fn misfit(error: &arrow_schema::ArrowError) -> Error {
@@ -371,8 +401,7 @@ fn extended(rows: RecordBatch, exprs: &[Expr]) -> Result<RecordBatch> {
     }
     let mut fields = rows.schema().fields().to_vec();
     let mut columns = rows.columns().to_vec();
-    for expr in exprs {
-        let column = expr.evaluate_array(&rows)?;
+    for (expr, column) in exprs.iter().zip(evaluate_all(exprs, &rows)?) {
         fields.push(Arc::new(Field::new(&expr.text, column.data_type().clone(), true)));
         columns.push(column);
     }

@@ -243,3 +243,11 @@ fn a_wide_constant_is_repeated_for_some_rows_at_once() {
     assert!(out.0.iter().all(|batch| batch.bytes() <= WIDE_BYTES));
     assert_eq!(out.0.iter().map(Batch::len).sum::<usize>(), 100);
 }
+
+#[test]
+fn a_row_that_is_too_wide_fails() {
+    let wide = Expr::new(lit("x".repeat(1 << 20)), "a constant");
+    let output = Arc::new(Schema::new(vec![Field::new("text", DataType::Utf8, true); 129]));
+    let calc = Calc::new(None, vec![wide; 129], output).unwrap();
+    assert_eq!(calc.apply(batch(&[(1, 0)])).unwrap_err().message, "a computed row is larger than 128 MiB");
+}

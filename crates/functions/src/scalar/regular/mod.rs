@@ -16,7 +16,7 @@ use datafusion::logical_expr::ColumnarValue;
 use self::backtrack::GaveUp;
 use self::pattern::{Pattern, Patterns};
 use super::temporal::{constant_text, function};
-use super::write::TextWriter;
+use super::write::{TextWriter, push_repeated};
 use crate::definition::{Arguments, Definition, Nulls, Numbers, Param, Returns, Text};
 
 const STRING: Returns = Returns::Always(DataType::Utf8);
@@ -187,7 +187,8 @@ fn regexp_replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
                 writer.write(|out| {
                     let mut rest = 0;
                     searched = pattern.each(text, 0, |found| {
-                        out.extend([&text[rest..found.whole.start], with]);
+                        out.push_str(&text[rest..found.whole.start]);
+                        push_repeated(out, with);
                         rest = found.whole.end;
                     });
                     out.push_str(&text[rest..]);
