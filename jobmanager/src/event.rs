@@ -14,6 +14,7 @@ use weir_types::control::{Registration, ToTaskManager};
 use weir_types::ids::{JobId, RequestId, SnapshotId};
 
 use crate::access::AccessScope;
+use crate::disconnect::Disconnect;
 use crate::snapshots::import::Examined;
 
 /// The capacity of the leader's event queue. Senders wait when it is full.
@@ -73,8 +74,8 @@ pub(crate) enum RefusedRestore {
 #[derive(Debug)]
 pub(crate) enum Request {
     Status(Answer<pb::ClusterStatusReply>),
-    Submit(Box<pb::SubmitRequest>, AccessScope, Answer<pb::SubmitReply>),
-    PlanRestore(Box<pb::SubmitRequest>, AccessScope, Answer<pb::PlanRestoreReply>),
+    Submit(Box<pb::SubmitRequest>, AccessScope, Disconnect, Answer<pb::SubmitReply>),
+    PlanRestore(Box<pb::SubmitRequest>, AccessScope, Disconnect, Answer<pb::PlanRestoreReply>),
     Jobs(pb::ListJobsRequest, Answer<pb::ListJobsReply>),
     Job(pb::JobRequest, Answer<pb::JobDetail>),
     /// Subscribes to the changes of a job. The watched number only signals that a change has occurred.

@@ -162,8 +162,10 @@ impl Planner {
             joins,
             sizes,
             uid_aliases,
+            ..PlanContext::default()
         };
-        let mut planned = self.turns.run(&request.owner, move || weir_sql::plan(&sql, &context)).await?;
+        let plan = move |cancellation| weir_sql::plan(&sql, &PlanContext { cancellation, ..context });
+        let mut planned = self.turns.run(&request.owner, plan).await?;
         if let Some(graph) = planned.graph.as_mut().filter(|_| planned.is_query) {
             // Rows that the client has received cannot be retracted, so a query never restarts and needs no
             // checkpoints.
@@ -176,10 +178,10 @@ impl Planner {
 }
 
 /// Prepends a session's temporary declarations to an interactive statement, so that the stored script describes the
-/// whole job.
-fn with_declarations(statement: String, session: Option<pb::Session>) -> String {
+/// whole job, and masks the secrets.
+fn shown_script(statement: String, session: Option<pb::Session>) -> String {
     let declared = session.into_iter().flat_map(|session| session.temporary).map(|declared| declared.text);
-    declared.chain([statement]).collect::<Vec<_>>().join("\n")
+    declared.chain([statement]).map(|text| weir_sql::without_secrets(&text)).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the job name for a query, which is the beginning of its text.
@@ -264,7 +266,7 @@ pub(crate) async fn new_job(
         id,
         name: graph.name.clone(),
         // The stored script is for display, so its secrets are masked.
-        sql: weir_sql::without_secrets(&with_declarations(request.sql, request.session)),
+        sql: shown_script(request.sql, request.session),
         owner: request.owner,
         namespace: request.namespace,
         graph,
@@ -346,6 +348,7 @@ async fn script(
             .with_hint("A job is made from the INSERT INTO statements of a script; EXPLAIN only shows plans.")
     })?;
     graph.validate()?;
+    planner.node.read(|machine| reach.check_owners(&machine.0, &planned.tables))?;
     reach.confine(&mut graph).await?;
     Ok((JobId::new(uuid::Uuid::new_v4().simple().to_string())?, planned, graph))
 }

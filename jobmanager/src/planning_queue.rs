@@ -1,5 +1,5 @@
-//! A fair queue for planning scripts. Planning cannot be cancelled, so a slow script keeps its thread but yields its
-//! turn to the next script.
+//! A fair queue for planning scripts. A slow script keeps its thread but yields its turn to the next script. It is
+//! cancelled when its time is up or its caller stops waiting.
 //!
 //! Invariant: no owner can occupy all threads, and both the queue length and the waiting time are bounded.
 
@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, oneshot};
+use weir_functions::budget::Cancellation;
 use weir_types::{Code, Error, Result};
 
 /// The number of scripts that can have a turn concurrently. Each uses a thread and memory.
@@ -44,6 +45,15 @@ impl Share {
     }
 }
 
+/// A guard that cancels planning when it is dropped.
+struct CancelOnDrop(Cancellation);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
 impl PlanningQueue {
     pub(crate) fn new() -> Self {
         let turns = Arc::new(Semaphore::new(AT_ONCE));
@@ -58,7 +68,7 @@ impl PlanningQueue {
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         owner: &str,
-        plan: impl FnOnce() -> Result<T> + Send + 'static,
+        plan: impl FnOnce(Cancellation) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let own = self.share_of(owner);
         let (Ok(own_place), Ok(place)) =
@@ -68,14 +78,16 @@ impl PlanningQueue {
                 .with_detail(format!("the limit is {OWNER_SCRIPTS_MAX} per owner and {SCRIPTS_MAX} in total"))
                 .with_hint("Try again in a moment."));
         };
+        let guard = CancelOnDrop(Cancellation::default());
+        let cancellation = guard.0.clone();
         let planned = async {
             let threads = (own.threads.clone().acquire_owned().await, self.all.threads.clone().acquire_owned().await);
             let turn = self.turns.acquire().await;
             let (answer, mut planned) = oneshot::channel();
-            // Move the permits into the thread, which keeps running even if the caller stops waiting.
+            // Move the permits into the thread, which runs until it notices a cancellation.
             let held = (own, own_place, place, threads);
             let thread = std::thread::Builder::new().name("planning".to_owned()).spawn(move || {
-                let planned = plan();
+                let planned = plan(cancellation);
                 drop(held);
                 let _gone = answer.send(planned);
             });
@@ -121,7 +133,7 @@ mod tests {
         let (begun, has_begun) = oneshot::channel();
         let (hold, held) = mpsc::channel::<()>();
         let turns = turns.clone();
-        let plan = move || {
+        let plan = move |_| {
             begun.send(()).unwrap();
             Ok(held.recv())
         };
@@ -131,19 +143,35 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn planning_is_cancelled_when_the_caller_stops_waiting() {
+        let (begun, has_begun) = oneshot::channel();
+        let (_hold, held) = mpsc::channel::<()>();
+        let plan = move |cancellation| {
+            begun.send(cancellation).unwrap();
+            Ok(held.recv())
+        };
+        let caller = tokio::spawn(async move { PlanningQueue::new().run("ann", plan).await });
+        let cancellation: Cancellation = has_begun.await.unwrap();
+        assert!(!cancellation.is_cancelled());
+        caller.abort();
+        caller.await.unwrap_err();
+        assert!(cancellation.is_cancelled());
+    }
+
+    #[tokio::test]
     async fn slow_scripts_hold_up_nobody_but_their_owner_who_is_refused_in_the_end() {
         let turns = PlanningQueue::new();
         let mut held = vec![slow(&turns, "ann").await, slow(&turns, "ann").await];
-        assert_eq!(turns.run("ann", || Ok(1)).await, Ok(1));
+        assert_eq!(turns.run("ann", |_| Ok(1)).await, Ok(1));
         held.extend([slow(&turns, "ann").await, slow(&turns, "ann").await]);
         let mut waiting: Vec<_> =
-            (OWNER_THREADS_MAX..OWNER_SCRIPTS_MAX).map(|_| Box::pin(turns.run("ann", || Ok(2)))).collect();
+            (OWNER_THREADS_MAX..OWNER_SCRIPTS_MAX).map(|_| Box::pin(turns.run("ann", |_| Ok(2)))).collect();
         assert!(waiting.iter_mut().all(|script| script.now_or_never().is_none()));
-        assert_eq!(turns.run("ann", || Ok(3)).await.unwrap_err().code, Code::ResourceExhausted);
-        assert_eq!(turns.run("bob", || Ok(4)).await, Ok(4));
+        assert_eq!(turns.run("ann", |_| Ok(3)).await.unwrap_err().code, Code::ResourceExhausted);
+        assert_eq!(turns.run("bob", |_| Ok(4)).await, Ok(4));
         waiting.truncate(1);
         let hasty = PlanningQueue { patience: Duration::ZERO, ..turns.clone() };
-        assert_eq!(hasty.run("ann", || Ok(5)).await.unwrap_err().code, Code::Timeout);
+        assert_eq!(hasty.run("ann", |_| Ok(5)).await.unwrap_err().code, Code::Timeout);
         drop(held);
         assert_eq!(waiting.remove(0).await, Ok(2));
     }

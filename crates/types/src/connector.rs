@@ -461,6 +461,29 @@ pub const SECRET: &str = "secret:";
 /// The placeholder that is displayed instead of a secret.
 pub const MASK: &str = "******";
 
+/// Substrings that mark an option key as secret for any connector, as in Flink.
+const SECRET_KEY_PARTS: [&str; 13] = [
+    "password",
+    "secret",
+    "fs.azure.account.key",
+    "apikey",
+    "api-key",
+    "auth-params",
+    "service-key",
+    "token",
+    "basic-auth",
+    "credentials",
+    "jaas.config",
+    "http-headers",
+    "private-key",
+];
+
+/// Returns whether an option's key suggests that its value is a secret.
+pub fn is_secret_key(key: &str) -> bool {
+    let lower = key.to_lowercase();
+    SECRET_KEY_PARTS.iter().any(|part| lower.contains(part))
+}
+
 /// Returns whether `value` contains a URL with credentials, such as `https://name:password@host`. This is common for
 /// schema registries.
 pub fn has_login(value: &str) -> bool {

@@ -3,6 +3,8 @@
 //! Invariant: a job is checked before any resource that it names is opened or queried, so that errors reveal nothing
 //! about inaccessible resources.
 
+mod owners;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Dispatches client requests, and handles those that submit, cancel or stop a job or trigger a snapshot.
 
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use weir_coordination::checkpoint::{self, Trigger};
 use weir_coordination::leader::{self, Event as Decide};
 use weir_coordination::metadata::{Command, JobRecord, NewJob, Reply, State};
@@ -14,15 +14,21 @@ use weir_types::{Code, Error, Result, location};
 
 use super::{Leader, Then, answer};
 use crate::access::{self, AccessScope};
+use crate::disconnect::{Disconnect, WaitingCalls};
 use crate::event::{Answer, Event, RefusedRestore, Request};
 use crate::planning;
 
-/// The maximum number of scripts that are planned concurrently, which bounds the planner's memory.
-const PLANNING_MAX: usize = 16;
+/// The maximum number of submissions in progress. Each holds a plan, and may wait for the systems that its tables name.
+const SUBMISSIONS_MAX: usize = 256;
+/// The same limit for one owner.
+const OWNER_SUBMISSIONS_MAX: usize = 16;
 
 /// A submission that is being planned or committed.
 #[derive(Debug, Default)]
 pub(super) struct Submission {
+    owner: String,
+    /// The channel through which duplicate requests keep the submission alive.
+    retries: Option<mpsc::Sender<Disconnect>>,
     /// The response channels of duplicate requests with the same request id.
     waiting: Vec<Answer<pb::SubmitReply>>,
     /// The planner's warnings, which every response includes.
@@ -33,8 +39,8 @@ impl Leader {
     pub(super) fn on_request(&mut self, request: Request) {
         match request {
             Request::Status(to) => answer(to, Ok(self.status_view())),
-            Request::Submit(request, reach, to) => self.submit(*request, reach, to),
-            Request::PlanRestore(request, reach, to) => self.plan_restore(*request, reach, to),
+            Request::Submit(request, reach, disconnect, to) => self.submit(*request, reach, disconnect, to),
+            Request::PlanRestore(request, reach, disconnect, to) => self.plan_restore(*request, reach, disconnect, to),
             Request::Jobs(request, to) => answer(to, Ok(self.jobs_view(&request))),
             Request::Job(wanted, to) => answer(to, self.wanted(&wanted).and_then(|job| self.job_view(&job))),
             Request::Watch(wanted, to) => answer(to, self.wanted(&wanted).map(|job| self.watch(job))),
@@ -91,7 +97,13 @@ impl Leader {
         Ok(job)
     }
 
-    fn submit(&mut self, request: pb::SubmitRequest, reach: AccessScope, to: Answer<pb::SubmitReply>) {
+    fn submit(
+        &mut self,
+        request: pb::SubmitRequest,
+        reach: AccessScope,
+        disconnect: Disconnect,
+        to: Answer<pb::SubmitReply>,
+    ) {
         let id = match request_id(&request.request_id) {
             Ok(id) => id,
             Err(error) => return answer(to, Err(error)),
@@ -100,25 +112,32 @@ impl Leader {
             return answer(to, reply.and_then(|applied| self.submitted_view(applied.job.as_ref())));
         }
         if let Some(submission) = self.planning.get_mut(&id) {
+            if let Some(retries) = &submission.retries {
+                let _full_or_planned = retries.try_send(disconnect);
+            }
             return submission.waiting.push(to);
         }
-        if self.planning.len() >= PLANNING_MAX {
-            let error =
-                Error::new(Code::ResourceExhausted, format!("{PLANNING_MAX} scripts are already being planned"));
+        let of_owner = self.planning.values().filter(|submission| submission.owner == request.owner).count();
+        if of_owner >= OWNER_SUBMISSIONS_MAX || self.planning.len() >= SUBMISSIONS_MAX {
+            let error = Error::new(Code::ResourceExhausted, "too many submissions are in progress")
+                .with_detail(format!("the limit is {OWNER_SUBMISSIONS_MAX} per owner and {SUBMISSIONS_MAX} in total"));
             return answer(to, Err(error.with_hint("Try again in a moment.")));
         }
         let restore = match self.restoring(&request) {
             Ok(restore) => restore,
             Err(error) => return answer(to, Err(error)),
         };
-        self.planning.insert(id.clone(), Submission::default());
+        let (calls, retries) = WaitingCalls::new(disconnect);
+        let submission = Submission { owner: request.owner.clone(), retries: Some(retries), ..Submission::default() };
+        self.planning.insert(id.clone(), submission);
         let planner = self.planner.clone();
         let store = self.store.clone();
         let node = self.node.clone();
         let ended = self.ended_jobs();
         let snapshot = restore.as_ref().and_then(|(restore, _)| restore.record.snapshot.clone());
         self.work(async move {
-            match planning::new_job(&planner, &store, &node, id.clone(), (request, reach), restore, &ended).await {
+            let job = planning::new_job(&planner, &store, &node, id.clone(), (request, reach), restore, &ended);
+            match calls.run(Box::pin(job)).await {
                 Ok((job, warnings)) => {
                     Event::Planned { request: id, answer: to, planned: Ok((Box::new(job), warnings)) }
                 }
@@ -190,7 +209,7 @@ impl Leader {
         let known: Vec<RequestId> = self
             .state(|state| self.planning.keys().filter(|request| state.requests.contains(request)).cloned().collect());
         for request in known {
-            let Submission { waiting, warnings } = self.planning.remove(&request).unwrap_or_default();
+            let Submission { waiting, warnings, .. } = self.planning.remove(&request).unwrap_or_default();
             let Some(reply) = self.answered(&request) else { continue };
             let result = reply.and_then(|applied| self.submitted_view(applied.job.as_ref()));
             let result = result.map(|reply| pb::SubmitReply { warnings, ..reply });

@@ -11,6 +11,7 @@ use weir_types::{Error, Result};
 
 use super::{Leader, answer};
 use crate::access::AccessScope;
+use crate::disconnect::{Disconnect, WaitingCalls};
 use crate::event::{Answer, Event, RefusedRestore};
 use crate::planning;
 use crate::snapshots::roots::Roots;
@@ -40,6 +41,7 @@ impl Leader {
         &self,
         request: pb::SubmitRequest,
         reach: AccessScope,
+        disconnect: Disconnect,
         to: Answer<pb::PlanRestoreReply>,
     ) {
         let restoring = match self.restoring(&request) {
@@ -53,7 +55,9 @@ impl Leader {
         let ended = self.ended_jobs();
         let snapshot = restoring.0.record.snapshot.clone();
         self.work(async move {
-            let plan = planning::plan_restore(&planner, &store, &node, (&request, &reach), restoring, &ended).await;
+            let plan = planning::plan_restore(&planner, &store, &node, (&request, &reach), restoring, &ended);
+            let (calls, _) = WaitingCalls::new(disconnect);
+            let plan = calls.run(Box::pin(plan)).await;
             let reply = plan.and_then(|plan| {
                 let json = serde_json::to_string(&plan);
                 let json =

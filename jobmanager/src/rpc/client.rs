@@ -20,6 +20,7 @@ use super::statements::{Replies, Statements};
 use super::{ask, status, tokens};
 use crate::access::{self, AccessScope, Authorizer, Made};
 use crate::cluster::members;
+use crate::disconnect::{self, Disconnect};
 use crate::event::{Answer, Event, Request as Asked};
 use crate::handle::LeaderHandle;
 use crate::planning::Planner;
@@ -53,13 +54,14 @@ impl Service {
     async fn ask_to_plan<T: Made>(
         &self,
         request: Request<pb::SubmitRequest>,
-        asked: fn(Box<pb::SubmitRequest>, AccessScope, Answer<T>) -> Asked,
+        asked: fn(Box<pb::SubmitRequest>, AccessScope, Disconnect, Answer<T>) -> Asked,
     ) -> Result<Response<T>, Status> {
         let authorizer = self.authorizer.clone();
         let call_context = CallContext::of(&request).map_err(status)?;
+        let (_connected, disconnect) = disconnect::signal();
         self.ask(request, move |request, answer| {
             let reach = authorizer.reach(&call_context, &request.namespace);
-            asked(Box::new(request), reach, answer)
+            asked(Box::new(request), reach, disconnect, answer)
         })
         .await
     }

@@ -18,7 +18,7 @@ use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_client::ClientClient;
 use weir_proto::pb::client::v1::execute_reply::Event as Said;
 use weir_replication::Node;
-use weir_sql::Planned;
+use weir_sql::{Planned, TableUse};
 use weir_types::access::Role;
 use weir_types::declared::DeclarationChange;
 use weir_types::graph::{Operator, OperatorSpec, SortColumn};
@@ -31,6 +31,7 @@ use super::results::{Results, Waiting};
 use super::{ask, status};
 use crate::access::Authorizer;
 use crate::cluster::metadata::Machine;
+use crate::disconnect;
 use crate::event::{Event, Request as Asked};
 use crate::handle::LeaderHandle;
 use crate::planning::{Ahead, Planner};
@@ -91,9 +92,9 @@ impl Statements {
         let changes = std::mem::take(&mut planned.changes);
         if !changes.is_empty() {
             let namespace = submission.namespace.clone();
-            let owner = submission.owner.clone();
+            let owner = self.owner_after(&submission, &changes, planned.statements)?;
             let declare = Declare { request: Some(declares), namespace, owner, changes };
-            self.declare(&call_context, declare).await?;
+            self.declare(&call_context, declare, &planned.stored_tables).await?;
         }
         let explained = if planned.is_explain { planned.explain.as_str() } else { "" };
         let done = pb::StatementDone {
@@ -135,9 +136,36 @@ impl Statements {
         Ok(Box::pin(replies(vec![Said::Job(job)]).chain(stream::unfold(query, Query::next))))
     }
 
+    /// Returns the owner of the objects that `changes` stores. An object that is altered, replaced or renamed keeps its owner.
+    fn owner_after(
+        &self,
+        submission: &pb::SubmitRequest,
+        changes: &[DeclarationChange],
+        statements: usize,
+    ) -> Result<String> {
+        let namespace = or_default(submission.namespace.clone());
+        let own = or_default(submission.owner.clone());
+        let owner_of = |kind, name: &str| self.node.read(|machine| machine.0.declared.owner(&namespace, kind, name));
+        // Only a rename drops one object and creates another in a single statement.
+        if let ([DeclarationChange::Drop { kind, name }, DeclarationChange::Create(_)], 1) = (changes, statements) {
+            return Ok(owner_of(*kind, name).unwrap_or(own));
+        }
+        let mut owners = changes.iter().filter_map(|change| match change {
+            DeclarationChange::Create(_) => Some(own.clone()),
+            DeclarationChange::Replace(new) => owner_of(new.kind, &new.name),
+            DeclarationChange::Drop { .. } => None,
+        });
+        let first = owners.next().unwrap_or_else(|| own.clone());
+        if owners.any(|other| other != first) {
+            return Err(Error::invalid("one request cannot change the objects of several owners")
+                .with_hint("Send each statement in its own request."));
+        }
+        Ok(first)
+    }
+
     /// Applies changes to the declarations if the caller is authorised. Replacing or dropping a declaration also
     /// requires ownership.
-    async fn declare(&self, call_context: &CallContext, declare: Declare) -> Result<()> {
+    async fn declare(&self, call_context: &CallContext, declare: Declare, tables: &[TableUse]) -> Result<()> {
         let changed = declare.changes.iter().map(|change| match change {
             DeclarationChange::Create(new) => (new.kind, &new.name, true),
             DeclarationChange::Replace(new) => (new.kind, &new.name, false),
@@ -151,6 +179,8 @@ impl Statements {
                 owner.map_or(Ok(()), |owner| call_context.caller.check_own(&format!("{kind} {name}"), Some(&owner)))
             })
         });
+        let reach = self.authorizer.reach(call_context, &subject.namespace);
+        let checked = checked.and_then(|()| self.node.read(|machine| reach.check_stored(&machine.0, tables)));
         if let Err(error) = checked {
             return Err(self.authorizer.refuse(call_context, &subject, error).await);
         }
@@ -160,8 +190,8 @@ impl Statements {
         self.authorizer.audited(call_context, subject, declared).await
     }
 
-    /// Submits a job in a separate task, which continues if the client disconnects. In that case the job of a query is
-    /// cancelled as soon as it exists. `done` is the final reply of a query, and `None` for other jobs.
+    /// Submits a job in a separate task, so that a query is cancelled even if its client disconnects while the job is
+    /// being committed. `done` is the final reply of a query, and `None` for other jobs.
     async fn submit(
         &self,
         (call_context, subject): (CallContext, Subject),
@@ -176,9 +206,10 @@ impl Statements {
         let authorizer = self.authorizer.clone();
         let to_leader = leader.clone();
         let reach = self.authorizer.reach(&call_context, &subject.namespace);
+        let (_connected, disconnect) = disconnect::signal();
         let submitted = tokio::spawn(async move {
             let _kept = kept;
-            let asked = move |answer| Event::Request(Asked::Submit(Box::new(submission), reach, answer));
+            let asked = move |answer| Event::Request(Asked::Submit(Box::new(submission), reach, disconnect, answer));
             let submitted =
                 authorizer.audited(&call_context, subject, async move { ask(&to_leader, asked).await }).await?;
             let job = JobId::new(submitted.job_id.clone())?;

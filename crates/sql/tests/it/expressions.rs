@@ -3,6 +3,7 @@
 
 mod functions;
 mod logic;
+mod nesting;
 mod numbers;
 mod pasted;
 mod times;

@@ -3,11 +3,15 @@
 #[cfg(test)]
 mod costs;
 #[cfg(test)]
+mod declarations;
+#[cfg(test)]
 mod errors;
 #[cfg(test)]
 mod expressions;
 #[cfg(test)]
 mod joins;
+#[cfg(test)]
+mod limits;
 #[cfg(test)]
 mod plans;
 #[cfg(test)]

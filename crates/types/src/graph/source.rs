@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::validate::Columns;
 use super::{CalcSpec, ScalarExpr};
-use crate::connector::{ConnectorKind, MASK, SECRET, has_login};
+use crate::connector::{ConnectorKind, MASK, SECRET, has_login, is_secret_key};
 use crate::error::Result;
 
 /// A connector with its options, as validated against its descriptor.
@@ -25,7 +25,12 @@ impl ConnectorSpec {
     /// Returns the options for display, with secrets masked. References to secrets remain visible.
     pub fn shown(&self) -> BTreeMap<&str, &str> {
         let descriptor = self.kind.descriptor();
-        let is_secret = |key: &str| descriptor.option(key).is_some_and(|option| option.secret);
+        let is_secret = |key: &str| {
+            descriptor.option(key).is_some_and(|option| {
+                // The descriptor cannot mark the secrets among the keys that it accepts by their prefix.
+                option.secret || (option.key.ends_with('#') && is_secret_key(key))
+            })
+        };
         let shown = |key: &str, value: &str| value.starts_with(SECRET) || !(is_secret(key) || has_login(value));
         let options = self.options.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         options.map(|(key, value)| (key, if shown(key, value) { value } else { MASK })).collect()

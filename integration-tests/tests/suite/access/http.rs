@@ -9,6 +9,12 @@ use super::{IDLE, Site, each};
 
 /// Status and body of the answer to `METHOD PATH` with these headers, and with the server's address as `Host` unless they have one.
 fn ask(site: &Site, server: &str, request: &str, headers: &[&str]) -> (u16, Value) {
+    let (status, body) = ask_text(site, server, request, headers);
+    (status, serde_json::from_str(&body).unwrap_or_default())
+}
+
+/// Like [`ask`], but returns the body as text.
+pub(super) fn ask_text(site: &Site, server: &str, request: &str, headers: &[&str]) -> (u16, String) {
     let address = site.cluster.http_address(server);
     let host = format!("Host: {address}");
     let host = (!headers.iter().any(|header| header.starts_with("Host:"))).then_some(host.as_str());
@@ -18,7 +24,7 @@ fn ask(site: &Site, server: &str, request: &str, headers: &[&str]) -> (u16, Valu
     let request = format!("{request} HTTP/1.1\r\n{headers}Content-Length: 0\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut answer)).expect("an answer");
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
-    (head[9..12].parse().expect("a status"), serde_json::from_str(body).unwrap_or_default())
+    (head[9..12].parse().expect("a status"), body.to_owned())
 }
 
 fn bearer(token: &str) -> String {

@@ -3,6 +3,7 @@
 
 mod audit;
 mod calls;
+mod declarations;
 mod hosts;
 mod http;
 mod leaks;

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
+use super::http::ask_text;
 use super::{DENIED, IDLE, Site, below, text, until};
 
 /// A job that copies the rows of one path to another.
@@ -148,7 +149,12 @@ fn a_secret_that_is_written_into_a_script_is_shown_nowhere() {
     let ada = site.token("ada", &["developer:shop"]);
     let table = with_secret(&site, SECRET);
     site.ok(&ada, &["stream", "create", "shop/in"]);
-    let job = site.submit(&ada, &reading(&table), &[]);
+    let pasted = table.replace("token' =", "token'\u{200b} =");
+    let job = site.submit(&ada, &reading(&pasted), &[]);
+    let hint = format!("/*+ OPTIONS('avro-confluent.bearer-auth.token' = '{SECRET}') */");
+    let view = format!("CREATE OR REPLACE VIEW v AS SELECT * FROM s {hint}");
+    let malformed_hint = view.replace(" = ", " ");
+    let with_login = table.replace("TABLE s", "TEMPORARY TABLE r").replace("://", &format!("://key:a/{SECRET}@"));
     let saved = text(&site.json(&ada, &["savepoint", &job])["id"]);
     site.ok(&ada, &["sql", "-e", &table]);
     let script = site.script(&reading(&table));
@@ -170,6 +176,10 @@ fn a_secret_that_is_written_into_a_script_is_shown_nowhere() {
         &["job", "show", &job],
         &["snapshots", "show", &saved],
         &["snapshots", "explain", &saved],
+        &["snapshots", "show", &saved, "--query"],
+        &["sql", "-e", &view, "-e", "SHOW CREATE VIEW v", "-e", "EXPLAIN SELECT * FROM v"],
+        &["sql", "-e", &malformed_hint],
+        &["sql", "-e", &with_login, "-e", "SHOW CREATE TABLE r"],
         &["sql", "-e", "SHOW CREATE TABLE s"],
         &["sql", "-e", "EXPLAIN SELECT * FROM s"],
         &["sql", "-e", "SELECT oops FROM s"],
@@ -189,6 +199,11 @@ fn a_secret_that_is_written_into_a_script_is_shown_nowhere() {
     assert!(
         site.ok(&ada, &["sql", "-e", "SHOW CREATE TABLE s"]).contains("'avro-confluent.bearer-auth.token' = '******'")
     );
+    let login = format!("Authorization: Bearer {}", site.admin);
+    for route in ["/metrics", "/jobs", &format!("/jobs/{job}")] {
+        let (status, body) = ask_text(&site, "jobmanager", &format!("GET {route}"), &[&login]);
+        assert_eq!((status, body.contains("sesame")), (200, false), "{route}: {body}");
+    }
     // Its author is shown what stands in the wrong place, and nobody else.
     let misplaced = site.script(&reading(&table.replace("token' =", "token'")));
     assert!(site.refused(&ada, &["run", &misplaced], 3).contains(SECRET));
