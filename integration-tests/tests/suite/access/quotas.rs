@@ -22,7 +22,8 @@ fn wait_for_state(site: &Site, job: &str, state: &str) {
 
 #[test]
 fn jobs_queries_and_rescales_stay_within_their_quotas() {
-    let site = Site::start(&["quotas.namespace.slots=2"]);
+    let site = Site::start(&[]);
+    set(&site, "namespace:shop", &["--slots", "2"]);
     let ada = site.token("ada", &["developer:shop"]);
     let bob = site.token("bob", &["developer:bank"]);
     let script = site.script(IDLE);
