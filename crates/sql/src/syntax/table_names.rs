@@ -43,7 +43,7 @@ impl Reader<'_> {
             self.text("the comment's text")?;
         }
         let options = if self.word("WITH") { self.options()? } else { Vec::new() };
-        let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.as_str());
+        let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.reveal());
         if given("type") != Some("generic_in_memory") {
             let hint = "Declare the tables with CREATE TABLE.";
             return Err(unsupported(catalog.span.start, "a catalog 'type' other than 'generic_in_memory'", hint));
