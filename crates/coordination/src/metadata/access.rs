@@ -56,7 +56,7 @@ impl State {
     pub(super) fn change_access(&mut self, now: Millis, change: AccessChange) -> Reply {
         match change {
             AccessChange::CreateToken(hash, token) => {
-                self.check_owner(&token.user)?;
+                check_owner_under(self.rules, &token.user)?;
                 self.access.create(now, hash, token)?;
             }
             AccessChange::RevokeToken(hash) => self.access.revoke(now, &hash)?,
@@ -68,19 +68,19 @@ impl State {
         }
         Ok(Applied::default())
     }
+}
 
-    /// Checks an owner name by the rules in force, so that an entry that an older release rejected stays rejected.
-    pub(super) fn check_owner(&self, owner: &str) -> Result<()> {
-        if self.rules >= 4 {
-            return check_owner(owner);
-        }
-        let legal = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | '@' | '+');
-        if owner.is_empty() || owner.len() > 128 || !owner.chars().all(legal) {
-            return Err(Error::invalid(format!("{owner:?} is not a valid owner"))
-                .with_hint("Use 1 to 128 letters, digits, '.', '_', '-', '@' or '+'."));
-        }
-        Ok(())
+/// Checks an owner name by the rules in force, so that an entry that an older release rejected stays rejected.
+pub(super) fn check_owner_under(rules: u32, owner: &str) -> Result<()> {
+    if rules >= 4 {
+        return check_owner(owner);
     }
+    let legal = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | '@' | '+');
+    if owner.is_empty() || owner.len() > 128 || !owner.chars().all(legal) {
+        return Err(Error::invalid(format!("{owner:?} is not a valid owner"))
+            .with_hint("Use 1 to 128 letters, digits, '.', '_', '-', '@' or '+'."));
+    }
+    Ok(())
 }
 
 impl Access {

@@ -140,7 +140,7 @@ impl State {
         let namespace = or_default(namespace);
         let owner = or_default(owner);
         check_namespace(&namespace)?;
-        self.check_owner(&owner)?;
+        super::access::check_owner_under(self.rules, &owner)?;
         for change in &changes {
             if let DeclarationChange::Create(Declaration { kind, name, .. }) = change
                 && self.rules >= SHARED_SPACE_RULES

@@ -109,7 +109,7 @@ impl State {
         }
         let owner = or_default(import.owner);
         let namespace = or_default(import.namespace);
-        self.check_owner(&owner)?;
+        super::access::check_owner_under(self.rules, &owner)?;
         check_namespace(&namespace)?;
         let entry = SnapshotEntry {
             id: import.snapshot.clone(),

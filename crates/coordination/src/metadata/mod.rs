@@ -260,7 +260,7 @@ impl State {
         } = new;
         let owner = or_default(owner);
         let namespace = or_default(namespace);
-        self.check_owner(&owner)?;
+        access::check_owner_under(self.rules, &owner)?;
         check_namespace(&namespace)?;
         self.check_job_quotas(&QuotaLevel::of(&namespace, &owner, &name), &graph)?;
         if let Some(restore) = &restore {

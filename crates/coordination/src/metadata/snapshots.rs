@@ -32,7 +32,7 @@ impl State {
         // A checkpoint always belongs to the job's owner, regardless of who requests it.
         let asked = Some(reserve.owner).filter(|owner| !owner.is_empty() && reserve.kind == SnapshotKind::Savepoint);
         let owner = asked.unwrap_or_else(|| job.owner.clone());
-        self.check_owner(&owner)?;
+        super::access::check_owner_under(self.rules, &owner)?;
         job.last_barrier = job.last_barrier.max(reserve.barrier);
         if reserve.trigger == Trigger::Scheduled {
             self.retention.scheduled.insert(reserve.job.clone(), now);
