@@ -90,7 +90,7 @@ pub(super) async fn export(global: &Global, args: ExportArgs) -> Result<()> {
     };
     if output == Path::new("-") {
         let [table] = tables.as_slice() else { return Err(one_table(tables.len())) };
-        return export::write_table(table, format, crate::rows::Stdout).map(|_written| ());
+        return export::write_table(table, format, output::Stdout::new()).map(|_written| ());
     }
     let mut written = Vec::new();
     if output.is_dir() {
