@@ -17,7 +17,7 @@ use weir_types::stream::StreamName;
 use weir_types::{Code, Result};
 
 use super::{extents, own};
-use crate::{Catalogue, Loss, Reads, sources};
+use crate::{Catalogue, Loss, Reads, reads};
 
 /// See [`crate::InputPinner::look_for_losses`].
 pub(super) async fn look(store: &StoreClient, catalogue: &dyn Catalogue, found: &mut Vec<Loss>) -> Result<()> {
@@ -85,7 +85,7 @@ async fn lost(store: &StoreClient, catalogue: &dyn Catalogue, stream: &StreamNam
 
 /// The sources of a job that read streams.
 fn reads_of(job: &JobRecord) -> Vec<Reads<'_>> {
-    let reads = sources(&job.graph, &job.sources).into_iter().flat_map(|(_, reads)| reads);
+    let reads = reads(&job.graph, &job.sources).into_iter();
     reads.filter(|reads| reads.source.group.is_some()).collect()
 }
 
