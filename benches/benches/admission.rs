@@ -84,7 +84,8 @@ fn new_job(number: u64) -> Command {
     }))
 }
 
-/// Full of entries, with a limit on everything at every level of the first job, so that all of them are looked at.
+/// Returns a full catalogue with every limit set at every quota level of the first job, so that admission checks them
+/// all.
 fn full() -> State {
     let mut state = State::default();
     for number in 0..JOBS {
@@ -123,7 +124,7 @@ fn full() -> State {
     state
 }
 
-/// Ends a snapshot of the first job without a trace.
+/// Aborts a snapshot of the first job and removes its entry.
 fn drop_snapshot(state: &mut State, snapshot: &SnapshotId) {
     let failure = Error::new(Code::Cancelled, "measured");
     let nonce = Nonce(snapshot.to_string());

@@ -28,7 +28,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::snapshot::shared_path;
 
 const BATCH_ROWS: usize = 8192;
-/// Checkpoints of each share; medians are reported.
+/// Checkpoints per fraction of changed keys; medians are reported.
 const ROUNDS: usize = 5;
 /// Changed keys in thousandths of all.
 const SHARES: [u64; 4] = [1, 10, 100, 1000];
@@ -37,7 +37,7 @@ const ROW_BYTES: u64 = 32;
 /// Coprime with the numbers of keys, so that its multiples are keys far from one another.
 const STRIDE: u64 = 1_000_003;
 
-/// Nothing is emitted: the window does not end.
+/// A collector for a window that never fires.
 struct Nowhere;
 
 impl Collector for Nowhere {
@@ -75,7 +75,7 @@ fn operator() -> WindowAggregate {
     WindowAggregate::new(&spec, input_schema(), output, KeyRange::FULL, BATCH_ROWS).unwrap()
 }
 
-/// An operator, and the checkpoints that were taken of it; the newest is complete, and nothing else is kept.
+/// An operator and its checkpoints. Only the newest checkpoint, which is complete, is retained.
 struct Subtask {
     operator: WindowAggregate,
     keys: u64,
@@ -86,7 +86,7 @@ struct Subtask {
     runs: Runs,
 }
 
-/// What one checkpoint took.
+/// The cost of one checkpoint.
 struct Taken {
     sync: Duration,
     write: Duration,
@@ -94,7 +94,7 @@ struct Taken {
 }
 
 impl Subtask {
-    /// Counts one row for each of so many keys.
+    /// Processes one row for each of the next `keys` keys.
     fn change(&mut self, keys: u64) {
         let mut left = keys;
         while left > 0 {
@@ -151,7 +151,7 @@ fn main() {
         let mut subtask = Subtask { operator, keys, next: 0, directory: path, number: 0, runs };
         subtask.change(keys);
         for share in SHARES {
-            // Each begins with a table that is written whole.
+            // Each series starts with a full checkpoint.
             subtask.checkpoint(Since::Start);
             let changed = keys * share / 1000;
             let taken: Vec<Taken> = (0..ROUNDS)

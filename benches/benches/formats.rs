@@ -69,7 +69,7 @@ fn batches(rows: &RecordBatch) -> impl Iterator<Item = RecordBatch> {
     (0..rows.num_rows()).step_by(1000).map(|start| rows.slice(start, 1000))
 }
 
-/// Writes a file, and gives its name.
+/// Writes a file and returns its name.
 async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) -> String {
     let context = SinkContext {
         spec: SinkSpec { table: "bids".to_owned(), connector, metadata: BTreeMap::new(), primary_key: Vec::new() },
@@ -90,7 +90,7 @@ async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) ->
     sink.ready().await.unwrap();
     batches(&rows).for_each(|rows| sink.write(&Batch::inserts(rows)).unwrap());
     sink.finish().await.unwrap();
-    // It waits, hidden, for somebody to commit it.
+    // The file stays hidden until it is committed.
     let written =
         fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).find(|path| path.is_file()).unwrap();
     fs::rename(written, directory.join("bids")).unwrap();

@@ -47,7 +47,7 @@ fn input_schema() -> SchemaRef {
     Arc::new(Schema::new(texts.into_iter().chain(numbers).chain(flags).collect::<Vec<_>>()))
 }
 
-/// Numbers by a fixed generator.
+/// A deterministic random number generator.
 struct Draw(u64);
 
 impl Draw {
@@ -57,7 +57,7 @@ impl Draw {
     }
 }
 
-/// Bids of the rows from `first` on: half of them on a hot auction and by way of a hot channel, three of four by a hot bidder.
+/// Generates bids from row `first` on. Half use a hot auction and a hot channel, and three quarters a hot bidder.
 fn bids(draw: &mut Draw, first: usize) -> RecordBatch {
     let mut channels = Vec::with_capacity(BATCH_ROWS);
     let mut auctions = Vec::new();
@@ -143,7 +143,7 @@ fn nexmark(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// One group whose list is returned with every batch, and has grown by then.
+/// Measures one group whose growing list is emitted after every batch.
 fn growing(criterion: &mut Criterion) {
     const GROWING: usize = 50;
     let mut group = criterion.benchmark_group("growing");
@@ -158,7 +158,7 @@ fn growing(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Times how an empty table takes in all batches.
+/// Times the processing of all batches, starting from empty state.
 fn take_in(bencher: &mut Bencher<'_>, keys: &[usize], calls: &[AggregateSpec], batches: &[RecordBatch]) {
     let setup = || operator(keys, calls.to_vec());
     let run = |operator: &mut GroupAggregate| {

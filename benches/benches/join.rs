@@ -40,7 +40,7 @@ impl Collector for Count {
     }
 }
 
-/// What makes the join of a query, and the schemas of its inputs.
+/// Returns a factory for a query's join operator, and its input schemas.
 fn planned(condition: &str, right_changes: bool) -> (impl Fn() -> Join, [SchemaRef; 2]) {
     let script = format!(
         "CREATE TABLE t (k BIGINT, x BIGINT, length BIGINT) WITH ('connector' = 'datagen');

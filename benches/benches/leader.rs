@@ -25,7 +25,7 @@ use weir_types::time::Millis;
 const SLOTS: u32 = 50;
 const HEARTBEAT_MS: u64 = 1_000;
 
-/// Jobs that run, each in a slot of its own.
+/// A cluster of running jobs, one per slot.
 struct Cluster {
     core: Core,
     state: State,
@@ -92,7 +92,7 @@ impl Cluster {
         self
     }
 
-    /// Time passes, in which no row comes.
+    /// Advances time while the jobs are idle.
     fn wait(&mut self, seconds: u64) {
         let progress = |subtask: &SubtaskId| SubtaskProgress {
             splits: Vec::new(),
@@ -120,7 +120,7 @@ impl Cluster {
         self.tell_all([event].into());
     }
 
-    /// Tells the leader all this, and all that comes of it.
+    /// Delivers `events` to the leader, and all events that they cause.
     fn tell_all(&mut self, mut events: VecDeque<Event>) {
         while let Some(event) = events.pop_front() {
             for effect in self.core.on(Now { clock: self.now, machine: self.now }, &self.state, event) {
@@ -157,7 +157,7 @@ impl Cluster {
         })
     }
 
-    /// What a TaskManager answers.
+    /// Returns a TaskManager's responses to a command.
     fn obey(&mut self, task_manager: &TaskManagerId, message: ToTaskManager) -> Vec<FromTaskManager> {
         let (_, jobs) = self.task_managers.get_mut(task_manager).unwrap();
         let all_are = |state: SubtaskState, subtasks: Vec<SubtaskId>| {
@@ -238,7 +238,7 @@ fn graph(operators: u32) -> JobGraph {
     }
 }
 
-/// Measures something at three sizes, in a cluster that is made anew each time.
+/// Runs a benchmark at three sizes, with a new cluster each time.
 fn at_sizes(
     criterion: &mut Criterion,
     name: &str,
@@ -267,7 +267,7 @@ fn leader(criterion: &mut Criterion) {
     at_sizes(criterion, "all_jobs_restart", jobs, |count| checkpointed(count, 0), Cluster::restart);
     at_sizes(criterion, "ten_seconds_of_checkpointed_jobs", jobs, |count| checkpointed(count, 0), ten_seconds);
     at_sizes(criterion, "ten_seconds_of_idle_jobs", jobs, |count| checkpointed(count, 60_000), ten_seconds);
-    // It takes a checkpoint, and is deployed anew.
+    // The job takes a checkpoint and is redeployed.
     let wide = |operators| Cluster::run(1, &graph(operators), 0);
     at_sizes(criterion, "job_of_many_operators", [300, 600, 1_200], wide, |cluster| ten_seconds(cluster).restart());
 }

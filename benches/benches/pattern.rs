@@ -46,7 +46,7 @@ fn graph(pattern: &str) -> JobGraph {
     plan(&script, &PlanContext::default()).unwrap().graph.unwrap()
 }
 
-/// Rows as they come to the operator: with what is computed of each before.
+/// Returns the operator's input, including the columns that are computed upstream.
 fn input(schema: &SchemaRef, keys: usize) -> Vec<(Batch, Watermark)> {
     let price = |row: usize| (row * 7919 % 1009) as i64;
     let batch = |number: usize| {

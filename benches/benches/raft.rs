@@ -19,7 +19,7 @@ use weir_testkit::network::Network;
 
 const PROPOSAL_BYTES: usize = 256;
 
-/// Counts; applying costs nothing, so that only the log is measured.
+/// A trivial state machine, so that only the log is measured.
 #[derive(Default)]
 struct Counter(u64);
 
@@ -63,7 +63,7 @@ async fn propose(node: &Node<Counter>, clients: u64, count: u64) -> Duration {
     started.elapsed()
 }
 
-/// One member's way to the others.
+/// One member's transport to the other members.
 struct Link {
     network: Network<Bytes>,
     from: u64,
@@ -75,7 +75,7 @@ impl Transport for Link {
     }
 }
 
-/// A group of so many members, its leader first, and their directories.
+/// Starts a Raft group. Returns its members, leader first, and their directories.
 async fn found(members: u64) -> (Vec<Node<Counter>>, Vec<TempDir>) {
     let network = Network::new();
     let founders: Vec<NodeId> = (1..=members).map(|id| NodeId::new(id).unwrap()).collect();
@@ -111,7 +111,7 @@ fn raft(criterion: &mut Criterion) {
             });
         }
         group.finish();
-        // The followers first: nobody has to be made to lead.
+        // Stop the followers first to avoid a leadership transfer.
         for node in nodes.iter().rev() {
             runtime.block_on(node.stop());
         }

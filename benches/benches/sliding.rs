@@ -52,7 +52,7 @@ fn input() -> SchemaRef {
     ]))
 }
 
-/// The schema of an output: some columns of the input, and others behind them.
+/// Returns an output schema: the given input columns, followed by `more`.
 fn output(columns: &[usize], more: Vec<Field>) -> SchemaRef {
     let input = input();
     Arc::new(Schema::new(columns.iter().map(|&column| input.field(column).clone()).chain(more).collect::<Vec<_>>()))

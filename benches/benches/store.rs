@@ -19,7 +19,7 @@ use weir_types::stream::{Offset, StreamCut, StreamName};
 
 const RECORDS: usize = 4096;
 const VALUE: [u8; 200] = [b'v'; 200];
-/// Appends under way at once, over four partitions.
+/// Appends in flight, across four partitions.
 const UNDER_WAY: u32 = 16;
 
 fn push_all(builder: &mut RecordBlockBuilder) {
@@ -126,7 +126,7 @@ fn partitions(c: &mut Criterion) {
     }
 }
 
-/// What a checkpoint does to the pins of a stream: it makes one, raises it, and drops that of the checkpoint before.
+/// Measures a checkpoint's pin operations: create a pin, advance it, and drop the previous checkpoint's pin.
 fn pins(c: &mut Criterion) {
     let runtime = Runtime::new().unwrap();
     let name: StreamName = "bench/pinned".parse().unwrap();

@@ -9,12 +9,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Threads: those that wait for processes to start must not hold up those that read what running ones write.
+/// Worker threads. Tasks that wait for a process to start must not block those that read process output.
 const WORKERS: usize = 4;
-/// As a shell says that Ctrl-C ended a program.
+/// The shell's exit code for Ctrl-C.
 const INTERRUPTED: u8 = 130;
 
-/// Runs `work` to its end, or until the harness is interrupted or terminated. What it holds is dropped in any case.
+/// Runs `work` until it completes or the harness is interrupted or terminated. Its resources are always dropped.
 pub fn run(work: impl Future<Output = Result<()>> + Send + 'static) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build();
     let outcome = runtime.context("could not start the runtime").and_then(|runtime| {
@@ -29,7 +29,7 @@ pub fn run(work: impl Future<Output = Result<()>> + Send + 'static) -> ExitCode 
             }
             eprintln!("interrupted: stopping the cluster");
             work.abort();
-            // However it ends, it has let go of everything by then.
+            // Wait until the task has released its resources, whatever its result.
             let _ended = work.await;
             Ok(None)
         })

@@ -24,7 +24,7 @@ pub fn memory_mib(pid: u32, line: &str) -> Result<f64> {
     Ok(kib / 1024.0)
 }
 
-/// The median; the lower one of an even number.
+/// Returns the median, or the lower middle value for an even count.
 pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or(f64::NAN)

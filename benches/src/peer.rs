@@ -7,10 +7,10 @@ use anyhow::{Context, Result, ensure};
 
 use crate::measure::{cpu_seconds, memory_mib};
 
-/// How a harness is told of it.
+/// The options that select another engine for comparison.
 #[derive(Debug, clap::Args)]
 pub struct PeerArgs {
-    /// A command of the shell that runs a script in another engine until its job has ended; the file is added to it
+    /// A shell command that runs a script to completion in another engine; the script's path is appended
     #[arg(long, value_name = "COMMAND", requires = "peer_pid")]
     peer: Option<String>,
     /// The process of that engine whose CPU seconds count: its TaskManager
@@ -25,24 +25,24 @@ impl PeerArgs {
     }
 }
 
-/// See the module's documentation.
+/// Another engine that runs the same scripts for comparison.
 #[derive(Debug)]
 pub struct Peer {
     command: String,
     pid: u32,
 }
 
-/// What a run took of a TaskManager.
+/// A TaskManager's resource usage in one run.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
-    /// In user and kernel mode.
+    /// User and kernel CPU time.
     pub cpu_seconds: f64,
-    /// Since the process has started.
+    /// Peak memory since the process started.
     pub peak_mib: f64,
 }
 
 impl Cost {
-    /// What a process spends while something runs.
+    /// Measures the resource usage of process `pid` during `run`.
     pub fn of(pid: u32, run: impl FnOnce() -> Result<()>) -> Result<Self> {
         let before = cpu_seconds(pid)?;
         run()?;
@@ -57,7 +57,7 @@ impl Peer {
             let ran = Command::new("sh").args(["-c", &format!("{} \"$0\"", self.command)]).arg(script).output();
             let ran = ran.context("could not start a shell")?;
             let said = String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned();
-            // Flink's client ends well whatever has become of the script.
+            // Flink's client exits successfully even if the script failed.
             ensure!(ran.status.success() && !said.contains("[ERROR]"), "the other engine has failed: {said}");
             Ok(())
         })

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use serde::Deserialize;
 
-/// A subtask, of what `/subtasks` shows.
+/// A subtask as reported by `/subtasks`.
 #[derive(Debug, Deserialize)]
 pub struct Subtask {
     /// Its id, which is another one in each attempt.
@@ -20,20 +20,20 @@ pub struct Subtask {
     pub rows_in: u64,
     /// Rows that went out.
     pub rows_out: u64,
-    /// State in memory, …
+    /// Bytes of state in memory.
     pub state_bytes: u64,
-    /// … and on the disk.
+    /// Bytes of state on disk.
     #[serde(default)]
     pub disk_bytes: u64,
-    /// For how many keys that was read.
+    /// The number of keys for which the disk was read.
     #[serde(default)]
     pub disk_misses: u64,
 }
 
-/// Those of the TaskManager with this HTTP address.
+/// Returns the subtasks of the TaskManager at this HTTP address.
 ///
 /// # Errors
-/// If it does not answer.
+/// If it does not respond.
 pub fn subtasks(address: &str) -> Result<Vec<Subtask>> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;

@@ -43,7 +43,7 @@ struct Arguments {
 struct Measured {
     changes: u64,
     handed_on: u64,
-    /// At the end.
+    /// The final state size.
     state_bytes: u64,
     cpu_seconds: f64,
     peak_mib: f64,
@@ -74,7 +74,7 @@ async fn all(arguments: Arguments) -> Result<()> {
                         measured(&file, &arguments.set).await?;
                     format!("{changes} | {handed_on} | {} | {cpu_seconds:.2} | {peak_mib:.0}", state_bytes >> 10)
                 };
-                // Left empty where it does not run the script to its end.
+                // The cell is empty if the other engine fails.
                 let peer = arguments.peer.peer().and_then(|peer| peer.run(&file).ok());
                 let peer = peer.map(|cost| format!("{:.2}", cost.cpu_seconds)).unwrap_or_default();
                 println!("| {name} | {scale} | {own} | {peer} |");
@@ -84,7 +84,7 @@ async fn all(arguments: Arguments) -> Result<()> {
     Ok(())
 }
 
-/// A table has no order, and Flink refuses to give a stream one.
+/// Writes a query to a blackhole sink without its ORDER BY: tables are unordered, and Flink rejects sorting a stream.
 fn into_nothing(Query { views, text }: &Query) -> String {
     let unordered = &text[..text.to_lowercase().rfind("order by").unwrap_or(text.len())];
     format!("{views}\nCREATE TABLE answer WITH ('connector' = 'blackhole') AS {unordered};\n")

@@ -373,7 +373,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_url_of_a_server_names_it_as_well() {
+    fn url_is_accepted_as_a_server_address() {
         for address in ["a:6123", " a:6123", "http://a:6123", "http://a:6123/"] {
             assert_eq!(host_port(address), "a:6123");
         }

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_goes_before_the_file_and_an_empty_one_says_nothing() {
+    fn flag_overrides_the_config_file_unless_empty() {
         let file = identity("ada", "team");
         let owner = |owner: Option<&str>| OwnerArgs { owner: owner.map(str::to_owned) };
         assert_eq!(file.owner(&owner(Some("bob"))).unwrap(), "bob");
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_lies_where_other_programs_keep_theirs() {
+    fn config_file_is_in_the_xdg_config_directory() {
         let home = |name: &str| (name == "HOME").then(|| OsString::from("/users/ada"));
         assert_eq!(default_file(home), Some(PathBuf::from("/users/ada/.config/weir/config.toml")));
         let both = |name: &str| Some(OsString::from(if name == "HOME" { "/users/ada" } else { "/etc/ada" }));

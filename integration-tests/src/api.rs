@@ -13,37 +13,38 @@ use weir_proto::pb::client::v1::client_client::ClientClient;
 use weir_types::{Code, Error, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait before the next JobManager is asked; far below what is measured by asking.
+/// The delay before trying the next JobManager, far shorter than the durations measured with this client.
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// A JobManager that has said nothing for so long may stand still: another one is asked, who knows what is under way.
+/// The time after which an unresponsive JobManager is presumed stalled and another is tried, which knows the in-flight
+/// requests.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// One call's view of a JobManager.
+/// The client for one call to a JobManager.
 pub type Leader = ClientClient<Channel>;
 
-/// Where this process reaches addresses that mean something to the servers only. They change when a host starts again.
+/// Maps cluster-internal addresses to ones that this process can reach. The latter change when a host restarts.
 #[derive(Clone, Debug, Default)]
 pub struct Names(Arc<Mutex<BTreeMap<String, String>>>);
 
 impl Names {
-    /// Says where an address is reached from now on.
+    /// Maps `address` to the reachable address `place`.
     pub fn set(&self, address: String, place: String) {
         self.0.lock().expect("no test panics with it").insert(address, place);
     }
 
-    /// Where an address is reached.
+    /// Returns the reachable address for `address`.
     pub fn place_of(&self, address: &str) -> String {
         let places = self.0.lock().expect("no test panics with it");
         places.get(address).cloned().unwrap_or_else(|| address.to_owned())
     }
 }
 
-/// A client of a group of JobManagers; clones have connections in common.
+/// A client for a group of JobManagers. Clones share connections.
 #[derive(Clone, Debug)]
 pub struct Api {
     members: Vec<Member>,
-    /// Who is asked first: the one that answered last.
+    /// The index of the member to try first: the last one that responded.
     turn: usize,
     names: Names,
     credentials: Credentials,
@@ -52,18 +53,18 @@ pub struct Api {
 #[derive(Clone, Debug)]
 struct Member {
     address: String,
-    /// Where it was when the connection was made.
+    /// The reachable address at the time the connection was created.
     place: String,
     leader: Leader,
 }
 
 impl Api {
-    /// A client of the JobManagers at these addresses; nothing is connected before it is used.
+    /// Creates a client for the JobManagers at these addresses. It connects lazily.
     pub fn new(addresses: &[String]) -> Self {
         Self::among(addresses, Names::default(), Credentials::NONE)
     }
 
-    /// The same for JobManagers that know each other by names, and want to know who calls.
+    /// Like `new`, for JobManagers that use internal host names and require credentials.
     pub fn among(addresses: &[String], names: Names, credentials: Credentials) -> Self {
         Self {
             members: addresses.iter().map(|address| member(address, &names, &credentials)).collect(),
@@ -73,11 +74,11 @@ impl Api {
         }
     }
 
-    /// Asks until a JobManager has answered, for `patience` at most. What is asked bears a request id, changes nothing, or
-    /// says how things shall be, so that it may be asked twice.
+    /// Retries `call` until a JobManager responds, for at most `patience`. The call must be safe to repeat: it has a
+    /// request id, is read-only, or is idempotent.
     ///
     /// # Errors
-    /// What the leader answers; `UNAVAILABLE` or `NOT_LEADER` if none has answered, `TIMEOUT` if one takes too long.
+    /// The leader's error; `UNAVAILABLE` or `NOT_LEADER` if no leader responded; `TIMEOUT` if a call takes too long.
     pub async fn ask<T, F>(&mut self, patience: Duration, mut call: impl FnMut(Leader) -> F) -> Result<T>
     where
         F: Future<Output = std::result::Result<Response<T>, Status>>,
@@ -99,7 +100,7 @@ impl Api {
                 Err(_) => return Err(Error::new(Code::Timeout, "the JobManagers do not answer in time")),
             };
             let error = from_status(&status);
-            // Without details it was no JobManager that answered: the connection broke.
+            // A status without details comes from a broken connection, not from a JobManager.
             let lost = status.details().is_empty() && error.code != Code::Unsupported;
             if !(lost || error.code == Code::NotLeader) || Instant::now() >= deadline {
                 return Err(error);
@@ -111,7 +112,7 @@ impl Api {
         }
     }
 
-    /// The place of the JobManager at this address, which may have been added since this client was made.
+    /// Returns the index of the JobManager at this address, adding it if it is new.
     fn place_of(&mut self, address: Option<String>) -> Option<usize> {
         let address = address?;
         let known = self.members.iter().position(|known| known.address == address);

@@ -12,14 +12,14 @@ use crate::api::{Api, Leader};
 use crate::cluster::{Cluster, DEADLINE};
 use crate::random::Random;
 
-/// The longest that a client waits which goes away early.
+/// The longest wait before a client deliberately abandons a call.
 const IMPATIENCE_MS: u64 = 40;
 
 /// One client.
 #[derive(Debug)]
 pub struct Client {
     api: Api,
-    /// Decides what it does.
+    /// The source of the client's random choices.
     pub random: Random,
     name: String,
     requests: u64,
@@ -27,22 +27,22 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client that goes on until a moment; `seed` decides what it does.
+    /// Creates a client that runs until `until`, with random choices from `seed`.
     pub fn new(cluster: &Cluster, name: &str, seed: u64, until: Instant) -> Self {
         Self { until, ..Self::of(Api::new(&cluster.jobmanagers()), name, seed) }
     }
 
-    /// A client of whatever JobManagers `api` knows.
+    /// Creates a client that uses `api`.
     pub fn of(api: Api, name: &str, seed: u64) -> Self {
         Self { api, random: Random::new(seed), name: name.to_owned(), requests: 0, until: Instant::now() }
     }
 
-    /// Whether the moment has not come yet.
+    /// Returns whether the client's deadline is still ahead.
     pub fn goes_on(&self) -> bool {
         Instant::now() < self.until
     }
 
-    /// Its name, which owns what it makes.
+    /// Returns the client's name, which is the owner of everything it creates.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -58,7 +58,7 @@ impl Client {
         format!("{}-{}", self.name, self.requests)
     }
 
-    /// Asks until it is answered for good.
+    /// Retries a request until it gets a definitive response.
     async fn answer<R, T, F>(&mut self, request: R, call: impl Fn(Leader, R) -> F) -> Result<T>
     where
         R: Clone,
@@ -68,7 +68,7 @@ impl Client {
         while self.random.below(3) == 0 {
             let patience = Duration::from_millis(self.random.below(IMPATIENCE_MS));
             match self.api.ask(patience, call).await {
-                // Whoever went away does not know what these mean.
+                // After an abandoned call, a retryable error leaves the outcome unknown.
                 Err(error) if error.code.is_retryable() => {}
                 answered => return answered,
             }
@@ -76,10 +76,10 @@ impl Client {
         self.api.ask(DEADLINE, call).await
     }
 
-    /// Takes a savepoint, which bears the request's id as its name.
+    /// Takes a savepoint named after the request id.
     ///
     /// # Errors
-    /// Why there is none.
+    /// If the savepoint is rejected or fails.
     pub async fn savepoint(&mut self, job: &str, request_id: &str) -> Result<pb::Snapshot> {
         let request = pb::TriggerSnapshotRequest {
             request_id: request_id.to_owned(),
@@ -95,7 +95,7 @@ impl Client {
     /// Takes a checkpoint.
     ///
     /// # Errors
-    /// Why there is none.
+    /// If the checkpoint is rejected or fails.
     pub async fn checkpoint(&mut self, job: &str) -> Result<pb::Snapshot> {
         let request =
             pb::TriggerSnapshotRequest { request_id: self.request_id(), job: job.to_owned(), ..Default::default() };
@@ -140,10 +140,10 @@ impl Client {
         self.answer(request, |mut leader, request| async move { leader.delete_snapshot(request).await }).await
     }
 
-    /// Submits a job, always the same for one request id; its id.
+    /// Submits a job and returns its id. The same request id always yields the same job.
     ///
     /// # Errors
-    /// What is wrong with the script.
+    /// If the script is invalid.
     pub async fn submit(&mut self, name: &str, sql: &str, request_id: &str) -> Result<String> {
         let request = pb::SubmitRequest {
             request_id: request_id.to_owned(),
@@ -154,10 +154,10 @@ impl Client {
         self.submit_as(request).await
     }
 
-    /// Submits whatever the request says; the job's id.
+    /// Submits `request` and returns the job id.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the request is invalid.
     pub async fn submit_as(&mut self, request: pb::SubmitRequest) -> Result<String> {
         let submitted = self.answer(request, |mut leader, request| async move { leader.submit(request).await }).await?;
         Ok(submitted.job_id)
@@ -174,20 +174,20 @@ impl Client {
         Ok(detail.summary.unwrap_or_default())
     }
 
-    /// All jobs, ended ones too.
+    /// Lists all jobs, including ended ones.
     ///
     /// # Errors
-    /// If nobody leads for long.
+    /// If no leader responds in time.
     pub async fn jobs(&mut self) -> Result<Vec<pb::JobSummary>> {
         let request = pb::ListJobsRequest::default();
         let listed = self.answer(request, |mut leader, request| async move { leader.list_jobs(request).await });
         Ok(listed.await?.jobs)
     }
 
-    /// Ids of the TaskManagers that the leader has not given up.
+    /// Returns the ids of the TaskManagers that the leader considers alive.
     ///
     /// # Errors
-    /// If nobody leads for long.
+    /// If no leader responds in time.
     pub async fn task_managers(&mut self) -> Result<Vec<String>> {
         let request = pb::ClusterStatusRequest {};
         let status = self.answer(request, |mut leader, request| async move { leader.cluster_status(request).await });
@@ -219,10 +219,10 @@ impl Client {
         rescaled.await.map(drop)
     }
 
-    /// Changes a limit; all changes differ.
+    /// Sets a level's savepoint limit. Every call is a distinct change.
     ///
     /// # Errors
-    /// None for a level that is valid, while anybody leads.
+    /// Only if the level is invalid or there is no leader.
     pub async fn set_quota(&mut self, level: &str, savepoints: u64) -> Result<()> {
         let request = pb::SetQuotaRequest {
             request_id: self.request_id(),
@@ -235,17 +235,17 @@ impl Client {
             let set =
                 self.answer(request.clone(), |mut leader, request| async move { leader.set_quota(request).await });
             match set.await {
-                // The same change may still be under way, for the client that went away.
+                // The abandoned call for the same change may still be in flight.
                 Err(error) if error.code == Code::Unavailable && Instant::now() < deadline => {}
                 answered => return answered.map(drop),
             }
         }
     }
 
-    /// How many savepoints a level may have, if that is limited.
+    /// Returns a level's savepoint limit, if any.
     ///
     /// # Errors
-    /// If nobody leads for long.
+    /// If no leader responds in time.
     pub async fn quota(&mut self, level: &str) -> Result<Option<u64>> {
         let request = pb::ListQuotasRequest { level: Some(level.to_owned()), ..Default::default() };
         let listed = self.answer(request, |mut leader, request| async move { leader.list_quotas(request).await });

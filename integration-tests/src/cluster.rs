@@ -14,24 +14,24 @@ use weir_net::authority::{Authority, Layout};
 use weir_net::{Credentials, NodeName};
 use weir_service::net::AddressFile;
 
-/// Longer than anything takes on a loaded machine; a test that gets here has failed.
+/// The timeout after which a test fails, long enough for a loaded machine.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// On a loaded machine, processes stand still for seconds: nobody is given up for that, unless a test says otherwise. One that has
-/// ended is lost at once all the same.
+/// A long default heartbeat timeout, because processes stall for seconds on a loaded machine. A process that exits is
+/// still detected immediately.
 const PATIENCE: &str = "heartbeat.timeout_ms=30000";
 
-/// How often to look at a file or process that cannot be waited for.
+/// The polling interval for files and processes.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A running cluster; everything ends when it is dropped.
 #[derive(Debug)]
 pub struct Cluster {
     dir: TempDir,
-    /// Where the programs are.
+    /// The directory of the binaries.
     binaries: PathBuf,
     processes: BTreeMap<String, Process>,
-    /// If its processes have certificates: what else each of them is told.
+    /// Extra settings for every process, or `None` if the cluster does not use TLS.
     secured: Option<Vec<String>>,
 }
 
@@ -43,7 +43,7 @@ struct Process {
     addresses: AddressFile,
 }
 
-/// What a command of the CLI printed.
+/// The result of a CLI command.
 #[derive(Debug)]
 pub struct Ran {
     /// Its exit code.
@@ -60,17 +60,17 @@ impl Cluster {
         Self::start_with(task_managers, slots, &[])
     }
 
-    /// The same, with settings of the JobManager, `KEY=VALUE`.
+    /// Like `start`, with `KEY=VALUE` settings for the JobManager.
     pub fn start_with(task_managers: u32, slots: u32, settings: &[&str]) -> Self {
         Self::of_store(&binary_path(""), secured_if_asked()).complete(task_managers, slots, settings)
     }
 
-    /// The same, of the programs in a directory.
+    /// Like `start_with`, using the programs in `binaries`.
     pub fn start_from(binaries: &Path, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
         Self::of_store(binaries, None).complete(task_managers, slots, settings)
     }
 
-    /// The same with TLS between all processes, and with settings of every one of them.
+    /// Like `start_from`, with TLS between all processes. The settings apply to every process.
     pub fn start_secured(binaries: &Path, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
         let settings = settings.iter().map(|setting| (*setting).to_owned()).collect();
         Self::of_store(binaries, Some(settings)).complete(task_managers, slots, &[])
@@ -94,17 +94,18 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a cluster with so many JobManagers, `jobmanager-1` and so on, which form a raft group.
+    /// Starts a cluster whose JobManagers (`jobmanager-1` and so on) form a Raft group.
     pub fn start_group(jobmanagers: u32, task_managers: u32, slots: u32) -> Self {
         Self::start_group_with(jobmanagers, task_managers, slots, &[])
     }
 
-    /// The same, with settings of the JobManagers, `KEY=VALUE`.
+    /// Like `start_group`, with `KEY=VALUE` settings for the JobManagers.
     pub fn start_group_with(jobmanagers: u32, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
         Self::of_store(&binary_path(""), secured_if_asked()).complete_group(jobmanagers, task_managers, slots, settings)
     }
 
-    /// A cluster with TLS of one JobManager or several. Settings of `access` are those of the JobManagers, others of every process.
+    /// Starts a TLS cluster with one or more JobManagers. `access` settings apply to the JobManagers, and others to
+    /// every process.
     pub fn start_secured_with(jobmanagers: u32, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
         let (access, common): (Vec<&str>, Vec<&str>) =
             settings.iter().partition(|setting| setting.starts_with("access."));
@@ -134,7 +135,7 @@ impl Cluster {
         cluster
     }
 
-    /// A store, and nothing else yet.
+    /// Starts a cluster that has only a store.
     fn of_store(binaries: &Path, secured: Option<Vec<String>>) -> Self {
         let dir = tempfile::Builder::new().prefix("weir-test-").tempdir().expect("a temporary directory");
         std::fs::create_dir(dir.path().join("log")).expect("a log directory");
@@ -143,7 +144,7 @@ impl Cluster {
         cluster
     }
 
-    /// Waits until every process can do its work: somebody leads, and all TaskManagers have registered.
+    /// Waits until every process is ready: a leader is elected and all TaskManagers have registered.
     fn is_ready(&self) {
         let addresses: Vec<String> = self.processes.keys().map(|name| self.http_address(name)).collect();
         let wait = format!("{}s", DEADLINE.as_secs());
@@ -169,7 +170,7 @@ impl Cluster {
         ]
     }
 
-    /// Kills a process for good: nobody is told its address any more.
+    /// Kills a process and removes it from the cluster's address lists.
     pub fn remove(&mut self, name: &str) {
         self.kill(name);
         self.processes.remove(name);
@@ -186,12 +187,12 @@ impl Cluster {
         self.add_task_manager_through(name, slots, self.jobmanagers());
     }
 
-    /// The same, with settings of it, `KEY=VALUE`.
+    /// Like `add_task_manager`, with `KEY=VALUE` settings.
     pub fn add_task_manager_with(&mut self, name: &str, slots: u32, settings: &[&str]) {
         self.launch_task_manager(name, slots, self.jobmanagers(), settings);
     }
 
-    /// The same for one that finds the JobManagers at these addresses.
+    /// Starts a TaskManager that reaches the JobManagers at the given addresses.
     pub fn add_task_manager_through(&mut self, name: &str, slots: u32, jobmanagers: Vec<String>) {
         self.launch_task_manager(name, slots, jobmanagers, &[]);
     }
@@ -268,7 +269,7 @@ impl Cluster {
         }
     }
 
-    /// kill −9.
+    /// Kills a process with SIGKILL.
     pub fn kill(&mut self, name: &str) {
         let process = self.process_mut(name);
         process.child.kill().expect("a process that runs");
@@ -285,7 +286,7 @@ impl Cluster {
         }
     }
 
-    /// SIGTERM, and waits until it has ended; its exit code.
+    /// Sends SIGTERM, waits for the process to exit, and returns its exit code.
     pub fn terminate(&mut self, name: &str) -> Option<i32> {
         self.signal(name, rustix::process::Signal::TERM);
         let process = self.process_mut(name);
@@ -299,12 +300,12 @@ impl Cluster {
         }
     }
 
-    /// Stops a process where it stands, as a machine does that swaps or a hypervisor that moves it.
+    /// Pauses a process with SIGSTOP, to simulate swapping or a VM migration.
     pub fn freeze(&self, name: &str) {
         self.signal(name, rustix::process::Signal::STOP);
     }
 
-    /// Lets a frozen process go on.
+    /// Resumes a frozen process.
     pub fn thaw(&self, name: &str) {
         self.signal(name, rustix::process::Signal::CONT);
     }
@@ -314,12 +315,12 @@ impl Cluster {
         rustix::process::kill_process(pid, signal).expect("a process that runs");
     }
 
-    /// Starts a process that has ended again, on the same data and the same address.
+    /// Restarts an exited process with the same data and address.
     pub fn restart(&mut self, name: &str) {
         self.restart_with(name, &[]);
     }
 
-    /// The same with something in its environment.
+    /// Like `restart`, with extra environment variables.
     pub fn restart_with(&mut self, name: &str, environment: &[(&str, String)]) {
         let process = self.process_mut(name);
         assert!(process.child.try_wait().expect("a child of this process").is_some(), "{name} still runs");
@@ -337,17 +338,17 @@ impl Cluster {
         self.processes[name].addresses.get("rpc").expect("an API").to_string()
     }
 
-    /// Where a TaskManager listens for others.
+    /// Returns a TaskManager's exchange address.
     pub fn exchange_address(&self, name: &str) -> String {
         self.processes[name].addresses.get("exchange").expect("a TaskManager").to_string()
     }
 
-    /// Where its CA lies, if it has one.
+    /// Returns the location of the cluster's CA files, which exist only with TLS.
     pub fn certificates(&self) -> Layout {
         Layout(self.dir.path().join("security"))
     }
 
-    /// Those of a client that trusts that CA, and has no token.
+    /// Returns client credentials that trust the cluster's CA and have no token.
     pub fn credentials(&self) -> Credentials {
         Credentials::trusting(&self.certificates().ca()).expect("a secured cluster")
     }
@@ -367,7 +368,7 @@ impl Cluster {
         self.dir.path().join(name).to_str().expect("UTF-8").to_owned()
     }
 
-    /// Writes a file into the cluster's directory; its path.
+    /// Writes a file in the cluster's directory and returns its path.
     pub fn write(&self, name: &str, text: &str) -> String {
         let path = self.path(name);
         std::fs::write(&path, text).expect("a writable directory");
@@ -379,7 +380,7 @@ impl Cluster {
         self.weir_printing_to(arguments, Stdio::null())
     }
 
-    /// The same with somewhere for what it prints.
+    /// Like `weir_in_background`, with stdout redirected to `output`.
     pub fn weir_printing_to(&self, arguments: &[&str], output: Stdio) -> Child {
         let mut command = self.weir_command(arguments);
         command.stdin(Stdio::null()).stdout(output).stderr(Stdio::null());
@@ -391,7 +392,7 @@ impl Cluster {
         self.weir_with_input(arguments, Stdio::null())
     }
 
-    /// The same with something on standard input.
+    /// Like `weir`, with `input` as stdin.
     pub fn weir_with_input(&self, arguments: &[&str], input: Stdio) -> Ran {
         let output: Output = self.weir_command(arguments).stdin(input).output().expect("the weir binary");
         Ran {
@@ -401,7 +402,7 @@ impl Cluster {
         }
     }
 
-    /// Runs `weir --json`, which must succeed; what it printed.
+    /// Runs `weir --json`, asserts success, and returns the parsed output.
     pub fn weir_json(&self, arguments: &[&str]) -> Value {
         let arguments: Vec<&str> = std::iter::once("--json").chain(arguments.iter().copied()).collect();
         let ran = self.weir(&arguments);
@@ -414,7 +415,7 @@ impl Cluster {
         command.args(arguments).current_dir(self.dir.path());
         command.env("WEIR_JOBMANAGER", self.jobmanagers().join(",")).env("WEIR_STORE", self.address("store"));
         command.envs(self.secured.as_ref().map(|_| ("WEIR_CA", self.certificates().ca())));
-        // Whoever runs the tests may have a configuration file.
+        // Ignore the developer's own configuration file.
         command.env("XDG_CONFIG_HOME", self.dir.path());
         command
     }
@@ -458,27 +459,27 @@ fn secured_if_asked() -> Option<Vec<String>> {
     std::env::var_os("WEIR_TEST_TLS").map(|_| Vec::new())
 }
 
-/// The settings that give a node its files.
+/// Returns the settings for a node's CA, certificate and token files.
 pub(crate) fn security_settings(layout: &Layout, node: &NodeName) -> Vec<String> {
     let files = [("security.ca", layout.ca_of(node)), ("security.certificate", layout.certificate(node))];
     let token = layout.admin_token_of(node).map(|token| ("access.admin_token_file", token));
     files.into_iter().chain(token).map(|(key, path)| format!("{key}={}", path.display())).collect()
 }
 
-/// Settings of a JobManager as its arguments; of several for one key the last counts.
+/// Converts JobManager settings to arguments. The last value of a key wins.
 fn jobmanager_settings(settings: &[&str]) -> impl Iterator<Item = (&'static str, String)> {
     std::iter::once(&PATIENCE).chain(settings).map(|setting| ("--set", (*setting).to_owned()))
 }
 
-/// A port that stays this process's own, also while whoever listens on it is down: it lies below those that the system
-/// gives to whoever asks for any, and a lock file keeps the suites of other processes off it until this one ends.
+/// Reserves a port until this process exits, even while its server is down. The port is below the ephemeral range, and
+/// a lock file excludes other test processes.
 fn free_port() -> u16 {
     static OWNED: Mutex<Vec<File>> = Mutex::new(Vec::new());
     const FIRST: u16 = 10_000;
     const COUNT: u16 = 20_000;
     let locks = std::env::temp_dir().join("weir-test-ports");
     std::fs::create_dir_all(&locks).expect("a directory for the locks of ports");
-    // Processes that start together begin at different places.
+    // Concurrent processes start searching at different ports.
     let start = (std::process::id() % u32::from(COUNT)) as u16;
     for port in (0..COUNT).map(|step| FIRST + (start + step) % COUNT) {
         let lock = File::create(locks.join(port.to_string())).expect("the lock of a port");
@@ -497,8 +498,8 @@ fn tail(path: &Path) -> String {
     lines[lines.len().saturating_sub(60)..].join("\n")
 }
 
-/// A binary of the workspace: in the directory that `WEIR_BIN_DIR` names, else in the profile of the running program. A test
-/// lies in `target/<profile>/deps`, the benchmark harness in `target/<profile>`.
+/// Returns the path of a workspace binary: in `WEIR_BIN_DIR` if set, otherwise in the running program's profile
+/// directory. Tests are in `target/<profile>/deps`, and the benchmark harness is in `target/<profile>`.
 pub fn binary_path(name: &str) -> PathBuf {
     if let Some(directory) = std::env::var_os("WEIR_BIN_DIR") {
         return Path::new(&directory).join(name);

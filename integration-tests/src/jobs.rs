@@ -9,12 +9,12 @@ use weir_proto::pb::client::v1::client_client::ClientClient;
 
 use crate::cluster::{Cluster, DEADLINE};
 
-/// How long a JobManager may take to begin an answer; one that does not lead waits for a leader itself.
+/// The time limit for a JobManager to start responding. A follower first waits for a leader.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Before another one is asked, or the same one again.
+/// The delay before retrying with the same or another JobManager.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Waits until the job's detail fulfils `done`; the detail.
+/// Waits until the job's detail satisfies `done`, and returns that detail.
 pub async fn job_until(
     cluster: &Cluster,
     job: &str,
@@ -24,7 +24,7 @@ pub async fn job_until(
     job_until_within(DEADLINE, cluster, job, what, done).await
 }
 
-/// The same for what may take longer than any test.
+/// Like [`job_until`], but with a custom timeout for long waits.
 pub async fn job_until_within(
     patience: Duration,
     cluster: &Cluster,
@@ -35,7 +35,7 @@ pub async fn job_until_within(
     let addresses = cluster.jobmanagers();
     let watch = async {
         for address in addresses.iter().cycle() {
-            // The JobManager may be the process that was killed, or not lead: then connect again, or to another one.
+            // If this JobManager was killed or is not the leader, reconnect or try another one.
             if let Some(mut updates) = updates(address, job).await {
                 while let Ok(Some(detail)) = updates.message().await {
                     if done(&detail) {
@@ -52,13 +52,13 @@ pub async fn job_until_within(
     timeout(patience, watch).await.unwrap_or_else(|_| panic!("job {job} does not get to: {what}"))
 }
 
-/// What the JobManager at this address says of the job, as it changes; none, if it does not lead, or is gone.
+/// Watches a job through the JobManager at `address`. Returns `None` if that JobManager is down or is not the leader.
 async fn updates(address: &str, job: &str) -> Option<Streaming<pb::JobDetail>> {
     let updates = async {
         let mut client = ClientClient::connect(format!("http://{address}")).await.ok()?;
         client.watch_job(pb::JobRequest { job: job.to_owned(), ..Default::default() }).await.ok()
     };
-    // One that is frozen takes connections, and answers nothing.
+    // A frozen JobManager accepts connections but never responds.
     Some(timeout(ANSWER_TIMEOUT, updates).await.ok()??.into_inner())
 }
 

@@ -11,24 +11,25 @@ use weir_testkit::kafka::{Kafka, Listener, Options};
 use crate::cluster::DEADLINE;
 use crate::workload::totals_script;
 
-/// A Kafka of one's own, and a client of it.
+/// A dedicated Kafka cluster for a test, with a client.
 #[derive(Debug)]
 pub struct Topics {
-    /// Its processes.
+    /// The Kafka processes.
     pub kafka: Kafka,
-    /// It reads what is committed.
+    /// A client with `read_committed` isolation.
     pub client: Client,
-    /// Where jobs find it.
+    /// The bootstrap servers for jobs.
     pub brokers: String,
 }
 
 impl Topics {
-    /// Starts Kafka with these topics and their numbers of partitions; none, after a message, where it is not installed.
+    /// Starts Kafka and creates these topics with their partition counts. Prints a message and returns `None` if Kafka
+    /// is not installed.
     pub async fn start(topics: &[(&str, i32)]) -> Option<Self> {
         Some(Self::of(Kafka::start(Options::default())?, topics).await)
     }
 
-    /// The same in one that runs already.
+    /// Like [`Topics::start`], but uses a running Kafka cluster.
     pub async fn of(kafka: Kafka, topics: &[(&str, i32)]) -> Self {
         let brokers = kafka.bootstrap(Listener::Plaintext);
         let properties = [("bootstrap.servers", brokers.as_str()), ("isolation.level", "read_committed")];
@@ -46,7 +47,7 @@ impl Topics {
         self.client.create_topic(&NewTopic::new(topic, partitions)).await.expect(topic);
     }
 
-    /// The options that all tables of this Kafka have.
+    /// Returns the connector options that all tables of this cluster share.
     pub fn connector(&self) -> String {
         format!("'connector' = 'kafka', 'properties.bootstrap.servers' = '{}'", self.brokers)
     }
@@ -66,7 +67,8 @@ impl Topics {
             .replace(", 'sink.partitions' = '2'", "")
     }
 
-    /// Appends rows to one partition, or to all in turn: one that is left empty would hold event time back, and nothing would be written.
+    /// Appends rows to one partition, or round-robin to all. An empty partition would hold back the watermark, so the
+    /// job would write nothing.
     pub async fn append(&self, topic: &str, partition: Option<i32>, rows: &[Value]) {
         let mut producer = Producer::open(&self.client).await.expect("a producer");
         let topics = self.client.describe(&[topic]).await.expect("the topic");
@@ -80,7 +82,7 @@ impl Topics {
         producer.flush().await.expect("all records");
     }
 
-    /// What is committed to a topic.
+    /// Returns the committed records of a topic.
     pub async fn read(&self, topic: &str) -> Vec<Value> {
         let topics = self.client.describe(&[topic]).await.expect("the topic");
         let partitions: Vec<_> = topics.iter().flat_map(Topic::partitions).collect();
@@ -100,7 +102,7 @@ impl Topics {
         rows
     }
 
-    /// Waits until a job has written something that is not decided yet.
+    /// Waits until a job has an open transaction.
     pub async fn something_undecided(&self) {
         let deadline = Instant::now() + DEADLINE;
         loop {
@@ -112,7 +114,7 @@ impl Topics {
         }
     }
 
-    /// Waits until no transaction holds readers up.
+    /// Waits until no undecided transaction blocks readers.
     pub async fn nothing_undecided(&self) {
         let deadline = Instant::now() + DEADLINE;
         loop {

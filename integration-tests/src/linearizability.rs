@@ -9,22 +9,22 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-/// What a key stands for; none: nothing.
+/// The value of a key, or `None` if the key is absent.
 pub type Value = Option<String>;
 
-/// What a client did, with what it was answered.
+/// A client's operation, with its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// From then on it is this, whatever it was.
+    /// Sets the value unconditionally.
     Write(Value),
-    /// It is this.
+    /// Observes this value.
     Read(Value),
-    /// It is this, and has been made so if it was nothing: what a request does that is carried out once.
+    /// Sets the value if the key is absent, and then observes this value. This models an idempotent request.
     Claim(String),
 }
 
 impl Operation {
-    /// The value afterwards; none, if this cannot have been answered.
+    /// Returns the value after the operation, or `None` if its result is impossible given `before`.
     fn step(&self, before: &Value) -> Option<Value> {
         match self {
             Operation::Write(value) => Some(value.clone()),
@@ -36,43 +36,44 @@ impl Operation {
     }
 }
 
-/// An operation and when it was under way.
+/// An operation and the interval in which it was in flight.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Who asked.
+    /// The client that made the request.
     pub client: String,
-    /// What about.
+    /// The key that the operation accessed.
     pub key: String,
-    /// What was asked, and answered.
+    /// The operation and its result.
     pub operation: Operation,
-    /// Before it was asked.
+    /// The time just before the request.
     pub called: Instant,
-    /// After the answer; none: nobody knows whether, or when, it takes effect.
+    /// The time just after the response. `None` if it is unknown whether or when the operation takes effect.
     pub answered: Option<Instant>,
 }
 
-/// Gathers what several clients are answered.
+/// A shared history of the operations of several clients.
 #[derive(Clone, Debug, Default)]
 pub struct Recorder(Arc<Mutex<Vec<Entry>>>);
 
 impl Recorder {
-    /// Adds an operation that was called at `called` and has been answered now, or never will be.
+    /// Records an operation that started at `called`. It completed just now if `answered` is set, and otherwise its
+    /// outcome is unknown.
     pub fn record(&self, client: &str, key: &str, operation: Operation, called: Instant, answered: bool) {
         let answered = answered.then(Instant::now);
         let entry = Entry { client: client.to_owned(), key: key.to_owned(), operation, called, answered };
         self.0.lock().expect("no test panics with it").push(entry);
     }
 
-    /// All that was recorded.
+    /// Returns all recorded operations.
     pub fn entries(&self) -> Vec<Entry> {
         self.0.lock().expect("no test panics with it").clone()
     }
 }
 
-/// Checks the history of every key, each of which begins as nothing.
+/// Checks that the history of every key is linearizable. Each key is initially absent.
 ///
 /// # Errors
-/// The first answer that fits no order, with what was under way at the time.
+/// Describes the first response that fits no linearization, and the operations in flight at that time.
 pub fn check(entries: &[Entry]) -> Result<(), String> {
     let mut keys: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
     for entry in entries {
@@ -81,14 +82,14 @@ pub fn check(entries: &[Entry]) -> Result<(), String> {
     keys.values().try_for_each(|entries| check_key(entries))
 }
 
-/// A value that is possible, and which operations under way have taken effect for it.
+/// A candidate state: a value, and the in-flight operations that have taken effect to produce it.
 type Possible = (Value, BTreeSet<usize>);
 
 fn check_key(entries: &[&Entry]) -> Result<(), String> {
     let calls = entries.iter().enumerate().map(|(index, entry)| (entry.called, false, index));
     let answers = entries.iter().enumerate().filter_map(|(index, entry)| Some((entry.answered?, true, index)));
     let mut events: Vec<(Instant, bool, usize)> = calls.chain(answers).collect();
-    // Of one moment, calls come first: what may have overlapped is taken to.
+    // At equal times, calls sort before responses, so such operations count as concurrent.
     events.sort();
     let mut under_way = BTreeSet::new();
     let mut possible: HashSet<Possible> = HashSet::from([(None, BTreeSet::new())]);
@@ -111,7 +112,7 @@ fn check_key(entries: &[&Entry]) -> Result<(), String> {
     Ok(())
 }
 
-/// What is possible once the operation `wanted` has taken effect, with others that are under way before it where that helps.
+/// Returns the candidate states after `wanted` takes effect, possibly preceded by other in-flight operations.
 fn taking_effect(
     possible: HashSet<Possible>,
     wanted: usize,
@@ -146,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    /// Operations on one key, each with the times of its call and answer.
+    /// Checks a history of one key. Each operation has its call time and its response time.
     fn checked(operations: &[(Operation, u64, Option<u64>)]) -> Result<(), String> {
         let begun = Instant::now();
         let at = |ms: u64| begun + Duration::from_millis(ms);
@@ -173,13 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_fit_some_order_are_accepted() {
+    fn linearizable_histories_are_accepted() {
         checked(&[(read(""), 0, Some(1)), (write("a"), 2, Some(3)), (read("a"), 4, Some(5))]).unwrap();
-        // While a change is under way, both values may be read, the old one first.
+        // While a write is in flight, reads may return the old value and then the new one.
         checked(&[(write("a"), 0, Some(9)), (read(""), 1, Some(2)), (read("a"), 3, Some(4))]).unwrap();
-        // The order of two changes at once shows in what is read afterwards.
+        // A later read determines the order of two concurrent writes.
         checked(&[(write("a"), 0, Some(5)), (write("b"), 0, Some(5)), (read("a"), 6, Some(7))]).unwrap();
-        // What nobody was answered may take effect late, or never.
+        // An operation without a response may take effect late, or never.
         checked(&[(write("a"), 0, None), (write("b"), 1, Some(2)), (read("b"), 3, Some(4)), (read("a"), 5, Some(6))])
             .unwrap();
         checked(&[(claim("j"), 0, Some(5)), (claim("j"), 1, Some(2)), (read("j"), 3, Some(4))]).unwrap();
@@ -191,14 +192,14 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_goes_back_while_a_change_is_under_way_is_caught() {
+    fn a_value_that_reverts_during_a_write_is_detected() {
         checked(&[(write("a"), 0, Some(9)), (read("a"), 1, Some(2)), (read(""), 3, Some(4))]).unwrap_err();
     }
 
     #[test]
     fn a_change_that_is_lost_or_carried_out_twice_is_caught() {
         checked(&[(write("a"), 0, Some(1)), (read(""), 2, Some(3))]).unwrap_err();
-        // `a` was answered, overwritten, and is there again: somebody repeated the request.
+        // `a` reappears after it was acknowledged and overwritten, so the request was applied twice.
         let twice =
             [(write("a"), 0, Some(1)), (write("b"), 2, Some(3)), (read("b"), 4, Some(5)), (read("a"), 6, Some(7))];
         checked(&twice).unwrap_err();

@@ -37,8 +37,8 @@ pub fn tumble(rows: &[Value], key: &str, time: &str, value: &str, size_ms: i64) 
     windows
 }
 
-/// Folds rows written by a job, `key`, `window_start`, `n`, `total`: the same row written twice after a restart counts
-/// once, but two different values for one key and window are an error.
+/// Folds a job's output rows, which have the columns `key`, `window_start`, `n` and `total`. A duplicate after a
+/// restart counts once, but two different values for one key and window are an error.
 pub fn fold(rows: &[Value], key: &str) -> Windows {
     let mut windows = Windows::new();
     for row in rows {

@@ -4,7 +4,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Passes connections on; ends with its last connection when it is dropped.
+/// A TCP proxy. Once dropped, it ends with its last connection.
 #[derive(Debug)]
 pub struct Proxy {
     address: String,
@@ -13,12 +13,12 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// A way to the process at `target`.
+    /// Starts a proxy to `target` on a free port.
     pub async fn to(target: String) -> Self {
         Self::between(TcpListener::bind("127.0.0.1:0").await.expect("a free port"), target)
     }
 
-    /// The same from a place of one's choice.
+    /// Starts a proxy from `listener` to `target`.
     pub fn between(listener: TcpListener, target: String) -> Self {
         let address = listener.local_addr().expect("a listener").to_string();
         let (open, opened) = watch::channel(true);
@@ -30,12 +30,12 @@ impl Proxy {
         Self { address, open, accepting }
     }
 
-    /// `host:port` of this end.
+    /// Returns the `host:port` that the proxy listens on.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Breaks all connections, and every new one at once.
+    /// Closes all connections, and closes new ones immediately.
     pub fn cut(&self) {
         self.open.send_replace(false);
     }
@@ -58,7 +58,7 @@ async fn pass_on(mut near: TcpStream, target: String, mut opened: watch::Receive
     }
     let Ok(mut far) = TcpStream::connect(target).await else { return };
     tokio::select! {
-        // Either side may end it at any time.
+        // Either side may close the connection at any time.
         _ended = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
         _cut = opened.wait_for(|open| !open) => {}
     }

@@ -1,16 +1,16 @@
 //! Seeded random choices, so that a failing run can be reproduced.
 
-/// A seeded sequence (SplitMix64, by Guy Steele, Doug Lea and Christine Flood).
+/// A seeded random number generator (SplitMix64, by Guy Steele, Doug Lea and Christine Flood).
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// The sequence of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// A number below `end`.
+    /// Returns a random number below `end`.
     pub fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -19,10 +19,10 @@ impl Random {
         (z ^ (z >> 31)) % end
     }
 
-    /// One of them.
+    /// Returns a random element of `choices`.
     ///
     /// # Panics
-    /// If there is none.
+    /// If `choices` is empty.
     pub fn one_of<'a, T>(&mut self, choices: &'a [T]) -> &'a T {
         &choices[self.below(choices.len() as u64) as usize]
     }

@@ -22,7 +22,7 @@ use regex::Regex;
 
 use crate::cluster::{Cluster, Ran};
 
-/// Replays transcripts, and remembers what was replaced by what.
+/// A runner that replays transcripts and tracks the placeholders for values that vary between runs.
 #[derive(Debug)]
 pub struct Transcripts {
     directory: PathBuf,
@@ -31,7 +31,7 @@ pub struct Transcripts {
 
 #[derive(Debug)]
 struct Filter {
-    /// Directories and what they are called.
+    /// Directories and their placeholders.
     places: Vec<(String, &'static str)>,
     /// Ids of jobs and clusters in the order of their appearance.
     ids: Vec<String>,
@@ -42,7 +42,7 @@ struct Filter {
 }
 
 impl Transcripts {
-    /// Those in `directory`, against `cluster`.
+    /// Creates a runner for the transcripts in `directory`, to be replayed against `cluster`.
     pub fn new(directory: impl Into<PathBuf>, cluster: &Cluster) -> Self {
         let rule = |pattern: &str, by| (regex(pattern), by);
         let rules = vec![
@@ -70,7 +70,7 @@ impl Transcripts {
         Self { directory: directory.into(), filter }
     }
 
-    /// Calls a directory, for example of another cluster, by this name.
+    /// Registers `name` as the placeholder for a directory, such as that of another cluster.
     pub fn call(&mut self, directory: String, name: &'static str) {
         self.filter.places.push((directory, name));
     }
@@ -78,7 +78,7 @@ impl Transcripts {
     /// Replays `NAME.txt`.
     ///
     /// # Panics
-    /// If a command prints anything else than the transcript says.
+    /// If a command's output differs from the transcript.
     pub fn replay(&mut self, cluster: &Cluster, name: &str) {
         let path = self.directory.join(format!("{name}.txt"));
         let wanted = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -117,12 +117,12 @@ fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).expect("a pattern that compiles")
 }
 
-/// Whether a text's last line is a remark.
+/// Returns whether the last line is a comment.
 fn after_remark(text: &str) -> bool {
     text.lines().last().is_some_and(|line| line.starts_with("# "))
 }
 
-/// Where two texts begin to differ, with the command that did it.
+/// Describes the first difference between two transcripts, with the command that caused it.
 fn first_difference(wanted: &str, seen: &str) -> Option<String> {
     let mut command = "";
     let mut wanted_lines = wanted.trim_end().lines();
@@ -141,7 +141,7 @@ fn first_difference(wanted: &str, seen: &str) -> Option<String> {
     }
 }
 
-/// The words of a command; quotes keep blanks together.
+/// Splits a command into words at unquoted spaces.
 fn words(command: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word = None::<String>;
@@ -162,7 +162,7 @@ fn words(command: &str) -> Vec<String> {
 }
 
 impl Filter {
-    /// A command with ids and places as they are.
+    /// Replaces the placeholders in a command with the real ids and paths.
     fn real(&self, command: &str) -> String {
         let mut text = command.to_owned();
         for (index, id) in self.ids.iter().enumerate().rev() {
@@ -175,7 +175,7 @@ impl Filter {
         self.places.iter().fold(text, |text, (path, name)| text.replace(name, path))
     }
 
-    /// What a command has printed, filtered.
+    /// Returns a command's output with placeholders for variable values.
     fn shown(&mut self, ran: &Ran) -> String {
         let mut text = self.filtered(&ran.stdout);
         for line in self.filtered(&ran.stderr).lines() {
@@ -193,7 +193,7 @@ impl Filter {
             text = text.replace(path, name);
         }
         for id in self.long_id.find_iter(&text) {
-            // Its beginning may have been seen before, in a snapshot's id.
+            // A prefix of this id may already be known from a snapshot id.
             match self.ids.iter_mut().find(|known| id.as_str().starts_with(known.as_str())) {
                 Some(known) => id.as_str().clone_into(known),
                 None => self.ids.push(id.as_str().to_owned()),
@@ -224,7 +224,7 @@ impl Filter {
     }
 }
 
-/// Sorts what stands below the header of a timeline.
+/// Sorts the lines under a timeline's header.
 fn sorted_timelines(text: &str) -> String {
     let mut lines: Vec<&str> = text.lines().collect();
     if let Some(header) = lines.iter().position(|line| line.starts_with("TIME  NODE  LEVEL")) {
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_is_told_with_its_command() {
+    fn a_difference_is_reported_with_its_command() {
         assert_eq!(first_difference("$ a\n1\n", "$ a\n1\n\n"), None);
         let told = first_difference("$ a\n1\n$ b\n2\n", "$ a\n1\n$ b\n3\n").expect("a difference");
         assert_eq!(told, "$ b\nshould print: 2\nbut prints:\n3");

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 /// Partitions of the input stream.
 pub const PARTITIONS: &str = "4";
 
-/// `count` readings from number `from` on: ten sensors, a reading each 10 ms of event time, up to two seconds out of order.
+/// Generates `count` readings, starting at number `from`. There are ten sensors and one reading per 10 ms of event
+/// time, up to two seconds out of order.
 pub fn readings(from: u64, count: u64) -> Vec<Value> {
     let reading = |i: u64| {
         let random = i.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
@@ -20,7 +21,7 @@ pub fn readings(from: u64, count: u64) -> Vec<Value> {
     (from..from + count).map(reading).collect()
 }
 
-/// One JSON text a line.
+/// Formats rows as JSON lines.
 pub fn lines(rows: &[Value]) -> String {
     rows.iter().fold(String::new(), |mut text, row| {
         writeln!(text, "{row}").expect("a string");
@@ -44,7 +45,7 @@ pub fn totals_script(checkpoint_interval: &str) -> String {
     )
 }
 
-/// Offsets of a snapshot's sources, added up.
+/// Returns the sum of a snapshot's source offsets.
 pub fn rows_covered(snapshot: &Value) -> u64 {
     let sources = snapshot["sources"].as_array().expect("sources");
     sources.iter().map(|source| source["offset"].as_u64().expect("an offset")).sum()

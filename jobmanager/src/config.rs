@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_told_an_address_that_leads_here_and_never_one_that_stands_for_all() {
+    fn advertised_address_is_reachable_and_never_a_wildcard() {
         let listed = ["1=a:1", "2=b:2", "3=c:3"].map(str::to_owned).to_vec();
         let cluster = |member, members: &[String], join, address: Option<&str>| ClusterConfig {
             member,

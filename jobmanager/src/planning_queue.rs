@@ -128,7 +128,7 @@ mod tests {
 
     use super::*;
 
-    /// Has a script planned until what is returned is dropped.
+    /// Starts a planning task that blocks until the returned sender is dropped.
     async fn slow(turns: &PlanningQueue, owner: &'static str) -> mpsc::Sender<()> {
         let (begun, has_begun) = oneshot::channel();
         let (hold, held) = mpsc::channel::<()>();
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn slow_scripts_hold_up_nobody_but_their_owner_who_is_refused_in_the_end() {
+    async fn slow_scripts_delay_only_their_owner_who_is_eventually_rejected() {
         let turns = PlanningQueue::new();
         let mut held = vec![slow(&turns, "ann").await, slow(&turns, "ann").await];
         assert_eq!(turns.run("ann", |_| Ok(1)).await, Ok(1));

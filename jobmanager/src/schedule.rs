@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_expression_or_never_comes_true_is_refused() {
+    fn invalid_or_never_matching_cron_expressions_are_rejected() {
         for expression in ["", "* * * *", "61 * * * *", "0 3 31 2 *", "nightly", "* * * * * * 2030"] {
             let error = check(&Schedule::Cron(expression.to_owned()), at("2026-01-01T00:00:00Z")).unwrap_err();
             assert_eq!(error.code, weir_types::Code::InvalidArgument, "{expression:?}");

@@ -36,14 +36,14 @@ fn main() -> ExitCode {
     code
 }
 
-/// The number of rows that are left in each table, and the first of them.
+/// Runs a script and formats each table's final row count and first rows.
 fn show(path: &str, parallelism: u32) -> Result<String> {
     let script = std::fs::read_to_string(path).map_err(|error| Error::io(format!("could not read {path}"), &error))?;
     let output = run(&script, &[Leg::to_the_end(parallelism)])?;
     let mut text = String::new();
     for (name, written) in output.tables() {
         let changes: usize = written.batches.iter().map(|batch| batch.len()).sum();
-        // Without what rows were, only their newest versions are known.
+        // Without before images the changelog cannot be materialised, so show the changes.
         let rows = written.folded().or_else(|_| written.changes())?;
         text.push_str(&format!("  {name}: {changes} changes, {} rows\n", rows.num_rows()));
         for row in texts(&rows.slice(0, rows.num_rows().min(SHOWN)))? {

@@ -24,19 +24,19 @@ use crate::rows::TableOutput;
 /// Rows per batch of a source: small, so that barriers come between many batches.
 pub(crate) const BATCH_ROWS: usize = 512;
 
-/// See the module's documentation; clones share everything.
+/// A connector factory that limits how far sources read and records sink output. Clones share all state.
 #[derive(Clone)]
 pub(crate) struct Observed {
     state: Arc<Mutex<State>>,
     changed: Arc<Notify>,
-    /// Records up to which every split is read.
+    /// The number of records that may be read from each split.
     limit: watch::Sender<u64>,
     batch_rows: usize,
 }
 
 #[derive(Default)]
 struct State {
-    /// How far each source subtask has come, of those limits that it was given; `u64::MAX`: to its end.
+    /// The read limit that each source subtask has reached, or `u64::MAX` if it has finished.
     reached: BTreeMap<String, u64>,
     tables: BTreeMap<String, (SchemaRef, Vec<Piece>)>,
 }
@@ -44,13 +44,13 @@ struct State {
 /// A batch that was written.
 struct Piece {
     subtask: (u32, u32),
-    /// The barrier that came next.
+    /// The first barrier after the batch.
     before: Option<BarrierId>,
     batch: Batch,
 }
 
 impl Observed {
-    /// Connectors whose sources bring so many rows at once.
+    /// Creates connectors whose sources emit at most `batch_rows` rows per batch.
     pub(crate) fn new(batch_rows: usize) -> Self {
         Self { state: Arc::default(), changed: Arc::default(), limit: watch::Sender::new(0), batch_rows }
     }
@@ -59,23 +59,23 @@ impl Observed {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forgets the sources of an attempt that is over; the next ones are read up to `records`.
+    /// Clears the previous attempt's source progress, and sets the read limit to `records`.
     pub(crate) fn begin(&self, records: u64) {
         self.lock().reached.clear();
         self.limit.send_replace(records);
     }
 
-    /// Lets sources read on.
+    /// Raises the read limit to `records`.
     pub(crate) fn read_to(&self, records: u64) {
         self.limit.send_replace(records);
     }
 
-    /// Whether all sources have come so far, or to their ends.
+    /// Returns whether every source has reached `records` or finished.
     pub(crate) fn has_read(&self, records: u64) -> bool {
         self.lock().reached.values().all(|reached| *reached >= records)
     }
 
-    /// Notifies whoever waits for [`Observed::has_read`].
+    /// Returns the notifier for callers that wait on [`Observed::has_read`].
     pub(crate) fn changed(&self) -> &Notify {
         &self.changed
     }
@@ -85,14 +85,14 @@ impl Observed {
         self.changed.notify_waiters();
     }
 
-    /// Forgets what was written behind a barrier, as a rollback to its snapshot does; none: everything.
+    /// Discards the output written after a barrier, like a rollback to its snapshot. `None` discards all output.
     pub(crate) fn roll_back(&self, to: Option<BarrierId>) {
         for (_, pieces) in self.lock().tables.values_mut() {
             pieces.retain(|piece| piece.before.is_some_and(|before| Some(before) <= to));
         }
     }
 
-    /// What was written to each table.
+    /// Returns the output of each table.
     pub(crate) fn written(&self) -> BTreeMap<String, TableOutput> {
         let state = self.lock();
         let tables = state.tables.iter().map(|(name, (schema, pieces))| {
@@ -107,7 +107,7 @@ impl ConnectorFactory for Observed {
     fn source(&self, context: SourceContext) -> Result<Box<dyn Source>> {
         let positions: Vec<_> = context.splits.iter().map(|split| (!split.finished).then_some(split.offset)).collect();
         let name = context.name.clone();
-        // One without anything to read is never asked for more.
+        // A source with nothing to read is never polled, so mark it as finished now.
         self.note(&name, if positions.iter().all(Option::is_none) { u64::MAX } else { 0 });
         let batch_size = BatchSize::fixed(context.batch_size.rows_max().min(self.batch_rows));
         let inner = Connectors.source(SourceContext { batch_size, ..context })?;
@@ -129,10 +129,10 @@ impl ConnectorFactory for Observed {
     }
 }
 
-/// A source that is read no further than the limit says, to within a batch.
+/// A source that pauses at the read limit, which it may exceed by up to one batch.
 struct Halting {
     inner: Box<dyn Source>,
-    /// Of each split; none: it is finished.
+    /// The position of each split, or `None` if the split is finished.
     positions: Vec<Option<u64>>,
     name: String,
     limit: watch::Receiver<u64>,
@@ -150,7 +150,7 @@ impl Source for Halting {
             }
             self.observed.note(&self.name, limit);
             if self.limit.changed().await.is_err() {
-                // Nobody is left who could raise it.
+                // The sender is gone, so the limit can never be raised.
                 std::future::pending::<()>().await;
             }
         }

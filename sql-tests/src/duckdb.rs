@@ -5,14 +5,14 @@ use std::process::{Command, Stdio};
 
 use weir_types::{Error, Result};
 
-/// See the module's documentation.
+/// The DuckDB executable, which computes reference results.
 pub struct DuckDb(PathBuf);
 
 impl DuckDb {
-    /// The one that `WEIR_DUCKDB` names, or that on the PATH.
+    /// Finds DuckDB through `WEIR_DUCKDB`, or on the `PATH`.
     ///
     /// # Panics
-    /// If there is none although `CI` is set.
+    /// If `CI` is set and DuckDB is not found.
     pub fn find() -> Option<Self> {
         let path = std::env::var_os("WEIR_DUCKDB").map_or_else(|| "duckdb".into(), PathBuf::from);
         let version = Command::new(&path).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
@@ -24,7 +24,7 @@ impl DuckDb {
         None
     }
 
-    /// The statement that makes a table of the JSON lines in a file; `columns` are as in Weir.
+    /// Returns a statement that creates a table from a JSON lines file. `columns` uses Weir's syntax.
     pub fn table(name: &str, columns: &str, path: &Path) -> String {
         let columns = columns.replace("STRING", "VARCHAR");
         let named: Vec<String> = columns.split(", ").map(|column| column.replacen(' ', ": '", 1) + "'").collect();
@@ -35,10 +35,11 @@ impl DuckDb {
         )
     }
 
-    /// The rows of each query, which has so many columns, as JSON values with blanks between them; or why it is refused.
+    /// Runs queries, each given with its number of columns. Returns each query's rows as space-separated JSON values,
+    /// or the reason why DuckDB rejected it.
     ///
     /// # Errors
-    /// `IO` unless it can be started.
+    /// `IO` if DuckDB cannot be started.
     pub fn answers(&self, declarations: &str, queries: &[(String, usize)]) -> Result<Vec<Result<Vec<String>, String>>> {
         let failed = |error| Error::io("DuckDB cannot be asked", &error);
         let directory = tempfile::tempdir().map_err(failed)?;

@@ -39,12 +39,12 @@ use crate::connectors::{BATCH_ROWS, Observed};
 use crate::rows::TableOutput;
 
 const CHANNEL_BYTES: usize = 1 << 20;
-/// How often to look whether a subtask has failed while something else is waited for.
+/// The interval for checking for failed subtasks during a wait.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Longer than any test's job takes on a loaded machine.
 const DEADLINE: Duration = Duration::from_secs(280);
 
-/// When every job is created: 2026-01-01.
+/// The creation time of every job: 2026-01-01.
 const CREATED: Millis = Millis(1_767_225_600_000);
 
 /// One attempt of a job.
@@ -53,7 +53,7 @@ pub struct Leg {
     parallelism: u32,
     checkpoints: Vec<u64>,
     end: End,
-    /// Bytes that state may take in memory.
+    /// The memory budget for state, in bytes.
     memory: u64,
 }
 
@@ -70,44 +70,44 @@ impl Leg {
         Self { parallelism, checkpoints: Vec::new(), end: End::Input, memory: u64::MAX }
     }
 
-    /// Is stopped with a savepoint when every split has brought so many records; the next leg goes on from it.
+    /// Creates a leg that stops with a savepoint after `records` records of every split. The next leg restores from it.
     pub fn stopped_at(parallelism: u32, records: u64) -> Self {
         Self { parallelism, checkpoints: Vec::new(), end: End::Stop(records), memory: u64::MAX }
     }
 
-    /// Breaks off when every split has brought so many records; the next leg goes on from the last checkpoint, or from where
-    /// this one began.
+    /// Creates a leg that is killed after `records` records of every split. The next leg resumes from the last
+    /// checkpoint, or from this leg's start if there is none.
     pub fn killed_at(parallelism: u32, records: u64) -> Self {
         Self { parallelism, checkpoints: Vec::new(), end: End::Kill(records), memory: u64::MAX }
     }
 
-    /// Takes checkpoints on the way, each of which builds on the one before.
+    /// Takes an incremental checkpoint at each of these record counts.
     #[must_use]
     pub fn with_checkpoints(self, records: &[u64]) -> Self {
         Self { checkpoints: records.to_vec(), ..self }
     }
 
-    /// Has so many bytes of memory for all state by key; with none, every batch's is spilled.
+    /// Limits all keyed state to `memory` bytes. With 0, state is spilled after every batch.
     #[must_use]
     pub fn with_memory(self, memory: u64) -> Self {
         Self { memory, ..self }
     }
 }
 
-/// What a script's job has written to its `print` and `blackhole` tables.
+/// The output of a script's job to its `print` and `blackhole` tables.
 #[derive(Clone, Debug)]
 pub struct Output {
     tables: BTreeMap<String, TableOutput>,
-    /// Of its last attempt.
+    /// The row counts of the last attempt.
     pub work: Work,
 }
 
-/// What an attempt had done when it had read its input, and all that followed from that.
+/// The row counts of an attempt after it has fully processed its input.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Work {
-    /// Rows that its sources have read.
+    /// The number of rows that the sources read.
     pub read: u64,
-    /// Rows that subtasks have handed on: to others, and to sinks.
+    /// The number of rows that subtasks emitted to other subtasks and to sinks.
     pub handed_on: u64,
 }
 
@@ -117,7 +117,7 @@ impl Output {
         self.tables.iter().map(|(name, written)| (name.as_str(), written))
     }
 
-    /// One table's.
+    /// Returns the output of one table.
     ///
     /// # Errors
     /// `NOT_FOUND` if the job has no such table.
@@ -126,16 +126,15 @@ impl Output {
     }
 }
 
-/// Plans a script and runs its job, leg by leg; sources must be bounded.
+/// Plans a script and runs its job, one attempt per leg. The sources must be bounded.
 ///
 /// # Errors
-/// The planner's, or the first subtask's that fails.
+/// The planner's error, or the error of the first subtask that fails.
 pub fn run(script: &str, legs: &[Leg]) -> Result<Output> {
     run_paced(script, legs, None)
 }
 
-/// The same, with subtasks that run at paces of their own, as the seed says: what travels along different channels arrives in
-/// any order.
+/// Like [`run`], but subtasks pause at random according to `seed`, so that channels interleave in arbitrary order.
 ///
 /// # Errors
 /// As [`run`].
@@ -170,14 +169,14 @@ struct Completed {
 struct Job {
     id: JobId,
     graph: JobGraph,
-    /// Of the subtasks' paces.
+    /// The seed for the random pauses of subtasks.
     seed: Option<u64>,
     observed: Observed,
     snapshots: TempDir,
     attempt: Attempt,
     barrier: BarrierId,
     completed: Option<Completed>,
-    /// Of each source, where the next attempt begins.
+    /// Each source's start positions for the next attempt.
     splits: BTreeMap<OperatorUid, Vec<SplitPosition>>,
     /// Source subtasks of this attempt that have read everything.
     drained: BTreeSet<SubtaskId>,
@@ -191,7 +190,7 @@ impl Job {
             id: JobId::new("job0")?,
             graph,
             seed,
-            // Few at a time, so that there is an order that can be lost.
+            // Use small batches, so that there are many opportunities for reordering.
             observed: Observed::new(if seed.is_some() { 16 } else { BATCH_ROWS }),
             snapshots,
             attempt: Attempt(0),
@@ -223,7 +222,7 @@ impl Job {
             return Ok(());
         }
         let mut failures: Vec<Error> = outcomes.into_values().filter_map(Result::err).collect();
-        // Those around a subtask that fails only see that it is gone.
+        // Prefer the root cause. The neighbours of a failed subtask report only `UNAVAILABLE`.
         failures.sort_by_key(|error| error.code == Code::Unavailable);
         match failures.into_iter().next() {
             Some(failure) => return Err(failure),
@@ -234,7 +233,7 @@ impl Job {
         self.resolve_output(commit, Some(self.attempt.next()))
     }
 
-    /// Up to where output is committed.
+    /// Returns the mark up to which output is committed.
     fn committed(&self) -> Option<CommitMark> {
         self.completed.as_ref().map(|completed| completed.mark.clone())
     }
@@ -277,7 +276,7 @@ impl Job {
         }
     }
 
-    /// Lets every split be read so far.
+    /// Raises the read limit to `records`, and waits until every split reaches it.
     async fn reach(&self, job: &LocalJob, records: u64) -> Result<()> {
         self.observed.read_to(records);
         loop {
@@ -287,12 +286,12 @@ impl Job {
                 return Ok(());
             }
             no_failure(job)?;
-            // A timeout only means to look again.
+            // After a timeout, check again.
             let _again = timeout(LOOK_INTERVAL, changed).await;
         }
     }
 
-    /// Takes a snapshot; its id.
+    /// Takes a snapshot, and returns its id.
     async fn snapshot(&mut self, job: &mut LocalJob, stop: StopMode, base: Option<SnapshotId>) -> Result<SnapshotId> {
         self.barrier = self.barrier.next();
         let kind = if stop == StopMode::Continue { SnapshotKind::Checkpoint } else { SnapshotKind::Savepoint };
@@ -328,7 +327,7 @@ impl Job {
         Ok(snapshot)
     }
 
-    /// Takes note of what a subtask reports.
+    /// Handles a subtask's event. Returns the acknowledged snapshot, if any.
     fn on_event(&mut self, event: SubtaskEvent) -> Result<Option<SubtaskSnapshot>> {
         match event {
             SubtaskEvent::SnapshotAcked(acked) => Ok(Some(acked)),
@@ -340,8 +339,8 @@ impl Job {
         }
     }
 
-    /// What the JobManager decides about files: commits what was prepared up to a mark, and gives up what attempts `below` have
-    /// left beside that.
+    /// Resolves file output as the JobManager does: commits the files prepared up to `commit`, and aborts the remaining
+    /// files of the attempts before `below`.
     fn resolve_output(&self, commit: Option<CommitMark>, below: Option<Attempt>) -> Result<()> {
         let settlement = Settlement { commit, below: below.map(Into::into) };
         for sink in CommittedSink::of(&self.graph) {
@@ -400,7 +399,7 @@ impl Job {
     }
 }
 
-/// The splits of a source at its beginning.
+/// Returns the initial splits of a source.
 fn enumerate(source: &SourceSpec, parallelism: Parallelism) -> Result<Vec<SplitPosition>> {
     let table = &source.connector;
     if let Some(generator) = table.kind.generator() {
@@ -414,7 +413,7 @@ fn enumerate(source: &SourceSpec, parallelism: Parallelism) -> Result<Vec<SplitP
     Ok(filesystem::files(found.map_err(|error| Error::io(format!("could not list {root}"), &error))?))
 }
 
-/// A subtask that has ended while others are waited for has failed, and what it says is known when all are joined.
+/// Returns an error if a subtask has ended early. The subtask's own error is available once all subtasks are joined.
 fn no_failure(job: &LocalJob) -> Result<()> {
     match job.ended().first() {
         Some(subtask) => Err(Error::internal(format!("subtask {subtask} has ended before its time"))),

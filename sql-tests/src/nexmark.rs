@@ -32,30 +32,30 @@ use crate::rows::{cast_to, failed};
 /// The statements that declare the tables.
 pub const TABLES: &str = include_str!("../../benches/nexmark/tables.sql");
 
-/// 2015-07-15, the event time at which the generator begins by itself.
+/// The generator's default start time: 2015-07-15.
 pub const BASE_TIME_MS: u64 = 1_436_918_400_000;
 
-/// What is filled into the statements.
+/// The values for the variables in the Nexmark statements.
 #[derive(Clone, Debug)]
 pub struct Variables {
-    /// How many events there are.
+    /// The number of events.
     pub events: u64,
-    /// Events a second of event time.
+    /// The number of events per second of event time.
     pub rate: u64,
-    /// Event time of the first one, in ms since the epoch.
+    /// The time of the first event, in ms since the epoch.
     pub base_time_ms: u64,
-    /// Subtasks, and shares of the generator.
+    /// The number of subtasks and of generator splits.
     pub parallelism: u32,
-    /// Whether the generator makes only what is read.
+    /// Whether filters and projections are pushed down into the generator.
     pub push_down: bool,
-    /// Where `q10` writes to.
+    /// The output directory of `q10`.
     pub output: String,
-    /// The file that `q13` looks things up in.
+    /// The lookup file of `q13`.
     pub side_input: String,
 }
 
 impl Variables {
-    /// A script with everything filled in.
+    /// Substitutes all variables in a script.
     pub fn fill(&self, script: &str) -> String {
         let Self { events, rate, base_time_ms, parallelism, push_down, output, side_input } = self;
         [
@@ -72,7 +72,8 @@ impl Variables {
     }
 }
 
-/// The file for `q13`: a value for each of the keys 0 to 9999 that seven does not divide.
+/// Returns the contents of the lookup file for `q13`: a value for each key from 0 to 9999 that is not a multiple of
+/// seven.
 pub fn side_input() -> String {
     (0..10_000).filter(|key| key % 7 != 0).map(|key| format!("{key},side {key}\n")).collect()
 }
@@ -82,7 +83,7 @@ pub fn side_input() -> String {
 pub struct Events(SessionContext);
 
 impl Events {
-    /// Makes them.
+    /// Generates the events.
     ///
     /// # Errors
     /// `INTERNAL` if the generator fails.
@@ -98,18 +99,18 @@ impl Events {
         Ok(Self(context))
     }
 
-    /// How many rows a query over them has.
+    /// Runs a query over the events, and returns its number of rows.
     ///
     /// # Errors
-    /// `INTERNAL` with DataFusion's reason.
+    /// `INTERNAL` with DataFusion's error.
     pub async fn count(&self, sql: &str) -> Result<usize> {
         self.0.sql(sql).await.map_err(failed)?.count().await.map_err(failed)
     }
 
-    /// The result of a query over them, as rows of `schema`.
+    /// Runs a query over the events, and casts the result to `schema`.
     ///
     /// # Errors
-    /// `INTERNAL` with DataFusion's reason.
+    /// `INTERNAL` with DataFusion's error.
     pub async fn query(&self, sql: &str, schema: &SchemaRef) -> Result<RecordBatch> {
         let batches = self.0.sql(sql).await.map_err(failed)?.collect().await.map_err(failed)?;
         let batches = batches.iter().map(|batch| cast_to(schema, batch)).collect::<Result<Vec<_>>>()?;
@@ -117,7 +118,7 @@ impl Events {
     }
 }
 
-/// All events as one split.
+/// Returns a single split that covers all events.
 fn generated(table: &ConnectorSpec) -> Result<Vec<SplitPosition>> {
     let generator = table.kind.generator().ok_or_else(|| Error::internal("nexmark makes no splits"))?;
     generator.splits(table, Parallelism::ONE, Millis(0))

@@ -10,27 +10,26 @@ use arrow_schema::{ArrowError, SchemaRef};
 use weir_dataflow::element::{Batch, RowOp};
 use weir_types::{Error, Result};
 
-/// Rows, and how often each is there.
+/// A multiset of rows.
 pub type Rows = BTreeMap<String, i64>;
 
-/// What a job has written to one table.
+/// A job's output to one table.
 #[derive(Clone, Debug)]
 pub struct TableOutput {
     /// The table's columns.
     pub schema: SchemaRef,
-    /// In the order in which they were written; those of one subtask are in its order.
+    /// The batches in write order, which preserves each subtask's order.
     pub batches: Vec<Batch>,
 }
 
-/// Where a row is: its batch and its place there.
+/// The index of a batch, and of a row within it.
 type RowPosition = (usize, usize);
 
 impl TableOutput {
-    /// The rows that are left when every change is made, changes being matched by the whole row: `-U` and `-D` take back what
-    /// they name.
+    /// Applies the output as a retract stream, where `-U` and `-D` remove an identical row, and returns the final rows.
     ///
     /// # Errors
-    /// `INTERNAL` naming a row that was taken back more often than it was there.
+    /// `INTERNAL`, naming the row, if a row was retracted more often than it was inserted.
     pub fn folded(&self) -> Result<RecordBatch> {
         let mut rows: BTreeMap<String, (i64, RowPosition)> = BTreeMap::new();
         for (number, batch) in self.batches.iter().enumerate() {
@@ -45,11 +44,11 @@ impl TableOutput {
         self.rows(rows.into_values().flat_map(|(count, place)| std::iter::repeat_n(place, count as usize)))
     }
 
-    /// The rows that are left when every change is made, a row replacing the one of the same key: `-U` is needed only where no new
-    /// version follows, and `-D` need only name the key.
+    /// Applies the output as upserts by `key`, and returns the final rows. `-U` is needed only if no new version
+    /// follows, and `-D` needs only the key.
     ///
     /// # Errors
-    /// `INTERNAL` naming a key that was deleted without being there.
+    /// `INTERNAL`, naming the key, if a missing key was deleted.
     pub fn upserted(&self, key: &[&str]) -> Result<RecordBatch> {
         let columns =
             key.iter().map(|name| self.schema.index_of(name)).collect::<Result<Vec<_>, _>>().map_err(failed)?;
@@ -84,10 +83,10 @@ impl TableOutput {
         arrow::compute::interleave_record_batch(&batches, &places).map_err(failed)
     }
 
-    /// All rows that were written, which must be inserts.
+    /// Returns all written rows, which must be inserts.
     ///
     /// # Errors
-    /// `INTERNAL` if a row is a change.
+    /// `INTERNAL` if a row is not an insert.
     pub fn inserts(&self) -> Result<RecordBatch> {
         if self.batches.iter().any(|batch| (0..batch.len()).any(|row| op(batch, row) != RowOp::Insert)) {
             return Err(Error::internal("there are changes other than inserts"));
@@ -95,16 +94,16 @@ impl TableOutput {
         self.changes()
     }
 
-    /// The rows of all changes, in their order.
+    /// Returns the rows of all changes, in order.
     ///
     /// # Errors
-    /// `INTERNAL` if batches do not fit together.
+    /// `INTERNAL` if the batches cannot be concatenated.
     pub fn changes(&self) -> Result<RecordBatch> {
         arrow::compute::concat_batches(&self.schema, self.batches.iter().map(|batch| &batch.rows)).map_err(failed)
     }
 }
 
-/// What a row of a batch stands for.
+/// Returns the change kind of a row.
 pub fn op(batch: &Batch, row: usize) -> RowOp {
     match batch.ops.as_ref().map(|ops| ops[row]) {
         Some(op) if op == RowOp::UpdateBefore as u8 => RowOp::UpdateBefore,
@@ -118,7 +117,7 @@ fn is_gone(op: RowOp) -> bool {
     matches!(op, RowOp::UpdateBefore | RowOp::Delete)
 }
 
-/// Rows of a batch, counted.
+/// Returns the rows of a batch as a multiset.
 ///
 /// # Errors
 /// As [`texts`].
@@ -128,7 +127,7 @@ pub fn counted(rows: &RecordBatch) -> Result<Rows> {
     Ok(counted)
 }
 
-/// The rows with the columns' names and types as `schema` has them; there must be equally many.
+/// Renames and casts columns to match `schema`, which must have the same number of columns.
 ///
 /// # Errors
 /// `INTERNAL` if a column cannot be cast.
@@ -143,10 +142,10 @@ pub fn cast_to(schema: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
     RecordBatch::try_new(std::sync::Arc::clone(schema), columns).map_err(failed)
 }
 
-/// One text per row: equal for equal values of equal types.
+/// Formats each row as a string. Equal values of equal types give equal strings.
 ///
 /// # Errors
-/// `INTERNAL` for a type that cannot be shown.
+/// `INTERNAL` for a type that cannot be formatted.
 pub fn texts(rows: &RecordBatch) -> Result<Vec<String>> {
     let options = FormatOptions::default().with_null("NULL");
     let columns = rows.columns().iter().map(|column| {
@@ -171,7 +170,7 @@ pub fn texts(rows: &RecordBatch) -> Result<Vec<String>> {
     Ok((0..rows.num_rows()).map(text).collect())
 }
 
-/// What two results do not have in common, for a message: at most a few rows of either.
+/// Describes the difference between two results with a few rows of each, or returns `None` if they are equal.
 pub fn difference(found: &Rows, expected: &Rows) -> Option<String> {
     const SHOWN: usize = 5;
     let missing = |of: &Rows, in_: &Rows| {

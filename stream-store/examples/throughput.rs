@@ -19,7 +19,7 @@ use weir_types::store::StreamOptions;
 use weir_types::stream::StreamName;
 use weir_types::{Error, Result};
 
-/// Measures the store beside the disk
+/// Compare the store's throughput with that of the raw disk
 #[derive(Parser)]
 struct Args {
     /// A directory on the disk to measure; a subdirectory is made and removed
@@ -48,7 +48,7 @@ fn report(what: &str, bytes: u64, elapsed: Duration, records: Option<u64>) {
     }
 }
 
-/// One file, written in chunks of 1 MiB and synced at the end: the best the disk does.
+/// Measures the disk's peak throughput: writes one file in 1 MiB chunks and syncs once at the end.
 fn raw_write(dir: &Path, bytes: u64) -> std::io::Result<Duration> {
     let path = dir.join("raw");
     let chunk = vec![0x5a; 1 << 20];
@@ -72,7 +72,7 @@ fn block(args: &Args) -> Result<RecordBlock> {
     Ok(builder.finish())
 }
 
-/// Prebuilt blocks straight into the embedded store, 8 under way per partition.
+/// Appends prebuilt blocks directly to the embedded store, with 8 in flight per partition.
 async fn append_embedded(store: &Store, name: &StreamName, args: &Args) -> Result<(u64, Duration)> {
     let block = block(args)?;
     let rounds = (args.mib << 20) / block.payload().len() as u64 / u64::from(args.partitions);
@@ -103,7 +103,7 @@ async fn append_embedded(store: &Store, name: &StreamName, args: &Args) -> Resul
     Ok((rounds * u64::from(args.partitions) * block.payload().len() as u64, begin.elapsed()))
 }
 
-/// Record by record through a producer over gRPC.
+/// Appends individual records through a producer over gRPC.
 async fn append_client(client: &StoreClient, name: &StreamName, args: &Args) -> Result<(u64, u64, Duration)> {
     let options = ProducerOptions { block_bytes: args.block_bytes, buffer_bytes: 64 << 20, ..Default::default() };
     let mut producer = Producer::open(client, name, options).await?;
@@ -117,7 +117,7 @@ async fn append_client(client: &StoreClient, name: &StreamName, args: &Args) -> 
     Ok((records * args.record_bytes as u64, records, begin.elapsed()))
 }
 
-/// Everything in the stream, through one reader over gRPC, touching every record.
+/// Reads the whole stream with one reader over gRPC, touching every record.
 async fn read_client(client: &StoreClient, name: &StreamName) -> Result<(u64, u64, Duration)> {
     let info = client.describe_stream(name).await?;
     let options = ReaderOptions { until: Some(info.ends()), credit_bytes: 8 << 20, ..Default::default() };

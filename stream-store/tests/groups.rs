@@ -68,7 +68,7 @@ async fn with_records(server: &Server) -> StoreClient {
     client
 }
 
-/// The first view pushed that `wanted` accepts.
+/// Returns the first pushed view that `wanted` accepts.
 async fn until(watch: &mut MemberWatch, wanted: impl Fn(&MemberView) -> bool) -> MemberView {
     loop {
         let view = watch.next().await.unwrap();
@@ -178,7 +178,7 @@ async fn a_jobs_group_survives_a_restart_whole() {
     let released = client.release_checkpoint(&group(), &id("chk-1"), Some(&job)).await.unwrap();
     assert_eq!(released.state, GroupCheckpointState::Released);
     assert_eq!(client.delete_stream(&stream(), false).await.unwrap_err().code, Code::FailedPrecondition);
-    // A job that had the name before, and is late to delete its group, does not reach this one.
+    // A late delete from a job that previously used this group name is rejected.
     let before = JobId::new("job0").unwrap();
     let refused = client.delete_group(&group(), Some(&before), true).await.unwrap_err();
     assert_eq!(refused.code, Code::GroupInUse);

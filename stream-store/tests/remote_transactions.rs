@@ -93,7 +93,7 @@ async fn a_reader_that_waits_is_pushed_a_transaction_when_it_is_committed() {
     let live = writer.begin("t").await;
     writer.send(0, &["a", "b"]).await;
     writer.send(1, &["c"]).await;
-    // Nothing comes, however long one waits; that much can be seen in a moment.
+    // The reader would block indefinitely, so a short timeout is enough to check.
     assert!(tokio::time::timeout(Duration::from_millis(50), reader.next()).await.is_err());
     let number = live.number();
     writer.prepare(live).await;
@@ -156,7 +156,7 @@ async fn bounded_reads_from_every_offset_leave_out_what_was_aborted_and_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn partitions_are_caught_up_when_nothing_waits_to_be_decided_and_none_is_while_the_store_is_away() {
+async fn caught_up_requires_no_undecided_transactions_and_a_reachable_store() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path()).await;
     let client = server.client();
@@ -170,7 +170,7 @@ async fn partitions_are_caught_up_when_nothing_waits_to_be_decided_and_none_is_w
         other => panic!("there are no records: {other:?}"),
     };
     let partitions = |ids: &[u32]| ids.iter().map(|id| PartitionId(*id)).collect::<BTreeSet<_>>();
-    // The store tells the ends one by one.
+    // The store reports partition ends one at a time.
     for expected in [&[][..], &[1]] {
         assert_eq!(caught_up().await, partitions(expected));
     }
@@ -213,7 +213,7 @@ async fn a_restart_of_the_store_interrupts_neither_writers_nor_readers_of_transa
     server.stop().await;
 }
 
-/// Repeats a step until the store is back and has answered it.
+/// Retries a step until the store is available again.
 async fn insist<T, F: Future<Output = Result<T>>>(mut step: impl FnMut() -> F) -> T {
     loop {
         match step().await {
@@ -226,7 +226,7 @@ async fn insist<T, F: Future<Output = Result<T>>>(mut step: impl FnMut() -> F) -
 const TRANSACTIONS: u32 = 30;
 const RECORDS: u32 = 4;
 
-/// Writes transactions over both partitions and commits those that `commits` says; the others are aborted.
+/// Writes transactions to both partitions. Commits those that `commits` selects and aborts the rest.
 async fn write_transactions(client: StoreClient, writer: u32, commits: impl Fn(u32) -> bool) {
     let stream = name();
     let producer = ProducerId::new(format!("writer.{writer}")).unwrap();
@@ -270,7 +270,7 @@ async fn writers_side_by_side_and_restarts_of_the_store_show_readers_each_commit
     }
     let mut reader = Reader::open(&client, &name(), cut(&[(0, 0), (1, 0)]), ReaderOptions::default());
     let mut seen = BTreeSet::new();
-    // Of every writer and partition: records come in the order in which they were sent.
+    // Records arrive in send order for each writer and partition.
     let mut latest: BTreeMap<(u32, PartitionId), (u32, u32)> = BTreeMap::new();
     let restarts_at = [expected.len() / 4, expected.len() / 2];
     let mut restarts = restarts_at.iter().peekable();
@@ -293,7 +293,7 @@ async fn writers_side_by_side_and_restarts_of_the_store_show_readers_each_commit
         writer.await.unwrap();
     }
     assert_eq!(client.transactions(&name()).await.unwrap(), []);
-    // Whoever reads it again later sees the same.
+    // A later read returns the same records.
     let info = client.describe_stream(&name()).await.unwrap();
     assert_eq!(info.readable_ends(Isolation::Committed), info.ends());
     let again = collect(&client, info.heads(), info.ends(), Isolation::Committed).await;
@@ -312,7 +312,7 @@ async fn committed(client: &StoreClient) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_resumes_a_producer_goes_on_behind_what_is_committed_and_its_predecessor_does_nothing_more() {
+async fn resumed_producer_continues_after_the_last_commit_and_fences_its_predecessor() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path()).await;
     let client = server.client();
@@ -328,7 +328,7 @@ async fn whoever_resumes_a_producer_goes_on_behind_what_is_committed_and_its_pre
         }
     }
     assert_eq!(committed(&client).await, ["a", "b", "c"]);
-    // What it has sent and not committed is given up, and it cannot commit it any more.
+    // The first producer's uncommitted records are aborted, and it can no longer commit.
     first.send(None, b"d", None).await.unwrap();
     let mut second = ResumableProducer::open(&client, &name(), feed()).await.unwrap();
     assert_eq!(second.position(), 3);
@@ -338,14 +338,14 @@ async fn whoever_resumes_a_producer_goes_on_behind_what_is_committed_and_its_pre
         second.commit(position).await.unwrap();
     }
     assert_eq!(committed(&client).await, lines);
-    // The store remembers one outcome: that is the position, which a restart does not lose.
+    // The store keeps one transaction outcome as the producer's position, which survives a restart.
     assert_eq!(client.transactions(&name()).await.unwrap().iter().filter(|known| known.mark == Some(6)).count(), 1);
     let port = server.stop().await;
     let server = Server::start_on(dir.path(), port).await;
     assert_eq!(ResumableProducer::position_of(&client, &name(), &feed()).await.unwrap(), 6);
     let mut third = ResumableProducer::open(&client, &name(), feed()).await.unwrap();
     assert_eq!(third.position(), 6);
-    // The source begins anew, and has nothing yet.
+    // The source restarts from position 0 and has no records yet.
     third.commit(0).await.unwrap();
     assert_eq!(ResumableProducer::open(&client, &name(), feed()).await.unwrap().position(), 0);
     assert_eq!(committed(&client).await, lines);
@@ -355,7 +355,7 @@ async fn whoever_resumes_a_producer_goes_on_behind_what_is_committed_and_its_pre
 }
 
 #[tokio::test]
-async fn of_producers_of_one_name_that_are_started_at_once_one_goes_on() {
+async fn one_of_several_concurrent_producers_with_the_same_name_survives() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path()).await;
     let client = server.client();
@@ -376,14 +376,14 @@ async fn of_producers_of_one_name_that_are_started_at_once_one_goes_on() {
 }
 
 #[tokio::test]
-async fn whoever_had_the_name_by_a_clock_that_was_ahead_is_replaced() {
+async fn producer_with_an_epoch_from_a_future_clock_can_be_replaced() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path()).await;
     let client = server.client();
     client.create_stream(&name(), &StreamOptions::new(1), false).await.unwrap();
     let stream = name();
     let feed = ProducerId::new("feed").unwrap();
-    // One of the year 5138 that had nothing to append yet.
+    // Simulate a producer whose clock was in the year 5138 and that appended nothing.
     client.fence_producers(&stream, &feed, Epoch(100_000_000_000_000_000)).await.unwrap();
     let mut producers = Vec::new();
     for (value, position) in [("a", 1), ("b", 2)] {
@@ -407,7 +407,7 @@ async fn a_resumable_producer_whose_transaction_was_aborted_is_worth_another_try
     let feed = ProducerId::new("feed").unwrap();
     let mut first = ResumableProducer::open(&client, &name(), feed.clone()).await.unwrap();
     first.send(None, b"a", None).await.unwrap();
-    // As if its lease had run out.
+    // Simulate the expiry of the transaction's lease.
     let open = client.transactions(&name()).await.unwrap().remove(0).spec.id;
     client.abort_transactions(&name(), &[open], "for a test").await.unwrap();
     assert_eq!(first.commit(1).await.unwrap_err().code, Code::Unavailable);

@@ -51,14 +51,14 @@ async fn read_all(client: &StoreClient, from: StreamCut, until: StreamCut) -> Ve
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reader_waits_for_its_store_while_another_one_answers_in_its_place() {
+async fn reader_waits_for_its_store_while_another_store_uses_the_address() {
     let dir = TempDir::new().unwrap();
     let elsewhere = TempDir::new().unwrap();
     let server = Server::start(dir.path()).await;
     let client = server.client();
     client.create_stream(&name(), &StreamOptions::new(1), false).await.unwrap();
     client.append(&name(), PartitionId(0), &block(&["a"]), None).await.unwrap();
-    // It says at once what it waits for.
+    // With a zero timeout, the reader immediately reports why it is waiting.
     let options = ReaderOptions { give_up_after: Some(Duration::ZERO), ..ReaderOptions::default() };
     let mut reader = Reader::open(&client, &name(), cut(&[(0, 0)]), options);
     assert_eq!(values(&reader.next().await.unwrap().unwrap()), ["a"]);
@@ -87,14 +87,14 @@ async fn a_reader_waits_for_its_store_while_another_one_answers_in_its_place() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_refuses_whatever_is_meant_for_another_one() {
+async fn store_rejects_requests_addressed_to_another_store() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path()).await;
     let client = server.client();
     let here = client.identity().await.unwrap().unwrap();
     let ours = client.only(Some(&here)).unwrap();
     ours.create_stream(&name(), &StreamOptions::new(1), false).await.unwrap();
-    // What a leader commands is none of its business either.
+    // Leader commands addressed to another store are rejected too.
     let leader = client.leading(&ClusterId::new("theirs").unwrap(), Term(1)).unwrap();
     let theirs = leader.only(Some(&StoreId::new("theirs").unwrap())).unwrap();
     let refused = theirs.append(&name(), PartitionId(0), &block(&["a"]), None).await.unwrap_err();
@@ -105,7 +105,7 @@ async fn a_store_refuses_whatever_is_meant_for_another_one() {
     let detail = format!("its id is {here}, but the streams are in the store with id theirs");
     assert_eq!((refused.code, refused.message, refused.detail), (Code::Unavailable, message, Some(detail)));
 
-    // That one is lost, and this one stands in for it.
+    // Declare this store as the replacement of the lost one.
     let id = dir.path().join("id");
     let own = std::fs::read_to_string(&id).unwrap();
     std::fs::write(&id, format!("{own}\ntheirs\n")).unwrap();
@@ -153,7 +153,7 @@ async fn a_bounded_read_begins_and_ends_within_blocks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bounded_read_leaves_alone_whatever_blocks_come_behind_its_end() {
+async fn bounded_read_ignores_blocks_after_its_end() {
     let dir = TempDir::new().unwrap();
     let server = Server::start(dir.path()).await;
     let client = server.client();
@@ -168,7 +168,7 @@ async fn a_bounded_read_leaves_alone_whatever_blocks_come_behind_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_of_the_store_costs_a_pause_and_nothing_else() {
+async fn store_restart_only_pauses_clients() {
     let dir = TempDir::new().unwrap();
     let mut server = Server::start(dir.path()).await;
     let client = server.client();
@@ -256,7 +256,7 @@ async fn an_opened_producer_has_fenced_its_family_in_every_partition_before_its_
     drop(open(&client, 2).await.unwrap());
     let refuses = async |client: &StoreClient| {
         for partition in 0..3 {
-            // Subtask 3 has no successor; it goes on from its last block, or repeats it.
+            // Subtask 3 has no successor. Both its next block and a retry of its last block are fenced.
             for (producer, sequence) in [("job.sink.0", 0), ("job.sink.3", 0), ("job.sink.3", 1)] {
                 assert_eq!(append(client, producer, 1, sequence, partition).await, Err(Code::Fenced));
             }
@@ -325,7 +325,7 @@ async fn a_broken_pin_holds_nothing_and_is_remembered_until_its_holder_drops_or_
     let holders = |broken: Vec<(StreamName, Pin)>| broken.into_iter().map(|(_, pin)| pin.holder).collect::<Vec<_>>();
     assert_eq!(holders(client.broken_pins().await.unwrap()), [first.clone(), second.clone()]);
     assert_eq!(client.truncate(&name(), &cut(&[(0, 3)]), false).await.unwrap().overrun, [], "they hold nothing");
-    // What is pinned anew holds again; what was lost cannot be pinned.
+    // Moving a broken pin makes it valid again, but truncated offsets cannot be pinned.
     assert_eq!(client.pin(&name(), &first, &cut(&[(0, 1)])).await.unwrap_err().code, Code::OffsetTruncated);
     assert!(client.pin(&name(), &first, &cut(&[(0, 3)])).await.unwrap().holds());
     assert_eq!(client.truncate(&name(), &cut(&[(0, 4)]), false).await.unwrap_err().code, Code::FailedPrecondition);
@@ -378,7 +378,7 @@ async fn records_without_keys_take_turns_also_where_blocks_never_fill() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_of_a_leader_are_refused_once_a_later_one_has_given_any() {
+async fn leader_is_fenced_after_a_command_with_a_higher_term() {
     let dir = TempDir::new().unwrap();
     let mut server = Server::start(dir.path()).await;
     let client = server.client();
@@ -395,16 +395,16 @@ async fn commands_of_a_leader_are_refused_once_a_later_one_has_given_any() {
             assert_eq!(deposed.unpin(&name(), &holder).await.unwrap_err().code, Code::Fenced);
             assert_eq!(deposed.list_groups(None).await.unwrap_err().code, Code::Fenced);
         }
-        // Another cluster's leader, and whoever leads nothing, are not concerned.
+        // Another cluster's leader and ordinary clients are unaffected.
         leader(&theirs, 1).unpin(&name(), &PinHolder::new("other").unwrap()).await.unwrap();
         assert_eq!(client.pins(&name()).await.unwrap().len(), 1);
-        // What is known of terms outlives the store.
+        // Known terms survive a restart of the store.
         server.stop().await;
         server = Server::start(dir.path()).await;
     }
 }
 
-/// What programs may import from this crate since it held the client itself: as this compiles, so do they.
+/// A compile-time check that the client's released import paths in this crate still work.
 #[expect(unused_imports, reason = "that they can be imported is what this checks")]
 mod released_paths {
     use weir_stream_store::arrow_block::{decode_batch, decode_schema, encode_batch, encode_schema};

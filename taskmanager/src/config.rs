@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_others_reach_comes_before_a_local_one() {
+    fn routable_address_is_preferred_over_loopback() {
         let found = |own: &[&str]| that_others_reach(own.iter().map(|own| own.parse().unwrap()));
         assert_eq!(found(&["127.0.1.1", "10.0.0.7", "10.1.0.7"]), Some(Ipv4Addr::new(10, 0, 0, 7).into()));
         assert_eq!(found(&["127.0.0.1"]), Some(Ipv4Addr::LOCALHOST.into()));

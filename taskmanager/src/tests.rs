@@ -51,7 +51,7 @@ impl Node {
         let mut config = Config { id: Some(name.to_owned()), ..Config::default() };
         config.jobmanager.addresses = vec![jobmanager.address.clone()];
         config.jobmanager.retry_delay = TimeSpan::ms(1);
-        // The test may have to wait for its turn: nobody gives up a session that it has not answered yet, nor subtasks that end.
+        // Long timeouts, so that neither pending sessions nor stopping subtasks time out on a loaded machine.
         (config.jobmanager.connect_timeout, config.stop_timeout) = (TimeSpan::secs(3600), TimeSpan::secs(3600));
         let shutdown = Shutdown::new();
         let ended =
@@ -109,7 +109,7 @@ fn graph(exchange: Exchange, parallelism: u32) -> JobGraph {
     }
 }
 
-/// Subtask i of every chain on the i-th TaskManager, and split `s<i>` to source subtask i.
+/// Places subtask i of every chain on the i-th TaskManager, and assigns split `s<i>` to source subtask i.
 fn deployment(graph: &JobGraph, attempt: u32, on: &[&Session]) -> Deployment {
     let placements = graph.chains().into_iter().flat_map(|chain| {
         on.iter().enumerate().map(move |(index, session)| Placement {
@@ -248,7 +248,7 @@ async fn rows_and_barriers_cross_task_managers() {
         let chains = [session.acknowledged().await.subtask.chain, session.acknowledged().await.subtask.chain];
         assert!(chains.contains(&ChainId(0)) && chains.contains(&ChainId(1)), "{chains:?}");
     }
-    // What is in the snapshot is what the sources had sent, whichever TaskManager it went to.
+    // The snapshot covers all rows that the sources sent, whichever TaskManager received them.
     let covered: usize = connectors.written().iter().map(|written| written.batch.len()).sum();
     assert_eq!(covered, 3_000);
     assert!(connectors.written().iter().all(|written| written.barrier == Some(BarrierId(1))));
@@ -290,7 +290,7 @@ async fn subtasks_outlive_a_lost_session_and_are_registered_with_the_next() {
     };
     let cluster = Some(ClusterId::new("cluster").unwrap());
     assert_eq!(running(&unanswered), (cluster.clone(), vec![Running]));
-    // What happens without a session is said in the next one.
+    // Events that occur without a session are reported in the next session.
     connectors.release_all();
     let out = || connectors.written().iter().map(|written| written.batch.len()).sum::<usize>();
     while out() < 10 {
@@ -314,7 +314,7 @@ async fn subtasks_outlive_a_lost_session_and_are_registered_with_the_next() {
     }
     assert_eq!(written(&connectors), (0..10).collect::<Vec<_>>());
 
-    // How it has ended is remembered until a JobManager lets it go: this one may not have lived to say so.
+    // The final state is kept until a JobManager releases the attempt, since this one might die before recording it.
     drop(session);
     let session = jobmanager.registered().await;
     assert_eq!(running(&session), (cluster.clone(), vec![Finished]));
@@ -343,7 +343,7 @@ async fn a_higher_attempt_replaces_and_lower_ones_and_lower_terms_are_refused() 
     let [(0, 0, 1, Failed(error))] = refused.as_slice() else { panic!("{refused:?}") };
     assert_eq!((error.code, error.message.as_str()), (Code::Fenced, "attempt 1 of job job has been superseded"));
 
-    // The same again is no new deployment.
+    // A repeated deployment is ignored.
     session.command(deploy(&graph, 2, &[&session])).await;
     session.command(deploy(&graph, 3, &[&session])).await;
     assert_eq!(session.states(3).await, [(0, 0, 2, Cancelled), (0, 0, 3, Starting), (0, 0, 3, Running)]);
@@ -356,7 +356,7 @@ async fn a_higher_attempt_replaces_and_lower_ones_and_lower_terms_are_refused() 
     session.command(cancel(4, 3)).await;
     session.command(cancel(5, 2)).await;
     connectors.release("t", "s0", 10);
-    // Neither stopped it: the term was too low, the attempt was not meant.
+    // Neither cancellation took effect: one had a stale term, and the other named a different attempt.
     session.progress(|progress| progress.iter().any(|subtask| subtask.rows_in == 10)).await;
     session.command(cancel(5, 3)).await;
     assert_eq!(session.states(1).await, [(0, 0, 3, Cancelled)]);
@@ -375,7 +375,8 @@ async fn a_cancelled_deployment_that_still_waits_for_an_older_attempt_says_that_
     let graph = graph(Exchange::Chained, 1);
     session.command(deploy(&graph, 1, &[&session])).await;
     assert_eq!(session.states(2).await, [(0, 0, 1, Starting), (0, 0, 1, Running)]);
-    // Both are taken before the slot's thread can say that attempt 1 has ended; if not, attempt 2 had started.
+    // Both commands normally arrive before the slot's thread reports the end of attempt 1. Otherwise attempt 2 has
+    // already started.
     session.command(deploy(&graph, 2, &[&session])).await;
     let job = JobId::new("job").unwrap();
     session.command(ToTaskManager::Cancel(CancelAttempt { term: Term(1), job, attempt: Attempt(2) })).await;

@@ -14,20 +14,20 @@ use anyhow::{Context, Result, bail};
 
 use crate::run::{self, cargo, root, succeed};
 
-/// The oldest C library that packages run with, which is Debian 11's and Ubuntu 20.04's.
+/// The oldest glibc that the packages support, which is that of Debian 11 and Ubuntu 20.04.
 const GLIBC: &str = "2.31";
 
-/// Names under which the one file is started as another program.
+/// The symlink names under which the combined executable runs as a server.
 const SERVERS: [&str; 3] = ["weir-jobmanager", "weir-taskmanager", "weir-store"];
 
-/// What is being packed.
+/// The release that is being packaged.
 struct Package {
     version: String,
-    /// As in `uname -m`.
+    /// The architecture, as `uname -m` prints it.
     machine: &'static str,
-    /// The C library that it needs.
+    /// The required glibc version.
     glibc: String,
-    /// As installed, from the root directory on.
+    /// The staging directory, which mirrors the installed layout from `/`.
     files: PathBuf,
     output: PathBuf,
 }
@@ -61,19 +61,20 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Builds the programs and returns their directory. Zig links them against an old C library: what this machine has may be newer than what
-/// people have.
+/// Builds the programs and returns their directory. Zig links them against an old glibc, because the build machine's
+/// may be newer than the users'.
 fn build(glibc: &str, output: &Path) -> Result<PathBuf> {
     let mut command = cargo();
     command.args(["build", "--release", "--locked", "--workspace", "--features", "weir/packages"]);
     command.args(["--bin", "weir-all", "--bin", "weir-pages"]);
-    // It would be stripped.
+    // Debug information would be stripped anyway.
     command.env("CARGO_PROFILE_RELEASE_DEBUG", "false");
-    // Slower to build, and smaller.
+    // One codegen unit builds more slowly, but gives a smaller binary.
     command.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "1");
     let mut built = run::target_directory()?;
     if glibc != "host" {
-        // Cargo does not know which C library it has built against, and would take what it has for another one.
+        // Use one target directory per glibc version. Cargo does not track the version, and would reuse stale
+        // artifacts.
         built = output.join(format!("glibc-{glibc}"));
         command.arg("--target-dir").arg(&built);
         let zig = output.join("zig");
@@ -87,7 +88,7 @@ fn build(glibc: &str, output: &Path) -> Result<PathBuf> {
                 "ziglang==0.17.1",
             ]))?;
         }
-        // As `cc`, which both compiles the C of dependencies and links.
+        // Wrap Zig as `cc`, which both compiles the C code of dependencies and links.
         let linkers = output.join("linkers");
         fs::create_dir_all(&linkers)?;
         let target = format!("{}-linux-gnu.{glibc}", std::env::consts::ARCH);
@@ -114,7 +115,7 @@ fn host_glibc() -> Result<String> {
 }
 
 impl Package {
-    /// Puts all files where they are installed.
+    /// Copies all files to their install locations in the staging directory.
     fn lay_out(&self, programs: &Path) -> Result<()> {
         let bin = self.directory("usr/bin")?;
         succeed(Command::new("strip").arg("-o").arg(bin.join("weir")).arg(programs.join("weir-all")))?;
@@ -166,21 +167,21 @@ impl Package {
         Ok(directory)
     }
 
-    /// For any Linux: `bin` and the rest beside each other, to be used from wherever it is unpacked.
+    /// Builds a relocatable tarball for any Linux, with `bin`, `lib`, `share` and `etc` side by side.
     fn archive(&self) -> Result<Option<PathBuf>> {
         let name = format!("weir-{}-{}-linux", self.version, self.machine);
         let file = self.output.join(format!("{name}.tar.gz"));
         let place = format!("s,^,{name}/,");
         let mut tar = Command::new("tar");
         tar.arg("-C").arg(self.files.join("usr")).args(["--owner=0", "--group=0", "--sort=name"]);
-        // Links are to other names in the same directory.
+        // Do not transform symlink targets, which are relative to their own directory.
         tar.arg("--transform").arg(format!("flags=r;{place}")).arg("-czf").arg(&file).args(["bin", "lib", "share"]);
         tar.arg("-C").arg(&self.files).arg("etc");
         succeed(&mut tar)?;
         Ok(Some(file))
     }
 
-    /// What an image is built from.
+    /// Creates the build context of the container image.
     fn image(&self) -> Result<PathBuf> {
         let image = self.output.join("image");
         succeed(Command::new(root().join("deploy/rootfs")).arg(self.files.join("usr/bin")).arg(&image))?;
@@ -242,10 +243,10 @@ impl Package {
         rpmbuild.args(define("_topdir", &text(&self.output.join("rpm")))).args(define("_rpmdir", &text(&self.output)));
         rpmbuild.args(define("_rpmfilename", "weir-%{VERSION}-1.%{ARCH}.rpm"));
         rpmbuild.args(define("weir_version", &self.version)).args(define("weir_glibc", &self.glibc));
-        // A macro ends with its line, unless it is in braces.
+        // An RPM macro ends at the end of its line, unless it is in braces.
         let installed = format!("{{{}}}", installed()?);
         rpmbuild.args(define("weir_files", &text(&self.files))).args(define("weir_installed", &installed));
-        // The program is stripped, and needs no looking at.
+        // The binary is already stripped, so skip RPM's post-processing.
         rpmbuild.args(define("__os_install_post", "%{nil}")).args(define("debug_package", "%{nil}"));
         rpmbuild.arg(root().join("deploy/package/weir.spec"));
         succeed(&mut rpmbuild)?;
@@ -253,7 +254,7 @@ impl Package {
     }
 }
 
-/// What both kinds of packages run when they have been installed.
+/// Returns the post-install script of the Debian and RPM packages.
 fn installed() -> Result<String> {
     Ok(fs::read_to_string(root().join("deploy/package/installed.sh"))?)
 }

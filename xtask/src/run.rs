@@ -10,13 +10,13 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
-/// Tells the tests where the binaries are that they start.
+/// The environment variable that gives tests the directory of the binaries.
 const BIN_DIR_VARIABLE: &str = "WEIR_BIN_DIR";
 
-/// How long a soak lasts unless somebody says otherwise.
+/// The default duration of a soak test.
 const SOAK_MINUTES: &str = "30";
 
-/// The profile that both the binaries and whatever runs them are built with.
+/// The build profile for both the binaries and the tests that run them.
 #[derive(Clone, Copy)]
 enum Profile {
     Dev,
@@ -91,7 +91,7 @@ pub(crate) fn bench(arguments: &[String]) -> Result<()> {
     succeed(cargo().args(["bench", "--locked", "--package", "weir-benches"]).args(arguments))
 }
 
-/// How many of something to run.
+/// Parses the optional iteration count.
 fn count(arguments: &[String]) -> Result<&str> {
     match arguments {
         [] => Ok("10000"),
@@ -100,7 +100,8 @@ fn count(arguments: &[String]) -> Result<&str> {
     }
 }
 
-/// Compares many random queries with DuckDB; from a seed that nobody has run yet, unless `WEIR_RANDOM_SEED` names one.
+/// Compares many random queries with DuckDB. The first seed is `WEIR_RANDOM_SEED`, or else is derived from the current
+/// time.
 pub(crate) fn random(arguments: &[String]) -> Result<()> {
     let queries = count(arguments)?;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
@@ -110,7 +111,8 @@ pub(crate) fn random(arguments: &[String]) -> Result<()> {
     succeed(cargo().args(arguments).env("WEIR_RANDOM_QUERIES", queries).env("WEIR_RANDOM_SEED", seed))
 }
 
-/// Runs the long form of the test that memory, disk and checkpoints of every stateful operator level off.
+/// Runs the long steady-state test, which checks that the memory, disk and checkpoint sizes of every stateful operator
+/// stay bounded.
 pub(crate) fn steady(arguments: &[String]) -> Result<()> {
     let checkpoints = count(arguments)?;
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
@@ -120,12 +122,12 @@ pub(crate) fn steady(arguments: &[String]) -> Result<()> {
     succeed(cargo().args(arguments).env("WEIR_STEADY_CHECKPOINTS", checkpoints).env("WEIR_STEADY_SEED", seed))
 }
 
-/// Lets Flink answer the cases of sql-tests anew, and writes its answers into their files.
+/// Runs the sql-tests cases on Flink, and writes its results into the case files.
 pub(crate) fn flink(arguments: &[String]) -> Result<()> {
     let Some((directory, wanted)) = arguments.split_first() else {
         bail!("the first argument is a directory for Flink")
     };
-    // `cargo run` knows no workspace, without which dependencies would be built anew.
+    // Build separately, because `cargo run` has no `--workspace` flag and would rebuild dependencies.
     succeed(cargo().args(["build", "--workspace", "--locked", "--example", "flink"]))?;
     let program = target_directory()?.join("debug/examples/flink");
     succeed(Command::new(program).arg(std::path::absolute(directory)?).args(wanted))
@@ -138,8 +140,8 @@ pub(crate) fn simulate(arguments: &[String]) -> Result<()> {
     succeed(cargo().args(arguments).env("WEIR_SIMULATION_SEEDS", seeds))
 }
 
-/// Runs the chaos test of a cluster of hosts in containers for a while: `--minutes`, `--seed`, `--faults A,B`, `--report FILE`. With
-/// `--binaries DIRECTORY` those there are tested as they are, and none is built.
+/// Runs the chaos test on a cluster of containers. The options are `--minutes`, `--seed`, `--faults A,B` and
+/// `--report FILE`. With `--binaries DIRECTORY`, it tests those binaries instead of building them.
 pub(crate) fn soak(arguments: &[String]) -> Result<()> {
     let (mut profile, rest) = match arguments.split_first() {
         Some((first, rest)) if first == "--debug" => (Profile::Dev, rest),
@@ -179,8 +181,8 @@ pub(crate) fn soak(arguments: &[String]) -> Result<()> {
     succeed(&mut command)
 }
 
-/// Builds all binaries of the workspace and returns their directory. The whole workspace at once, so that features, and
-/// with them compiled dependencies, are the same for every command.
+/// Builds all binaries and returns their directory. Building the whole workspace keeps features the same for every
+/// command, so compiled dependencies are reused.
 fn build_binaries(profile: Profile) -> Result<PathBuf> {
     let mut command = cargo();
     command
@@ -196,12 +198,12 @@ pub(crate) fn target_directory() -> Result<PathBuf> {
     Ok(directory.into())
 }
 
-/// What cargo says about the workspace's own packages.
+/// Returns the `cargo metadata` of the workspace's own packages.
 pub(crate) fn metadata() -> Result<serde_json::Value> {
     ask_for_metadata(&["--no-deps", "--offline"])
 }
 
-/// What it says about all packages, and what each depends on, on this kind of machine.
+/// Returns the `cargo metadata` of all packages, with dependencies resolved for this platform.
 pub(crate) fn resolved() -> Result<serde_json::Value> {
     let platform = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     ask_for_metadata(&["--filter-platform", &platform])
@@ -217,11 +219,12 @@ fn ask_for_metadata(arguments: &[&str]) -> Result<serde_json::Value> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// The cargo that runs this program, in the workspace's root.
+/// Returns a command that runs, in the workspace root, the same cargo that started this program.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root());
-    // `cargo run` has set these for this program. Build scripts that watch them would run anew whenever cargo is called directly in turn.
+    // Remove the variables that `cargo run` set for xtask. Build scripts that watch them would rerun on every switch
+    // between xtask and plain cargo.
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
             command.env_remove(name);
@@ -245,7 +248,7 @@ pub(crate) fn succeed(command: &mut Command) -> Result<()> {
     }
 }
 
-/// The sum of the lines with which each test binary ends.
+/// The totals of the summary lines of all test binaries.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Totals {
     passed: u64,

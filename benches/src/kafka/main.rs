@@ -26,7 +26,7 @@ struct Args {
     /// Bids in the topic that is read
     #[arg(long, default_value_t = 3_000_000)]
     records: u64,
-    /// Runs of each job, after one of the other engine to warm it up; kills
+    /// Runs per job, after one warm-up run of the other engine; for recovery, the number of kills
     #[arg(long, default_value_t = 3)]
     runs: u32,
     #[command(flatten)]
@@ -35,11 +35,11 @@ struct Args {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Scenario {
-    /// From a topic into nothing
+    /// Read a topic and discard the rows
     Read,
     /// From a topic into another one, exactly once
     Copy,
-    /// From a topic of 1,000 partitions into nothing, and into another such topic
+    /// Read a topic of 1,000 partitions, and copy it to another such topic
     Partitions,
     /// From kill -9 of a TaskManager until new rows are committed
     Recovery,

@@ -15,12 +15,12 @@ use weir_kafka_client::{NewRecord, Producer, Reader, TopicPartition};
 
 const PARTITIONS: u64 = 4;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
-/// So many rows come …
+/// Rows produced per tick.
 const ROWS: u64 = 100;
-/// … so often.
+/// The interval between ticks.
 const PACE: Duration = Duration::from_millis(10);
 
-/// Kills one of the two TaskManagers of a job so many times, while a third one has a free slot, and prints a line.
+/// Kills one of a job's two TaskManagers `kills` times, while a third has a free slot, and prints the result.
 pub(crate) async fn measure(topics: &Topics, kills: u32) -> Result<()> {
     topics.create("numbers", PARTITIONS as i32).await;
     let sent = AtomicU64::new(0);
@@ -30,7 +30,7 @@ pub(crate) async fn measure(topics: &Topics, kills: u32) -> Result<()> {
         fed = feeding => fed?,
         measured = async {
             for kill in 0..kills {
-                // A cluster that is taken away leaves transactions open, which would hold up the readers of the next one.
+                // A killed cluster leaves open transactions, which would block the next run's readers.
                 let topic = format!("committed-{kill}");
                 topics.create(&topic, 1).await;
                 times.push(once(topics, &topic, &sent, CHECKPOINT_INTERVAL * kill / kills).await?.as_secs_f64() * 1000.0);
@@ -59,7 +59,7 @@ async fn feed(topics: &Topics, sent: &AtomicU64) -> Result<()> {
     }
 }
 
-/// In a fresh cluster, so that no restart waits longer because of those before; so long after a commit.
+/// Measures one kill, delayed by `after` from a commit. Uses a new cluster so that restart backoff does not accumulate.
 async fn once(topics: &Topics, topic: &str, sent: &AtomicU64, after: Duration) -> Result<Duration> {
     let mut cluster = Cluster::start(3, 1);
     let connector = topics.connector();

@@ -13,7 +13,7 @@ use weir_sql_tests::nexmark::{BASE_TIME_MS, TABLES, Variables};
 const COLUMNS: &str =
     "auction BIGINT, bidder BIGINT, price BIGINT, channel STRING, url STRING, `dateTime` TIMESTAMP(3), extra STRING";
 
-/// Where rows go.
+/// The kind of job to measure.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Job {
     Read,
@@ -93,7 +93,7 @@ impl<'a> Bids<'a> {
         Ok(bids)
     }
 
-    /// The mean of the first ones.
+    /// Returns the mean size of the first records.
     async fn record_bytes(&self) -> Result<usize> {
         let mut reader = Reader::new(&self.topics.client);
         (0..self.partitions).for_each(|partition| reader.add(TopicPartition::new(self.name.as_str(), partition), 0));
@@ -107,7 +107,7 @@ impl<'a> Bids<'a> {
         Ok(bytes / records.max(1))
     }
 
-    /// The records of a topic, and the marks with which its transactions end.
+    /// Counts the records of a topic, including transaction markers.
     async fn offsets(&self, topic: &str) -> Result<u64> {
         let partitions: Vec<_> =
             self.topics.client.describe(&[topic]).await?.iter().flat_map(Topic::partitions).collect();
@@ -155,7 +155,7 @@ impl<'a> Bids<'a> {
     }
 }
 
-/// The rows that the job has written.
+/// Runs a job to completion and returns the number of rows written.
 fn run_to_its_end(cluster: &Cluster, file: &str) -> Result<u64> {
     let ran = cluster.weir(&["run", "--name", "measured", file]);
     ensure!(ran.code == 0, "{}", ran.stderr);

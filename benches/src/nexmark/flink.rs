@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use weir_benches::measure::median;
 use weir_benches::peer::Cost;
 
-/// What Flink made of one query.
+/// Flink's measurements for one query.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Figures {
     pub(crate) events_per_cpu_second: f64,
@@ -16,7 +16,7 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    /// The medians of runs of so many events, if there are any.
+    /// Returns the medians of runs of `events` events, or `None` if there are no runs.
     pub(crate) fn of_runs(events: u64, runs: &[Cost]) -> Option<Self> {
         let of = |figure: fn(&Cost) -> f64| median(runs.iter().map(figure).collect());
         let events_per_cpu_second = events as f64 / of(|run| run.cpu_seconds);

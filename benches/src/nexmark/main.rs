@@ -52,10 +52,10 @@ struct Args {
     /// Print ratios to an earlier results file
     #[arg(long, value_name = "FILE")]
     compare: Option<PathBuf>,
-    /// Run the programs in this directory too, in turn with these, and print ratios to them
+    /// Alternate with the binaries in this directory, and print ratios to them
     #[arg(long, value_name = "DIR", conflicts_with = "compare")]
     against: Option<PathBuf>,
-    /// Run with TLS between all processes, in turn with runs without, and print ratios to those
+    /// Alternate runs with and without TLS between all processes, and print the ratios
     #[arg(long, conflicts_with_all = ["compare", "against"])]
     tls: bool,
     /// Print ratios to Flink's figures, a Markdown table

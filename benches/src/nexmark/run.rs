@@ -28,14 +28,14 @@ pub(crate) struct Setting {
     pub(crate) options: Vec<String>,
 }
 
-/// What has become of a run.
+/// The outcome of a run.
 pub(crate) enum Outcome {
-    /// The planner does not take the query, or its job has failed: why.
+    /// The planner rejected the query or the job failed, for this reason.
     Refused(String),
     Measured(Measured),
 }
 
-/// What one run took.
+/// The measurements of one run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Measured {
     pub(crate) query: String,
@@ -48,14 +48,14 @@ pub(crate) struct Measured {
     pub(crate) task_manager_cpu_seconds: f64,
     pub(crate) jobmanager_cpu_seconds: f64,
     pub(crate) rows_out: u64,
-    /// Of each TaskManager.
+    /// The peak memory of each TaskManager.
     pub(crate) task_manager_peak_mib: Vec<f64>,
     pub(crate) jobmanager_peak_mib: f64,
     pub(crate) store_peak_mib: f64,
 }
 
 impl Setting {
-    /// The script of a query, which writes to `output` and looks things up in `side_input`, if it does.
+    /// Returns a query's script, with the `output` and `side_input` paths filled in where it uses them.
     fn script(&self, query: &str, output: String, side_input: String) -> Result<String> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("nexmark").join(format!("{query}.sql"));
         let text = std::fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
@@ -77,14 +77,14 @@ pub(crate) fn run_in(peer: &Peer, query: &str, setting: &Setting) -> Result<Cost
     let path = |name: &str| directory.path().join(name).display().to_string();
     std::fs::write(path("side_input.csv"), side_input())?;
     let script = setting.script(query, path("out"), path("side_input.csv"))?;
-    // That generator does not know the options that follow, and changes its rate unless it is told the next one.
+    // That generator does not support the remaining options, and varies its rate unless `next-event.rate` is set.
     let (before, own) = script.split_once("'base-time'").context("the tables have no base-time")?;
     let (_, behind) = own.split_once(");").context("the options of the tables do not end")?;
     std::fs::write(path("query.sql"), format!("{before}'next-event.rate' = '{}');{behind}", setting.rate))?;
     peer.run(Path::new(&path("query.sql")))
 }
 
-/// Runs a query on a fresh cluster of the programs in a directory, whose processes speak `tls` or not.
+/// Runs a query on a new cluster started from `binaries`, with or without TLS.
 pub(crate) async fn run(query: &str, setting: &Setting, binaries: &Path, tls: bool) -> Result<Outcome> {
     let slots = setting.parallelism.div_ceil(setting.task_managers);
     let start = if tls { Cluster::start_secured } else { Cluster::start_from };

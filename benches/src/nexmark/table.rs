@@ -19,7 +19,7 @@ pub(crate) fn events_per_cpu_second(runs: &[Measured]) -> f64 {
     median(runs.iter().map(|run| run.events as f64 / run.task_manager_cpu_seconds).collect())
 }
 
-/// The factor that stands for many.
+/// Returns the geometric mean of `ratios`.
 pub(crate) fn geometric_mean(ratios: &[f64]) -> f64 {
     (ratios.iter().map(|ratio| ratio.ln()).sum::<f64>() / ratios.len() as f64).exp()
 }

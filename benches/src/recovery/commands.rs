@@ -15,10 +15,10 @@ use weir_integration_tests::cluster::Cluster;
 use crate::losses::command;
 use crate::report::Run;
 
-/// Clients that each wait for their answer before they ask again.
+/// Concurrent clients, each with one request in flight.
 const CLIENTS: u64 = 64;
 
-/// Has so many commands carried out, then kills all JobManagers and starts them again, once more for each run.
+/// Executes `count` commands, then kills and restarts all JobManagers once per run.
 pub(crate) async fn commands(scenario: &str, jobmanagers: u32, runs: u32, count: u64) -> Result<Vec<Run>> {
     let mut cluster = if jobmanagers == 1 { Cluster::start(0, 1) } else { Cluster::start_group(jobmanagers, 0, 1) };
     let names: Vec<String> = match jobmanagers {
@@ -54,7 +54,7 @@ pub(crate) async fn commands(scenario: &str, jobmanagers: u32, runs: u32, count:
     Ok(measured)
 }
 
-/// Carries out `count` commands; the time of each, in ms.
+/// Executes `count` commands and returns their latencies in ms.
 async fn fill(cluster: &Cluster, count: u64) -> Result<Vec<f64>> {
     let next = Arc::new(AtomicU64::new(0));
     let mut clients = JoinSet::new();
@@ -62,7 +62,7 @@ async fn fill(cluster: &Cluster, count: u64) -> Result<Vec<f64>> {
         let next = next.clone();
         let mut api = Api::new(&cluster.jobmanagers());
         clients.spawn(async move {
-            // Each changes a level of its own: the leader takes one change of a level at a time.
+            // Each client uses its own quota level, because the leader serialises changes to a level.
             let level = format!("namespace:n{client}");
             let mut latencies = Vec::new();
             loop {
@@ -83,7 +83,7 @@ async fn fill(cluster: &Cluster, count: u64) -> Result<Vec<f64>> {
     Ok(latencies)
 }
 
-/// Kills all JobManagers and starts them again; from the first start to an answered command.
+/// Kills and restarts all JobManagers. Returns the time from the first start until a command succeeds.
 async fn start_ms(cluster: &mut Cluster, names: &[String], number: u64) -> Result<f64> {
     for name in names {
         cluster.kill(name);
@@ -96,7 +96,7 @@ async fn start_ms(cluster: &mut Cluster, names: &[String], number: u64) -> Resul
     Ok(started.elapsed().as_secs_f64() * 1000.0)
 }
 
-/// Of the JobManager whose metadata takes most.
+/// Returns the size of the largest JobManager metadata directory.
 fn most_bytes(cluster: &Cluster, names: &[String]) -> Result<u64> {
     let bytes = names.iter().map(|name| bytes_below(&Path::new(&cluster.path(name)).join("metadata")));
     Ok(bytes.collect::<Result<Vec<_>>>()?.into_iter().max().unwrap_or(0))

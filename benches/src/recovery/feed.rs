@@ -14,12 +14,12 @@ use weir_store_client::{Producer, ProducerOptions, StoreClient};
 use weir_types::ids::PartitionId;
 use weir_types::stream::StreamName;
 
-/// How often the flow is let go on; the resolution of what is measured at the other end is no better.
+/// The interval between sends, which limits the resolution of output measurements.
 const STEP: Duration = Duration::from_millis(5);
 /// 2100-01-01, in the window that never ends.
 const FAR_MS: u64 = 4_102_444_800_000;
 
-/// A flow of rows that goes on until it is dropped. Rows are numbered from 0.
+/// A producer that sends rows, numbered from 0, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Feed {
     sent: Arc<AtomicU64>,
@@ -33,7 +33,7 @@ impl Drop for Feed {
 }
 
 impl Feed {
-    /// Lets `rate` rows a second flow, over `keys` keys in no order.
+    /// Starts sending `rate` rows per second, spread randomly over `keys` keys.
     pub(crate) async fn start(store: &StoreClient, stream: &StreamName, keys: u64, rate: u64) -> Result<Self> {
         let producer = Producer::open(store, stream, ProducerOptions::default()).await?;
         let sent = Arc::new(AtomicU64::new(0));
@@ -41,10 +41,10 @@ impl Feed {
         Ok(Self { sent, task })
     }
 
-    /// So many rows have been sent.
+    /// Returns the number of rows sent.
     ///
     /// # Errors
-    /// Why the flow has ended, if it has.
+    /// The error that stopped the feed, if any.
     pub(crate) async fn sent(&mut self) -> Result<u64> {
         if self.task.is_finished() {
             (&mut self.task).await?.context("the flow of rows into the job has ended")?;
@@ -89,7 +89,7 @@ async fn flow(mut producer: Producer, keys: u64, rate: u64, sent: Arc<AtomicU64>
     }
 }
 
-/// Numbers in no order (the finaliser of SplitMix64).
+/// Scrambles a number with the SplitMix64 finaliser.
 fn scattered(number: u64) -> u64 {
     let mut z = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -97,12 +97,12 @@ fn scattered(number: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// The text of a row, written over for each.
+/// A reusable buffer for an encoded row.
 #[derive(Default)]
 struct Row(String);
 
 impl Row {
-    /// Sends row `number` to the partition whose turn it is.
+    /// Sends row `number` to the partition that `turn` selects.
     async fn send(
         &mut self,
         producer: &mut Producer,

@@ -14,15 +14,15 @@ use weir_types::stream::StreamName;
 use crate::feed::{Feed, now_ms, preload};
 use crate::results::Output;
 
-/// Longer than anything takes on a loaded machine; a run that gets here has failed.
+/// The timeout after which a run fails, long enough for a loaded machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
-/// How often the job's state is asked for: the resolution of when it runs again.
+/// The polling interval for the job's state, and thus the resolution of restart times.
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 const PARTITIONS: u32 = 4;
 const PARALLELISM: u32 = 2;
 
-/// One window operator holds every key, in the window of 2100, and puts out the windows of the present: event time follows
-/// the clock at which a row was sent, not the time by which it is put into a window.
+/// One window operator holds every key in a window of the year 2100, and also emits current windows. The watermark
+/// follows a row's send time, not the timestamp that assigns its window.
 const SCRIPT: &str = "
 CREATE TABLE events (seq BIGINT, k BIGINT, `at` TIMESTAMP(3), clock TIMESTAMP(3), WATERMARK FOR `at` AS clock)
 WITH ('connector' = 'stream-store', 'stream' = 'bench/events', 'format' = 'json');
@@ -35,7 +35,7 @@ GROUP BY k, window_start, window_end;
 INSERT INTO echo SELECT seq FROM events WHERE seq >= 0;
 ";
 
-/// How much there is to do.
+/// The workload parameters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
     pub(crate) keys: u64,
@@ -55,7 +55,7 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Starts the job, lets it take in a row of every key, and lets the rows flow.
+    /// Starts the job, loads one row per key, and starts the feed.
     pub(crate) async fn start(cluster: &Cluster, load: Load) -> Result<Self> {
         let store = StoreClient::connect(&cluster.address("store"))?;
         let name = |stream: &str| StreamName::new("bench", stream);
@@ -77,7 +77,7 @@ impl Job {
         Ok(job)
     }
 
-    /// The job as it stands.
+    /// Returns the job's current details.
     pub(crate) async fn detail(&mut self) -> Result<pb::JobDetail> {
         let request = pb::JobRequest { job: self.id.clone(), ..Default::default() };
         let asked = self.api.ask(PATIENCE, |mut leader| {
@@ -87,7 +87,7 @@ impl Job {
         Ok(asked.await?)
     }
 
-    /// Waits until the job is as `done` says; when that was seen, and the job then.
+    /// Waits until `done` holds. Returns when that was observed, and the job's details.
     pub(crate) async fn until(
         &mut self,
         what: &str,
@@ -111,8 +111,8 @@ impl Job {
         }
     }
 
-    /// Waits until the job has put out all that it was given, and a checkpoint has completed since; then for a part of the
-    /// time to the next one, so that the runs of a scenario are spread over it.
+    /// Waits until the job has caught up and completed another checkpoint. Then waits for the fraction `part` of the
+    /// checkpoint interval, to spread a scenario's runs over it.
     pub(crate) async fn steady(&mut self, part: f64) -> Result<()> {
         self.caught_up().await?;
         let now = now_ms()?;

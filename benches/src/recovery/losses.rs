@@ -12,11 +12,11 @@ use crate::feed::now_ms;
 use crate::job::{Job, Load, PATIENCE, attempt, is_running, newest_checkpoint};
 use crate::report::Run;
 
-/// Throughput is compared from so long before a loss
+/// The start of the throughput comparison, before a kill.
 const BEFORE: Duration = Duration::from_secs(3);
-/// to so long after it.
+/// The end of the throughput comparison, after a kill.
 const AFTER: Duration = Duration::from_secs(5);
-/// Members of a group that lag no more than this follow without a gap: entries are written all the time.
+/// The largest lag at which a member counts as caught up, since entries are written continuously.
 const LAG_MAX: u64 = 100;
 
 /// What was seen just before a process was killed.
@@ -39,7 +39,7 @@ impl Before {
         then.saturating_duration_since(self.killed).as_secs_f64() * 1000.0
     }
 
-    /// Waits for the first new output: of a window that ended after the kill, which takes every source to be there again.
+    /// Waits for the output of a window that ended after the kill, which requires every source to have recovered.
     async fn output(&self, job: &mut Job, run: &mut Run) -> Result<()> {
         let output = job.output.window_after(self.killed_ms, PATIENCE).await?;
         run.add("to new output", "ms", self.since_ms(output));
@@ -62,7 +62,7 @@ impl Before {
         run.add("longest time without output after", "ms", dip.pause.as_secs_f64() * 1000.0);
     }
 
-    /// Waits until nothing is missing, and counts what came out twice.
+    /// Waits until the job has caught up, and counts duplicate rows.
     async fn reprocessed(&self, job: &mut Job, run: &mut Run) -> Result<()> {
         job.caught_up().await?;
         run.add("rows reprocessed", "rows", (job.output.doubled() - self.doubled) as f64);
@@ -91,7 +91,7 @@ pub(crate) async fn task_manager(scenario: &str, standby: bool, runs: u32, load:
             cluster.restart(&victim);
         }
         let earlier = attempt(&before.detail);
-        // Whether all of the job is started anew, or only what was lost.
+        // Detects both full and partial restarts.
         let broke = AtomicBool::new(false);
         let is_back = |detail: &pb::JobDetail| {
             let broken = broke.fetch_or(!is_running(detail) || attempt(detail) > earlier, Ordering::Relaxed);
@@ -116,7 +116,7 @@ pub(crate) async fn task_manager(scenario: &str, standby: bool, runs: u32, load:
     Ok(measured)
 }
 
-/// Kills the JobManager that leads. One that is alone is started again at once, one of a group when all is measured.
+/// Kills the leader. A single JobManager is restarted immediately, a group member after the measurement.
 pub(crate) async fn leader(scenario: &str, jobmanagers: u32, runs: u32, load: Load) -> Result<Vec<Run>> {
     let alone = jobmanagers == 1;
     let mut cluster = if alone { Cluster::start(2, 1) } else { Cluster::start_group(jobmanagers, 2, 1) };
@@ -149,7 +149,7 @@ pub(crate) async fn leader(scenario: &str, jobmanagers: u32, runs: u32, load: Lo
     Ok(measured)
 }
 
-/// Has a limit of a quota level changed: a command that is answered when it is durable and applied.
+/// Changes a quota limit. The response arrives once the command is durable and applied.
 pub(crate) async fn command(api: &mut Api, level: &str, savepoints: u64) -> Result<()> {
     let limits = pb::QuotaLimits { savepoints: Some(savepoints), ..Default::default() };
     let request_id = format!("{}-{savepoints}", level.replace(':', "-"));
@@ -163,7 +163,7 @@ pub(crate) async fn command(api: &mut Api, level: &str, savepoints: u64) -> Resu
     Ok(())
 }
 
-/// Waits until all members of the group follow; the process that leads.
+/// Waits until all members have caught up, and returns the leader's process name.
 async fn whole(api: &mut Api, jobmanagers: u32) -> Result<String> {
     let deadline = Instant::now() + PATIENCE;
     loop {

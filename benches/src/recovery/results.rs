@@ -15,10 +15,10 @@ use weir_types::stream::StreamName;
 
 use crate::feed::now_ms;
 
-/// How finely throughput is looked at.
+/// The resolution of throughput measurements.
 pub(crate) const SLICE: Duration = Duration::from_millis(50);
 
-/// The rows that the job passes on as they are, by their number.
+/// A row that the job forwards unchanged, identified by its sequence number.
 #[derive(Deserialize)]
 struct Echo {
     seq: u64,
@@ -35,19 +35,19 @@ struct Total {
 struct Progress {
     /// All rows before this number have come out.
     complete: u64,
-    /// The newest window of which something has come out, by its end.
+    /// The end of the newest window that has produced output.
     window_end_ms: i64,
 }
 
 #[derive(Default)]
 struct Log {
-    /// Rows passed on, block by block.
+    /// The arrival time and row count of each forwarded block.
     echoed: Vec<(Instant, u32)>,
     /// A bit for each number that has come out.
     seen: Vec<u64>,
-    /// Rows that have come out before.
+    /// The number of duplicate rows.
     doubled: u64,
-    /// When a newer window was first seen, its end, and how long ago that was by then, in milliseconds.
+    /// For each newer window: when it was first seen, its end, and its latency in milliseconds.
     windows: Vec<(Instant, i64, f64)>,
     failure: Option<String>,
 }
@@ -56,14 +56,14 @@ struct Log {
 pub(crate) struct Output {
     log: Arc<Mutex<Log>>,
     progress: watch::Receiver<Progress>,
-    /// They end with this.
+    /// The reader tasks, which are aborted on drop.
     _readers: JoinSet<()>,
 }
 
 /// Throughput around a moment.
 #[derive(Debug)]
 pub(crate) struct Dip {
-    /// All of them.
+    /// The total row count.
     pub(crate) rows: f64,
     /// The slices' median.
     pub(crate) median_rows: f64,
@@ -74,7 +74,7 @@ pub(crate) struct Dip {
 }
 
 impl Output {
-    /// Reads the streams of rows passed on and of windows from their beginning.
+    /// Reads the streams of forwarded rows and window results from the start.
     pub(crate) async fn watch(store: &StoreClient, echo: &StreamName, totals: &StreamName) -> Result<Self> {
         let log = Arc::new(Mutex::new(Log::default()));
         let (progress, watched) = watch::channel(Progress::default());
@@ -89,7 +89,7 @@ impl Output {
             readers.spawn(async move {
                 if let Err(error) = read(reader, &log, &progress, take).await {
                     log.lock().failure = Some(format!("{error:#}"));
-                    // Whoever waits looks why.
+                    // Wake waiters so that they see the failure.
                     progress.send_modify(|_| {});
                 }
             });
@@ -103,7 +103,7 @@ impl Output {
         self.wait(&what, patience, |progress| progress.complete >= until).await
     }
 
-    /// Waits until something of a window has come out that ended after `after_ms`; when that was.
+    /// Waits for output of a window that ended after `after_ms`, and returns its arrival time.
     pub(crate) async fn window_after(&mut self, after_ms: u64, patience: Duration) -> Result<Instant> {
         let after_ms = i64::try_from(after_ms)?;
         self.wait("of a newer window", patience, |progress| progress.window_end_ms > after_ms).await?;
@@ -137,7 +137,7 @@ impl Output {
         median(log.windows.iter().filter(|(at, ..)| *at >= since).map(|(_, _, late_ms)| *late_ms).collect())
     }
 
-    /// Throughput of rows passed on in this time.
+    /// Returns the throughput of forwarded rows between `from` and `to`.
     pub(crate) fn dip(&self, from: Instant, to: Instant) -> Dip {
         let log = self.log.lock();
         let slices = (to - from).as_micros() / SLICE.as_micros();
@@ -166,7 +166,7 @@ async fn read(
 ) -> Result<()> {
     while let Some(block) = reader.next().await? {
         let mut result = Ok(());
-        // Not within the log's lock: whoever waits takes both in this order.
+        // Lock `progress` before `log`, in the same order as waiters do.
         progress.send_modify(|progress| result = take(&mut log.lock(), progress, &block));
         result?;
     }

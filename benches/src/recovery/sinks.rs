@@ -69,14 +69,14 @@ async fn rows_per_second(cluster: &Cluster, format: &str, guarantee: &str, rows:
     Ok((last.0 - first.0) as f64 / (last.1 - first.1).as_secs_f64())
 }
 
-/// Waits until so many rows are in the stream, committed or not; how many there are then, and when that was seen.
+/// Waits until the stream has `rows` rows, committed or not. Returns the count and when it was observed.
 async fn appended(store: &StoreClient, stream: &StreamName, rows: u64) -> Result<(u64, Instant)> {
     let mut before = 0;
     let mut deadline = Instant::now() + PATIENCE;
     loop {
         let there: u64 = match store.describe_stream(stream).await {
             Ok(info) => info.ends().0.values().map(|end| end.0).sum(),
-            // The sink makes it.
+            // The sink has not created the stream yet.
             Err(error) if error.code == Code::NotFound => 0,
             Err(error) => return Err(error.into()),
         };

@@ -30,7 +30,7 @@ use rows::Samples;
 const WATCHED: Duration = Duration::from_secs(2);
 /// Events a second of event time: so many that no window ends while this runs.
 const RATE: u64 = 10_000_000;
-/// Events a second of the job that is left in peace.
+/// Events per second of the nearly idle job.
 const QUIET_RATE: u32 = 1_000;
 /// State is complete when it has grown by less than a thousandth in this time.
 const SETTLED: Duration = Duration::from_secs(3);
@@ -58,13 +58,13 @@ struct Args {
 /// In what order keys change.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Pattern {
-    /// Neighbours together, as auctions come up: few pages of the state change during a savepoint.
+    /// Adjacent keys change together, so few state pages change during a savepoint.
     Recent,
-    /// All over the place: nearly every page does.
+    /// Random keys change, so nearly every state page changes during a savepoint.
     Random,
 }
 
-/// What one savepoint took.
+/// The measurements of one savepoint.
 struct Taken {
     seconds: f64,
     bytes: f64,
@@ -79,7 +79,7 @@ fn now_ms() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64() * 1e3
 }
 
-/// The job; at a rate, so many events a second are read.
+/// Returns the job's script, limited to `rate` events per second if given.
 fn script(args: &Args, rate: Option<u32>) -> String {
     let key = match args.pattern {
         Pattern::Recent => "auction",
@@ -145,7 +145,7 @@ async fn main() -> Result<()> {
     in_peace(&cluster, &restored, args.savepoints)
 }
 
-/// Savepoints of a job that has hardly anything to do, each beside what the disk takes of as many bytes right after it.
+/// Measures savepoints of a nearly idle job, comparing each with a plain disk write of the same size right after it.
 fn in_peace(cluster: &Cluster, job: &str, savepoints: u32) -> Result<()> {
     let mut seconds = Vec::new();
     let mut rates = Vec::new();
@@ -194,7 +194,7 @@ async fn fill(samples: &Samples, deadline: Duration) -> Result<()> {
 
 async fn savepoint(cluster: &Cluster, job: &str, samples: &Samples) -> Result<(Taken, String)> {
     tokio::time::sleep(WATCHED).await;
-    // The command waits for the savepoint, and this thread with it; sampling has its own.
+    // The command blocks this thread until the savepoint completes. Sampling runs on another thread.
     let snapshot = tokio::task::block_in_place(|| cluster.weir_json(&["savepoint", job]));
     tokio::time::sleep(WATCHED + Duration::from_millis(100)).await;
     let number = |name: &str| snapshot[name].as_f64().with_context(|| format!("{name} of {snapshot}"));
@@ -217,7 +217,7 @@ async fn savepoint(cluster: &Cluster, job: &str, samples: &Samples) -> Result<(T
     Ok((taken, snapshot["directory"].as_str().context("a directory")?.to_owned()))
 }
 
-/// What the job got done during all savepoints, as a share of what it does in as much time without: one of them is short.
+/// Reports throughput during savepoints relative to normal throughput, over all savepoints because each is short.
 fn together(all: &[Taken]) -> String {
     let seconds: f64 = all.iter().map(|taken| taken.seconds).sum();
     let during: f64 = all.iter().map(|taken| taken.seconds * taken.during).sum();
@@ -229,7 +229,7 @@ fn together(all: &[Taken]) -> String {
     )
 }
 
-/// Medians of these.
+/// Formats a table row with the medians of `taken`.
 fn row(name: &str, taken: &[&Taken]) -> String {
     let median = |of: &dyn Fn(&Taken) -> f64| median(taken.iter().map(|taken| of(taken)).collect());
     format!(

@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(25);
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     at_ms: f64,
-    /// Of the subtasks that have state.
+    /// Rows received by stateful subtasks.
     rows_in: u64,
     state_bytes: u64,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Samples {
 }
 
 impl Samples {
-    /// Asks these TaskManagers.
+    /// Starts sampling the TaskManagers at `addresses`.
     pub(crate) fn watch(addresses: Vec<String>) -> Self {
         let taken = Arc::new(Mutex::new(Ok(Vec::new())));
         let stop = Arc::new(AtomicBool::new(false));
@@ -74,13 +74,13 @@ impl Drop for Samples {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // Whatever became of it, there is nothing left to read.
+            // The thread's result is no longer needed.
             let _ended = thread.join();
         }
     }
 }
 
-/// Rows at a moment, between two samples in proportion.
+/// Interpolates the row count at `at_ms` between two samples.
 fn rows_at(samples: &[Sample], at_ms: f64) -> Result<f64> {
     let next = samples.partition_point(|sample| sample.at_ms < at_ms);
     let before = next.checked_sub(1).and_then(|before| samples.get(before));

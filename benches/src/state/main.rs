@@ -94,10 +94,10 @@ impl Args {
             .with_context(|| format!("could not move the TaskManager to {}", cgroup.display()))
     }
 
-    /// Submits a script, and answers its job.
+    /// Submits a script and returns the job id.
     fn submit(&self, cluster: &Cluster, script: &str, flags: &[&str]) -> Result<String> {
         let path = cluster.write("job.sql", script);
-        // Where single checkpoints are measured, none comes unasked.
+        // Avoid periodic checkpoints when individual checkpoints are measured.
         let interval = if matches!(self.scenario, Scenario::Recovery { .. }) { "1 h" } else { &self.checkpoints };
         let interval = format!("-Dexecution.checkpointing.interval={interval}");
         let arguments: Vec<&str> =
@@ -113,7 +113,8 @@ fn keyed(cluster: &Cluster) -> Result<Vec<Subtask>> {
     Ok(all)
 }
 
-/// A table of so many rows, or one without end, at so many a second: `n` counts, and `r` lies anywhere between 0 and 1.
+/// Declares a table of `rows` rows (unbounded if `None`) at `rate` per second. `n` is a sequence and `r` is random
+/// between 0 and 1.
 fn numbers(name: &str, rows: Option<u64>, rate: u64) -> String {
     let last = rows.unwrap_or(1 << 60) - 1;
     format!(
@@ -123,10 +124,10 @@ fn numbers(name: &str, rows: Option<u64>, rate: u64) -> String {
     )
 }
 
-/// Rows a second that no source gets to.
+/// A rate that no source can reach.
 const FULL_SPEED: u64 = 1_000_000_000;
 
-/// A statement that runs a query for nothing.
+/// Returns a statement that runs a query and discards its result.
 fn discarded(query: &str) -> String {
     format!("CREATE TABLE results WITH ('connector' = 'blackhole') AS {query};")
 }

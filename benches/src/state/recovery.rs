@@ -13,9 +13,9 @@ use crate::{Args, FULL_SPEED, TASK_MANAGER, discarded, keyed, numbers};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 const PATIENCE: Duration = Duration::from_secs(1800);
-/// One key in a hundred changes in so many seconds, …
+/// The time in which 1% of the keys change.
 const SECONDS: u64 = 5;
-/// … but no more in a second than these: they come from the start, and large state would take ever longer to fill beside them.
+/// The limit on changes per second. Changes run from the start, and would otherwise slow the filling of large state.
 const CHANGES_MAX: u64 = 8_000;
 const CHECKPOINTS: usize = 3;
 
@@ -70,13 +70,13 @@ async fn report(what: &str, cluster: &Cluster, job: &str, before: &BTreeSet<Stri
     let emits = |subtask: &Subtask| subtask.rows_out > 0 && !before.contains(&subtask.subtask);
     until(|| Ok(keyed(cluster)?.iter().any(emits))).await?;
     let first = started.elapsed().as_secs_f64();
-    // It is refused until the JobManager has heard that the job runs.
+    // The request is rejected until the JobManager knows that the job is running.
     until(|| Ok(cluster.weir(&["checkpoint", job]).code == 0)).await?;
     println!("| {what} | {first:.2} | {:.1} |", started.elapsed().as_secs_f64());
     Ok(())
 }
 
-/// Takes a checkpoint, and answers its seconds and the bytes that it has written.
+/// Takes a checkpoint and returns its duration in seconds and the bytes written.
 fn checkpoint(cluster: &Cluster, job: &str) -> Result<(f64, f64)> {
     let snapshot = cluster.weir_json(&["checkpoint", job]);
     let number = |name: &str| snapshot[name].as_f64().with_context(|| format!("{name} of {snapshot}"));

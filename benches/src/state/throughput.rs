@@ -17,7 +17,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const HEADER: &str = "| job | rows | s | rows per CPU second | peak memory, MiB | peak disk, MB | misses |\n\
     | --- | ---: | ---: | ---: | ---: | ---: | ---: |";
 
-/// Runs a script on a cluster of its own, and prints a line for each phase: a name, and how many rows come to state in it.
+/// Runs a script on a new cluster and prints a line per phase. A phase has a name and the number of rows that reach
+/// stateful operators.
 async fn run(args: &Args, script: &str, phases: &[(&str, u64)]) -> Result<()> {
     let cluster = args.cluster()?;
     let pid = cluster.pid(TASK_MANAGER);
@@ -91,7 +92,7 @@ pub(crate) async fn operators(args: &Args, keys: u64) -> Result<()> {
         "{} CREATE VIEW a AS SELECT MOD(n, CAST({keys} AS BIGINT)) AS k, n, CAST(r AS STRING) AS s, t FROM numbers;",
         numbers("numbers", Some(2 * keys), FULL_SPEED)
     );
-    // Longer than all rows take, so that nothing goes before the end.
+    // Longer than the time span of the input, so that no state expires early.
     let long = "INTERVAL '30' DAY";
     let window =
         |window: String| format!("SELECT k, MAX(s) AS s FROM TABLE({window}) GROUP BY k, window_start, window_end");

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_that_is_kept_for_a_file_is_no_part_of_it() {
+    fn preallocated_space_does_not_change_file_contents() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("x.out");
         for text in ["one\n", "two\n"] {

@@ -343,7 +343,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_jobmanagers_of_a_directory_are_started_also_behind_a_gap_and_never_without_the_first() {
+    fn jobmanager_numbers_may_have_gaps_but_the_first_must_exist() {
         let dir = tempfile::tempdir().unwrap();
         let count = |wanted| jobmanagers(dir.path(), wanted).map_err(|error| error.code);
         assert_eq!((count(None), count(Some(3))), (Ok(1), Ok(3)));
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_another_command_is_starting_is_left_alone() {
+    async fn cluster_locked_by_another_command_is_not_modified() {
         let dir = tempfile::tempdir().unwrap();
         let _other = ClusterFile::lock(dir.path()).unwrap();
         let [jobmanager, jobmanager_http, store] = ["a:1", "a:2", "a:3"].map(str::to_owned);

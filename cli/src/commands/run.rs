@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_is_text_however_it_was_saved() {
+    fn scripts_are_decoded_from_utf8_and_utf16() {
         let script = "-- Größe\nSELECT '😀';";
         let in_utf16 = |mark: &str, to_bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
             format!("{mark}{script}").encode_utf16().flat_map(to_bytes).collect()

@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silent_partitions_come_before_those_that_are_behind_and_say_what_to_set() {
+    fn silent_partitions_are_listed_before_lagging_ones_with_a_hint() {
         let shown = |state: &str, splits: &[(&str, u64, Option<u64>)]| {
             let split =
                 |(split, lag, silent_ms): &(&str, u64, Option<u64>)| weir_proto::pb::common::v1::SplitProgress {

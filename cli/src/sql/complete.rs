@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dot_asks_for_columns_also_behind_an_alias() {
+    fn dot_after_a_table_or_alias_completes_columns() {
         assert_eq!(offered("SELECT clicks."), ["page", "at"]);
         assert_eq!(offered("SELECT 1 FROM clicks AS c WHERE c.p"), ["page"]);
         assert_eq!(offered("SELECT 1 FROM pages p WHERE p."), ["id"]);

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_of_a_text_gets_lost_and_open_quotes_go_on() {
+    fn highlighting_preserves_input_and_handles_unclosed_quotes() {
         let text = "select a-1, 'from' -- where\n/* x */ FROM t / `ä` 'open; select";
         let found = parts(text);
         assert_eq!(found.iter().map(|(_, part)| *part).collect::<String>(), text);

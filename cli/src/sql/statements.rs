@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_knows_its_place_and_whether_it_has_ended() {
+    fn split_reports_position_and_completeness_of_statements() {
         let found = split("SELECT 1;\n\n  -- about it\n  SELECT 'ä");
         assert_eq!(found[0], Statement { text: "SELECT 1", is_whole: true, before: (0, 0) });
         assert_eq!(found[1], Statement { text: "SELECT 'ä", is_whole: false, before: (3, 2) });

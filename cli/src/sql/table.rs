@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn changes_lead_to_a_table_in_whatever_order_they_come() {
         let mut table = FinalTable::new(&pb::StatementJob::default());
-        // 7 is taken back before it has come; one of the two 5 stays.
+        // 7 is retracted before it is inserted; one of the two 5s remains.
         table.add(&batch(&[(3, 7), (0, 5), (0, 5), (0, 1)])).unwrap();
         table.add(&batch(&[(1, 1), (2, 2), (0, 7), (3, 5)])).unwrap();
         assert_eq!(table.there, 2);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_sorted_as_the_query_says_and_old_ones_are_let_go_of() {
+    fn rows_follow_order_by_and_retracted_rows_are_freed() {
         let order = vec![pb::SortColumn { column: 0, descending: true, nulls_first: false }];
         let mut table = FinalTable::new(&pb::StatementJob { order, ..pb::StatementJob::default() });
         for value in 0..20_000 {

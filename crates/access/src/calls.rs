@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_has_each_call_in_the_row_of_who_may_make_it() {
+    fn security_docs_list_each_call_under_its_required_role() {
         let page = std::fs::read_to_string(root().join("docs/operations/security.md")).unwrap();
         for call in CALLS {
             let who = match call.who {

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_of_a_token_lets_nobody_in() {
+    fn token_hash_is_not_accepted_as_a_token() {
         let hash = tokens::hash(&tokens::draw().unwrap());
         let keyring = Keyring { admin: Some(hash.clone()), ..Keyring::default() };
         assert_eq!(keyring.identify(&Secret::new(hash), Millis(0)).unwrap_err().code, Code::Unauthenticated);

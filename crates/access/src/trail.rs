@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_has_few_records_that_add_up_to_it_and_hides_nobody_else() {
+    fn a_flood_of_rejections_is_aggregated_without_hiding_other_users() {
         let trail = Trail::new(Path::new("unused"));
         assert_eq!((0..1_000).filter_map(|_| trail.count(refusal(""))).count(), 10);
         assert!(trail.count(refusal("ada")).is_some());

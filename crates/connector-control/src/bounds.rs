@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn no_table_of_a_script_has_the_options_that_the_jobmanager_gives_it() {
+    fn scripts_cannot_set_options_reserved_for_the_jobmanager() {
         for key in [ROOTS, weir_net::outbound::HOSTS_OPTION, crate::secrets::NAMESPACE, crate::secrets::DIRECTORY] {
             assert!(ALL.iter().all(|kind| kind.descriptor().option(key).is_none()), "{key}");
         }

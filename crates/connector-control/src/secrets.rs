@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_read_where_it_is_named_and_nothing_else_is() {
+    fn secret_references_are_resolved_only_in_secret_options() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("password");
         std::fs::write(&file, "pass word\n").unwrap();

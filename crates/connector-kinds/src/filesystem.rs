@@ -378,7 +378,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_directory_is_the_same_however_it_is_written() {
+    fn equivalent_paths_identify_the_same_output() {
         let output = |path: &str| {
             let options = [("path".to_owned(), path.to_owned())].into();
             KIND.output(&ConnectorSpec { kind: KIND, options }).unwrap().unwrap()
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn names_parse_to_what_they_name() {
+    fn names_round_trip() {
         for path in ["a.jsonl", "day=1/part 0 ä%.csv.gz", "x_y-z"] {
             assert_eq!(parse_file(&file_split(path)).unwrap(), path);
         }

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_connector_is_found_by_its_own_name_and_told_apart_by_options_that_it_has() {
+    fn every_connector_is_found_by_name_and_declares_its_identity_options() {
         for kind in ALL {
             assert_eq!(find(kind.as_str()), Some(*kind));
             for key in kind.descriptor().identity {
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn every_connector_has_a_page_with_its_options_and_people_are_led_there() {
+    fn every_connector_has_a_linked_page_that_lists_its_options() {
         let here = Path::new(env!("CARGO_MANIFEST_DIR"));
         let read = |path: &Path| fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let overview = read(&here.join("../../docs/connectors/README.md"));

@@ -227,9 +227,10 @@ mod tests {
     }
 
     #[test]
-    fn upserts_leave_replaced_versions_out_and_empty_what_is_gone() {
+    fn upserts_omit_replaced_versions_and_write_tombstones_for_deletes() {
         let keys = |keys: &[&str]| keys.iter().map(|key| Some(key.as_bytes().to_vec())).collect::<Vec<_>>();
-        // A new version follows; the old one of `b` has no successor, as a filter has kept that back.
+        // The retraction of `a` is followed by a new version. That of `b` is not, because a filter dropped the new
+        // version.
         let changes = batch(Some(vec![1, 2, 1, 2]));
         let Upserts { batch: written, keys: left, deletes } =
             Upserts::new(&changes, keys(&["a", "a", "b", "c"])).unwrap();
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_of_rows_refuses_changes() {
+    fn an_append_only_table_rejects_updates_and_deletes() {
         let inserts = batch(None);
         let changes = batch(Some(vec![0, 0, 0, 3]));
         assert_eq!(ChangeEncoding::Rows.rows("t", &inserts, inserts.rows.clone()).unwrap(), inserts.rows);

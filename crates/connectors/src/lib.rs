@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_can_be_planned_can_be_run() {
+    fn every_connector_kind_has_a_runtime() {
         for kind in kinds::ALL {
             assert!(runtime(*kind).is_ok(), "{kind}");
         }

@@ -133,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    /// Nothing is written in these tests.
+    /// A stub sink. These tests never write to it.
     struct Nowhere;
 
     #[async_trait(?Send)]
@@ -155,7 +155,7 @@ mod tests {
         }
     }
 
-    /// What is left of changes of (id, n), where n is NOT NULL.
+    /// Returns the changes of `(id, n)` that remain after NOT NULL is enforced on `n`.
     fn left(upserted_by: Option<Vec<usize>>, changes: &[(RowOp, Option<i64>, Option<i64>)]) -> Vec<(u8, i64)> {
         let ids: Int64Array = changes.iter().map(|(_, id, _)| *id).collect();
         let numbers: Int64Array = changes.iter().map(|(_, _, n)| *n).collect();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_without_a_value_that_must_be_there_is_no_row_of_the_table() {
+    fn rows_that_violate_not_null_are_dropped() {
         use RowOp::{Insert, UpdateAfter, UpdateBefore};
         let changes = [
             (Insert, Some(1), Some(5)),
@@ -189,7 +189,7 @@ mod tests {
         ];
         assert_eq!(left(None, &changes), [(0, 1), (1, 1), (0, 3)]);
         assert_eq!(left(None, &changes[1..2]), []);
-        // What is written by its key is not taken back first: the older version goes.
+        // An upsert has no preceding retraction, so it must become a delete of the older version.
         let upserts = [(UpdateAfter, Some(1), None), (UpdateAfter, Some(3), Some(8)), (Insert, None, None)];
         assert_eq!(left(Some(vec![0]), &upserts), [(3, 1), (2, 3)]);
     }

@@ -144,7 +144,7 @@ mod tests {
             }
         }
         assert_eq!(portions, (1..=40).map(|number| (ms(number * 10), number * 10)).collect::<Vec<_>>());
-        // Whoever was held up makes up for it.
+        // A source that was delayed catches up.
         assert_eq!((pace.portion(ms(150), 0, 100), pace.portion(ms(5000), 0, 100)), (Ok(150), Ok(5000)));
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct Table {
     pub(crate) has_marker: bool,
 }
 
-/// What a source brought until its end.
+/// Everything that a source produced until it ended.
 #[derive(Debug, Default)]
 pub(crate) struct Read {
     pub(crate) batches: Vec<(usize, RecordBatch, u64)>,
@@ -101,7 +101,8 @@ impl Table {
         self.sink_beside(attempt, subtask, true)
     }
 
-    /// A sink that replaces all others of older attempts, or only the one of its own subtask.
+    /// Creates a sink that fences all sinks of older attempts if `replaces_all`, and otherwise only its own
+    /// predecessor.
     pub(crate) fn sink_beside(&self, attempt: u32, subtask: u32, replaces_all: bool) -> Result<Box<dyn Sink>> {
         Connectors.sink(SinkContext {
             spec: SinkSpec {

@@ -284,7 +284,7 @@ mod tests {
         written: Arc<AtomicUsize>,
     }
 
-    /// Starts when it is told to.
+    /// An output that starts only when signalled.
     struct Late(oneshot::Receiver<()>);
 
     #[async_trait]
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_is_taken_before_the_output_has_started() {
+    async fn writer_is_not_ready_before_the_output_has_started() {
         let (start, started) = oneshot::channel();
         let writer = Writer::new(&Handle::current(), DebloatTarget::OFF, Late(started));
         let mut ready = Box::pin(writer.ready());
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failure_reaches_whoever_comes_next() {
+    async fn output_failure_is_returned_by_the_next_call() {
         let (open, gate) = mpsc::channel(1);
         let writer = Writer::new(&Handle::current(), DebloatTarget::OFF, Gated { gate, written: Arc::default() });
         writer.write(1, 1).unwrap();
@@ -392,7 +392,7 @@ mod tests {
         let writer = Writer::new(&Handle::current(), DebloatTarget::OFF, Gated { gate, written: Arc::clone(&written) });
         writer.write(1, 1).unwrap();
         drop(writer);
-        // The gate's other end goes with the task.
+        // The gate's receiver is dropped with the task.
         open.closed().await;
         assert_eq!(written.load(Ordering::SeqCst), 0);
     }

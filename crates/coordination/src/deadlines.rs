@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_is_given_another_time_is_due_then_and_only_then() {
+    fn new_deadline_replaces_the_previous_one() {
         let mut deadlines = Deadlines::default();
         deadlines.set(&"a", Some(Millis(5)));
         deadlines.set(&"b", Some(Millis(3)));

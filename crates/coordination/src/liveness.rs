@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_heartbeat_does_not_revive_who_was_given_up() {
+    fn late_heartbeat_does_not_revive_an_expired_node() {
         let mut liveness = Liveness::new(100);
         liveness.watch(Millis(0), id("a"));
         assert_eq!(liveness.expire(Millis(500)), [id("a")]);

@@ -27,7 +27,7 @@ use weir_types::{Code, Error};
 type Account = (&'static str, &'static str, &'static str);
 
 const JOBS: [Account; 3] = [("a", "web", "ada"), ("b", "web", "bob"), ("c", "ops", "ada")];
-/// Jobs that are restored from checkpoints of these, and claim them, take their turns in these places.
+/// The accounts, used in rotation, of jobs that claim checkpoints of `JOBS`.
 const CLAIMANTS: [Account; 3] = [("d", "web", "bob"), ("a", "ops", "bob"), ("c", "ops", "ada")];
 const LEVELS: [&str; 7] =
     ["cluster", "namespace:web", "namespace:ops", "owner:ada", "owner:bob", "job:web/a", "job:ops/c"];
@@ -55,7 +55,7 @@ enum Move {
     Abort(usize),
     Sweep(usize),
     Mark(usize),
-    /// Files go one by one; the crash of a leader in between leaves the rest to its successor.
+    /// Deletes files one at a time. If the leader crashes midway, its successor deletes the rest.
     Delete {
         which: usize,
         crash: bool,
@@ -63,7 +63,7 @@ enum Move {
     Release(usize),
     /// A job fails, if it still runs.
     Fail(usize),
-    /// A new job claims a snapshot of one that has failed.
+    /// A new job claims a snapshot of a failed job.
     Claim(usize),
     Limit {
         level: usize,
@@ -99,12 +99,12 @@ fn a_move() -> impl Strategy<Value = Move> {
 #[derive(Clone, Debug)]
 struct Taken {
     job: usize,
-    /// What its writers were told that they may write; none: they were not told anything.
+    /// The bytes granted to its writers, or `None` before any grant.
     granted: Option<u64>,
     /// Bytes in its own files, and in shared files that it has written.
     own: u64,
     shared: Vec<SharedFile>,
-    /// Whom it is charged to.
+    /// The account that it is charged to.
     account: Account,
     /// The shared files that it needs, once it is complete.
     needs: BTreeSet<String>,
@@ -114,7 +114,7 @@ struct Taken {
 #[derive(Clone, Copy, Debug)]
 struct Stored {
     bytes: u64,
-    /// Who has written it, or needed it last.
+    /// The account that wrote the file or last referred to it.
     last: Account,
 }
 
@@ -163,7 +163,7 @@ fn create(index: usize, (name, namespace, owner): Account, restore: Option<Resto
     }))
 }
 
-/// The commands that let a job run.
+/// Returns the commands that start a job.
 fn begin(index: usize) -> [Command; 2] {
     let job = job(index);
     let attempt = Attempt(1);
@@ -200,7 +200,7 @@ impl World {
         }
     }
 
-    /// Bytes on storage that fall under a level: a shared file counts where anybody needs it.
+    /// Returns the stored bytes under a quota level. A shared file counts at every level that refers to it.
     fn stored(&self, level: &QuotaLevel) -> u64 {
         let under = |(name, namespace, owner): Account| level.covers(namespace, owner, name);
         let own = self.own_files.iter().filter(|(id, _)| under(self.taken[*id].account)).map(|(_, bytes)| *bytes);
@@ -236,7 +236,7 @@ impl World {
             prop_assert!(within(bytes, before.0, limits.bytes), "{command:?} charges {bytes} at {level}: {limits:?}");
             prop_assert!(within(in_flight, before.1, limits.in_flight), "{command:?} admits too many at {level}");
         }
-        // Whoever was admitted, at once or from the queue, is told what it may write.
+        // Every admitted snapshot receives its grant, whether or not it was queued.
         for (id, taken) in &mut self.taken {
             let entry = self.state.snapshots.get(id).filter(|entry| entry.state == SnapshotState::InProgress);
             if let Some(entry) = entry
@@ -307,7 +307,7 @@ impl World {
             }
             Move::Release(index) => self.release(index)?,
             Move::Fail(index) => {
-                // What it has under way is given up first, as its coordinator does.
+                // First abort the job's in-flight snapshots, as its coordinator does.
                 let under_way =
                     |entry: &&SnapshotEntry| matches!(entry.state, SnapshotState::Queued | SnapshotState::InProgress);
                 let failing = job(index);
@@ -367,7 +367,7 @@ impl World {
         Ok(())
     }
 
-    /// Lets a new job claim a snapshot; it gives that up again when it is cancelled.
+    /// Makes a new job claim a snapshot. The job releases it when cancelled.
     fn claim(&mut self, which: usize) -> Result<(), TestCaseError> {
         let Some(id) = self.pick(which, &[SnapshotState::Completed]) else { return Ok(()) };
         let index = JOBS.len() + self.claims;
@@ -387,14 +387,14 @@ impl World {
         for command in begin(index) {
             self.apply(command)?.unwrap();
         }
-        // Half of them fail, and leave what they have claimed to whoever claims it next.
+        // Half of the claimants fail, leaving the snapshot to the next claimant.
         if self.claims.is_multiple_of(2) {
             self.apply(Command::ChangeJob { job: job(index), change: JobChange::Fail, failure: None })?.unwrap();
         }
         Ok(())
     }
 
-    /// A deleted snapshot needs nothing any more.
+    /// Removes a deleted snapshot's references to shared files.
     fn leave(&mut self, id: &SnapshotId) {
         let of = self.taken[id].job;
         let account = self.taken[id].account;
@@ -411,7 +411,7 @@ impl World {
         let Some(granted) = taken.granted else { return };
         let written = taken.own + taken.shared.iter().map(|file| file.bytes).sum::<u64>();
         let bytes = bytes.min(granted - written);
-        // Once swept, a prefix is never written again: that is for the collector.
+        // The model never writes to a swept prefix; the garbage collector handles that case.
         let swept = !self.own_files.contains_key(id) && written > 0;
         if bytes == 0
             || swept
@@ -436,7 +436,7 @@ impl World {
         let mut shared = taken.shared.clone();
         let entry = &self.state.snapshots[&id];
         if share && entry.kind == SnapshotKind::Checkpoint {
-            // What the job's newest checkpoint refers to is still there.
+            // The files that the job's newest checkpoint refers to still exist.
             let base = self.state.snapshots_of(&entry.job).into_iter().rev();
             let mut base =
                 base.filter(|of| of.state == SnapshotState::Completed && of.kind == SnapshotKind::Checkpoint);
@@ -456,7 +456,7 @@ impl World {
         Ok(())
     }
 
-    /// Deletes the files of a snapshot: its own, and shared ones that no completed checkpoint has brought in.
+    /// Deletes a snapshot's own files, and its shared files that no completed checkpoint has registered.
     fn sweep(&mut self, id: &SnapshotId) {
         self.own_files.remove(id);
         let taken = &self.taken[id];
@@ -480,7 +480,7 @@ impl World {
         let over = |state| matches!(state, SnapshotState::Completed | SnapshotState::Failed | SnapshotState::Queued);
         let idle = self.state.snapshots.values().all(|entry| over(entry.state) && !entry.is_unswept())
             && (0..JOBS.len()).all(|index| self.state.shared.unreferenced(&job(index)).is_empty());
-        // The sums are what the entries add up to.
+        // The totals match those recomputed from the entries.
         let mut anew = self.state.clone();
         anew.snapshots = self.state.snapshots.values().cloned().collect::<Catalogue>();
         for index in 0..LEVELS.len() {
@@ -495,7 +495,7 @@ impl World {
             );
             prop_assert_eq!(&anew.usage(&level), &usage);
         }
-        // Whatever a completed snapshot refers to is there.
+        // Every file that a completed snapshot refers to exists.
         for (of, path, record) in self.state.shared.iter() {
             let index = (0..JOBS.len()).find(|index| job(*index) == *of).unwrap();
             let there = self.shared_files.contains_key(&(index, path.to_owned()));

@@ -32,7 +32,7 @@ fn number(words: &[&str], key: &str) -> Option<u64> {
     value(words, key).map(|text| if text == "unlimited" { QuotaLimits::UNLIMITED } else { text.parse().unwrap() })
 }
 
-/// The limits among the words whose keys begin with `prefix`.
+/// Parses quota limits from the words whose keys start with `prefix`.
 fn limits(words: &[&str], prefix: &str) -> QuotaLimits {
     let of = |dimension: QuotaDimension| number(words, &format!("{prefix}{}", dimension.as_str()));
     QuotaLimits {
@@ -54,7 +54,7 @@ fn snapshot(word: &str) -> SnapshotId {
     SnapshotId::new(word).unwrap()
 }
 
-/// `KIND-JOB-NUMBER`.
+/// Parses `KIND-JOB-NUMBER`.
 fn parts(id: &str) -> (SnapshotKind, &str, u64) {
     let (kind, rest) = id.split_once('-').unwrap();
     let (job, number) = rest.rsplit_once('-').unwrap();
@@ -123,7 +123,7 @@ fn reserve(words: &[&str]) -> Command {
     }))
 }
 
-/// `shared=chk-a-2+f:30,chk-a-1+f:30`: the name says which checkpoint wrote it.
+/// Parses `shared=chk-a-2+f:30,chk-a-1+f:30`. Each name identifies the checkpoint that wrote the file.
 fn shared(words: &[&str]) -> Vec<SharedFile> {
     let files = value(words, "shared").into_iter().flat_map(|files| files.split(','));
     files

@@ -21,7 +21,7 @@ use weir_types::{Code, Error};
 
 const SUBTASKS: u32 = 2;
 
-/// What a snapshot has been through.
+/// The steps that a snapshot has passed.
 #[derive(Debug, Default)]
 struct History {
     reserved: bool,
@@ -34,7 +34,7 @@ struct History {
 
 #[derive(Clone, Debug)]
 enum Move {
-    /// The shell answers what it was asked longest ago, well or not.
+    /// The shell completes its oldest pending action, with success or failure.
     Answer(bool),
     Ack(u32),
     Decline,
@@ -42,7 +42,7 @@ enum Move {
     Ended,
     Started,
     Drained,
-    /// The JobManager dies, and another one takes over; whether a manifest that was being written came to be.
+    /// The JobManager fails over. The flag is whether an in-flight manifest write succeeded.
     TakeOver(bool),
     Tick(u64),
 }
@@ -73,7 +73,7 @@ fn failure() -> Error {
     Error::new(Code::Io, "scripted")
 }
 
-/// Drives a coordinator and checks every action against what came before it.
+/// Drives a coordinator and checks every action against the preceding history.
 struct Shell {
     coordinator: Coordinator,
     now: u64,
@@ -113,19 +113,19 @@ impl Shell {
         }
     }
 
-    /// A new coordinator knows what the log knows: the newest number, and a reservation that has not ended.
+    /// Starts a new coordinator with only the logged state: the latest barrier and any unfinished reservation.
     fn take_over(&mut self, published: bool) -> Option<Event> {
         let last = self.reservation.as_ref().map_or(BarrierId(0), |reservation| reservation.barrier);
         self.coordinator = Self::coordinator(last);
         self.open_requests.clear();
         let asked = std::mem::take(&mut self.asked);
-        // The attempt may have run; it is adopted by the next start, or lost by the next end.
+        // An attempt may be running. The next start event adopts it, or the next end event discards it.
         assert!(self.coordinator.on_event(Millis(self.now), Event::Resuming).is_empty());
         let reservation = Reservation { request: None, ..self.reservation.clone()? };
         let history = self.histories.get_mut(&reservation.snapshot).unwrap();
         history.published |= published && asked.iter().any(|action| matches!(action, Action::Publish(..)));
         if !history.reserved || history.complete_proposed {
-            // It never was, or it is complete already, and the registrations are told so.
+            // The snapshot was never reserved or is already complete, as TaskManagers learn when they register.
             history.ended = true;
         }
         (!history.ended).then_some(Event::FoundInFlight(reservation))
@@ -213,7 +213,7 @@ impl Shell {
                 }
                 Event::GroupsStarted(id, result)
             }
-            // Sometimes it is known that nothing is there.
+            // Some failures guarantee that no manifest was written.
             Action::Publish(id, _) if result.is_err() && self.now.is_multiple_of(2) => {
                 Event::Unpublished(id, failure())
             }
@@ -225,7 +225,7 @@ impl Shell {
                 let published = self.histories[&id].published;
                 Event::Marked(id, result.map(|()| if published { Marked::Published } else { Marked::Aborted }))
             }
-            // The log refuses a completion only if somebody else has aborted the snapshot.
+            // The log rejects a completion only if the snapshot was already aborted.
             Action::PersistComplete(id, _) => {
                 if result.is_ok() {
                     history(self, &id, |history| history.complete_proposed = true);
@@ -324,7 +324,7 @@ proptest! {
         for chosen in moves {
             shell.step(chosen)?;
         }
-        // The attempt ends, and the shell answers everything: nothing stays open.
+        // End the attempt and complete all actions. No request may remain pending.
         shell.step(Move::Ended)?;
         for _ in 0..20 {
             shell.step(Move::Answer(true))?;

@@ -21,7 +21,7 @@ use weir_types::snapshot::{
 use weir_types::time::Millis;
 use weir_types::{Code, Error};
 
-/// Two sources subtasks (chain 0) with one split each, and two aggregating ones (chain 1).
+/// Returns an attempt with two source subtasks (chain 0) of one split each, and two aggregation subtasks (chain 1).
 fn attempt(number: u32) -> RunningAttempt {
     RunningAttempt {
         attempt: Attempt(number),
@@ -48,7 +48,7 @@ fn error(code: &str) -> Error {
     Error::new(Code::parse(code).unwrap(), "scripted")
 }
 
-/// `ok`, or a code.
+/// Parses `ok` or an error code.
 fn result(word: Option<&&str>) -> Result<(), Error> {
     match word {
         None | Some(&"ok") => Ok(()),
@@ -128,7 +128,7 @@ fn request(words: &[&str]) -> Request {
     }
 }
 
-/// A snapshot that an earlier JobManager has left: `<id> barrier=3`, perhaps with `stop=suspend`.
+/// Parses a reservation left by an earlier JobManager: `<id> barrier=3`, optionally with `stop=suspend`.
 fn found(words: &[&str]) -> Reservation {
     let stop = value(words, "stop").map_or(Trigger::Periodic, |mode| {
         Trigger::Stop(if mode == "drain" { StopMode::Drain } else { StopMode::Suspend })
@@ -147,7 +147,7 @@ fn found(words: &[&str]) -> Reservation {
     }
 }
 
-/// A savepoint that comes from another cluster: `<id> r1 dir=/far`.
+/// Parses a savepoint imported from another cluster: `<id> r1 dir=/far`.
 fn imported(words: &[&str]) -> Reservation {
     let request = Request { trigger: Trigger::Import, ..request(&words[1..]) };
     Reservation { trigger: Trigger::Import, request: Some(request), subtasks: 0, ..found(words) }

@@ -40,16 +40,16 @@ enum Op {
     Prepare { subtasks: usize },
     /// The snapshot in flight completes, if all of its subtasks have prepared.
     Complete,
-    /// It fails.
+    /// The in-flight snapshot fails.
     Abort,
-    /// The leader carries out what is pending, and the log may hear of it.
+    /// The leader executes the pending settlement, and records that in the log if `heard`.
     Settle { heard: bool },
-    /// The attempt breaks, and the next one begins; these subtasks run on. The leader may die before it has settled what was left:
-    /// then there is one more attempt, in which none do.
+    /// The attempt fails and the next one starts; the `run_on` subtasks keep running. If the leader dies before
+    /// resolving the leftover transactions, a further attempt restarts all subtasks.
     Restart { run_on: [bool; SUBTASKS], leader_dies: bool },
-    /// Somebody who was slow carries out, again, what was to be done some time ago.
+    /// A delayed process repeats an old settlement.
     Late(usize),
-    /// A subtask that was replaced has not heard of it, and prepares once more.
+    /// A subtask that is unaware of its replacement prepares again.
     Zombie(usize),
     /// All input has ended: subtasks prepare for the last time, all or some of them.
     End { subtasks: usize },
@@ -72,27 +72,27 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 
 const CHAIN: ChainId = ChainId(0);
 
-/// One subtask, as long as nobody has told it that it was replaced.
+/// One sink subtask, which writes until it learns that it was replaced.
 #[derive(Clone, Copy, Debug)]
 struct Writer {
     index: u32,
     started: Attempt,
-    /// What it has prepared under last.
+    /// The barrier of its latest prepare.
     last: BarrierId,
 }
 
-/// What a subtask has prepared, once in a directory and once in a stream.
+/// Output that a subtask has prepared, in both a directory and a stream.
 #[derive(Debug)]
 struct Piece {
     by: Writer,
     mark: BarrierId,
-    /// A completed snapshot says that it is prepared.
+    /// Whether a completed snapshot lists this output as prepared.
     covered: bool,
     file: Decision,
     record: Decision,
 }
 
-/// A directory and a stream that the job writes to. Nobody is fenced off from a directory.
+/// The directory and the stream that the job writes to. A directory has no fencing.
 #[derive(Default)]
 struct Places {
     fences: BTreeMap<String, Epoch>,
@@ -126,7 +126,7 @@ impl Places {
         }
     }
 
-    /// As the store does it; false: whoever decides was replaced.
+    /// Applies a decision as the store does. Returns `false` if the caller is fenced.
     fn decide(&mut self, decision: &FamilyDecision) -> bool {
         let family = decision.family.as_str();
         if let Some(below) = decision.below {
@@ -156,12 +156,12 @@ struct World {
     places: Places,
     attempt: Attempt,
     writers: Vec<Writer>,
-    /// Those that were replaced.
+    /// The replaced subtasks.
     zombies: Vec<Writer>,
     next_barrier: u64,
-    /// The snapshot under way, and how many subtasks have prepared for it.
+    /// The in-flight snapshot, and the number of subtasks that have prepared for it.
     in_flight: Option<(SnapshotId, BarrierId, usize)>,
-    /// All that was ever committed to the log to be carried out.
+    /// Every settlement ever committed to the log.
     settlements: Vec<Settlement>,
     now: u64,
 }
@@ -243,14 +243,14 @@ impl World {
         record.state.is_terminal() || record.output.ending.is_some()
     }
 
-    /// The next attempt: decided, settled, then deployed.
+    /// Starts the next attempt: logs it, resolves pending output, then deploys.
     fn start(&mut self, run_on: [bool; SUBTASKS], leader_dies: bool) {
         self.attempt = self.attempt.next();
         let mut writers = Vec::new();
         for (index, run_on) in run_on.into_iter().enumerate() {
             let before = self.writers.get(index).copied();
             let fresh = Writer { index: index as u32, started: self.attempt, last: BarrierId(0) };
-            // One that has ended is no subtask that runs on.
+            // A finished subtask cannot keep running.
             let runs_on = before.filter(|writer| run_on && writer.last != END_OF_INPUT);
             self.zombies.extend(before.filter(|_| runs_on.is_none()));
             writers.push(runs_on.unwrap_or(fresh));
@@ -350,7 +350,7 @@ impl World {
             }
             Op::Zombie(which) if !self.zombies.is_empty() => {
                 let which = which % self.zombies.len();
-                // It may know of any barrier that it has not seen yet.
+                // A zombie may receive any barrier that it has not seen yet.
                 let mark = BarrierId(self.next_barrier.saturating_sub(1));
                 if self.zombies[which].last < mark {
                     self.places.prepare(&mut self.zombies[which], mark);
@@ -376,7 +376,7 @@ impl World {
         }
     }
 
-    /// A snapshot is complete that says what the subtasks of the attempt have prepared.
+    /// Marks the current subtasks' output up to `up_to` as covered by a completed snapshot.
     fn cover(&mut self, up_to: BarrierId) {
         let writers = &self.writers;
         let is_writer = |piece: &Piece| writers[piece.by.index as usize].started == piece.by.started;
@@ -385,7 +385,7 @@ impl World {
         }
     }
 
-    /// Nothing is committed that no snapshot covers, and nothing given up that one does.
+    /// Checks that only covered output is committed, and that covered output is never aborted.
     fn check(&self) {
         for piece in &self.places.pieces {
             for decision in [piece.file, piece.record] {
@@ -439,7 +439,7 @@ fn a_snapshot_with_output_of_an_attempt_that_was_replaced_does_not_complete() {
 }
 
 #[test]
-fn what_is_pending_is_replaced_by_what_covers_it_and_goes_when_it_was_carried_out() {
+fn pending_settlement_is_superseded_by_a_later_one_and_cleared_when_executed() {
     let mut world = World::new();
     let mark = |barrier| CommitMark { writers: Attempt(1).into(), barrier: BarrierId(barrier) };
     for _ in 0..2 {

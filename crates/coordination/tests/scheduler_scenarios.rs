@@ -26,7 +26,7 @@ fn manager(name: &str) -> TaskManagerId {
     TaskManagerId::new(name).unwrap()
 }
 
-/// A code; `state:CODE` says that the snapshot's state could not be read.
+/// Parses an error code. `state:CODE` means that the snapshot's state could not be read.
 fn error(code: &str) -> Error {
     match code.strip_prefix("state:") {
         Some(code) => error(code).with_facts(Facts::StateUnreadable { directory: "/d".to_owned(), operator: None }),
@@ -106,7 +106,7 @@ fn strategy(text: &str) -> RestartStrategy {
     }
 }
 
-/// What broke, where, and what follows.
+/// Formats a failure with its location and consequence.
 fn failure(failure: &JobFailure) -> String {
     let subtask = failure.subtask.map(|(chain, index)| format!(" in {chain}/{index}")).unwrap_or_default();
     let on = failure.task_manager.as_ref().map(|on| format!(" on {on}")).unwrap_or_default();
@@ -129,7 +129,7 @@ fn placed(chain: u32, index: u32, on: &TaskManagerId) -> Placement {
     }
 }
 
-/// `running=j/0/0#1,j/1/0#1 failed=…` and so on: subtasks that register, and their states.
+/// Parses the subtask states of a registration, such as `running=j/0/0#1,j/1/0#1 failed=…`.
 fn registered(words: &[&str]) -> Vec<SubtaskStatus> {
     let states = [
         ("starting", SubtaskState::Starting),
@@ -147,8 +147,8 @@ fn registered(words: &[&str]) -> Vec<SubtaskStatus> {
     registered
 }
 
-/// A source chain 0 and an aggregating chain 1, both of parallelism `p`; with `exchange=pairs` subtasks are joined one by one, and
-/// those that are not connected with a broken one run on.
+/// Returns a plan with source chain 0 and aggregation chain 1, both of parallelism `p`. With `exchange=pairs`, subtasks
+/// are connected one-to-one, and those outside a failed region keep running.
 fn plan(words: &[&str]) -> JobPlan {
     let p = value(words, "p").map_or(Parallelism::ONE, parallelism);
     JobPlan {

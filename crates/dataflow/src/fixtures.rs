@@ -37,7 +37,7 @@ pub(crate) fn rows(values: &[(i64, i64)]) -> RecordBatch {
     RecordBatch::try_new(schema(), vec![Arc::new(keys), Arc::new(times)]).unwrap()
 }
 
-/// The same as a batch of inserts.
+/// Returns rows of [`schema`] as a batch of inserts.
 pub(crate) fn batch(values: &[(i64, i64)]) -> Batch {
     Batch::inserts(rows(values))
 }
@@ -69,7 +69,7 @@ fn connector(kind: ConnectorKind) -> ConnectorSpec {
     ConnectorSpec { kind, options: BTreeMap::new() }
 }
 
-/// A source of [`schema`] with a watermark that lies `delay_ms` behind, or without one.
+/// Returns a source of [`schema`] with a watermark delay of `delay_ms`, or no watermark if `None`.
 pub(crate) fn source(id: u32, table: &str, delay_ms: Option<i64>) -> Operator {
     let expr = || ScalarExpr { bytes: Vec::new(), text: "ts - delay".to_owned() };
     Operator {
@@ -134,7 +134,7 @@ pub(crate) fn at_start(split: &str) -> SplitPosition {
     }
 }
 
-/// Everything on one TaskManager; splits go to the subtasks of their source in turn.
+/// Deploys all subtasks on one TaskManager, assigning splits round-robin.
 pub(crate) fn deployment(graph: JobGraph, attempt: u32, splits: &[(&str, Vec<SplitPosition>)]) -> Deployment {
     let placement = |chain: ChainId, index: u32| Placement {
         chain,
@@ -170,7 +170,7 @@ pub(crate) fn deployment(graph: JobGraph, attempt: u32, splits: &[(&str, Vec<Spl
     }
 }
 
-/// What an operator gives out by its main output.
+/// The batches that an operator emits on its main output.
 #[derive(Default)]
 pub(crate) struct Collected(pub(crate) Vec<Batch>);
 

@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
 
-    /// A slice of a column, whose nulls may hide texts.
+    /// Generates a sliced string column whose null slots may contain data.
     fn column() -> impl Strategy<Value = ArrayRef> {
         (vec(("[aé]{0,9}|[a-z]{0,45}", prop::bool::weighted(0.8)), 3..40), any::<bool>()).prop_map(
             |(rows, has_nulls)| {
@@ -177,20 +177,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn texts_are_taken_as_by_arrow(column in column(), rows in vec(prop::option::weighted(0.98, any::<Index>()), 0..50)) {
+        fn string_take_matches_arrow(column in column(), rows in vec(prop::option::weighted(0.98, any::<Index>()), 0..50)) {
             let rows: UInt32Array = rows.iter().map(|row| row.map(|row| row.index(column.len()) as u32)).collect();
             prop_assert_eq!(&take(&column, &rows).unwrap(), &compute::take(&column, &rows, None).unwrap());
         }
 
         #[test]
-        fn texts_are_interleaved_as_by_arrow(first in column(), second in column(), picks in vec((0_usize..2, any::<Index>()), 0..50)) {
+        fn string_interleave_matches_arrow(first in column(), second in column(), picks in vec((0_usize..2, any::<Index>()), 0..50)) {
             let both = [&first, &second];
             let picks: Vec<_> = picks.iter().map(|(column, row)| (*column, row.index(both[*column].len()))).collect();
             prop_assert_eq!(&interleave(both, &picks).unwrap(), &compute::interleave(&[&first, &second], &picks).unwrap());
         }
 
         #[test]
-        fn texts_are_filtered_as_by_arrow(column in column(), passing in vec(prop::bool::weighted(0.9), 40)) {
+        fn string_filter_matches_arrow(column in column(), passing in vec(prop::bool::weighted(0.9), 40)) {
             let mask = BooleanArray::from(passing).slice(1, column.len());
             let batch = RecordBatch::try_from_iter_with_nullable([("text", column, true)]).unwrap();
             prop_assert_eq!(Filter::new(&mask, &batch).rows(&batch).unwrap(), compute::filter_record_batch(&batch, &mask).unwrap());
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_too_long_together_are_refused_before_they_are_copied() {
+    fn string_offset_overflow_is_detected_before_copying() {
         let column: ArrayRef =
             Arc::new(StringArray::from([vec!["x".repeat(1 << 20)], vec![String::new(); 1 << 16]].concat()));
         assert!(matches!(take(&column, &vec![0; 1 << 20].into()), Err(ArrowError::OffsetOverflowError(_))));

@@ -32,7 +32,8 @@ use crate::runtime::subtask::{Control, Outcome, Subtask, SubtaskContext, Subtask
 use crate::sink::{Prepared, Sink, SinkContext};
 use crate::source::{Source, SourceContext, SourceEvent};
 
-/// How often [`LocalJob::run_until_idle`] lets every subtask take a turn: more often than a test's rows have steps.
+/// The number of turns that [`LocalJob::run_until_idle`] gives each subtask. It exceeds the number of steps that a
+/// test's rows need.
 const SETTLE_TURNS: usize = 2000;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -62,17 +63,17 @@ struct ConnectorState {
 pub struct SinkBatch {
     /// The sink's table.
     pub table: String,
-    /// Its subtask.
+    /// The index of the sink subtask.
     pub subtask: u32,
-    /// Its attempt.
+    /// The attempt that wrote the batch.
     pub attempt: u32,
-    /// The barrier that came next and so made the batch part of its snapshot.
+    /// The first barrier after the batch, whose snapshot covers it.
     pub barrier: Option<BarrierId>,
     /// The rows.
     pub batch: Batch,
 }
 
-/// Connectors whose tables are in memory; a handle that may be cloned.
+/// A cloneable handle to connectors with in-memory tables.
 #[derive(Clone, Default)]
 pub struct TestConnectors {
     state: Arc<Mutex<ConnectorState>>,
@@ -86,7 +87,7 @@ impl TestConnectors {
         lock(&self.state).splits.insert((table.to_owned(), split.to_owned()), script);
     }
 
-    /// Lets sources read a split up to so many rows.
+    /// Lets sources read the first `rows` rows of a split.
     pub fn release(&self, table: &str, split: &str, rows: u64) {
         if let Some(script) = lock(&self.state).splits.get_mut(&(table.to_owned(), split.to_owned())) {
             script.released = rows;
@@ -102,7 +103,7 @@ impl TestConnectors {
         self.changed.notify_waiters();
     }
 
-    /// Keeps sinks from having room, or lets them go on.
+    /// Turns backpressure from the sinks on or off.
     pub fn block_sinks(&self, blocked: bool) {
         lock(&self.state).sink_blocked = blocked;
         self.changed.notify_waiters();
@@ -118,12 +119,12 @@ impl TestConnectors {
         lock(&self.state).prepare_failure = error;
     }
 
-    /// What sinks have written so far, in order per subtask.
+    /// Returns the batches written so far, in order for each subtask.
     pub fn written(&self) -> Vec<SinkBatch> {
         lock(&self.state).written.clone()
     }
 
-    /// Forgets what was written behind a barrier, as a rollback to its snapshot does.
+    /// Discards the output written after `barrier`, like a rollback to its snapshot.
     pub fn roll_back(&self, barrier: BarrierId) {
         lock(&self.state).written.retain(|written| written.barrier.is_some_and(|covered| covered <= barrier));
     }
@@ -253,15 +254,15 @@ pub struct LocalJob {
 }
 
 impl LocalJob {
-    /// Starts all subtasks of a deployment to one TaskManager, with channels of `channel_bytes`.
+    /// Starts all subtasks of a single-TaskManager deployment, with channels of `channel_bytes`.
     ///
     /// # Errors
-    /// If the deployment does not fit together.
+    /// If the deployment is inconsistent.
     pub async fn start(deployment: &Deployment, factory: &dyn ConnectorFactory, channel_bytes: usize) -> Result<Self> {
         Self::start_within(deployment, factory, channel_bytes, MemoryBudget::unlimited()).await
     }
 
-    /// The same, within a memory budget.
+    /// Like [`LocalJob::start`], but with a memory budget.
     ///
     /// # Errors
     /// As [`LocalJob::start`]; `RESOURCE_EXHAUSTED` if restored state does not fit.
@@ -274,7 +275,8 @@ impl LocalJob {
         Self::start_paced(deployment, factory, channel_bytes, memory, None).await
     }
 
-    /// The same, with subtasks that pause between their steps as a seed says: so what different channels bring comes in any order.
+    /// Like [`LocalJob::start_within`], but subtasks pause between steps according to a seed, so that channels
+    /// interleave in arbitrary order.
     ///
     /// # Errors
     /// As [`LocalJob::start`].
@@ -331,23 +333,23 @@ impl LocalJob {
         Ok(job)
     }
 
-    /// Tells every subtask.
+    /// Sends a control message to every subtask.
     pub async fn tell(&self, control: Control) {
         for sender in self.controls.values() {
-            // A subtask that has ended does not listen any more.
+            // Sending fails if the subtask has ended.
             let _ended = sender.send(control.clone()).await;
         }
     }
 
-    /// Tells one subtask.
+    /// Sends a control message to one subtask.
     pub async fn tell_one(&self, subtask: &SubtaskId, control: Control) {
         if let Some(sender) = self.controls.get(subtask) {
             let _ended = sender.send(control).await;
         }
     }
 
-    /// Lets everything move that can without more input, files or timers (let the job have no buffer timeout); what was
-    /// reported meanwhile.
+    /// Runs the subtasks until they need more input, file I/O or a timer, and returns the events that they reported.
+    /// The job should have no buffer timeout.
     pub async fn run_until_idle(&mut self) -> VecDeque<SubtaskEvent> {
         for _ in 0..SETTLE_TURNS {
             tokio::task::yield_now().await;
@@ -359,27 +361,27 @@ impl LocalJob {
         events
     }
 
-    /// Waits for the next report; none: all subtasks have ended.
+    /// Waits for the next event. Returns `None` once all subtasks have ended.
     pub async fn event(&mut self) -> Option<SubtaskEvent> {
         self.events.recv().await
     }
 
-    /// The subtasks.
+    /// Returns the ids of all subtasks.
     pub fn subtasks(&self) -> Vec<SubtaskId> {
         self.controls.keys().cloned().collect()
     }
 
-    /// A subtask's counters.
+    /// Returns the metrics of a subtask.
     pub fn metrics(&self, subtask: &SubtaskId) -> Option<&SubtaskMetrics> {
         self.metrics.get(subtask).map(Arc::as_ref)
     }
 
-    /// The subtasks that have ended.
+    /// Returns the subtasks that have ended.
     pub fn ended(&self) -> Vec<SubtaskId> {
         self.tasks.iter().filter(|(_, task)| task.is_finished()).map(|(id, _)| id.clone()).collect()
     }
 
-    /// Waits for all subtasks; how each ended.
+    /// Waits for all subtasks to end, and returns their outcomes.
     pub async fn join(self) -> BTreeMap<SubtaskId, Result<Outcome>> {
         let mut outcomes = BTreeMap::new();
         for (id, task) in self.tasks {
@@ -392,11 +394,11 @@ impl LocalJob {
     }
 }
 
-/// A subtask that now and then lets others go on for a while.
+/// A subtask future that pauses at random to let other subtasks run.
 struct Paced<F> {
     subtask: Pin<Box<F>>,
     dice: u64,
-    /// How many turns it still waits.
+    /// The number of turns left in the current pause.
     pause: u64,
 }
 

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_lies_where_its_links_lead() {
+    fn path_check_resolves_symlinks() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().canonicalize().unwrap().join(name);
         for directory in ["disk/root/in", "disk/rooted", "outside"] {

@@ -136,9 +136,9 @@ mod tests {
 
     use super::*;
 
-    /// A job that recovers runs the plan that was stored with it, by whatever version of Weir.
+    /// A recovering job runs its stored plan, whichever version of Weir created it.
     #[test]
-    fn functions_give_what_stored_plans_say_of_their_columns() {
+    fn functions_return_the_types_that_stored_plans_declare() {
         let decimals = Decimal128Array::from(vec![12_346]).with_precision_and_scale(10, 2).unwrap();
         let rows = RecordBatch::try_from_iter([
             ("n", Arc::new(decimals) as ArrayRef),
@@ -150,7 +150,7 @@ mod tests {
             ("round", vec![col("n")], "Decimal128(9, 0)", "123"),
             ("truncate", vec![col("n"), lit(1)], "Decimal128(10, 2)", "123.40"),
             ("date_format", vec![col("ts"), lit("HH:mm XX Z")], "Utf8", "00:00 Z +0000"),
-            // Nothing has simplified it.
+            // This call has not been simplified.
             ("coalesce", vec![lit(ScalarValue::Utf8(None)), lit("x")], "Utf8", "x"),
         ] {
             let call = registry().function(function).unwrap().call(arguments);

@@ -148,7 +148,7 @@ mod tests {
         }
 
         #[test]
-        fn parts_end_with_their_text(text in "[a/]{0,140}|[a-z/]{0,140}", behind in "[a/]{0,70}", index in 0_usize..80) {
+        fn parts_do_not_extend_past_the_end_of_the_string(text in "[a/]{0,140}|[a-z/]{0,140}", behind in "[a/]{0,70}", index in 0_usize..80) {
             let found = part(format!("{text}{behind}").as_bytes(), text.len(), b'/', index);
             prop_assert_eq!(found.map(|found| &text[found]), text.split('/').nth(index));
         }

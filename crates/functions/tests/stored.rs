@@ -22,7 +22,7 @@ use weir_proto::pb::graph::v1 as pb;
 use weir_types::Code;
 use weir_types::graph::{CalcSpec, JobGraph, OperatorSpec, ScalarExpr};
 
-/// Written by the first release whose jobs this one takes over.
+/// A job graph written by the oldest release whose jobs this release can recover.
 const RELEASED: &[u8] = include_bytes!("../../../proto/testdata/graph-f18f378.bin");
 
 fn units() -> impl Strategy<Value = TimeUnit> {
@@ -72,7 +72,7 @@ fn types() -> impl Strategy<Value = DataType> {
     })
 }
 
-/// Constants of every kind, nested ones from nested ones.
+/// Generates constants of every kind, including recursively nested ones.
 fn constants() -> impl Strategy<Value = ScalarValue> {
     let zone = || prop::option::of(Just(Arc::<str>::from("UTC")));
     let leaf = prop_oneof![
@@ -132,7 +132,7 @@ fn operators() -> impl Strategy<Value = Operator> {
     prop::sample::select([comparisons, others].concat())
 }
 
-/// Expressions of every shape; whether their types fit is the planner's business.
+/// Generates expressions of every shape. They need not be well typed, since the planner checks types.
 fn expressions() -> impl Strategy<Value = Expr> {
     let leaf = prop_oneof!["[a-z.$ ]{1,9}".prop_map(|name| Expr::Column(name_of(name))), constants().prop_map(lit)];
     let names: Vec<String> = registry().udfs().into_iter().collect::<BTreeSet<_>>().into_iter().collect();
@@ -209,7 +209,7 @@ proptest! {
     }
 }
 
-/// Everything that a graph computes.
+/// Returns all expressions in a graph.
 fn stored(graph: &JobGraph) -> Vec<&ScalarExpr> {
     fn of(calc: &CalcSpec) -> impl Iterator<Item = &ScalarExpr> {
         calc.predicate.iter().chain(&calc.projection)
@@ -230,7 +230,7 @@ fn stored(graph: &JobGraph) -> Vec<&ScalarExpr> {
 }
 
 #[test]
-fn what_a_released_main_has_stored_means_the_same() {
+fn expressions_stored_by_an_earlier_release_keep_their_meaning() {
     let graph = JobGraph::try_from(pb::JobGraph::decode(RELEASED).unwrap()).unwrap();
     let exprs = stored(&graph);
     assert_eq!((exprs.len(), graph.expression_version.as_str()), (102, "datafusion-proto 55"));
@@ -244,14 +244,14 @@ fn what_a_released_main_has_stored_means_the_same() {
 }
 
 #[test]
-fn what_a_later_release_has_written_is_refused_by_name() {
+fn expression_from_a_later_release_is_rejected_and_named() {
     let written = encode_expr(&col("a"), "a".to_owned()).unwrap();
     let mut later = written.clone();
     later.bytes[4] = 2;
     let error = decode_logical(&later).unwrap_err();
     assert_eq!((error.code, error.message.as_str()), (Code::Unsupported, "the expression a cannot be read"));
     assert!(error.hint.unwrap().contains("later release"));
-    // A kind of expression that is not known here: a field of another number.
+    // An unknown protobuf field number represents an unknown kind of expression.
     let unknown = ScalarExpr { bytes: [&written.bytes[..5], &[0xfa, 0x06, 0]].concat(), ..written };
     assert_eq!(decode_logical(&unknown).unwrap_err().code, Code::Unsupported);
 }

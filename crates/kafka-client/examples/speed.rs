@@ -112,7 +112,7 @@ fn broker_time(kafka: &Kafka) -> Result<Duration> {
     kafka.cpu_time().map_err(|error| Error::io("the broker's CPU time is not known", &error))
 }
 
-/// CPU time of this process, or of programs that it has started and that have ended.
+/// Returns the CPU time of this process, or of its terminated children.
 fn cpu_time(of_children: bool) -> Result<Duration> {
     let stat = fs::read_to_string("/proc/self/stat").map_err(|error| Error::io("CPU time is not known", &error))?;
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();

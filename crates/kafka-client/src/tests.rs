@@ -116,7 +116,7 @@ fn lengths_that_cannot_be_take_no_memory() {
 /// Key, value and timestamp.
 type Plain = (Option<Vec<u8>>, Option<Vec<u8>>, i64);
 
-/// A batch of records as a producer writes it.
+/// Encodes a record batch as a producer does.
 fn batch(records: &[Plain], compression: Compression) -> Bytes {
     let mut filling = Filling::default();
     for (key, value, timestamp) in records {
@@ -182,7 +182,8 @@ proptest! {
         }
     }
 
-    /// Whatever is damaged, what is read is right or an error. The checksum is made to fit, so that the damage gets further.
+    /// Any damage yields either a valid result or an error. The checksum is recomputed so that the damage reaches the
+    /// parser.
     #[test]
     fn damaged_batches_never_panic(
         parts in parts(),
@@ -210,7 +211,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_answers_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), flexible in any::<bool>(), version in 0..13_i16) {
+    fn damaged_responses_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), flexible in any::<bool>(), version in 0..13_i16) {
         let fields = || Fields::new(bytes.clone().into(), flexible);
         fn tried<T>(_: Read<T>) {}
         tried(answers::versions(&mut fields(), version));

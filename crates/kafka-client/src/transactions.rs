@@ -462,7 +462,7 @@ mod tests {
             prepared.first = first;
             assert_eq!(Prepared::from_bytes(&prepared.to_bytes()).unwrap(), prepared);
         }
-        // What the first release has written.
+        // The format that the first release wrote.
         let stored = br#"{"epoch":2,"first":["t",1,5],"id":"x","producer":3}"#;
         assert_eq!(Prepared::from_bytes(stored).unwrap().first, Some((TopicPartition::new("t", 1), 5)));
         for broken in ["", "{}", r#"{"id":"x","producer":3,"epoch":70000}"#] {

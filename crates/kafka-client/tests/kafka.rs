@@ -33,7 +33,7 @@ async fn write(producer: &mut Producer, topic: &str, values: std::ops::Range<u32
     }
 }
 
-/// All values of a topic up to its present end, sorted.
+/// Returns the sorted values of a topic, up to its current end.
 async fn read(client: &Client, topic: &str) -> Vec<u32> {
     let partitions: Vec<TopicPartition> = client.describe(&[topic]).await.unwrap()[0].partitions().collect();
     let ends = client.offsets(&partitions, OffsetAt::Latest).await.unwrap();
@@ -145,7 +145,7 @@ async fn offsets_are_found_by_time_and_kept_by_groups() {
     assert!(records[0].key == Some(b"k") && records[0].value.is_none());
     assert_eq!(records[0].headers.collect::<Vec<_>>(), headers);
     assert_eq!((batch.next_offset, batch.ends.readable, batch.leader_epoch()), (3, 3, Some(0)));
-    // What is gone is told once, and the others are read on.
+    // The lost position is reported once, and reading continues on the other partitions.
     reader.add(partitions[0].clone(), 7);
     reader.add(partitions[1].clone(), 0);
     let mut caught_up = false;
@@ -162,7 +162,7 @@ async fn offsets_are_found_by_time_and_kept_by_groups() {
     client.delete_topic("times").await.unwrap();
 }
 
-/// What must hold with transactions of Kafka 4 and those before.
+/// Checks that another client can commit and abort transactions, under the protocol of Kafka 4 or of earlier versions.
 async fn others_end_transactions(kafka: &Kafka) {
     let client = client(kafka, &[("isolation.level", "read_committed")]);
     client.create_topic(&NewTopic::new("moved", 3)).await.unwrap();
@@ -201,13 +201,13 @@ async fn others_end_transactions(kafka: &Kafka) {
     assert_eq!(ended(1, false).await, Outcome::Aborted);
     assert_eq!(ended(1, true).await, Outcome::Lost);
     assert_eq!(ended(0, false).await, Outcome::WasCommitted);
-    // The third was found by its name alone.
+    // The third transaction was found by its transactional id alone.
     assert_eq!(other.end(&open[2].prepared, true).await.unwrap(), Outcome::Committed);
     assert_eq!(other.end(&open[2].prepared, true).await.unwrap(), Outcome::WasCommitted);
     let expected = [numbers(100..200), numbers(300..400)].concat();
     assert_eq!(read(&client, "moved").await, expected);
 
-    // What became of them is known even after their ids were used again.
+    // The outcomes remain known even after the transactional ids are reused.
     for id in 1..=3 {
         other.fence(&format!("moved-{id}")).await.unwrap();
     }
@@ -219,7 +219,7 @@ async fn others_end_transactions(kafka: &Kafka) {
 }
 
 #[tokio::test]
-async fn others_end_transactions_and_learn_how_they_have_ended() {
+async fn another_client_can_end_transactions_and_learn_their_outcome() {
     let Some(kafka) = Kafka::shared() else { return };
     others_end_transactions(kafka).await;
 }
@@ -234,7 +234,7 @@ async fn transactions_before_kafka_4_end_alike() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_took_too_long_is_lost_and_says_so() {
+async fn a_timed_out_transaction_is_reported_as_lost() {
     let Some(kafka) = Kafka::shared() else { return };
     let client = client(kafka, &[("isolation.level", "read_committed"), ("transaction.timeout.ms", "1000")]);
     client.create_topic(&NewTopic::new("late", 1)).await.unwrap();
@@ -267,7 +267,7 @@ async fn with_two_phase_commit_a_transaction_waits_for_ever() {
     let prepared = producer.prepare().await.unwrap().unwrap();
     assert_eq!(client.open_transactions("kept").await.unwrap()[0].timeout_ms, i32::MAX);
     assert_eq!(client.end(&prepared, true).await.unwrap(), Outcome::Committed);
-    // Now committed readers see it, too.
+    // The transaction is now also visible to `read_committed` readers.
     assert_eq!(client.end(&prepared, true).await.unwrap(), Outcome::WasCommitted);
     assert_eq!(read(&client, "kept").await, numbers(0..10));
 
@@ -288,7 +288,8 @@ async fn where_two_phase_commit_is_switched_off_transactions_have_a_time_limit()
     assert_eq!(demanding.fence("demanded").await.unwrap_err().code, Code::FailedPrecondition);
 }
 
-/// The time limit that the broker gives a transaction of this name, to a new topic of this name.
+/// Returns the timeout that the broker assigns to a transaction. `name` is both the transactional id and the name of a
+/// new topic.
 async fn timeout_ms(client: &Client, name: &str) -> i32 {
     client.create_topic(&NewTopic::new(name, 1)).await.unwrap();
     let mut producer = Producer::open(client).await.unwrap();
@@ -313,7 +314,7 @@ async fn a_fenced_writer_writes_nothing_more() {
     assert_eq!(zombie.flush().await.unwrap_err().code, Code::Fenced);
     write(&mut heir, "fenced", 20..30).await;
     let prepared = heir.prepare().await.unwrap().unwrap();
-    // Its transaction is another one than the heir's.
+    // The zombie's abort does not affect its successor's transaction.
     zombie.abort().await.unwrap();
     assert_eq!(client.end(&prepared, true).await.unwrap(), Outcome::Committed);
     assert_eq!(client.end(&prepared, true).await.unwrap(), Outcome::WasCommitted);
@@ -325,7 +326,7 @@ async fn a_fenced_writer_writes_nothing_more() {
 }
 
 #[tokio::test]
-async fn every_login_works_and_wrong_ones_say_why_without_secrets() {
+async fn every_login_mechanism_works_and_failures_are_explained_without_secrets() {
     let Some(kafka) = Kafka::shared() else { return };
     let quoted = kafka::PASSWORD.replace('\\', r"\\").replace('"', "\\\"");
     let module = |name: &str, password: &str| {
@@ -366,7 +367,7 @@ async fn every_login_works_and_wrong_ones_say_why_without_secrets() {
         .topics()
         .await
         .unwrap();
-    // Without a certificate of its own, and where nobody knows who has signed the broker's.
+    // Connecting fails without a client certificate, and without the CA that signed the broker's certificate.
     for properties in [vec![trusted], identity.to_vec()] {
         let error = client_at(kafka, Listener::Ssl, &[&properties[..], &[("default.api.timeout.ms", "0")]].concat());
         assert!(error.topics().await.is_err());
@@ -381,7 +382,7 @@ async fn a_transaction_outlives_the_broker_and_its_writer() {
         kafka.kill(1);
         kafka.restart(1);
     };
-    // A busy machine takes its time for three restarts.
+    // Three restarts can take a long time on a busy machine.
     let client = client(&kafka, &[("isolation.level", "read_committed"), ("transaction.timeout.ms", "900000")]);
     client.create_topic(&NewTopic::new("outlived", 2)).await.unwrap();
     let mut producer = Producer::open(&client).await.unwrap();

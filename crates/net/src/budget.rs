@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn bytes_count_until_their_request_is_let_go_of() {
+    async fn bytes_are_charged_until_their_request_is_dropped() {
         let echo = tower::service_fn(async |request: Request<Body>| Ok(Response::new(request.into_body())));
         let mut service = Budgeted::new(echo, 40);
         let mut send = async |address: &str| {

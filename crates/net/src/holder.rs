@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_socket_has_its_holder_as_long_as_it_is_open() {
+    async fn the_owner_of_a_socket_is_known_only_while_it_is_open() {
         let own = Some(rustix::process::geteuid().as_raw());
         for address in ["127.0.0.1:0", "[::1]:0"] {
             // Not every machine has IPv6.
@@ -140,14 +140,14 @@ mod tests {
             assert_eq!((of(&server).await, of(&client).await), (own, own));
             assert!(ask_kernel(theirs, ours).ok().is_none_or(|user| user == own));
             drop(client);
-            // A process that another test starts may share it for a moment.
+            // A process spawned by another test may briefly inherit the socket.
             server.readable().await.unwrap();
             assert_eq!((of(&server).await, read_tables(theirs, ours)), (None, None), "closed, it is not root's");
         }
     }
 
     #[test]
-    fn the_table_tells_the_user_of_that_end_which_is_asked_for() {
+    fn the_socket_table_yields_the_user_of_the_requested_endpoint() {
         let [client, server, closed] = [40_000, 6123, 40_001].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let line = |local, remote, user, inode| {
             format!(

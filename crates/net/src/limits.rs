@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_origin_that_has_all_it_may_keeps_out_nobody_else() {
+    fn an_origin_at_its_limit_does_not_block_other_origins() {
         let places = OriginLimits::new(4, 2);
         let take = |address: &str, os_user| {
             places.take(&Peer { address: address.parse().unwrap(), secured: true, tls: false, node: None, os_user }, 1)

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_room_for_a_connection_nobody_asks_for_one_without_a_pause() {
+    async fn accept_backs_off_when_file_descriptors_run_out() {
         use std::cell::{Cell, RefCell};
 
         let no_room = || Err(io::Error::from_raw_os_error(rustix::io::Errno::MFILE.raw_os_error()));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_does_not_begin_to_speak_loses_the_connection() {
+    async fn a_connection_without_a_complete_greeting_times_out() {
         let listener = Listener::bind("rpc.address", "127.0.0.1:0", None).await.unwrap();
         let mut client = TcpStream::connect(listener.address().unwrap()).await.unwrap();
         client.write_all(b"PRI * ").await.unwrap();

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_read_back_and_nothing_else_is_one() {
+    fn node_names_round_trip_and_invalid_ones_are_rejected() {
         for name in ["store", "jobmanager/2", "taskmanager/tm-1.a"] {
             assert_eq!(name.parse::<NodeName>().unwrap().to_string(), name);
         }

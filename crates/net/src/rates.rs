@@ -63,7 +63,7 @@ mod tests {
     use crate::NodeName;
 
     #[test]
-    fn a_stranger_has_its_burst_and_then_its_rate_and_takes_nothing_from_others() {
+    fn each_unknown_peer_has_its_own_burst_and_rate_limit() {
         let rates = Rates::new(10, 3);
         let start = Instant::now();
         let stranger = |address: &str| Peer {

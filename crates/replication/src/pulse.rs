@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_says_nothing_is_heard_until_it_steps_down() {
+    fn heartbeats_are_repeated_for_a_stalled_leader_until_it_steps_down() {
         let (transport, pulse, wire, status) = leading(usize::MAX);
         pulse.start(status.subscribe()).unwrap();
         let beat = message(MessageType::MsgHeartbeat);
@@ -165,15 +165,15 @@ mod tests {
         }
         status.send_modify(|status| status.role = Role::Follower);
         drop(transport);
-        // The thread ends, and the wire with it: what still comes is counted.
+        // The thread exits and closes the channel, so this checks all remaining messages.
         assert!(wire.iter().all(|(_, sent)| sent == beat));
     }
 
     #[test]
-    fn a_leader_that_never_comes_back_falls_silent() {
+    fn heartbeats_stop_for_a_permanently_stalled_leader() {
         let (transport, pulse, wire, status) = leading(4);
         transport.send(id(2), message(MessageType::MsgHeartbeat));
-        // It returns although the member still leads, and its transport is there.
+        // The call returns even though the member is still the leader and its transport is alive.
         assert!(pulse.accompany(&status.subscribe()));
         assert!(wire.try_iter().count() > 1);
         drop(transport);

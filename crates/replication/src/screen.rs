@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_raft_panics_on_is_dropped_and_the_group_goes_on() {
+    fn messages_that_would_panic_raft_are_dropped() {
         let mut group = Group::new();
         let raft = &group.members[0].raft.raft;
         let term = raft.term;
@@ -164,7 +164,7 @@ mod tests {
             let mut proposed = group.propose();
             group.deliver(None);
             assert!(proposed.try_recv().unwrap().is_ok(), "{why}");
-            // The next ones are about the log as it was.
+            // The remaining cases assume the original log.
             group = Group::new();
         }
     }

@@ -168,7 +168,8 @@ impl Transfers {
 mod tests {
     use super::*;
 
-    /// Delivers everything between a sender (1) and a receiver (2), but what `lose` takes; returns what arrived whole.
+    /// Delivers frames between a sender (1) and a receiver (2), dropping those that `lose` selects. Returns the message
+    /// if it arrived completely.
     fn deliver(
         sender: &mut Transfers,
         receiver: &mut Transfers,
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_arrives_whole_whatever_is_lost() {
+    fn a_snapshot_transfer_completes_despite_lost_frames() {
         for lost in 3..20 {
             let mut sender = Transfers::new(64);
             let mut receiver = Transfers::new(64);
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_nobody_answers_fails() {
+    fn an_unacknowledged_transfer_fails() {
         let mut sender = Transfers::new(64);
         sender.start(1, 1, 2, message());
         for _ in 1..GIVE_UP_TICKS {

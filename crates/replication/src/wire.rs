@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_frame_survives_the_wire_and_nothing_shorter_is_taken_for_one() {
+    fn frames_round_trip_and_truncated_frames_are_rejected() {
         let transfer = TransferId { term: 3, from: 1, number: 9 };
         let frames = [
             Frame::Raft(Bytes::from_static(b"message")),

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_key_takes_a_value_that_looks_like_a_number() {
+    fn a_string_setting_accepts_a_value_that_looks_like_a_number() {
         let none = Overrides::new();
         assert_eq!(load(None, &[("WEIR_SAMPLE_NAME", "7")], &none, &[]).unwrap().name, "7");
         assert_eq!(load(None, &[], &none, &["name=\"quoted\""]).unwrap().name, "quoted");

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ring_is_bounded_in_events_and_in_bytes_and_says_how_far_back_it_goes() {
+    fn the_ring_is_bounded_in_events_and_bytes_and_reports_its_time_range() {
         let event = |at_us, message: &str| LogEvent {
             at_us,
             level: "INFO".to_owned(),

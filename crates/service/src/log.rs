@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_is_none_is_refused_where_it_was_written() {
+    fn an_invalid_log_level_is_rejected_with_its_location() {
         let error = toml::from_str::<LogConfig>("level = \"verbose\"").unwrap_err().to_string();
         assert!(error.contains("line 1") && error.contains("\nLevels are error"), "{error}");
         assert_eq!(toml::from_str::<LogConfig>("level = \"warning\"").unwrap().level, "warning");

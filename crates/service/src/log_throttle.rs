@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fails_for_an_hour_is_said_at_once_and_then_once_a_minute_at_most() {
+    fn a_persistent_failure_is_logged_at_once_then_backs_off_to_once_a_minute() {
         let mut log_throttle = LogThrottle::default();
         let hour = 3_600_000;
         let tries = (hour..2 * hour).step_by(200).filter(|now| log_throttle.is_due(Millis(*now)));

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn checkpoints_begin_and_end_and_savepoints_are_told_whole() {
+    fn checkpoints_log_only_start_and_end_while_savepoints_log_every_step() {
         let written = LogBuffer::default();
         let out = written.clone();
         let layer =

@@ -136,7 +136,7 @@ mod tests {
         for line in ["first\n", "second\n", "third\n"] {
             write(line).unwrap();
         }
-        // As where a process may open no more files: the name is free, and cannot be taken.
+        // Imitate file descriptor exhaustion: the log file does not exist and cannot be created.
         let aside = dir.path().join("aside");
         std::fs::rename(&path, &aside).unwrap();
         std::os::unix::fs::symlink(dir.path().join("missing/weir.log"), &path).unwrap();

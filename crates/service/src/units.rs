@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_value_of_a_configuration_says_what_to_write() {
+    fn an_invalid_config_value_error_shows_the_expected_format() {
         #[derive(Debug, Deserialize)]
         struct Sample {
             #[serde(rename = "keep_for")]

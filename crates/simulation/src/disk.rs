@@ -24,13 +24,13 @@ pub(crate) struct Disk(Arc<Mutex<Content>>);
 struct Content {
     names: BTreeMap<String, u64>,
     names_durable: BTreeMap<String, u64>,
-    /// What happened to names since the directory was synced.
+    /// Directory entry changes since the last directory sync.
     renamings: Vec<Renaming>,
     files: BTreeMap<u64, Bytes>,
     created: u64,
-    /// So many more changes succeed.
+    /// The number of further changes that succeed.
     changes_left: Option<u64>,
-    /// The next sync fails, for good.
+    /// Whether the next sync fails and permanently loses its data.
     loses_sync: bool,
     /// The planted bug: syncing does nothing.
     ignores_sync: bool,
@@ -40,12 +40,12 @@ struct Content {
 struct Bytes {
     now: Vec<u8>,
     durable: Vec<u8>,
-    /// The bytes before here count as written, whether they were or a sync of them has failed.
+    /// The length of the prefix that is marked clean, whether its sync succeeded or failed.
     clean: usize,
 }
 
 impl Bytes {
-    /// Has these bytes follow those that count as written; what was lost of them reads as zeros from then on.
+    /// Persists `tail` after the clean prefix. Lost bytes of that prefix become zeros.
     fn write_out(&mut self, tail: &[u8]) {
         if !tail.is_empty() {
             self.durable.resize(self.clean, 0);
@@ -61,7 +61,7 @@ enum Renaming {
 }
 
 impl Disk {
-    /// A disk that lies about syncing.
+    /// Creates a disk whose syncs succeed without persisting anything.
     pub(crate) fn ignoring_sync() -> Self {
         Self(Arc::new(Mutex::new(Content { ignores_sync: true, ..Content::default() })))
     }
@@ -71,17 +71,17 @@ impl Disk {
         self.0.lock().changes_left = Some(changes);
     }
 
-    /// Lets the next sync fail, and what it was to make durable be lost in the next crash; all else goes on.
+    /// Makes the next sync fail, so that the next crash loses its data. Other operations still succeed.
     pub(crate) fn lose_sync(&self) {
         self.0.lock().loses_sync = true;
     }
 
-    /// Whether nothing succeeds any more until the crash.
+    /// Returns whether all changes fail until the next crash.
     pub(crate) fn is_failing(&self) -> bool {
         self.0.lock().changes_left == Some(0)
     }
 
-    /// Loses what a crash of the machine would.
+    /// Discards unsynced data as a machine crash would.
     pub(crate) fn crash(&self, random: &mut Random) {
         let content = &mut *self.0.lock();
         (content.changes_left, content.loses_sync) = (None, false);
@@ -102,13 +102,13 @@ impl Disk {
     }
 }
 
-/// What may be left of bytes that were written at `offset` and not synced.
+/// Returns a random torn remainder of unsynced bytes written at `offset`.
 fn torn(tail: &[u8], offset: usize, random: &mut Random) -> Vec<u8> {
     match random.below(3) {
         0 => Vec::new(),
         1 => tail[..random.below(tail.len() as u64 + 1) as usize].to_vec(),
         _ => {
-            // The file has its new length, but some sectors of it never arrived.
+            // The file has its new length, but a sector was never written.
             let mut tail = tail.to_vec();
             let sectors = (offset + tail.len()).div_ceil(SECTOR_BYTES) - offset / SECTOR_BYTES;
             let lost = offset / SECTOR_BYTES + random.below(sectors as u64) as usize;
@@ -148,7 +148,7 @@ impl Content {
         }
     }
 
-    /// Whether a sync is to fail although the machine goes on.
+    /// Consumes a pending sync failure, and returns whether there was one.
     fn takes_loss(&mut self) -> bool {
         std::mem::take(&mut self.loses_sync)
     }

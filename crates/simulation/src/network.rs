@@ -11,7 +11,7 @@ use crate::random::Random;
 use weir_replication::NodeId;
 use weir_replication::Transport;
 
-/// How bad the network is, in thousandths and ticks.
+/// Network fault rates in thousandths, and delays in ticks.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Weather {
     pub(crate) lost: u64,
@@ -19,12 +19,12 @@ pub(crate) struct Weather {
     pub(crate) delay_max: u64,
 }
 
-/// Messages on their way.
+/// A simulated network and its in-flight messages.
 #[derive(Default)]
 pub(crate) struct Network {
     pub(crate) weather: Weather,
     sent: Outbox,
-    /// By when they arrive, and the order in which they were sent.
+    /// In-flight messages, by arrival tick and send order.
     under_way: BTreeMap<(u64, u64), (u64, Bytes)>,
     numbered: u64,
     /// Links that are cut, from and to.
@@ -46,12 +46,12 @@ impl Transport for Link {
 }
 
 impl Network {
-    /// The end of member `from`.
+    /// Returns the transport of member `from`.
     pub(crate) fn link(&self, from: u64) -> Box<dyn Transport> {
         Box::new(Link { from, sent: self.sent.clone() })
     }
 
-    /// Takes what members have sent, at tick `now`.
+    /// Collects the sent messages at tick `now` and schedules their delivery.
     pub(crate) fn collect(&mut self, now: u64, random: &mut Random) {
         for (from, to, message) in std::mem::take(&mut *self.sent.lock()) {
             if self.cut.contains(&(from, to)) || random.chance(self.weather.lost) {
@@ -65,13 +65,13 @@ impl Network {
         }
     }
 
-    /// What has arrived by tick `now`, in order.
+    /// Removes and returns the messages due by tick `now`, in order.
     pub(crate) fn arrived(&mut self, now: u64) -> Vec<(u64, Bytes)> {
         let later = self.under_way.split_off(&(now + 1, 0));
         std::mem::replace(&mut self.under_way, later).into_values().collect()
     }
 
-    /// Cuts the links from `these` to everybody else of `all`, and the links back unless `one_way`.
+    /// Cuts the links from `these` to the rest of `all`, and the reverse links unless `one_way`.
     pub(crate) fn part(&mut self, these: &[u64], all: &[u64], one_way: bool) {
         for one in these {
             for other in all.iter().filter(|other| !these.contains(other)) {

@@ -1,10 +1,10 @@
 //! Random numbers that depend on a seed and on nothing else (SplitMix64).
 
-/// A stream of numbers.
+/// A deterministic random number generator.
 pub(crate) struct Random(u64);
 
 impl Random {
-    /// The stream of `seed`.
+    /// Creates a generator from `seed`.
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -17,17 +17,17 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `end`, which is not 0.
+    /// Returns a number below `end`, which must not be 0.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
         self.next() % end
     }
 
-    /// True so many times in a thousand.
+    /// Returns `true` with a probability of `thousandths` / 1000.
     pub(crate) fn chance(&mut self, thousandths: u64) -> bool {
         self.below(1000) < thousandths
     }
 
-    /// One of `choices`, of which there is one at least.
+    /// Picks one of `choices`, which must not be empty.
     pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len() as u64) as usize]
     }

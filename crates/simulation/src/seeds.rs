@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Runs one seed and returns what happened, or what went wrong.
+/// Runs one seed and returns its result or panic message.
 pub(crate) fn outcome<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
@@ -11,8 +11,8 @@ pub(crate) fn outcome<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     })
 }
 
-/// Runs `WEIR_SIMULATION_SEED`, or the first `WEIR_SIMULATION_SEEDS`, which are `seeds` by default; panics with the first that
-/// breaks a promise. What the seeds returned, in no order.
+/// Runs the seed `WEIR_SIMULATION_SEED`, or else the first `WEIR_SIMULATION_SEEDS` seeds (default: `seeds`). Returns
+/// their results in any order, and panics at the first invariant violation.
 pub(crate) fn run_all<T: Send>(seeds: u64, run: impl Fn(u64) -> Result<T, String> + Sync) -> Vec<T> {
     let run = |seed| {
         run(seed).unwrap_or_else(|error| panic!("seed {seed}: {error}\nWEIR_SIMULATION_SEED={seed} runs it again"))
@@ -42,7 +42,7 @@ pub(crate) fn run_all<T: Send>(seeds: u64, run: impl Fn(u64) -> Result<T, String
     })
 }
 
-/// The first seed of so many that breaks a promise.
+/// Returns the first seed below `seeds` that violates an invariant.
 pub(crate) fn first_failure<T>(seeds: u64, run: impl Fn(u64) -> Result<T, String>) -> Option<(u64, String)> {
     (0..seeds).find_map(|seed| Some((seed, run(seed).err()?)))
 }

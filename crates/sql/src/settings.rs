@@ -381,7 +381,7 @@ mod tests {
             assert_eq!(of(key, own).unwrap().warnings, Vec::<String>::new(), "{key}");
             assert!(of(key, other).unwrap_err().hint.unwrap().starts_with("It takes '"), "{key}");
         }
-        // Nobody knows what a key may mean that Flink has only later.
+        // A key from a later Flink version is rejected, because its effect is unknown.
         assert!(of("table.exec.sink.new-enforcer", "DROP").is_err());
     }
 
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_duration_that_may_mean_two_things_is_refused_with_what_to_write() {
+    fn ambiguous_duration_is_rejected_with_a_hint() {
         let error = of("table.exec.state.ttl", "6M").unwrap_err();
         assert_eq!(error.message, "option 'table.exec.state.ttl' does not take the value '6M'");
         assert!(error.hint.unwrap().starts_with("Write 6min for minutes"));

@@ -52,13 +52,13 @@ const WORDS: [&str; 16] = [
     "porcelain",
 ];
 
-/// The values of a row beside its key, which is a BIGINT.
+/// The value columns of a row. The key is a BIGINT.
 #[derive(Clone, Copy)]
 struct Shape {
     name: &'static str,
-    /// Numbers; the first is a small count, the others have any bits.
+    /// The number of integer columns. The first holds a small count, and the others hold arbitrary bits.
     numbers: usize,
-    /// Bytes of a text.
+    /// The length of the string column in bytes.
     text: usize,
 }
 
@@ -137,7 +137,7 @@ fn freeze(state: &mut State) -> FrozenTable {
     table
 }
 
-/// How long this thread has had a core, the kernel's work for it included.
+/// Returns this thread's CPU time, including kernel time.
 fn computed_ns() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     text.split(' ').next().unwrap().parse().unwrap()
@@ -148,8 +148,8 @@ fn median<T: Copy + PartialOrd>(mut values: Vec<T>) -> T {
     values[values.len() / 2]
 }
 
-/// Writes a snapshot of each part at the same time, as the subtasks of a job do: its files, how long that took, and how long the
-/// threads have had a core.
+/// Writes a snapshot of all parts concurrently, like the subtasks of a job. Returns the files, the elapsed time and the
+/// threads' CPU time.
 fn save(parts: &mut [State], store: &LocalDirectory, round: usize) -> (Vec<StateFile>, Duration, u64) {
     let frozen: Vec<FrozenTable> = parts.iter_mut().map(freeze).collect();
     let started = Instant::now();

@@ -57,7 +57,8 @@ impl SnapshotMemory for Account {
     }
 }
 
-/// Runs `work`, checks that the peak of the account is close to that of the allocator, and returns the result and the latter.
+/// Runs `work` and checks that the accounted peak is close to the allocator's peak. Returns the result and the
+/// allocator's peak.
 fn accounted<T>(what: &str, limit: u64, work: impl FnOnce(&Memory) -> T) -> (T, u64) {
     let account = Account::new(limit);
     let memory = Arc::clone(&account) as Memory;

@@ -100,7 +100,7 @@ fn a_null_after_plain_keys_is_a_key_of_its_own() {
 
 #[test]
 fn keys_that_are_read_together_may_be_longer_than_two_gibibytes() {
-    // So many are too much for a test. What counts is that their offsets have 64 bits.
+    // That many bytes are too much for a test, so only check that the offsets have 64 bits.
     let array: ArrayRef = Arc::new(StringArray::from(vec!["a", "b"]));
     let keys = [Values::for_key(&array).unwrap()];
     let mut table = KeyTable::new(&[Form::Bytes], 0);

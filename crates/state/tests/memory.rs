@@ -18,7 +18,7 @@ use weir_state::values::{Form, Values};
 use weir_state::{Runs, Since, write_increment, write_tables};
 use weir_types::{Code, Error, Result};
 
-/// Counts, and has a limit.
+/// A memory account with a limit.
 #[derive(Debug)]
 struct Counted {
     held: AtomicI64,
@@ -65,8 +65,8 @@ fn pages_of<'a>(len: usize, get: impl Fn(u32) -> &'a u64) -> BTreeMap<usize, i64
     (0..len).step_by(PAGE_SLOTS).map(page).collect()
 }
 
-/// Bytes of the values in pages that snapshots hold and the operator does not, the number of these pages, and how often
-/// snapshots hold any page.
+/// Returns the bytes and the number of the pages that only snapshots hold, and the total number of page handles in
+/// snapshots.
 fn held_alone(pages: &Pages<u64>, snapshots: &[FrozenPages<u64>]) -> (i64, i64, i64) {
     let own: BTreeSet<usize> = pages_of(pages.len(), |slot| pages.get(slot)).into_keys().collect();
     let mut alone: BTreeMap<usize, i64> = BTreeMap::new();
@@ -105,7 +105,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn as_much_is_counted_as_snapshots_hold_alone_and_nothing_when_they_are_gone(
+    fn memory_held_only_by_snapshots_is_charged_until_they_are_dropped(
         steps in prop::collection::vec(step(), 1..60),
     ) {
         let counted = Counted::new(i64::MAX);
@@ -118,13 +118,13 @@ proptest! {
                 Step::Grow(by) => pages.grow(pages.len() + by, &7),
                 Step::Freeze => snapshots.push(pages.freeze(&memory)),
                 Step::Drop(which) if !snapshots.is_empty() => drop(snapshots.swap_remove(which.index(snapshots.len()))),
-                // A window that fires takes its pages with it.
+                // A window drops its pages when it fires.
                 Step::Replace => pages = Pages::new(),
                 _ => {}
             }
             let (bytes, alone, handles) = held_alone(&pages, &snapshots);
             let least = bytes + handles * size_of::<usize>() as i64;
-            // Beside the values: room that a page has left, and what describes pages and snapshots.
+            // The overhead is the unused capacity of pages, and the metadata of pages and snapshots.
             let most = alone * 2 * (PAGE_SLOTS * size_of::<u64>()) as i64 + (handles + snapshots.len() as i64) * 100;
             prop_assert!((least..=most).contains(&counted.held()), "{least} <= {} <= {most}", counted.held());
         }
@@ -136,7 +136,7 @@ proptest! {
     }
 }
 
-/// Keys of numbers and texts, with a text each.
+/// A table with a key of a number and a string, and a string value.
 struct Table {
     keys: KeyTable,
     texts: Pages<Option<Arc<[u8]>>>,
@@ -195,7 +195,7 @@ fn values_that_pages_point_to_are_counted_with_them() {
     let handles = counted.held();
     assert!(handles < 20_000, "{handles}");
     table.put(0..ROWS, "second");
-    // What was copied: the texts of the first version with the pages that point to them. Keys have not changed.
+    // The copied bytes are the original strings and the pages that point to them. The keys have not changed.
     let pages = ROWS * size_of::<Option<Arc<[u8]>>>() as i64;
     let copied = counted.held() - handles - pages;
     assert!((ROWS * 5..ROWS * 64).contains(&copied), "{copied}");
@@ -206,7 +206,7 @@ fn values_that_pages_point_to_are_counted_with_them() {
 }
 
 #[test]
-fn writing_counts_what_it_takes_and_gives_all_of_it_back() {
+fn writing_charges_its_memory_and_releases_all_of_it() {
     let directory = tempfile::tempdir().unwrap();
     let store = LocalDirectory::new(directory.path().join("chk-1"));
     let counted = Counted::new(i64::MAX);
@@ -215,7 +215,7 @@ fn writing_counts_what_it_takes_and_gives_all_of_it_back() {
     let files = write_tables(vec![table.freeze(Since::Start, &memory)], &store, "p").unwrap();
     assert_eq!((files[0].rows, counted.held()), (ROWS as u64, 0));
     let most = counted.most.load(Ordering::Relaxed);
-    // The list of rows has 16 bytes for each, and a block of 32,768 rows is gathered and encoded.
+    // The row list takes 16 bytes per row, and one block of 32,768 rows is gathered and encoded.
     assert!(most > ROWS * 16 + 32_768 * 30, "{most}");
     assert!(most < ROWS * 16 + (24 << 20), "{most}");
 }
@@ -227,7 +227,7 @@ fn a_snapshot_that_does_not_fit_leaves_neither_files_nor_memory() {
     let store = LocalDirectory::new(&path);
     let mut table = Table::new(ROWS);
     let mut refused = 0;
-    // From nothing at all to nearly enough: refused before the rows are listed, or at a block.
+    // The limits range from zero to nearly enough, so the write fails before the rows are listed or at a block.
     for limit in [0, 100_000, ROWS * 16, 4 << 20] {
         let counted = Counted::new(limit);
         let memory: Memory = Arc::clone(&counted) as Memory;

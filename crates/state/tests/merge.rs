@@ -58,7 +58,8 @@ fn read(store: &dyn SnapshotStore, parts: &[OperatorSnapshot], range: KeyRange) 
     rows
 }
 
-/// Runs of a subtask: the first has every even hash below `hashes`, the others change and add some.
+/// Returns the runs of a subtask. The first has every second hash of the range, and the others update and add some
+/// rows.
 fn runs(first: u64, hashes: u64) -> Vec<Rows> {
     let all = (first..first + hashes).step_by(2).flat_map(|hash| (0..3).map(move |key| ((hash, key), hash as i64)));
     let some = |step: usize, sign: i64| {
@@ -97,7 +98,7 @@ fn long_rows_come_in_batches_of_bounded_size_even_those_of_one_hash() {
     const LENGTH: usize = 100_000;
     let directory = tempfile::tempdir().unwrap();
     let store = LocalDirectory::new(directory.path());
-    // Two runs take turns, and then have the same hash.
+    // The hashes of the two runs first alternate, and then are equal.
     let first: Rows = (0..40).map(|hash| ((2 * hash, 0), 1)).chain((0..150).map(|key| ((1_000, key), 1))).collect();
     let second: Rows =
         (0..40).map(|hash| ((2 * hash + 1, 0), 2)).chain((75..225).map(|key| ((1_000, key), 2))).collect();
@@ -149,7 +150,7 @@ fn a_column_without_a_type_is_read_back() {
 }
 
 #[test]
-fn a_projection_still_replaces_by_the_columns_that_it_leaves_out() {
+fn a_projected_read_still_deduplicates_by_omitted_key_columns() {
     let directory = tempfile::tempdir().unwrap();
     let store = LocalDirectory::new(directory.path());
     let runs = runs(0, 1000);
@@ -164,7 +165,7 @@ fn a_projection_still_replaces_by_the_columns_that_it_leaves_out() {
 }
 
 #[test]
-fn shared_files_lie_beside_the_snapshots_and_names_lead_nowhere_else() {
+fn shared_files_are_stored_next_to_snapshots_and_paths_cannot_escape() {
     let job = tempfile::tempdir().unwrap();
     let one = LocalDirectory::new(job.path().join("chk-1"));
     let two = LocalDirectory::new(job.path().join("chk-2"));

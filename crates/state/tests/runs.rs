@@ -24,16 +24,16 @@ use weir_types::ids::{Parallelism, SnapshotId, SubtaskIndex};
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{OperatorSnapshot, StateFile, shared_path};
 
-/// From this number on, texts are long.
+/// The first number whose key has a long string.
 const LONG: i64 = 1_000_000;
 const LONG_BYTES: usize = 100_000;
 
-/// Keys are a number and a text that follows from it.
+/// Returns the string part of a key, which is derived from its number.
 fn text(number: i64) -> String {
     "x".repeat(if number < LONG { number as usize % 20 } else { LONG_BYTES })
 }
 
-/// A table of counts as an operator holds it, and what it should hold.
+/// An operator's table of counts, and a model of its expected contents.
 struct Table {
     keys: KeyTable,
     counts: Pages<i64>,
@@ -74,7 +74,7 @@ impl Table {
             assert_eq!(slot.is_some(), self.model.remove(number).is_some());
             if let Some(slot) = slot {
                 self.keys.remove(slot).unwrap();
-                // The next key in this slot starts anew.
+                // Reset the count for the next key that uses this slot.
                 *self.counts.get_mut(slot) = 0;
             }
         }
@@ -130,7 +130,7 @@ impl Job {
         }
     }
 
-    /// Takes a checkpoint, which completes or not.
+    /// Takes a checkpoint, which completes only if `completes` is set.
     fn checkpoint(&mut self, table: &mut Table, completes: bool) -> Increment {
         self.number += 1;
         let frozen = table.freeze(self.since());
@@ -149,7 +149,7 @@ impl Job {
         increment
     }
 
-    /// Deletes what the newest checkpoint does not refer to.
+    /// Deletes the shared files that the newest checkpoint does not refer to.
     fn keep_only(&self, files: &[StateFile]) {
         let shared = LocalDirectory::new(self.root.path().join("shared"));
         for name in shared.list().unwrap() {
@@ -194,7 +194,7 @@ enum Step {
     },
     /// A savepoint, or a failure before anything was written.
     Freeze,
-    /// The attempt ends: the next one has the state of the newest checkpoint, and knows nothing of its runs.
+    /// Starts a new attempt, which has the state of the newest checkpoint but does not reuse its runs.
     Restart(u32),
 }
 
@@ -250,7 +250,7 @@ proptest! {
 }
 
 #[test]
-fn what_a_checkpoint_writes_follows_what_has_changed() {
+fn checkpoint_size_is_proportional_to_the_changes() {
     let mut table = Table::new();
     let mut job = Job::new();
     table.add(&(0..20_000).collect::<Vec<_>>(), 1);
@@ -268,7 +268,7 @@ fn what_a_checkpoint_writes_follows_what_has_changed() {
 }
 
 #[test]
-fn what_an_aborted_checkpoint_or_a_savepoint_froze_is_in_the_next_checkpoint() {
+fn changes_frozen_by_an_aborted_checkpoint_or_a_savepoint_are_in_the_next_checkpoint() {
     let mut table = Table::new();
     let mut job = Job::new();
     table.add(&(0..1_000).collect::<Vec<_>>(), 1);
@@ -306,7 +306,7 @@ fn runs_are_merged_and_the_table_is_written_whole_within_the_bounds() {
     }
     assert_eq!(job.restored(job.base.as_ref().unwrap(), 2), table.model);
     assert!(most <= 1 + 2 * FAN_OUT, "{most} runs");
-    // Of twelve rows or tombstones that change for each.
+    // Twelve rows or tombstones change per checkpoint.
     assert!(written <= 12 * checkpoints as u64 * 4, "{written} rows written");
     assert!(whole >= 3, "written whole {whole} times");
 }
@@ -329,7 +329,7 @@ fn merged_runs_of_long_rows_have_blocks_of_bounded_size() {
 }
 
 #[test]
-fn a_checkpoint_that_is_given_up_leaves_no_file() {
+fn an_aborted_checkpoint_leaves_no_file() {
     let mut table = Table::new();
     let mut job = Job::new();
     table.add(&(0..1_000).collect::<Vec<_>>(), 1);
@@ -339,7 +339,7 @@ fn a_checkpoint_that_is_given_up_leaves_no_file() {
     job.number += 1;
     let store = job.store();
     let prefix = shared_path(&job.id(), "x");
-    // The second table has the name of the first, so that its file is there already.
+    // Both tables have the same name, so the second table's file already exists.
     let error = write_increment(frozen, job.base.as_ref().unwrap(), store.as_ref(), &prefix, &|| true).unwrap_err();
     assert_eq!(error.code, Code::AlreadyExists);
     let error =

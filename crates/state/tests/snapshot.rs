@@ -34,7 +34,7 @@ use weir_types::{Code, Error};
 
 type Rows = BTreeMap<(i64, Option<String>), i64>;
 
-/// A table keyed by (number, text) with one count per key, as an operator holds it.
+/// Builds a table keyed by (number, string) with one count per key, as an operator holds it.
 fn table_of<'a>(rows: impl IntoIterator<Item = (&'a (i64, Option<String>), &'a i64)>) -> FrozenTable {
     let rows: Vec<_> = rows.into_iter().collect();
     let numbers: ArrayRef = Arc::new(rows.iter().map(|((number, _), _)| *number).collect::<Int64Array>());
@@ -68,7 +68,7 @@ fn table_of<'a>(rows: impl IntoIterator<Item = (&'a (i64, Option<String>), &'a i
         )
 }
 
-/// What a subtask takes back.
+/// Returns the rows that a subtask restores for `range`.
 fn load(store: &dyn SnapshotStore, subtasks: &[OperatorSnapshot], range: KeyRange) -> Result<Rows, Error> {
     let mut rows = Rows::new();
     for state in StateReader::open(store, subtasks, range, &uncounted())? {
@@ -214,7 +214,7 @@ fn only_blocks_that_overlap_are_read() {
     let subtasks = write(&store, &rows, 1);
     let file = only_file(&subtasks);
     assert_eq!((file.rows, file.blocks.len()), (100_000, 4));
-    // Damage the last block: the lower half of the space does not need it.
+    // Corrupt the last block, which the lower half of the key space does not need.
     let path = directory.path().join(&file.path);
     let mut bytes = fs::read(&path).unwrap();
     bytes[file.blocks[3].offset as usize + 2000] ^= 1;
@@ -227,7 +227,7 @@ fn only_blocks_that_overlap_are_read() {
     assert!(error.message.ends_with(&format!("offset {}", file.blocks[3].offset)), "{error}");
 }
 
-/// Notes what is held, and the most that was held at once.
+/// Tracks current and peak memory use.
 #[derive(Debug, Default)]
 struct Most {
     held: AtomicU64,
@@ -250,7 +250,7 @@ impl SnapshotMemory for Most {
 }
 
 #[test]
-fn whoever_takes_rows_in_as_they_come_holds_one_block_of_them_at_most() {
+fn streaming_restore_holds_at_most_one_block() {
     let directory = tempfile::tempdir().unwrap();
     let store = LocalDirectory::new(directory.path());
     let subtasks = write(&store, &sample(100_000), 1);
@@ -327,12 +327,12 @@ fn other_table() -> FrozenTable {
 }
 
 #[test]
-fn a_snapshot_that_is_given_up_leaves_nothing() {
+fn cancelled_snapshot_leaves_no_files() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("chk-1");
     let store = LocalDirectory::new(&path);
     let tables = || vec![table_of(&sample(10)), FrozenTable::of_rows("empty", |_| {}), other_table()];
-    // Asked before each of three tables and before the one block of two: given up at every point there is.
+    // Cancel at every check: before each of the three tables, and before the single block of the two non-empty ones.
     for wanted_times in 0..5 {
         let asked = Cell::new(0);
         let wanted = || asked.replace(asked.get() + 1) < wanted_times;
@@ -403,7 +403,7 @@ fn a_large_manifest_reads_back_piece_by_piece_and_damage_in_it_is_found() {
 }
 
 #[test]
-fn the_manifest_goes_to_whoever_is_first() {
+fn first_writer_of_the_manifest_wins() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| LocalDirectory::new(directory.path().join(name));
 
@@ -422,7 +422,7 @@ fn the_manifest_goes_to_whoever_is_first() {
     assert_eq!(publish_manifest(&store, &ours).unwrap_err().code, Code::FailedPrecondition);
     assert_eq!(read_manifest(&store).unwrap_err().code, Code::FailedPrecondition);
 
-    // On a full disk the marker is an empty file, whose it ever is.
+    // On a full disk the marker is an empty file, which does not identify its writer.
     let store = at("full");
     assert_eq!(store.publish(MANIFEST, &[]).unwrap(), Created::New);
     assert_eq!(abort_manifest(&store, &marker("ours")).unwrap(), AbortOutcome::Aborted);
@@ -433,12 +433,12 @@ fn the_manifest_goes_to_whoever_is_first() {
 }
 
 #[test]
-fn what_is_published_outlives_a_crash_that_has_left_it_a_second_name() {
+fn published_manifest_survives_a_leftover_temporary_hard_link() {
     let directory = tempfile::tempdir().unwrap();
     let store = LocalDirectory::new(directory.path());
     let ours = manifest(Vec::new(), "ours");
     publish_manifest(&store, &ours).unwrap();
-    // In a container, the next process has the id of the one that died.
+    // In a container, the restarted process has the same pid as the one that died.
     let left = directory.path().join(format!(".{MANIFEST}.{}.tmp", std::process::id()));
     fs::hard_link(directory.path().join(MANIFEST), &left).unwrap();
     assert_eq!(abort_manifest(&store, &marker("ours")).unwrap(), AbortOutcome::Published(Box::new(ours.clone())));
@@ -447,7 +447,7 @@ fn what_is_published_outlives_a_crash_that_has_left_it_a_second_name() {
 }
 
 #[test]
-fn a_marker_of_the_longest_names_takes_no_more_than_is_kept_for_it() {
+fn largest_abort_marker_fits_its_reserved_size() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = SnapshotId::new("s".repeat(128)).unwrap();
     let longest = AbortMarker { snapshot, ..marker(&"n".repeat(32)) };
@@ -491,7 +491,7 @@ fn object_stores_are_refused_by_name() {
 }
 
 #[test]
-fn verification_reports_everything_that_is_wrong_and_what_does_not_belong() {
+fn verification_reports_all_damage_and_unexpected_files() {
     let directory = tempfile::tempdir().unwrap();
     let store = LocalDirectory::new(directory.path());
     let subtasks = write(&store, &sample(900), 3);

@@ -9,8 +9,8 @@ use serde_json::Value;
 /// Read when a test runs, because the page is not part of this package.
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/configuration.md");
 
-/// What is wrong with the page's table of keys of `server`, whose configuration is `defaults` where nobody has set anything. Keys of
-/// `log` are those of every server, and have a table of their own.
+/// Returns the discrepancies between the documented keys of `server` and its `defaults`. The `log` keys are common to
+/// all servers and have their own table.
 pub fn mistakes(server: &str, defaults: &impl Serialize) -> Vec<String> {
     let page = match std::fs::read_to_string(PAGE) {
         Ok(page) => page,
@@ -35,7 +35,7 @@ fn compare(page: &str, server: &str, defaults: &Value) -> Vec<String> {
     for (key, default) in keys {
         match rows.iter().find(|(row, _)| stands_for(row, &key)) {
             None => found.push(format!("{server}: the key {key} is missing")),
-            // What is not set by default is told in words.
+            // Keys that are unset by default are described in prose, which is not compared.
             Some((_, told)) if default.as_ref().is_some_and(|default| default != told) => {
                 found
                     .push(format!("{server}: the default of {key} is not {told}, but {}", default.unwrap_or_default()));
@@ -46,7 +46,7 @@ fn compare(page: &str, server: &str, defaults: &Value) -> Vec<String> {
     found
 }
 
-/// Key and default of each row below a heading.
+/// Returns the key and default of each table row under a heading.
 fn rows<'a>(page: &'a str, heading: &str) -> Vec<(&'a str, &'a str)> {
     let section = page.split("\n## ").find_map(|section| section.strip_prefix(heading)?.strip_prefix('\n'));
     let cells = |line: &'a str| {
@@ -56,14 +56,14 @@ fn rows<'a>(page: &'a str, heading: &str) -> Vec<(&'a str, &'a str)> {
     section.unwrap_or_default().lines().filter_map(cells).collect()
 }
 
-/// Whether a row is about a key; a part of it in capitals stands for any.
+/// Returns whether a row documents `key`. An upper-case segment is a wildcard.
 fn stands_for(row: &str, key: &str) -> bool {
     let is_any = |part: &str| part.chars().all(|c| c.is_ascii_uppercase());
     row.split('.').count() == key.split('.').count()
         && row.split('.').zip(key.split('.')).all(|(row, key)| row == key || is_any(row))
 }
 
-/// The keys below `prefix` with what they are by default; none if they are not set.
+/// Collects the keys under `prefix` with their defaults, or `None` for unset keys.
 fn flatten(prefix: &str, value: &Value, keys: &mut BTreeMap<String, Option<String>>) {
     let default = match value {
         Value::Object(table) => {

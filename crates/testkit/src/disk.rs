@@ -6,10 +6,11 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Instant;
 
-/// What is written at once.
+/// The size of one write.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Bits that look like noise (splitmix64; Steele, Lea and Flood, "Fast Splittable Pseudorandom Number Generators", 2014).
+/// Returns pseudorandom bits (splitmix64; Steele, Lea and Flood, "Fast Splittable Pseudorandom Number Generators",
+/// 2014).
 pub fn noise(number: u64) -> u64 {
     let mut bits = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -17,11 +18,11 @@ pub fn noise(number: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// Bytes a second that the disk below a directory takes, one after the other: a file of so many bytes of noise, fsynced once at
-/// the end, as `dd conv=fsync` does it. The file is gone afterwards.
+/// Measures sequential write throughput in `directory`, in bytes per second. Writes `bytes` random bytes with one final
+/// fsync, like `dd conv=fsync`, then deletes the file.
 ///
 /// # Errors
-/// If it cannot be written.
+/// If the file cannot be written.
 pub fn write_rate(directory: &Path, bytes: u64) -> io::Result<f64> {
     let piece: Vec<u8> = (0..PIECE_BYTES as u64 / 8).flat_map(|number| noise(number).to_le_bytes()).collect();
     let path = directory.join("noise");

@@ -19,10 +19,10 @@ pub struct Signer {
 }
 
 impl Signer {
-    /// A new key of this name.
+    /// Generates a key with this id.
     ///
     /// # Errors
-    /// If there are no random numbers.
+    /// If the random number generator fails.
     pub fn new(id: &str) -> io::Result<Self> {
         let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let random = SystemRandom::new();
@@ -31,7 +31,7 @@ impl Signer {
         Ok(Self { id: id.to_owned(), key: key.ok_or_else(|| io::Error::other("could not draw a key"))? })
     }
 
-    /// The JSON Web Key Set of it alone.
+    /// Returns a JSON Web Key Set that contains only this key.
     pub fn keys(&self) -> Value {
         let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
         let x = URL_SAFE_NO_PAD.encode(x);
@@ -39,12 +39,12 @@ impl Signer {
         json!({ "keys": [{ "kty": "EC", "crv": "P-256", "kid": self.id, "x": x, "y": y }] })
     }
 
-    /// A token with these claims.
+    /// Returns a signed token with these claims.
     pub fn sign(&self, claims: &Value) -> String {
         self.sign_under(&json!({ "alg": "ES256", "kid": self.id }), claims)
     }
 
-    /// The same with any header.
+    /// Like `sign`, with a custom header.
     pub fn sign_under(&self, header: &Value, claims: &Value) -> String {
         let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let signature = self.key.sign(&SystemRandom::new(), signed.as_bytes());
@@ -52,7 +52,7 @@ impl Signer {
     }
 }
 
-/// Tells whoever asks where its keys are, and which, until it is dropped.
+/// A token issuer that serves its discovery document and key set until it is dropped.
 #[derive(Debug)]
 pub struct Issuer {
     address: SocketAddr,
@@ -60,7 +60,7 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// One that has this key.
+    /// Starts an issuer that publishes the key of `signer`.
     ///
     /// # Errors
     /// If it cannot listen.
@@ -73,12 +73,12 @@ impl Issuer {
         Ok(Self { address, keys: Some(keys) })
     }
 
-    /// What its tokens have as `iss`.
+    /// Returns the `iss` claim of its tokens.
     pub fn name(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// From now on it has this key, and no other.
+    /// Replaces the published key with that of `signer`.
     pub fn rotate(&self, signer: &Signer) {
         if let Some(keys) = &self.keys {
             *keys.lock().unwrap_or_else(PoisonError::into_inner) = signer.keys();

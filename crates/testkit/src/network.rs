@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What a member does with a message.
+/// A member's message handler.
 type Sink<T> = Arc<dyn Fn(T) + Send + Sync>;
 
 /// The network; clones share it.
@@ -35,12 +35,12 @@ impl<T> Network<T> {
         Self::default()
     }
 
-    /// From now on messages to `member` go to `sink`, instead of whoever had its place before.
+    /// Routes messages for `member` to `sink`, replacing any previous handler.
     pub fn join(&self, member: u64, sink: impl Fn(T) + Send + Sync + 'static) {
         self.links(|links| links.sinks.insert(member, Arc::new(sink)));
     }
 
-    /// From now on nobody is there to receive what is sent to `member`.
+    /// Removes the handler of `member`, so that messages to it are dropped.
     pub fn leave(&self, member: u64) {
         self.links(|links| links.sinks.remove(&member));
     }
@@ -55,7 +55,7 @@ impl<T> Network<T> {
         self.links(|links| links.isolated.remove(&member));
     }
 
-    /// Delivers a message, if both ends have their links.
+    /// Delivers a message, unless either end is isolated.
     pub fn send(&self, from: u64, to: u64, message: T) {
         let sink = self.links(|links| {
             let cut = links.isolated.contains(&from) || links.isolated.contains(&to);

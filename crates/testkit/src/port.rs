@@ -9,17 +9,17 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use tokio::net::{TcpListener, TcpSocket};
 
-/// A port of this machine that nobody else is given as long as this is held, whether somebody listens there or not. Who names it may
-/// listen on it, as servers do that are told their address.
+/// A reserved local port. While this is held, the OS does not assign the port to others, even if nothing listens on it.
+/// A server can still bind it explicitly.
 #[derive(Debug)]
 pub struct Port {
     address: SocketAddr,
-    /// Bound to the port, and never listening. Elsewhere than on Linux, this would keep others from listening there.
+    /// A socket that is bound but never listens. Only used on Linux: elsewhere it would prevent others from listening.
     _held: Option<TcpSocket>,
 }
 
 impl Port {
-    /// Any that is free.
+    /// Reserves a free port.
     ///
     /// # Errors
     /// If there is none.
@@ -31,15 +31,15 @@ impl Port {
         Ok(Self { address, _held: cfg!(target_os = "linux").then_some(socket) })
     }
 
-    /// Where it is.
+    /// Returns the reserved address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Listens on it until the listener is dropped.
+    /// Listens on the port until the listener is dropped.
     ///
     /// # Errors
-    /// If somebody does so already.
+    /// If the port already has a listener.
     pub async fn listen(&self) -> io::Result<TcpListener> {
         TcpListener::bind(self.address).await
     }

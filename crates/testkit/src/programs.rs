@@ -9,13 +9,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-/// What looks after them.
+/// The script that supervises the programs.
 const KEEPER: &str = include_str!("keeper.sh");
 
-/// How long a program may take until it answers, on a machine that has other things to do.
+/// The startup timeout, long enough for a loaded machine.
 const START_MAX: Duration = Duration::from_secs(120);
 
-/// Some programs and their directory. Dropping it ends them.
+/// A group of supervised programs and their directory. Dropping it stops them.
 #[derive(Debug)]
 pub struct Programs {
     directory: PathBuf,
@@ -25,16 +25,16 @@ pub struct Programs {
 
 #[derive(Debug)]
 struct Orders {
-    /// `None` only while it is dropped: the keeper ends them all once nobody can give it orders any more.
+    /// The keeper's stdin, `None` only during drop. Closing it makes the keeper stop all programs.
     sent: Option<ChildStdin>,
     done: BufReader<ChildStdout>,
 }
 
 impl Programs {
-    /// None yet, in a new directory.
+    /// Creates an empty group in a new directory.
     ///
     /// # Errors
-    /// If it cannot be made.
+    /// If the directory cannot be created.
     pub fn new(name: &str) -> io::Result<Self> {
         let directory = tempfile::Builder::new().prefix(&format!("weir-{name}-")).tempdir()?.keep();
         let mut keeper = Command::new("sh")
@@ -51,15 +51,15 @@ impl Programs {
         Ok(Self { directory, keeper, orders })
     }
 
-    /// Where they run, and where their files belong.
+    /// Returns the programs' working directory, which also holds their files.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// Starts a program under a name of this directory, with what the command says of arguments and environment.
+    /// Starts a program as `name`, with the arguments and environment of `command`.
     ///
     /// # Errors
-    /// If the directory is gone.
+    /// If the directory no longer exists.
     pub fn start(&self, name: &str, command: &Command) -> io::Result<()> {
         let mut script = String::new();
         for (variable, value) in command.get_envs() {
@@ -83,16 +83,16 @@ impl Programs {
         self.order("kill", name)
     }
 
-    /// What a program has printed.
+    /// Returns a program's output.
     pub fn log(&self, name: &str) -> String {
         let log = fs::read(self.directory.join(name).with_extension("log")).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }
 
-    /// Waits until a program answers.
+    /// Waits until a program responds.
     ///
     /// # Errors
-    /// With what it has printed at last, if it does not.
+    /// On timeout. The error includes the end of the program's output.
     pub fn wait_for(&self, name: &str, answers: impl Fn() -> io::Result<bool>) -> io::Result<()> {
         let started = Instant::now();
         loop {
@@ -106,7 +106,7 @@ impl Programs {
                 let end = lines[lines.len().saturating_sub(30)..].join("\n");
                 return Err(io::Error::other(format!("{name} does not answer ({last:?}); it has printed:\n{end}")));
             }
-            // Whether somebody answers can only be found by asking.
+            // Readiness can only be detected by polling.
             thread::sleep(Duration::from_millis(50));
         }
     }
@@ -128,10 +128,10 @@ impl Drop for Programs {
     }
 }
 
-/// The directory of a server that `.ci/servers` has fetched; `None`, after a message, if it has not been run.
+/// Returns the directory of a server fetched by `.ci/servers`. Prints a message and returns `None` if it is missing.
 ///
 /// # Panics
-/// If there is none although `CI` is set: there, no test may be left out.
+/// If it is missing and `CI` is set, because CI must not skip tests.
 pub(crate) fn installed(name: &str) -> Option<PathBuf> {
     let servers = env::var_os("WEIR_TEST_SERVERS")
         .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/servers"), PathBuf::from);
@@ -147,10 +147,10 @@ pub(crate) fn installed(name: &str) -> Option<PathBuf> {
     found
 }
 
-/// What tests get of a server that had to start.
+/// Unwraps the result of starting a server.
 ///
 /// # Panics
-/// If it has not.
+/// If the server did not start.
 #[expect(clippy::panic, reason = "a test without its server has failed")]
 pub(crate) fn started<T>(server: io::Result<T>) -> T {
     server.unwrap_or_else(|error| panic!("{error}"))

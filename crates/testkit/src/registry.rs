@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::port::Port;
 use crate::programs::{Programs, installed, started};
 
-/// Below which the registry has Confluent's interface.
+/// The base path of the Confluent-compatible API.
 const PATH: &str = "/apis/ccompat/v6";
 const NAME: &str = "registry";
 
@@ -23,13 +23,15 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// The registry that the tests of this process share: give each test subjects of its own. `None`, after a message, where none is installed.
+    /// Returns the registry shared by this process's tests; each test must use its own subjects. Prints a message and
+    /// returns `None` if it is not installed.
     pub fn shared() -> Option<&'static Self> {
         static SHARED: OnceLock<Option<Registry>> = OnceLock::new();
         SHARED.get_or_init(Self::start).as_ref()
     }
 
-    /// Starts a registry of one's own, and waits until it answers; `None`, after a message, where none is installed.
+    /// Starts a dedicated registry and waits until it responds. Prints a message and returns `None` if it is not
+    /// installed.
     ///
     /// # Panics
     /// If it does not start.
@@ -43,7 +45,7 @@ impl Registry {
         Ok(registry)
     }
 
-    /// What clients call `url`.
+    /// Returns the value for a client's `url` option.
     pub fn url(&self) -> String {
         format!("http://{}{PATH}", self.port)
     }

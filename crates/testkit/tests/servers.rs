@@ -23,7 +23,7 @@ fn a_killed_node_comes_back_with_its_topics() {
 }
 
 #[test]
-fn a_registry_comes_back_where_it_was() {
+fn registry_restarts_at_the_same_url() {
     let Some(registry) = Registry::start() else { return };
     let url = registry.url();
     registry.kill();

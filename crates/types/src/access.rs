@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_holds_in_its_namespace_only_and_has_the_weaker_ones_in_it() {
+    fn role_applies_only_to_its_namespace_and_includes_weaker_roles() {
         let ada = rights(&["operator:shop", "viewer:shop", "viewer:bank"]).unwrap();
         assert_eq!(ada.grants(), ["viewer:bank", "operator:shop"]);
         let held = |namespace| Role::ALL.map(|role| ada.has(role, namespace));
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_grant_is_refused() {
+    fn invalid_grants_are_rejected() {
         for wrong in ["", "viewer", "admin:shop", "viewer:", "viewer:a/b", "Admin", "viewer:sh*"] {
             assert_eq!(rights(&[wrong]).unwrap_err().code, Code::InvalidArgument, "{wrong}");
         }

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_leaves_alone_what_it_does_not_name() {
+    fn change_preserves_unspecified_annotations() {
         let before = Annotations {
             name: Some("nightly".to_owned()),
             note: Some("before the upgrade".to_owned()),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_break_a_table_or_a_selector_is_refused() {
+    fn annotations_that_would_break_a_table_or_selector_are_rejected() {
         let name = |text: &str| AnnotationChange { name: Some(text.to_owned()), ..AnnotationChange::default() };
         let note = |text: String| AnnotationChange { note: Some(text), ..AnnotationChange::default() };
         let label = |key: &str, value: &str| AnnotationChange {

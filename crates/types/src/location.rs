@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_the_same_as_a_url_and_other_places_are_refused() {
+    fn paths_and_file_urls_are_accepted_and_other_locations_rejected() {
         for (location, expected) in [
             ("/x/y", Ok("/x/y")),
             ("x/y", Ok("x/y")),

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bad_values_are_refused_with_what_fits() {
+    fn invalid_values_are_rejected_with_the_accepted_ones() {
         let check = |kind, value| OptionSpec::optional("o", kind, "").check("o", value);
         let choice = OptionKind::Choice(&["json", "csv"]);
         assert!(check(choice, "json").is_ok());

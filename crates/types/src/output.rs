@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_hold_what_names_may() {
+    fn invalid_characters_in_names_are_replaced() {
         assert_eq!(name_of("sink/1 ä"), "sink_1__");
         assert_eq!(name_of("0123456789abcdef"), "0123456789abcdef");
     }
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_subtask_of_the_attempt_has_prepared_is_committed_and_only_what_was_replaced_is_given_up() {
+    fn settlement_commits_only_current_writers_and_aborts_only_replaced_ones() {
         let subtask = |index| (ChainId(0), SubtaskIndex(index));
         let commit = Settlement { commit: Some(CommitMark { writers: mixed(), barrier: BarrierId(6) }), below: None };
         let back = Settlement { commit: None, below: Some(mixed()) };

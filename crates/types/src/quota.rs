@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_covers_what_lists_it() {
+    fn every_quota_level_of_a_job_covers_that_job() {
         for level in QuotaLevel::of("web", "ada", "clicks") {
             assert!(level.covers("web", "ada", "clicks"), "{level}");
             assert_eq!(level.covers("other", "bob", "clicks"), level == QuotaLevel::Cluster, "{level}");
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_goes_before_defaults() {
+    fn explicit_limits_override_defaults() {
         let set = QuotaLimits { savepoints: Some(3), ..QuotaLimits::default() };
         let default = QuotaLimits { savepoints: Some(1), bytes: Some(9), ..QuotaLimits::default() };
         assert_eq!(set.or(default), QuotaLimits { savepoints: Some(3), bytes: Some(9), ..QuotaLimits::default() });

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_that_cannot_be_meant_are_refused() {
+    fn nonsensical_policies_are_rejected() {
         let labels: BTreeMap<_, _> = [("a".to_owned(), "b".to_owned())].into();
         for policy in [
             RetentionPolicy::default(),

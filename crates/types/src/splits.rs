@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_parse_to_what_they_name() {
+    fn names_round_trip() {
         assert_eq!(parse_partition(&partition_split(PartitionId(7))).unwrap(), PartitionId(7));
         assert!(parse_partition("p-x").is_err());
     }

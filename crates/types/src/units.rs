@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_mean_two_things_is_refused_with_what_to_write() {
+    fn ambiguous_units_are_rejected_with_a_hint() {
         for (text, hint) in [
             ("6M", "Write 6min for minutes, or give months in days: 180d."),
             ("1.5M", "Write 1.5min for minutes."),

@@ -12,25 +12,25 @@ use rustix::io::Errno;
 
 use super::Hosts;
 
-/// What a disk holds, in bytes; the file behind it takes only what was written.
+/// The disk capacity in bytes. The backing file is sparse.
 const SIZE: u64 = 4 << 30;
-/// What takes the space of a full disk.
+/// The name of the file that fills a disk.
 const BALLAST: &str = "ballast";
 
-/// A file system of its own, unmounted when this is dropped.
+/// A dedicated file system, unmounted on drop.
 #[derive(Debug)]
 pub(super) struct Disk {
     path: PathBuf,
 }
 
 impl Disk {
-    /// Makes one in `directory` that anybody may write to; none, if this machine has no loop devices.
+    /// Creates a world-writable disk in `directory`. Returns `None` if loop devices are unavailable.
     pub(super) fn make(directory: &Path, name: &str) -> Option<Self> {
         let image = directory.join(format!("{name}.disk"));
         let path = directory.join(format!("{name}-disk"));
         File::create(&image).and_then(|file| file.set_len(SIZE)).expect("a sparse file");
         std::fs::create_dir(&path).expect("a directory");
-        // What a crash of the machine would do is not tried here, so that there need be no journal.
+        // Machine crashes are not tested here, so no journal is needed.
         let format = ["-q", "-F", "-m", "0", "-O", "^has_journal", "-E", "nodiscard"];
         let made = Command::new("mkfs.ext4").args(format).arg(&image).status().is_ok_and(|status| status.success());
         if !made || !Command::new("mount").args(["-o", "loop"]).args([&image, &path]).status().ok()?.success() {
@@ -41,12 +41,12 @@ impl Disk {
         Some(disk)
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Takes all the space that is left.
+    /// Allocates all free space.
     fn fill(&self) {
         let ballast = self.path.join(BALLAST);
         let ballast = File::options().create(true).truncate(false).write(true).open(ballast).expect("a file");
@@ -61,12 +61,12 @@ impl Disk {
         }
     }
 
-    /// Gives it back.
+    /// Releases the space that `fill` allocated.
     fn free_up(&self) {
         let _was_full = std::fs::remove_file(self.path.join(BALLAST));
     }
 
-    /// As the kernel calls the device.
+    /// Returns the device number as `major:minor`.
     fn device(&self) -> String {
         let device = stat(&self.path).expect("a directory").st_dev;
         format!("{}:{}", major(device), minor(device))
@@ -75,28 +75,28 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Whoever still uses it keeps it until then.
+        // A lazy unmount completes once the disk is no longer in use.
         let _gone = Command::new("umount").args(["--lazy"]).arg(&self.path).status();
     }
 }
 
 impl Hosts {
-    /// Whether hosts have disks of their own: that takes loop devices.
+    /// Returns whether hosts have dedicated disks, which requires loop devices.
     pub fn have_disks(&self) -> bool {
         !self.disks.is_empty()
     }
 
-    /// Takes all space that is left on a disk: that of a host, or the one that holds the `snapshots`.
+    /// Fills a host's disk, or the `snapshots` disk.
     pub fn fill_disk(&self, disk: &str) {
         self.disks[disk].fill();
     }
 
-    /// Gives the disk its space back.
+    /// Releases the space that `fill_disk` allocated.
     pub fn free_disk(&self, disk: &str) {
         self.disks[disk].free_up();
     }
 
-    /// Lets a host write so many bytes a second to a disk; none: as many as it can. A host that starts again is free.
+    /// Limits a host's write rate to a disk. `None` removes the limit, as does restarting the host.
     pub async fn throttle_disk(&self, host: &str, disk: &str, bytes_per_second: Option<u64>) {
         let device = self.disks[disk].device();
         let group = self.control_group(host).await;
@@ -127,7 +127,7 @@ impl Hosts {
         took
     }
 
-    /// Where the kernel keeps what it allows a host's processes to do with disks.
+    /// Returns the cgroup directory that controls a host's disk I/O.
     async fn control_group(&self, host: &str) -> PathBuf {
         let pid = self.pid(host).await;
         let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).expect("a process that runs");

@@ -10,11 +10,11 @@ use tokio::sync::OnceCell;
 
 use crate::cluster::binary_path;
 
-/// Name and tag, which the next build takes over.
+/// The image name and tag, which every build reuses.
 const NAME: &str = "weir-test";
 const TAG: &str = "latest";
 
-/// Why hosts cannot be started here; none, if they can. Where the variable `CI` is set they must be.
+/// Returns why hosts cannot be started here, or `None` if they can. Panics if they cannot and `CI` is set.
 pub async fn unavailable() -> Option<String> {
     let reason = why_unavailable().await?;
     assert!(std::env::var_os("CI").is_none(), "CI is set, but {reason}");
@@ -34,12 +34,12 @@ async fn why_unavailable() -> Option<String> {
     None
 }
 
-/// Builds the image, once in this process; Docker's cache makes the next time cheap while the binaries stay.
+/// Builds the image once per process. Docker's cache makes rebuilds cheap while the binaries are unchanged.
 pub(super) async fn build() -> GenericImage {
     static BUILT: OnceCell<GenericImage> = OnceCell::const_new();
     BUILT
         .get_or_init(|| async {
-            // Binaries may lie where nobody but their owner writes.
+            // The directory of the binaries may not be writable.
             let directory = tempfile::tempdir().expect("a temporary directory");
             let context = directory.path().join("image");
             gather(&context);
@@ -53,7 +53,7 @@ pub(super) async fn build() -> GenericImage {
         .clone()
 }
 
-/// Puts together what goes into the image.
+/// Assembles the image's build context.
 fn gather(context: &Path) {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/rootfs");
     let binaries: PathBuf = binary_path("weir").parent().expect("target/<profile>").to_owned();

@@ -43,17 +43,17 @@ const STORE_PORT: u16 = 6124;
 const STORE_HTTP: u16 = 6126;
 const TASK_MANAGER_PORT: u16 = 7500;
 const TASK_MANAGER_HTTP: u16 = 7501;
-/// Where hosts that share snapshots find them, and the client the tests' files.
+/// The mount points of the shared snapshot directory and of the client's test files.
 const SNAPSHOTS: &str = "/var/lib/weir/snapshots";
 const FILES: &str = "/files";
-/// Where they find certificates.
+/// The mount point of the certificates.
 const SECURITY: &str = "/security";
-/// Where hosts keep their own data.
+/// The data directories inside the containers.
 const JOBMANAGER_DATA: &str = "/var/lib/weir/jobmanager";
 const STORE_DATA: &str = "/var/lib/weir/store";
 /// The disk that JobManagers and TaskManagers share.
 const SNAPSHOTS_DISK: &str = "snapshots";
-/// Who runs the processes in the image.
+/// The user id that runs the processes in the image.
 const IMAGE_USER: u32 = 10_001;
 /// The host that commands run on.
 const CLIENT: &str = "client";
@@ -62,14 +62,14 @@ const LOG_TAIL: &str = "80";
 
 /// A cluster of hosts; everything is removed when it is dropped.
 pub struct Hosts {
-    /// Prefix of all names that Docker sees, so that clusters do not meet.
+    /// The prefix of all Docker names, which keeps clusters from colliding.
     name: String,
     docker: Docker,
     image: GenericImage,
     hosts: BTreeMap<String, ContainerAsync<GenericImage>>,
-    /// By host, and `snapshots`, which all share; empty where there are no loop devices.
+    /// The disks by host name, plus the shared `snapshots` disk. Empty if loop devices are unavailable.
     disks: BTreeMap<String, Disk>,
-    /// Removed after what uses it.
+    /// The working directory. It is dropped after the containers and disks that use it.
     dir: TempDir,
     names: Names,
     ready: BTreeMap<String, String>,
@@ -78,8 +78,8 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// Starts a store, so many JobManagers, `jobmanager-1` and so on, and TaskManagers, `tm-1` and so on, and waits until
-    /// all are ready. `settings` are the JobManagers', `KEY=VALUE`.
+    /// Starts a store, JobManagers (`jobmanager-1`, …) and TaskManagers (`tm-1`, …), and waits until all are ready.
+    /// `settings` are `KEY=VALUE` settings for the JobManagers.
     pub async fn start(jobmanagers: u32, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
         Self::start_with(jobmanagers, task_managers, settings, &[&format!("slots={slots}")]).await
     }
@@ -98,7 +98,7 @@ impl Hosts {
         for shared in [SNAPSHOTS_DISK, "files"] {
             let path = dir.path().join(shared);
             std::fs::create_dir(&path).expect("a directory");
-            // Another user owns the processes.
+            // The containers run as a different user.
             std::fs::set_permissions(&path, Permissions::from_mode(0o777)).expect("one's own directory");
         }
         let named = |role: &str, count: u32| (1..=count).map(|number| format!("{role}-{number}")).collect();
@@ -194,13 +194,13 @@ impl Hosts {
     async fn start_client(&mut self) {
         let snapshots = self.snapshots();
         let files = self.dir.path().join("files");
-        // A host needs a process; an idle store that nobody knows is a small one.
+        // A container needs a main process, and an unused store is a cheap one.
         let command =
             ["weir-store", "--data-dir", "/tmp/idle", "--listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"];
         self.launch(CLIENT, None, &command, &[(&snapshots, SNAPSHOTS), (&files, FILES)], None).await;
     }
 
-    /// Runs `weir` with these arguments as the process of a host of its own, which may be killed like any other.
+    /// Runs `weir` with these arguments on a new host, which can be killed like any other.
     pub async fn add_program(&mut self, name: &str, arguments: &[&str]) {
         let command: Vec<&str> = std::iter::once("weir").chain(arguments.iter().copied()).collect();
         let files = self.dir.path().join("files");
@@ -256,12 +256,12 @@ impl Hosts {
         Layout(self.dir.path().join("security"))
     }
 
-    /// Makes a node's files; their directory.
+    /// Issues a node's certificate files, and returns their directory.
     fn issue(&self, node: &NodeName) -> PathBuf {
         let layout = self.certificates();
         Authority::open(&layout).and_then(|authority| authority.issue(node, &[], 7)).expect("a certificate");
         for secret in layout.admin_token_of(node).into_iter().chain([layout.certificate(node)]) {
-            // Another user owns the processes. Who may not give files away lets everybody read them.
+            // The containers run as a different user. If `chown` is not permitted, make the file world-readable.
             if std::os::unix::fs::chown(&secret, Some(IMAGE_USER), None).is_err() {
                 std::fs::set_permissions(secret, Permissions::from_mode(0o644)).expect("one's own file");
             }
@@ -273,14 +273,14 @@ impl Hosts {
         std::fs::read_to_string(self.certificates().admin_token()).expect("the admin's token").trim().to_owned()
     }
 
-    /// The admin's, for clients in this process.
+    /// Returns the admin's credentials, for clients in this process.
     pub fn credentials(&self) -> Credentials {
         Credentials::trusting(&self.certificates().ca())
             .and_then(|trusting| trusting.with_token(&self.token()))
             .expect("a CA")
     }
 
-    /// Lets clients in this process find a JobManager.
+    /// Registers a JobManager's address so that clients in this process can resolve its name.
     async fn locate(&self, name: &str) {
         if self.jobmanagers.iter().any(|jobmanager| jobmanager == name) {
             let place = format!("{}:{JOBMANAGER_PORT}", self.address_of(name).await);
@@ -288,7 +288,7 @@ impl Hosts {
         }
     }
 
-    /// A client of the JobManagers, in this process.
+    /// Returns an in-process client of the JobManagers.
     pub fn api(&self) -> Api {
         let addresses = self.jobmanagers.iter().map(|name| format!("{}:{JOBMANAGER_PORT}", self.host(name)));
         Api::among(&addresses.collect::<Vec<_>>(), self.names.clone(), self.credentials())
@@ -303,30 +303,30 @@ impl Hosts {
         self.hosts.get(name).unwrap_or_else(|| panic!("no host {name}"))
     }
 
-    /// Where snapshots lie, as this process sees them.
+    /// Returns the snapshot directory outside the containers.
     pub fn snapshots(&self) -> PathBuf {
         self.disks
             .get(SNAPSHOTS_DISK)
             .map_or_else(|| self.dir.path().join(SNAPSHOTS_DISK), |disk| disk.path().to_owned())
     }
 
-    /// The path in this process's eyes of what hosts call `path`.
+    /// Translates a snapshot path inside the containers to the path outside them.
     pub fn outside(&self, path: &str) -> PathBuf {
         let below = path.strip_prefix(SNAPSHOTS).expect("a path of a snapshot");
         self.snapshots().join(below.trim_start_matches('/'))
     }
 
-    /// The prefix of all that Docker and the kernel know of this cluster.
+    /// Returns the name prefix of this cluster's Docker and kernel resources.
     pub fn prefix(&self) -> String {
         self.name.clone()
     }
 
-    /// All hosts of servers.
+    /// Returns the names of all server hosts.
     pub fn names(&self) -> Vec<String> {
         self.ready.keys().cloned().collect()
     }
 
-    /// All hosts whose process has ended.
+    /// Returns the hosts whose process has exited.
     pub async fn ended(&self) -> Vec<String> {
         let mut ended = Vec::new();
         for (name, container) in &self.hosts {
@@ -337,17 +337,17 @@ impl Hosts {
         ended
     }
 
-    /// The JobManagers.
+    /// Returns the names of the JobManager hosts.
     pub fn jobmanagers(&self) -> &[String] {
         &self.jobmanagers
     }
 
-    /// The TaskManagers.
+    /// Returns the names of the TaskManager hosts.
     pub fn task_managers(&self) -> &[String] {
         &self.task_managers
     }
 
-    /// Waits until these hosts' processes can do their work.
+    /// Waits until the processes of these hosts are ready.
     pub async fn are_ready(&self, names: &[String]) {
         let mut command = vec!["ready", "--wait", "60s"];
         command.extend(names.iter().map(|name| self.ready[name].as_str()));
@@ -365,7 +365,7 @@ impl Hosts {
         let code = loop {
             match run.exit_code().await.expect("Docker") {
                 Some(code) => break code,
-                // Its output has ended, and Docker is about to notice its end.
+                // The output is closed, but Docker has not recorded the exit yet.
                 None => assert!(Instant::now() < deadline, "weir {arguments:?} does not end"),
             }
         };
@@ -373,7 +373,7 @@ impl Hosts {
         Ran { code: i32::try_from(code).unwrap_or(-1), stdout: text(stdout), stderr: text(stderr) }
     }
 
-    /// Runs `weir --json`, which must succeed; what it printed.
+    /// Runs `weir --json`, asserts that it succeeds, and returns the parsed output.
     pub async fn weir_json(&self, arguments: &[&str]) -> Value {
         let all: Vec<&str> = std::iter::once("--json").chain(arguments.iter().copied()).collect();
         let ran = self.weir(&all).await;
@@ -381,24 +381,23 @@ impl Hosts {
         serde_json::from_str(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {}", ran.stdout))
     }
 
-    /// Writes a file that the client's host and programs see; its path there.
+    /// Writes a file for the client and program hosts, and returns its path inside their containers.
     pub fn write(&self, name: &str, text: &str) -> String {
         std::fs::write(self.file(name), text).expect("a writable directory");
         format!("{FILES}/{name}")
     }
 
-    /// The path of such a file in this process's eyes.
+    /// Returns the path, outside the containers, of a file created by [`Hosts::write`].
     pub fn file(&self, name: &str) -> PathBuf {
         self.dir.path().join("files").join(name)
     }
 
-    /// The address of the store, for clients in this process. It may be another one after the store's host has started
-    /// again.
+    /// Returns the store's address for clients in this process. It may change when the store's host restarts.
     pub async fn store_address(&self) -> String {
         format!("{}:{STORE_PORT}", self.address_of("store").await)
     }
 
-    /// The address under which the hosts reach this machine, on their own network.
+    /// Returns this machine's address on the hosts' network.
     pub async fn gateway(&self) -> IpAddr {
         let found = self.docker.inspect_container(self.container(CLIENT).id(), None::<InspectContainerOptions>).await;
         let networks = found.expect("Docker").network_settings.and_then(|settings| settings.networks);
@@ -411,7 +410,7 @@ impl Hosts {
         address.unwrap_or_else(|error| panic!("{name} has no address: {error}"))
     }
 
-    /// kill −9.
+    /// Kills a host's process with SIGKILL.
     pub async fn kill(&self, name: &str) {
         let options = KillContainerOptionsBuilder::default().signal("SIGKILL").build();
         let killed = self.docker.kill_container(self.container(name).id(), Some(options)).await;
@@ -422,30 +421,31 @@ impl Hosts {
         }
     }
 
-    /// Starts a host again whose process has ended, on the data that it left.
+    /// Restarts an exited host with its existing data.
     pub async fn restart(&self, name: &str) {
         let started = self.docker.start_container(self.container(name).id(), None::<StartContainerOptions>).await;
         started.unwrap_or_else(|error| panic!("{name} does not start: {error}"));
         self.locate(name).await;
     }
 
-    /// Asks a process to end, as `docker stop` does; its exit code.
+    /// Stops a host gracefully, like `docker stop`, and returns its exit code.
     pub async fn stop(&self, name: &str) -> Option<i64> {
         let container = self.container(name);
         container.stop_with_timeout(Some(40)).await.unwrap_or_else(|error| panic!("{name} does not stop: {error}"));
         container.exit_code().await.expect("Docker")
     }
 
-    /// Freezes a host, as a machine does that swaps or a hypervisor that moves it.
+    /// Freezes a host, to imitate heavy swapping or a VM migration.
     pub async fn freeze(&self, name: &str) {
         let deadline = Instant::now() + DEADLINE;
-        // The container runtime gives up, and thaws it again, if processes of a busy machine do not freeze at once.
+        // Retry, because on a busy machine the container runtime gives up and thaws the host if it does not freeze
+        // promptly.
         while let Err(error) = self.container(name).pause().await {
             assert!(Instant::now() < deadline, "{name} is not frozen: {error}");
         }
     }
 
-    /// Lets a frozen host go on.
+    /// Resumes a frozen host.
     pub async fn thaw(&self, name: &str) {
         self.container(name).unpause().await.unwrap_or_else(|error| panic!("{name} stays frozen: {error}"));
     }
@@ -456,7 +456,7 @@ impl Hosts {
         found.expect("Docker").state.and_then(|state| state.paused) == Some(true)
     }
 
-    /// The process id of a host's process, as this machine counts.
+    /// Returns the id of a host's process in this machine's PID namespace.
     async fn pid(&self, name: &str) -> u32 {
         let found = self.docker.inspect_container(self.container(name).id(), None::<InspectContainerOptions>).await;
         let pid = found.expect("Docker").state.and_then(|state| state.pid).expect("a process id");
@@ -464,7 +464,7 @@ impl Hosts {
     }
 }
 
-/// What is left of a cluster of this prefix: containers, networks, file systems.
+/// Lists the leftover containers, networks and file systems of the cluster with this prefix.
 pub fn traces(prefix: &str) -> Vec<String> {
     let filter = format!("name={prefix}");
     let listed =
@@ -483,7 +483,7 @@ impl Drop for Hosts {
         if !std::thread::panicking() {
             return;
         }
-        // The containers go when this returns, with all that they have said.
+        // Print the logs now, because they are removed with the containers.
         for (name, container) in &self.hosts {
             let logs = Command::new("docker").args(["logs", "--tail", LOG_TAIL, container.id()]).output();
             if let Ok(logs) = logs {

@@ -15,28 +15,28 @@ use crate::clients::runs;
 use crate::feed;
 use crate::work::{RECOVERY_MAX, Work, store};
 
-/// How often something that ends is looked at.
+/// The polling interval.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What was found to be as it should be.
+/// Statistics on the data that the final checks verified.
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {
-    /// Rows of the input.
+    /// The number of input rows.
     pub(crate) rows: u64,
-    /// Committed records of each job, which were compared with what the rows amount to.
+    /// The number of committed records of each job that were compared with the expected output.
     pub(crate) records: Vec<(&'static str, usize)>,
     /// Rows that one job has read more than once.
     pub(crate) reprocessed: u64,
-    /// Snapshots of which every byte was read.
+    /// The number of snapshots that were verified in full.
     pub(crate) snapshots: u64,
     /// The size of the largest snapshot.
     pub(crate) largest_snapshot_bytes: u64,
 }
 
-/// Judges a cluster whose hosts are all well again and whose clients are gone.
+/// Runs the final checks, after all hosts have recovered and the clients have stopped.
 ///
 /// # Panics
-/// If anything is not as it should be.
+/// If a check fails.
 pub(crate) async fn check(hosts: &Hosts, work: &mut Work) -> Verdict {
     let mut verdict = Verdict { rows: work.feed.end().await, ..Verdict::default() };
     work.goes_on(hosts).await;
@@ -65,8 +65,8 @@ fn text<'a>(value: &'a Value, key: &str) -> &'a str {
     value[key].as_str().unwrap_or_else(|| panic!("no {key} in {value}"))
 }
 
-/// Stops a job with a savepoint. It may take several tries: a host that stands still for a moment is soon given up here, and the job
-/// restarts.
+/// Stops a job with a savepoint. This may need retries, because with the short heartbeat timeout a brief stall of a
+/// host restarts the job.
 async fn stop(hosts: &Hosts, job: &str, how: &[&str]) {
     let deadline = Instant::now() + RECOVERY_MAX;
     loop {
@@ -75,7 +75,7 @@ async fn stop(hosts: &Hosts, job: &str, how: &[&str]) {
             return is_over(hosts, job, "STOPPED").await;
         }
         let shown = hosts.weir_json(&["job", "show", job]).await;
-        // It was stopped, though nobody was told.
+        // The stop succeeded, but its response was lost.
         if text(&shown["job"], "state") == "STOPPED" {
             return;
         }
@@ -84,7 +84,7 @@ async fn stop(hosts: &Hosts, job: &str, how: &[&str]) {
     }
 }
 
-/// Waits until a job has ended in this way.
+/// Waits until a job reaches the final state `state`.
 async fn is_over(hosts: &Hosts, job: &str, state: &str) {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -113,7 +113,7 @@ async fn read(store: &StoreClient, stream: &str) -> Vec<Value> {
     partitions.concat()
 }
 
-/// Restores the newest savepoint of the job that writes nothing, which runs then, and ends that job too.
+/// Restores the newest savepoint of the job without output, checks that the restored job runs, and ends it.
 async fn one_is_restored(hosts: &Hosts) {
     stop(hosts, "kept", &[]).await;
     let newest = ["snapshots", "list", "--job", "kept", "--savepoints", "--state", "completed", "-n", "1"];
@@ -127,7 +127,7 @@ async fn one_is_restored(hosts: &Hosts) {
     is_over(hosts, job, "CANCELLED").await;
 }
 
-/// Reads every byte of every snapshot that is there; how many there are.
+/// Verifies every existing snapshot in full, and returns their number.
 async fn every_snapshot_is_whole(hosts: &Hosts) -> u64 {
     let mut whole = 0;
     for entry in hosts.weir_json(&["snapshots", "list"]).await.as_array().expect("a list") {
@@ -144,7 +144,7 @@ async fn every_snapshot_is_whole(hosts: &Hosts) -> u64 {
     whole
 }
 
-/// Waits until usage is what lies on storage and nothing is orphaned: cleaning up goes on after the end of jobs.
+/// Waits until the charged usage matches storage and nothing is orphaned. Cleanup continues after jobs end.
 async fn nothing_is_left(hosts: &Hosts, work: &Work) {
     let deadline = Instant::now() + 2 * DEADLINE;
     loop {
@@ -175,7 +175,7 @@ async fn left_over(hosts: &Hosts, work: &Work) -> Vec<String> {
     };
     listed("orphan", &["snapshots", "gc", "--dry-run", "--older-than", "0s"], |_| false).await;
     listed("group", &["group", "list"], |_| false).await;
-    // How the latest ones were aborted is remembered.
+    // The store keeps a record of the latest aborted transactions.
     let is_aborted = |transaction: &Value| transaction["state"]["aborted"].is_object();
     for stream in work.jobs.iter().flat_map(|(workload, _)| workload.streams) {
         listed("transaction", &["stream", "transactions", "list", stream], is_aborted).await;
@@ -186,7 +186,7 @@ async fn left_over(hosts: &Hosts, work: &Work) -> Vec<String> {
     left
 }
 
-/// Bytes of all files below a directory.
+/// Returns the total size of the files under a directory.
 fn bytes_below(path: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(path) else { return 0 };
     entries

@@ -16,20 +16,20 @@ use weir_types::{Code, Error, Result};
 use crate::work::RECOVERY_MAX;
 use crate::workloads::INPUT;
 
-/// The longest pause between two things that a client asks for: several share two processors with the cluster.
+/// The maximum pause between a client's requests. Several clients share two processors with the cluster.
 const PAUSE_MS: u64 = 1_500;
-/// Pauses between two restarts of jobs at another parallelism.
+/// The number of pauses between two rescales.
 const RESCALE_PAUSES: usize = 12;
-/// Savepoints that are kept at a time.
+/// The maximum number of savepoints kept at a time.
 const SAVEPOINTS_MAX: usize = 6;
-/// How often a job that is waited for is looked at.
+/// The interval for polling a job's state.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A job that keeps state and writes nothing, so that it can be restored at any time.
 const KEPT: &str = "
     CREATE TABLE nowhere (sensor STRING, n BIGINT, total BIGINT) WITH ('connector' = 'blackhole');
     INSERT INTO nowhere SELECT sensor, COUNT(*), SUM(reading) FROM readings GROUP BY sensor;";
-/// A job that ends by itself.
+/// A bounded job.
 const NEXMARK: &str = include_str!("../../../crates/sql/tests/it/nexmark.sql");
 const SMALL: &str = "
     CREATE TABLE nowhere (auction BIGINT) WITH ('connector' = 'blackhole');
@@ -40,23 +40,23 @@ pub(crate) fn kept_script() -> String {
     format!("{INPUT}{KEPT}")
 }
 
-/// The clients at work.
+/// The running clients.
 pub(crate) struct Clients {
     stop: Arc<AtomicBool>,
     tasks: JoinSet<()>,
     history: Recorder,
 }
 
-/// What a client shares with the others.
+/// The state that all clients share.
 #[derive(Clone)]
 struct Shared {
     stop: Arc<AtomicBool>,
     history: Recorder,
-    /// Savepoints that may be there, by name.
+    /// The names of the savepoints that may exist.
     savepoints: Arc<Mutex<Vec<String>>>,
 }
 
-/// What the histories were about.
+/// The size of the checked histories.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Decisions {
     pub(crate) operations: usize,
@@ -64,7 +64,7 @@ pub(crate) struct Decisions {
 }
 
 impl Clients {
-    /// Starts them; `jobs` may be rescaled.
+    /// Starts the clients. They may rescale `jobs`.
     pub(crate) async fn start(hosts: &Hosts, seed: u64, jobs: Vec<String>) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let history = Recorder::default();
@@ -85,14 +85,14 @@ impl Clients {
         Self { stop, tasks, history }
     }
 
-    /// Fails if a client has.
+    /// Panics if a client has failed.
     pub(crate) fn are_content(&mut self) {
         while let Some(ended) = self.tasks.try_join_next() {
             ended.expect("no failure");
         }
     }
 
-    /// Lets them end, and checks what they were answered.
+    /// Stops the clients, and checks that their history is linearizable.
     pub(crate) async fn end(mut self) -> Decisions {
         self.stop.store(true, Ordering::SeqCst);
         while let Some(ended) = self.tasks.join_next().await {
@@ -106,7 +106,7 @@ impl Clients {
     }
 }
 
-/// The same history, but that somebody has read what was never written.
+/// Corrupts a history so that one read returns a value that was never written.
 fn with_a_lie(mut entries: Vec<Entry>) -> Vec<Entry> {
     let read = entries.iter_mut().rev().find(|entry| matches!(entry.operation, Operation::Read(Some(_))));
     read.expect("something was read").operation = Operation::Read(Some("a lie".to_owned()));
@@ -114,14 +114,14 @@ fn with_a_lie(mut entries: Vec<Entry>) -> Vec<Entry> {
 }
 
 impl Shared {
-    /// Whether to go on, after a pause.
+    /// Pauses for a random time, and returns whether the client should continue.
     async fn goes_on(&self, client: &mut Client) -> bool {
         tokio::time::sleep(Duration::from_millis(client.random.below(PAUSE_MS))).await;
         !self.stop.load(Ordering::SeqCst)
     }
 
-    /// Notes what a change was answered. An error that is none of `refusals` leaves open whether it was made: it may have been,
-    /// for the client that went away, before what it was about was gone.
+    /// Records the result of a write. An error that is not in `refusals` leaves the outcome unknown, because an
+    /// abandoned try may have succeeded before the target was deleted.
     fn wrote<T>(
         &self,
         client: &Client,
@@ -149,13 +149,13 @@ impl Shared {
     }
 }
 
-/// Changes limits that others change too, and reads them.
+/// Sets and reads quotas concurrently with other clients.
 async fn set_limits(mut client: Client, shared: Shared) {
     while shared.goes_on(&mut client).await {
         let level = format!("namespace:limits-{}", client.random.below(2));
         let called = Instant::now();
         if client.random.below(2) == 0 {
-            // No two changes are the same.
+            // Every written value is unique.
             let limit = 1_000 * (client.requests() + 1) + u64::from(client.name().as_bytes()[0]);
             let set = client.set_quota(&level, limit).await;
             shared.wrote(&client, (&level, Some(limit.to_string())), called, &set, &[]);
@@ -166,7 +166,7 @@ async fn set_limits(mut client: Client, shared: Shared) {
     }
 }
 
-/// Two clients submit the same jobs, each under one request id, and look for them.
+/// Makes two clients submit each job with the same request id, and then look it up.
 async fn submit(mut one: Client, mut other: Client, shared: Shared) {
     let script = format!("{NEXMARK}{SMALL}");
     while shared.goes_on(&mut one).await {
@@ -193,7 +193,7 @@ async fn submit(mut one: Client, mut other: Client, shared: Shared) {
     }
 }
 
-/// Takes savepoints of a job, labels, reads and deletes them, as somebody else does too.
+/// Creates, labels, reads and deletes a job's savepoints, concurrently with another client.
 async fn keep_savepoints(mut client: Client, job: String, shared: Shared) {
     while shared.goes_on(&mut client).await {
         let some = shared.savepoint(&mut client);
@@ -222,7 +222,7 @@ async fn keep_savepoints(mut client: Client, job: String, shared: Shared) {
             (3, Some(name)) if count > 1 => {
                 let deleted = client.delete(&name).await;
                 shared.wrote(&client, (&name, None), called, &deleted, &[Code::FailedPrecondition]);
-                // A job may need it, or be restored from it.
+                // The delete may be rejected because a job needs the savepoint or is being restored from it.
                 if expect(deleted, &[Code::FailedPrecondition, Code::NotFound]).is_some() {
                     shared.forget(&name);
                 }
@@ -230,7 +230,7 @@ async fn keep_savepoints(mut client: Client, job: String, shared: Shared) {
             _ if count < SAVEPOINTS_MAX => {
                 let name = client.request_id();
                 let taken = client.savepoint(&job, &name).await;
-                // It fails with the attempt that it is taken of.
+                // A savepoint fails if the job's attempt fails.
                 let losses = [Code::FailedPrecondition, Code::Cancelled, Code::ResourceExhausted, Code::Io];
                 shared.wrote(&client, (&name, Some(String::new())), called, &taken, &losses);
                 if expect(taken, &losses).is_some() {
@@ -242,7 +242,7 @@ async fn keep_savepoints(mut client: Client, job: String, shared: Shared) {
     }
 }
 
-/// Restores savepoints as further jobs, which run for a moment.
+/// Restores savepoints as additional short-lived jobs.
 async fn restore(mut client: Client, script: String, shared: Shared) {
     while shared.goes_on(&mut client).await {
         let Some(savepoint) = shared.savepoint(&mut client) else { continue };
@@ -256,7 +256,8 @@ async fn restore(mut client: Client, script: String, shared: Shared) {
             ..Default::default()
         };
         let submitted = client.submit_as(request).await;
-        // Somebody else may have deleted it, or the store's disk is full, on which it notes who leads.
+        // Another client may have deleted the savepoint, or the store may have no disk space to record the current
+        // leader.
         let refusals = [Code::NotFound, Code::FailedPrecondition, Code::ResourceExhausted];
         let Some(job) = expect(submitted, &refusals) else { continue };
         runs(&mut client, &job).await;
@@ -265,15 +266,16 @@ async fn restore(mut client: Client, script: String, shared: Shared) {
     }
 }
 
-/// Runs jobs at another parallelism, again and again.
+/// Rescales jobs repeatedly.
 async fn rescale(mut client: Client, jobs: Vec<String>, shared: Shared) {
     while shared.goes_on(&mut client).await {
         let job = client.random.one_of(&jobs).clone();
         let parallelism = 1 + u32::try_from(client.random.below(3)).expect("a small number");
-        // It may restart, lack slots, or have no place for the checkpoint.
+        // The job may be restarting, or lack slots or disk space for the checkpoint.
         let busy = [Code::FailedPrecondition, Code::ResourceExhausted, Code::Cancelled, Code::Io];
         expect(client.rescale(&job, parallelism).await, &busy);
-        // Each is a restart: others are to see the job run. It ends soon when it is asked to.
+        // Each rescale restarts the job, so wait to let other clients see it running. Short pauses keep this client
+        // quick to stop.
         for _ in 0..RESCALE_PAUSES {
             if !shared.goes_on(&mut client).await {
                 return;
@@ -282,7 +284,7 @@ async fn rescale(mut client: Client, jobs: Vec<String>, shared: Shared) {
     }
 }
 
-/// What was answered; none for an error that is excused: one of `excused`, or that nobody could be asked.
+/// Returns the response, or `None` for an error that is retryable or listed in `excused`.
 fn expect<T>(answer: Result<T>, excused: &[Code]) -> Option<T> {
     let excuse = |error: &Error| error.code.is_retryable() || excused.contains(&error.code);
     match answer {

@@ -14,27 +14,27 @@ use weir_types::stream::StreamName;
 use crate::feed::PRODUCER;
 use crate::work::store;
 
-/// How long it may take until a fault is seen to take effect.
+/// The time limit for a fault to have an observable effect.
 const BITE_MAX: Duration = Duration::from_secs(30);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// What a slow network lets through, in kilobytes a second, and a slow disk, in bytes a second.
+/// The throughput of a slow network in kilobytes per second, and of a slow disk in bytes per second.
 const SLOW_NETWORK: u32 = 64;
 const SLOW_DISK: u64 = 128 << 10;
-/// Packets in a hundred that a bad network loses.
+/// The percentage of packets that a lossy network drops.
 const LOSS: u32 = 33;
-/// A stream that is written to in order to see whether that works.
+/// The stream used to probe whether the store accepts writes.
 const PROBE: &str = "test/probe";
-/// What is written to it, in bytes.
+/// The size of a probe write.
 const PROBE_BYTES: usize = 64 << 10;
 
-/// What may happen, in the order in which faults of one round are made: the first ones are seen by asking the cluster.
+/// The kinds of faults, in injection order within a round. The first ones are confirmed by querying the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// There is no space left on a disk: the store's, that of the snapshots, or that of a JobManager.
     FullDisk,
-    /// A TaskManager stands still until it has been given up, and goes on as if nothing had been.
+    /// A TaskManager freezes until it is declared lost, and then resumes unaware.
     Zombie,
-    /// A disk takes little at a time.
+    /// A disk's throughput is throttled.
     SlowDisk,
     /// The leading JobManager is cut off from all other hosts.
     PartitionLeader,
@@ -42,13 +42,13 @@ pub(crate) enum Kind {
     PartitionTaskManagers,
     /// A TaskManager does not reach the store.
     PartitionStore,
-    /// A JobManager hears a TaskManager, but is not heard, or the other way round.
+    /// Packets between a JobManager and a TaskManager are dropped in one direction.
     OneWay,
-    /// A third of what reaches a host is lost.
+    /// A third of a host's incoming packets are dropped.
     Loss,
     /// A host's network is slow.
     SlowNetwork,
-    /// A host stands still for a moment.
+    /// A host freezes briefly.
     Freeze,
     /// The leading JobManager is killed.
     KillLeader,
@@ -61,7 +61,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds of faults.
     pub(crate) const ALL: [Self; 14] = [
         Self::FullDisk,
         Self::Zombie,
@@ -79,7 +79,7 @@ impl Kind {
         Self::Everything,
     ];
 
-    /// As a report and a command line call it.
+    /// Returns the name used in reports and on the command line.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::FullDisk => "full-disk",
@@ -99,17 +99,17 @@ impl Kind {
         }
     }
 
-    /// Whether it takes disks of the hosts' own.
+    /// Returns whether the fault requires hosts with dedicated disks.
     pub(crate) fn needs_disks(self) -> bool {
         matches!(self, Self::FullDisk | Self::SlowDisk)
     }
 }
 
-/// A fault of certain hosts.
+/// A fault and the hosts that it affects.
 #[derive(Debug)]
 pub(crate) struct Fault {
     pub(crate) kind: Kind,
-    /// Whom it hits; no other fault of the round does. `snapshots` is a disk.
+    /// The target hosts, which no other fault of the round targets. `snapshots` is a disk.
     hosts: Vec<String>,
 }
 
@@ -120,7 +120,7 @@ impl fmt::Display for Fault {
 }
 
 impl Fault {
-    /// Whom it shall hit, of those that no other fault does; none, if nobody is left for it.
+    /// Chooses targets among the hosts that no other fault affects. Returns `None` if no suitable host is left.
     pub(crate) async fn choose(kind: Kind, hosts: &Hosts, others: &[Fault], random: &mut Random) -> Option<Self> {
         let is_hit = |name: &String| others.iter().any(|fault| fault.hosts.contains(name));
         let of = |names: &[String]| -> Vec<String> { names.iter().filter(|name| !is_hit(name)).cloned().collect() };
@@ -159,7 +159,7 @@ impl Fault {
         Some(Self { kind, hosts: hit })
     }
 
-    /// Does it.
+    /// Injects the fault.
     pub(crate) async fn inject(&self, hosts: &Hosts) {
         let first = self.hosts[0].as_str();
         match self.kind {
@@ -179,7 +179,7 @@ impl Fault {
         }
     }
 
-    /// Waits until `witness` has seen that it does harm.
+    /// Waits until `witness` observes the fault's effect.
     pub(crate) async fn takes_effect(&self, hosts: &Hosts, witness: &mut Client) {
         let deadline = Instant::now() + BITE_MAX;
         while !self.has_bitten(hosts, witness).await {
@@ -192,7 +192,7 @@ impl Fault {
         let first = self.hosts[0].as_str();
         match self.kind {
             Kind::FullDisk => {
-                // Somebody may have deleted something.
+                // Fill the disk again, in case a deletion has freed space.
                 hosts.fill_disk(first);
                 match first {
                     "store" => is_refused_by_the_store(hosts).await,
@@ -200,11 +200,11 @@ impl Fault {
                         let taken = witness.checkpoint("kept").await;
                         taken.is_err_and(|error| error.code == Code::ResourceExhausted)
                     }
-                    // It cannot remember what it must, and ends rather than forget.
+                    // A JobManager that cannot persist its log exits rather than lose data.
                     _ => hosts.ended().await.contains(&self.hosts[0]),
                 }
             }
-            // What takes no time otherwise.
+            // Without throttling, the latency is negligible.
             Kind::SlowDisk => hosts.disk_latency(first, disk_of(first)).await > Duration::from_millis(300),
             Kind::Zombie => {
                 witness.task_managers().await.is_ok_and(|registered| !registered.iter().any(|name| name == first))
@@ -225,7 +225,7 @@ impl Fault {
         }
     }
 
-    /// Undoes what neither a restart nor new filters undo.
+    /// Undoes the effects that restarting hosts and clearing packet filters do not undo.
     pub(crate) async fn heal(&self, hosts: &Hosts) {
         let first = self.hosts[0].as_str();
         match self.kind {
@@ -256,13 +256,13 @@ async fn is_refused_by_the_store(hosts: &Hosts) -> bool {
     append.await.is_err_and(|error| error.code == Code::ResourceExhausted)
 }
 
-/// Makes the stream that is written to in order to see whether that works.
+/// Creates the stream used to probe whether the store accepts writes.
 pub(crate) async fn prepare(hosts: &Hosts) {
     let (store, stream): (_, StreamName) = (store(hosts).await, PROBE.parse().expect("a name"));
     store.create_stream(&stream, &StreamOptions::new(1), true).await.expect("a stream");
 }
 
-/// The host of the JobManager that leads; none while nobody does.
+/// Returns the host of the leading JobManager, or `None` if there is no leader.
 pub(crate) async fn leader(hosts: &Hosts) -> Option<String> {
     let ran = hosts.weir(&["--json", "cluster", "members", "list"]).await;
     let members: serde_json::Value = serde_json::from_str(&ran.stdout).ok().filter(|_| ran.code == 0)?;

@@ -20,16 +20,16 @@ use crate::work::RECOVERY_MAX;
 
 /// The stream that all jobs read.
 pub(crate) const STREAM: &str = "test/in";
-/// The host of the program that appends.
+/// The host that runs the producer.
 pub(crate) const PRODUCER: &str = "producer";
 const FILE: &str = "feed.jsonl";
-/// The lower bits of the program's position are the number of lines.
+/// The modulus that extracts the line count from the low bits of the producer's position.
 const LINES_END: u64 = 1 << 40;
 /// How often rows are written, and how many at a time.
 const INTERVAL: Duration = Duration::from_millis(100);
 const ROWS: u64 = 20;
 
-/// Numbered readings.
+/// Generates readings with sequential ids.
 pub(crate) fn rows(from: u64, count: u64) -> Vec<Value> {
     let mut rows = readings(from, count);
     for (id, row) in (from..).zip(&mut rows) {
@@ -38,7 +38,7 @@ pub(crate) fn rows(from: u64, count: u64) -> Vec<Value> {
     rows
 }
 
-/// The file as it grows.
+/// A continuously growing input file.
 pub(crate) struct Feed {
     written: Arc<AtomicU64>,
     ends: Arc<AtomicBool>,
@@ -46,7 +46,7 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    /// Starts to write, and the program that appends what is written.
+    /// Starts writing the file, and starts the producer that appends its lines to the stream.
     pub(crate) async fn start(hosts: &mut Hosts) -> Self {
         let path = hosts.write(FILE, "");
         let append = ["stream", "append", STREAM, &path, "--producer", "feed", "--follow", "--create", PARTITIONS];
@@ -68,12 +68,12 @@ impl Feed {
         Self { written, ends, writer }
     }
 
-    /// Rows that are in the file.
+    /// Returns the number of rows in the file.
     pub(crate) fn written(&self) -> u64 {
         self.written.load(Ordering::SeqCst)
     }
 
-    /// Writes no more; how many rows there are.
+    /// Stops writing, and returns the total number of rows.
     pub(crate) async fn end(&mut self) -> u64 {
         self.ends.store(true, Ordering::SeqCst);
         (&mut self.writer).await.expect("no failure");
@@ -81,7 +81,7 @@ impl Feed {
     }
 }
 
-/// Waits until so many rows have been appended.
+/// Waits until `rows` rows have been appended to the stream.
 pub(crate) async fn appended(store: &StoreClient, rows: u64) {
     let (stream, name): (StreamName, _) = (STREAM.parse().expect("a name"), ProducerId::new("feed").expect("a name"));
     let deadline = Instant::now() + RECOVERY_MAX;

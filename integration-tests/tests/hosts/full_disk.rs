@@ -12,16 +12,16 @@ use crate::feed::{self, Feed};
 use crate::work::store;
 use crate::workloads::ALL;
 
-/// What `weir` exits with for want of room.
+/// The exit code of `weir` when a disk is full.
 const RESOURCE_EXHAUSTED: i32 = 15;
-/// Within this time there is an answer, on machines that others use too: long before the snapshot's time is up.
+/// The time limit for a response. It allows for a shared machine, but is far below the snapshot timeout.
 const AT_ONCE: Duration = Duration::from_secs(30);
-/// Nobody is given up here for standing still.
+/// A long heartbeat timeout, so that a stalled host is not declared lost.
 const PATIENT: &[&str] = &["heartbeat.timeout_ms=30000"];
 
-/// One job has state to write, the other one only its positions: that snapshot fails where its manifest is written.
+/// One job has state to write. The other has only source positions, so its snapshot fails when the manifest is written.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_on_a_full_disk_fails_at_once_and_says_what_may_go() {
+async fn a_snapshot_on_a_full_disk_fails_fast_and_suggests_what_to_delete() {
     if let Some(reason) = unavailable().await {
         eprintln!("skipped: {reason}");
         return;
@@ -36,7 +36,7 @@ async fn a_snapshot_on_a_full_disk_fails_at_once_and_says_what_may_go() {
     let copies = ALL.iter().find(|workload| workload.name == "copies").expect("a job without state");
     let mut jobs = Vec::new();
     for (name, script) in [("copies", copies.script()), ("kept", kept_script())] {
-        // Nothing else is written or deleted meanwhile.
+        // Keep periodic checkpoints from writing or deleting files during the test.
         let quiet =
             script.replace("'execution.checkpointing.interval' = '1 s'", "'execution.checkpointing.interval' = '1 h'");
         let file = hosts.write(&format!("{name}.sql"), &quiet);

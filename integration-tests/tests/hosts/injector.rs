@@ -12,37 +12,37 @@ use crate::clients::Clients;
 use crate::faults::{Fault, Kind};
 use crate::work::Work;
 
-/// How long a fault lasts once it takes effect, at least and at most, in milliseconds.
+/// The minimum and maximum duration of a fault after it takes effect, in milliseconds.
 const LASTS_MS: (u64, u64) = (100, 3_000);
-/// Faults that overlap, at most.
+/// The maximum number of concurrent faults.
 const OVERLAPPING: u64 = 3;
 
 /// Injects faults and keeps count of them.
 pub(crate) struct FaultInjector {
     random: Random,
     kinds: Vec<Kind>,
-    /// Kinds of the present turn that are still to come: each kind comes once before any comes again.
+    /// The kinds remaining in the current cycle. Every kind is injected once before any is repeated.
     left: Vec<Kind>,
     injected: BTreeMap<Kind, u64>,
     rounds: Vec<Round>,
 }
 
-/// Some faults at once, and what followed.
+/// A set of concurrent faults, and the recovery from them.
 struct Round {
     kinds: Vec<Kind>,
-    /// From the moment at which all is well again until every job has gone on.
+    /// The time from healing the faults until every job has caught up.
     recovery: Duration,
 }
 
 impl FaultInjector {
-    /// One that follows a seed.
+    /// Creates an injector whose schedule is determined by `seed`.
     pub(crate) fn new(seed: u64, kinds: Vec<Kind>) -> Self {
         let random = Random::new(seed);
         Self { random, kinds, left: Vec::new(), injected: BTreeMap::new(), rounds: Vec::new() }
     }
 
-    /// Rounds of faults for so long, while jobs are fed and clients ask; after each, the cluster must go on. With `once`, it ends
-    /// when every kind has come.
+    /// Injects rounds of faults for the given time while jobs and clients run. The cluster must recover after each
+    /// round. With `once`, returns when every kind has been injected.
     pub(crate) async fn run(
         &mut self,
         hosts: &Hosts,
@@ -73,7 +73,8 @@ impl FaultInjector {
         }
     }
 
-    /// What comes next; what needs a cluster that is whole to be seen comes first, what leaves nothing over comes alone.
+    /// Chooses the kinds for the next round. Faults that need a healthy cluster to be observed come first, and a fault
+    /// that affects all hosts runs alone.
     fn next_kinds(&mut self) -> Vec<Kind> {
         let mut kinds = Vec::new();
         for _ in 0..=self.random.below(OVERLAPPING) {
@@ -97,7 +98,8 @@ impl FaultInjector {
         &self.injected
     }
 
-    /// How long the cluster took to go on after each round with a fault of this kind, or after all rounds; the shortest first.
+    /// Returns the recovery times, in ascending order, of the rounds that include `kind`, or of all rounds if it is
+    /// `None`.
     pub(crate) fn recoveries(&self, kind: Option<Kind>) -> Vec<Duration> {
         let rounds = self.rounds.iter().filter(|round| kind.is_none_or(|kind| round.kinds.contains(&kind)));
         let mut took: Vec<Duration> = rounds.map(|round| round.recovery).collect();
@@ -106,7 +108,7 @@ impl FaultInjector {
     }
 }
 
-/// Undoes all faults, and starts whatever has ended.
+/// Heals all faults, and restarts the hosts that have exited.
 async fn heal(hosts: &Hosts, faults: &[Fault]) {
     for fault in faults {
         fault.heal(hosts).await;
@@ -114,6 +116,6 @@ async fn heal(hosts: &Hosts, faults: &[Fault]) {
     for name in hosts.ended().await {
         hosts.restart(&name).await;
     }
-    // The filters of a killed host went with its network.
+    // The packet filters of a killed host disappeared with its network namespace.
     hosts.heal_all().await;
 }

@@ -18,10 +18,10 @@ use crate::work::RECOVERY_MAX;
 
 /// Rows that each step adds: ten seconds of event time.
 const ROWS: u64 = 1_000;
-/// How often it is asked whether something has happened.
+/// The polling interval.
 const ASK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The job, and all that it was given.
+/// The job under test and all of its input.
 struct Totals {
     topics: Topics,
     client: Client,
@@ -30,7 +30,8 @@ struct Totals {
 }
 
 impl Totals {
-    /// Appends rows, and waits until the job has written what follows from them: no checkpoint comes by itself to commit that.
+    /// Appends rows, and waits until the job has written output to an open transaction. No periodic checkpoint commits
+    /// it.
     async fn is_in_a_transaction(&mut self) {
         let more = readings(self.rows.len() as u64, ROWS);
         self.topics.append("in", None, &more).await;
@@ -47,7 +48,7 @@ impl Totals {
         until("a checkpoint covers all rows", covers).await;
     }
 
-    /// A TaskManager that runs some of it.
+    /// Returns a TaskManager that runs one of the job's subtasks.
     async fn task_manager(&self, hosts: &Hosts) -> String {
         let shown = hosts.weir_json(&["job", "show", &self.job]).await;
         shown["chains"][0]["subtasks"][0]["task_manager"].as_str().expect("a name").to_owned()
@@ -62,7 +63,7 @@ async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// Kafka runs on this machine, and listens on its loopback alone: the hosts reach it by a proxy on their network.
+/// Starts Kafka on this machine's loopback interface, and a proxy through which the hosts reach it.
 async fn kafka_for(hosts: &Hosts) -> Option<(Topics, Proxy)> {
     let listener = TcpListener::bind((hosts.gateway().await, 0)).await.expect("a free port");
     let brokers = listener.local_addr().expect("a listener").to_string();
@@ -96,7 +97,7 @@ async fn rows_from_kafka_are_in_kafka_once_whichever_host_is_lost_in_a_transacti
     hosts.kill(&killed).await;
     totals.goes_on().await;
 
-    // It wakes up with a transaction that was given up meanwhile, and with rows to add to it.
+    // A frozen TaskManager resumes with rows to add to a transaction that has since been aborted.
     totals.is_in_a_transaction().await;
     let zombie = totals.task_manager(&hosts).await;
     hosts.freeze(&zombie).await;

@@ -24,19 +24,20 @@ use injector::FaultInjector;
 use report::Outcome;
 use work::Work;
 
-/// Settings under which a lost host is noticed soon.
+/// Settings that detect a lost host quickly.
 const SETTINGS: &[&str] =
     &["heartbeat.interval_ms=200", "heartbeat.timeout_ms=2000", "snapshots.writers_timeout_ms=2000"];
-/// Of each TaskManager: two of them can run all jobs at their highest parallelism.
+/// The slots per TaskManager. Two TaskManagers can run all jobs at their highest parallelism.
 const SLOTS: u32 = 15;
 /// The memory for keyed state in each TaskManager. In a long run, the job `archive` has several times the cluster's total.
 const STATE_MEMORY_BYTES: u64 = 8 << 20;
-/// How long the chaos test lasts within the test command, at most: it ends when every kind of fault has come.
+/// The maximum duration of the chaos test in a regular test run. It ends earlier once every kind of fault has been
+/// injected.
 const LENGTH: Duration = Duration::from_secs(45);
-/// The seed of the test command; `WEIR_CHAOS_SEED` names another.
+/// The default seed, which `WEIR_CHAOS_SEED` overrides.
 const SEED: u64 = 1;
 
-/// A number in the environment.
+/// Reads a numeric environment variable.
 fn asked(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().unwrap_or_else(|_| panic!("{name} is no number: {value}")))
 }
@@ -58,10 +59,10 @@ fn kinds(hosts: &Hosts) -> Vec<Kind> {
     names.split(',').map(named).collect()
 }
 
-/// Faults of all kinds by a seeded schedule, while jobs run side by side and clients ask for all sorts of things; then
-/// everything is checked. `WEIR_SOAK_MINUTES` says how long it goes on.
+/// Injects all kinds of faults on a seeded schedule while several jobs and clients run, then verifies the results.
+/// `WEIR_SOAK_MINUTES` sets the duration.
 #[tokio::test(flavor = "multi_thread")]
-async fn chaos_of_hosts_networks_and_disks_loses_doubles_and_leaves_nothing() {
+async fn chaos_of_hosts_networks_and_disks_causes_no_loss_duplicates_or_leaks() {
     if let Some(reason) = unavailable().await {
         eprintln!("skipped: {reason}");
         return;

@@ -8,7 +8,7 @@ use crate::checks::Verdict;
 use crate::clients::Decisions;
 use crate::injector::FaultInjector;
 
-/// How a chaos test went.
+/// The results of a chaos test.
 pub(crate) struct Outcome {
     pub(crate) seed: u64,
     /// From the start of the hosts to the last fault.
@@ -18,7 +18,7 @@ pub(crate) struct Outcome {
     pub(crate) decisions: Decisions,
 }
 
-/// The page. Whatever is lost, doubled or left over has failed the test before this is written.
+/// Renders the report. Any lost, duplicated or leaked data has already failed the test by this point.
 pub(crate) fn page(outcome: &Outcome) -> String {
     let Outcome { seed, lasted, injector, verdict, decisions } = outcome;
     let faults: u64 = injector.injected().values().sum();
@@ -60,7 +60,7 @@ pub(crate) fn page(outcome: &Outcome) -> String {
     page
 }
 
-/// In seconds; the shortest comes first.
+/// Formats the median and the maximum in seconds. `took` must be in ascending order.
 fn median_and_worst(took: &[Duration]) -> (String, String) {
     let text = |took: Option<&Duration>| took.map_or("-".to_owned(), |took| format!("{:.1} s", took.as_secs_f64()));
     (text(took.get(took.len() / 2)), text(took.last()))

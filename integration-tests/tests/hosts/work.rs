@@ -14,24 +14,24 @@ use weir_types::stream::StreamCut;
 use crate::feed::{self, Feed};
 use crate::workloads::{ALL, HEAVY, Workload};
 
-/// How long a healed cluster may take until all jobs have gone on and checkpoints cover all of their input: seconds, but on a
-/// machine that others use too.
+/// The time limit for all jobs of a healed cluster to resume and checkpoint all of their input. This normally takes
+/// seconds, but the machine may be shared.
 pub(crate) const RECOVERY_MAX: Duration = Duration::from_secs(60);
-/// How often a job that cannot take a checkpoint yet is asked again.
+/// The retry interval for a job that cannot take a checkpoint yet.
 const ASK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The jobs.
+/// The running jobs and their input.
 pub(crate) struct Work {
     pub(crate) feed: Feed,
-    /// With their ids.
+    /// Each workload with its job id.
     pub(crate) jobs: Vec<(&'static Workload, String)>,
-    /// How often they were waited for.
+    /// The number of calls to `goes_on`, which makes request ids unique.
     waits: u64,
 }
 
 impl Work {
-    /// Starts the input and submits the jobs, all of which have read something when this returns. Only a long run has
-    /// the heavy jobs.
+    /// Starts the input, submits the jobs, and waits until each has read some rows. Only a long run includes the heavy
+    /// jobs.
     pub(crate) async fn start(hosts: &mut Hosts, is_long: bool) -> Self {
         let feed = Feed::start(hosts).await;
         feed::appended(&store(hosts).await, 1).await;
@@ -46,7 +46,7 @@ impl Work {
         work
     }
 
-    /// Waits until the producer and all jobs have got past what is there now; how long that took.
+    /// Waits until the producer and all jobs have processed the input written so far. Returns the time taken.
     pub(crate) async fn goes_on(&mut self, hosts: &Hosts) -> Duration {
         let begun = Instant::now();
         self.waits += 1;
@@ -56,7 +56,7 @@ impl Work {
         let ends = input.readable_ends(Isolation::Committed);
         let mut waiting = JoinSet::new();
         for (number, (workload, job)) in (0..).zip(&self.jobs) {
-            // Ids of requests are never used twice.
+            // Request ids must be unique.
             let name = format!("wait-{}-{}", self.waits, workload.name);
             let client = Client::of(hosts.api(), &name, number);
             waiting.spawn(covers(client, job.clone(), ends.clone()));
@@ -82,7 +82,7 @@ async fn covers(mut client: Client, job: String, ends: StreamCut) {
         end.is_some_and(|end| cut.offset < end.0)
     };
     loop {
-        // It fails while the job restarts.
+        // The checkpoint fails while the job is restarting.
         let taken = client.checkpoint(&job).await;
         if taken.as_ref().is_ok_and(|taken| !taken.sources.is_empty() && !taken.sources.iter().any(is_behind)) {
             return;

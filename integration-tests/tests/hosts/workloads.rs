@@ -7,18 +7,18 @@ use weir_integration_tests::oracle::{Windows, fold, millis, tumble};
 
 use crate::feed::rows;
 
-/// Rows that are generated at a time: whole eights.
+/// The number of rows generated at a time. It must be a multiple of eight.
 const CHUNK: u64 = 10_000;
 
-/// A job.
+/// A test job and the check of its output.
 pub(crate) struct Workload {
-    /// Its name, and that of its script.
+    /// The name of the job and of its script.
     pub(crate) name: &'static str,
     script: &'static str,
-    /// What it writes to.
+    /// The output streams.
     pub(crate) streams: &'static [&'static str],
-    /// Compares what was committed to each of the streams, in order of partitions, with what so many rows amount to; how many
-    /// records were written more than once where that is allowed.
+    /// Compares each stream's committed records, in partition order, with the expected output for the given number of
+    /// input rows. Returns the number of permitted duplicates.
     pub(crate) check: fn(u64, &[Vec<Value>]) -> u64,
 }
 
@@ -131,7 +131,7 @@ const BACKPRESSURED: Workload = Workload {
     check: backpressured,
 };
 
-/// The input as all jobs declare it.
+/// The input table declaration that all jobs share.
 pub(crate) const INPUT: &str = "
     CREATE TABLE readings (id BIGINT, sensor STRING, reading BIGINT, `at` TIMESTAMP(3),
         WATERMARK FOR `at` AS `at` - INTERVAL '3' SECOND)
@@ -145,12 +145,12 @@ impl Workload {
     }
 }
 
-/// All rows, some at a time.
+/// Generates the first `count` input rows in chunks.
 fn chunks(count: u64) -> impl Iterator<Item = Vec<Value>> {
     (0..count).step_by(CHUNK as usize).map(move |from| rows(from, CHUNK.min(count - from)))
 }
 
-/// Each window of each sensor once.
+/// Checks that each window of each sensor was written exactly once.
 fn totals(count: u64, written: &[Vec<Value>]) -> u64 {
     let mut expected = Windows::new();
     for (window, (n, total)) in chunks(count).flat_map(|rows| tumble(&rows, "sensor", "at", "reading", 1000)) {
@@ -167,7 +167,7 @@ fn id(row: &Value) -> u64 {
     row["id"].as_u64().expect("an id")
 }
 
-/// Each row once where that was asked for, and at least once elsewhere.
+/// Checks that each row appears once in the exactly-once output, and at least once in the other output.
 fn copies(count: u64, written: &[Vec<Value>]) -> u64 {
     let mut copies: Vec<&Value> = written[0].iter().collect();
     copies.sort_by_key(|row| id(row));
@@ -184,7 +184,7 @@ fn copies(count: u64, written: &[Vec<Value>]) -> u64 {
     written[1].len() as u64 - count
 }
 
-/// Every change follows from the one before, and what is left is what all rows amount to.
+/// Checks that the changelog is consistent and that its final rows match the aggregates of the input.
 fn standings(count: u64, written: &[Vec<Value>]) -> u64 {
     let mut sensors: BTreeMap<String, Vec<i64>> = BTreeMap::new();
     for row in chunks(count).flatten() {
@@ -201,14 +201,14 @@ fn standings(count: u64, written: &[Vec<Value>]) -> u64 {
     0
 }
 
-/// The first of each eight rows, with what the high ones among the eight amount to.
+/// Checks that the first row of each group of eight is joined with the count and sum of the group's high readings.
 fn eighths(count: u64, written: &[Vec<Value>]) -> u64 {
     let mut expected = BTreeMap::new();
     for eight in chunks(count).flat_map(|rows| rows.chunks(8).map(<[Value]>::to_vec).collect::<Vec<_>>()) {
         let high = eight.iter().map(|row| row["reading"].as_i64().expect("a reading")).filter(|reading| *reading >= 90);
         let high: Vec<i64> = high.collect();
         let mut row = json!({"id": eight[0]["id"], "reading": eight[0]["reading"], "n": null, "total": null});
-        // A row without a partner is padded.
+        // A row without a match is NULL-padded.
         if !high.is_empty() {
             (row["n"], row["total"]) = (json!(high.len()), json!(high.iter().sum::<i64>()));
         }
@@ -218,7 +218,7 @@ fn eighths(count: u64, written: &[Vec<Value>]) -> u64 {
     0
 }
 
-/// The three highest readings of each sensor among each thousand rows; of equal ones the first.
+/// Checks the top three readings of each sensor in each thousand rows. The earlier row wins a tie.
 fn podiums(count: u64, written: &[Vec<Value>]) -> u64 {
     let mut groups: BTreeMap<(String, u64), Vec<(i64, u64)>> = BTreeMap::new();
     for row in chunks(count).flatten() {
@@ -238,7 +238,7 @@ fn podiums(count: u64, written: &[Vec<Value>]) -> u64 {
     0
 }
 
-/// Every row appears once, joined with the row that has half its id.
+/// Checks that every row appears once, joined with the row that has half its id.
 fn archive(count: u64, written: &[Vec<Value>]) -> u64 {
     let readings: Vec<Value> = chunks(count).flatten().map(|row| row["reading"].clone()).collect();
     let mut joined: Vec<&Value> = written[0].iter().collect();
@@ -250,7 +250,7 @@ fn archive(count: u64, written: &[Vec<Value>]) -> u64 {
     0
 }
 
-/// The same rows were counted on both sides of the backpressured exchange.
+/// Checks that the same rows were counted on both sides of the backpressured exchange.
 fn backpressured(_count: u64, written: &[Vec<Value>]) -> u64 {
     let counts = follow(&written[0], &["place", "k"]);
     assert_eq!(counts.len(), 8);
@@ -262,12 +262,12 @@ fn backpressured(_count: u64, written: &[Vec<Value>]) -> u64 {
     0
 }
 
-/// What tells a row from others.
+/// Returns a row's key as a string.
 fn key_of(row: &Value, columns: &[&str]) -> String {
     columns.iter().map(|column| row[column].to_string()).collect::<Vec<_>>().join(" ")
 }
 
-/// Names the first row that is not as it should be: there are many.
+/// Asserts that two tables are equal. They are large, so only the first differing row is reported.
 fn same(found: &BTreeMap<String, Value>, expected: &BTreeMap<String, Value>) {
     let differs = |key: &&String| found.get(*key) != expected.get(*key);
     if let Some(key) = found.keys().chain(expected.keys()).find(differs) {
@@ -275,8 +275,8 @@ fn same(found: &BTreeMap<String, Value>, expected: &BTreeMap<String, Value>) {
     }
 }
 
-/// The rows that are left at the end of a changelog, each change of which must fit the row that is there. `key` are the columns
-/// by which rows are told apart.
+/// Applies a changelog and returns the final rows, keyed by the `key` columns. Each change must be consistent with the
+/// current row.
 fn follow(changes: &[Value], key: &[&str]) -> BTreeMap<String, Value> {
     let mut rows: BTreeMap<String, Value> = BTreeMap::new();
     for change in changes {

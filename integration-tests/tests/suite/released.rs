@@ -15,13 +15,13 @@ use serde_json::{Value, json};
 use weir_integration_tests::cluster::{DEADLINE, binary_path};
 use weir_integration_tests::workload::{lines, readings, rows_covered};
 
-/// Snapshots lie in the log by their absolute paths, so that a cluster has to be where it was.
+/// The log stores absolute snapshot paths, so the cluster must run in its original directory.
 const PLACE: &str = "/tmp/weir-released-cluster";
 const SINKS: [&str; 9] =
     ["tumbling", "hopping", "sessions", "totals", "podium", "newest", "running", "pairs", "close_pairs"];
-/// What the released version has made of all input: the rows of each stream.
+/// The released version's results for the complete input: the rows of each stream.
 const RESULTS: &str = "results.json";
-/// Readings before the cluster was left, and behind.
+/// The number of readings before the cluster was archived, and again after.
 const READINGS: u64 = 2_000;
 
 type Rows = BTreeMap<String, i64>;
@@ -64,7 +64,7 @@ fn script(scope: &str) -> String {
     include_str!("../../testdata/released/job.sql").replace("SCOPE", scope)
 }
 
-/// Looks until a job is such that `is_done`.
+/// Polls a job until `is_done` holds.
 fn until(job: &str, is_done: impl Fn(&Value) -> bool) {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -88,7 +88,7 @@ fn is_running(job: &Value) -> bool {
     job["job"]["state"] == "RUNNING"
 }
 
-/// What is left of a sink's rows when all changes are made.
+/// Returns the rows that remain after applying a sink's changelog.
 fn left(stream: &str) -> Rows {
     let mut rows = Rows::new();
     for line in weir(&["stream", "read", stream], "").lines() {
@@ -104,7 +104,8 @@ fn left(stream: &str) -> Rows {
     rows
 }
 
-/// A row whose times have no zeros at their end: the first release has written some, `10:00:00.500`, and Flink does not.
+/// Formats a row without trailing zeros in timestamps. The first release wrote them (`10:00:00.500`), but Flink does
+/// not.
 fn in_one_form(row: &Value) -> String {
     let mut row = row.clone();
     for value in row.as_object_mut().expect("a row").values_mut() {
@@ -117,7 +118,7 @@ fn in_one_form(row: &Value) -> String {
     row.to_string()
 }
 
-/// Restores the savepoint as a second job, brings the rest of the input, ends both jobs, and says what they have written.
+/// Restores the savepoint as a second job, appends the remaining input, ends both jobs, and returns their output.
 fn finish() -> BTreeMap<String, Rows> {
     weir(&["run", "-d", "-p", "3", "--name", "again", "-s", "half", "-"], &script("again"));
     until("again", is_running);
@@ -131,7 +132,7 @@ fn finish() -> BTreeMap<String, Rows> {
     found
 }
 
-/// Leaves a cluster behind, as the binaries at hand do it, and what they make of it.
+/// Records a cluster fixture and its expected results with the current binaries.
 fn leave(version: &str, to: &Path) {
     std::fs::create_dir_all(PLACE).expect("a directory");
     weir(&["cluster", "start", "--port", "0", "--slots", "3"], "");
@@ -159,7 +160,7 @@ fn run(command: &mut Command) {
 }
 
 #[test]
-fn a_cluster_that_a_released_version_has_left_behind_goes_on() {
+fn cluster_of_a_released_version_resumes_after_an_upgrade() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/released");
     let _place = ClusterGuard;
     if let Ok(version) = std::env::var("WEIR_RELEASE") {

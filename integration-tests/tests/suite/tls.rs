@@ -28,7 +28,7 @@ fn node(name: &str) -> NodeName {
     name.parse().expect("the name of a node")
 }
 
-/// Those of a node with a new certificate of the cluster's CA.
+/// Returns node credentials with a new certificate from the cluster's CA.
 fn credentials(layout: &Layout, name: &str) -> Credentials {
     Authority::open(layout).expect("a CA").issue(&node(name), &[], 1).expect("a certificate");
     layout.security(&node(name)).open(&Whom::Nodes).expect("its files").expect("certificates").credentials()
@@ -47,7 +47,7 @@ fn outcome<T>(answer: std::result::Result<T, tonic::Status>) -> Result<(), Code>
     answer.map(drop).map_err(|status| from_status(&status).code)
 }
 
-/// Says to a JobManager that it is member 7, and then something in raft.
+/// Connects to a JobManager as member 7, and optionally sends a Raft message.
 async fn as_member(channel: Channel, raft: Option<&'static [u8]>) -> Result<(), Code> {
     use members::member_message::Message;
     let said = members::Addresses { from: 7, release: RELEASE.to_owned(), ..members::Addresses::default() };
@@ -76,7 +76,7 @@ async fn exchanges_as_tm_7(channel: Channel) -> Result<(), Code> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_good_for_its_own_name_and_no_other() {
-    // Or this process would be an admin, who may speak as any node.
+    // Otherwise this process would be an admin, which may act as any node.
     let cluster = Cluster::start_secured(&binary_path(""), 1, 1, &["security.trust_local_users=false"]);
     let layout = cluster.certificates();
     let jobmanager = cluster.address("jobmanager");
@@ -84,7 +84,7 @@ async fn a_certificate_is_good_for_its_own_name_and_no_other() {
     let exchange = cluster.exchange_address("tm-1");
     let denied = Err(Code::PermissionDenied);
     let unknown = Err(Code::Unauthenticated);
-    // As member 7, as TaskManager tm-7, as some JobManager, as some TaskManager.
+    // The expected results of calling as member 7, as TaskManager tm-7, as any JobManager, and as any TaskManager.
     let callers = [
         (credentials(&layout, "jobmanager/7"), [Ok(()), denied, Ok(()), denied]),
         (credentials(&layout, "jobmanager/8"), [denied, denied, Ok(()), denied]),
@@ -114,7 +114,7 @@ async fn a_certificate_is_good_for_its_own_name_and_no_other() {
         let led = leader.list_streams(None).await.map(drop).map_err(|error| error.code);
         match any_jobmanager {
             Ok(()) => assert_eq!(led, Ok(()), "leader, row {row}"),
-            // Whether for what it is or for what it is not, depends on which check comes first.
+            // The error code depends on which check runs first.
             Err(_) => assert!([denied, unknown].contains(&led), "leader, row {row}: {led:?}"),
         }
     }
@@ -159,7 +159,7 @@ async fn the_ca_and_all_certificates_are_replaced_under_a_running_job() {
     checkpoint_after(&cluster, &job, 0).await;
     ends_exactly_once(&cluster, &job, &rows).await;
 
-    // A new job and a restarted store have only connections that are made now.
+    // Restart the store and submit a new job, so that only new connections are used.
     cluster.kill("store");
     cluster.restart("store");
     cluster.weir_json(&["stream", "delete", "test/out", "--force"]);

@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_founder_is_known_by_its_first_directory_also_to_those_who_were_told() {
+    fn founder_is_identified_by_its_first_directory_on_all_informed_members() {
         let [first, second, emptied] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let told = |founders: &Founders| founders.known.borrow().clone();
         let named = told(&Founders::open(first.path(), Some(Origin::Founds(1))).unwrap());
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_was_forgotten_when_the_cluster_was_founded_anew_stops_nobody_and_leaves_no_trace() {
+    async fn leftover_member_of_an_old_cluster_does_not_affect_the_refounded_one() {
         let directories = [(); 4].map(|()| tempfile::tempdir().unwrap());
         let [forgotten, first, second, third] = directories.each_ref().map(tempfile::TempDir::path);
         let told = |founders: &Founders| founders.known.borrow().clone();
@@ -280,7 +280,7 @@ mod tests {
         let hint = anew.refused(|| true).await.hint.unwrap();
         assert!(hint.ends_with("empty the data directories of all its JobManagers."), "{hint}");
 
-        // The others are new to it all the same, also after a restart.
+        // The refounded member still treats the others as new, even after a restart.
         let anew = Founders::open(first, Some(Origin::Founds(1))).unwrap();
         for (member, directory) in [(2, second), (3, third)] {
             anew.admit(member, &told(&Founders::open(directory, Some(Origin::Founds(member))).unwrap())).unwrap();
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_founds_a_cluster_alone_ends_if_others_know_its_number_with_another_directory() {
+    async fn sole_founder_exits_if_peers_know_its_id_with_another_directory() {
         let [first, emptied, other] = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let told = |founders: &Founders| founders.known.borrow().clone();
         let open =
@@ -297,7 +297,7 @@ mod tests {
         let other = Founders::open(other.path(), Some(Origin::Joins(2))).unwrap();
         let known = open(&first);
         other.admit(1, &told(&known)).unwrap();
-        // However often it is started, whether it has elected itself by then, and whatever it hears on its way out.
+        // The member is rejected on every start, even if it has elected itself or hears from others while exiting.
         for is_new in [true, false, true, false] {
             let wiped = open(&emptied);
             assert_eq!(wiped.admit(2, &told(&other)).unwrap_err().code, Code::Unavailable);
@@ -305,14 +305,14 @@ mod tests {
             wiped.admit(3, &Directories::from([(3, "third".to_owned())])).unwrap();
         }
 
-        // Once others have said that they know its directory, nobody stops it who remembers an older cluster.
+        // Once others have confirmed its directory, a member of an older cluster cannot stop it.
         known.admit(2, &told(&other)).unwrap();
         known.admit(9, &Directories::from([(1, "older".to_owned())])).unwrap_err();
         assert!(tokio::time::timeout(Duration::ZERO, known.refused(|| false)).await.is_err());
     }
 
     #[test]
-    fn one_that_has_joined_is_refused_with_an_empty_directory_until_it_has_left() {
+    fn joined_member_with_an_empty_directory_is_rejected_until_removed() {
         let directories = [(); 5].map(|()| tempfile::tempdir().unwrap());
         let [first, second, joined, emptied, founder] = directories.each_ref().map(tempfile::TempDir::path);
         let told = |founders: &Founders| founders.known.borrow().clone();
@@ -326,7 +326,7 @@ mod tests {
             assert_eq!(member.admit(3, &told(&emptied)).unwrap_err().code, Code::FailedPrecondition);
         }
         first.forget(3);
-        // Another one has not heard of it yet.
+        // Another member has not learned of the removal yet.
         first.admit(2, &told(&second)).unwrap();
         first.admit(3, &told(&emptied)).unwrap();
         assert_eq!(first.admit(3, &told(&joined)).unwrap_err().code, Code::FailedPrecondition);

@@ -384,7 +384,7 @@ mod tests {
         }
     }
 
-    /// Its address, and what it hears.
+    /// Starts a listening member. Returns its address and the messages that it receives.
     async fn listening() -> (String, mpsc::Receiver<Message>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_added_who_would_take_itself_for_another_one() {
+    fn members_cannot_be_added_while_a_wildcard_address_is_advertised() {
         let directory = tempfile::tempdir().unwrap();
         let at = |address: &str| BTreeMap::from([(1, address.to_owned())]);
         let book = AddressBook::open(directory.path(), at("0.0.0.0:6123"), None).unwrap();
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_that_is_gone_without_a_word_is_called_again() {
+    async fn unresponsive_member_is_redialled() {
         let directory = tempfile::tempdir().unwrap();
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (_streams, _book) = streams(directory.path(), &silent.local_addr().unwrap().to_string(), None);
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_kept_and_what_a_member_says_of_itself_is_stronger() {
+    fn addresses_are_persisted_and_self_reported_ones_take_precedence() {
         let dir = tempfile::tempdir().unwrap();
         let at = |member: u64, address: &str| BTreeMap::from([(member, address.to_owned())]);
         let id = |member| NodeId::new(member).unwrap();
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn what_several_members_say_at_once_is_kept_whole() {
+    fn concurrent_address_updates_are_all_persisted() {
         let dir = tempfile::tempdir().unwrap();
         let book = AddressBook::open(dir.path(), BTreeMap::new(), None).unwrap();
         let said: Addresses = (1..=32).map(|member| (member, format!("host-{member}:1"))).collect();

@@ -50,13 +50,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_process_is_there_as_long_as_somebody_listens() {
+    async fn process_counts_as_alive_while_its_port_has_a_listener() {
         let port = Port::reserve().unwrap();
         let listener = port.listen().await.unwrap();
         let address = port.to_string();
         let looking = tokio::spawn(async move { until_gone(&address, Some(Ipv4Addr::LOCALHOST.into())).await });
         for _ in 0..3 {
-            // Whoever listens may greet, and may close connections that say nothing.
+            // A live listener may send a greeting and close idle connections.
             let (mut connection, _) = listener.accept().await.unwrap();
             connection.write_all(b"hello").await.unwrap();
         }
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn who_refuses_for_another_machine_says_nothing_about_a_process_there() {
+    fn connection_refused_by_a_proxy_does_not_prove_that_a_process_is_gone() {
         let at = |address: &str| vec![address.parse::<SocketAddr>().unwrap()];
         let from = |address: &str| Some(address.parse::<IpAddr>().unwrap());
         // A pod, and the service in front of it.

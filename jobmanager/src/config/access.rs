@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn no_root_is_relative_or_holds_what_is_the_servers_own() {
+    fn roots_must_be_absolute_and_exclude_server_directories() {
         let own = [Path::new("/nowhere/weir/data")];
         for wrong in ["data", "a/b=/data", "shop=", "/", "/nowhere/weir", "shop=/nowhere", "/nowhere/{namespace}"] {
             assert!(with_roots(&[wrong]).validate(&own).is_err(), "{wrong}");
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn an_issuer_needs_an_audience_and_keys_that_nobody_can_swap_on_their_way() {
+    fn issuer_requires_an_audience_and_a_secure_url() {
         let config = |issuer: &str, audience: Option<&str>| {
             let issuer = Some(issuer.to_owned());
             let audience = audience.map(str::to_owned);

@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fallback_is_told_of_the_snapshots_that_had_to_do_with_it() {
+    fn fallback_is_reported_for_the_snapshots_involved() {
         let of = |name| SnapshotId::new(name).unwrap();
         let passed = |name: &str| PassedOver { snapshot: name.to_owned(), reason: "it is damaged".to_owned() };
         let fallback = Fallback {

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_of_clocks_counts_only_beyond_what_the_answer_took() {
+    fn clock_skew_within_the_round_trip_is_ignored() {
         let ahead = |now_us| clock_ahead_us(1_000, 1_200, &recalled(now_us, &[]));
         assert_eq!([ahead(1_100), ahead(1_199), ahead(1_200), ahead(1_000)], [0; 4]);
         assert_eq!((ahead(6_100), ahead(100)), (5_000, -1_000));
@@ -75,7 +75,7 @@ mod tests {
     fn events_are_in_order_of_corrected_time_and_of_each_node() {
         let timeline = merge(vec![
             said("jm", 0, recalled(0, &[(100, "trigger"), (400, "done")])),
-            // Its clock was set back in between.
+            // This node's clock was set back between the events.
             said("tm", 1_000, recalled(0, &[(1_200, "barrier"), (1_150, "written"), (1_300, "acknowledged")])),
             Said {
                 name: "store".to_owned(),

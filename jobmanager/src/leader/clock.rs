@@ -70,12 +70,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_runs_on_evenly_but_not_while_the_process_stands_still() {
+    fn clock_advances_steadily_but_skips_process_pauses() {
         let mut clock = Clock::start(800);
         let begun = clock.now();
         let at = clock.read;
         let later = |us: u64| at + Duration::from_micros(us);
-        // Parts of a millisecond add up.
+        // Fractions of a millisecond accumulate.
         for reading in 1..=10 {
             clock.read_at(later(reading * 300));
         }
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_the_process_is_no_silence_of_others() {
+    fn process_pause_does_not_expire_other_nodes() {
         let mut clock = Clock::start(800);
         let mut liveness = Liveness::new(5_000);
         let other = TaskManagerId::new("tm-1").unwrap();
@@ -100,7 +100,7 @@ mod tests {
         let mut at = clock.read + Duration::from_secs(60);
         clock.read_at(at);
         assert_eq!(liveness.expire(clock.now()), []);
-        // Whoever says nothing while this process is awake is lost.
+        // A TaskManager that stays silent while this process is running does expire.
         for _ in 0..4 {
             at += Duration::from_secs(1);
             clock.read_at(at);

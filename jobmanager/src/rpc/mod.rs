@@ -125,7 +125,7 @@ mod tests {
     use crate::handle::leader_handle;
 
     #[tokio::test]
-    async fn who_is_fenced_off_for_a_later_leader_sends_its_clients_there() {
+    async fn fenced_leader_redirects_clients_to_the_new_leader() {
         let directory = tempfile::tempdir().unwrap();
         let id = NodeId::new(1).unwrap();
         let node = Node::start(Config::new(id, vec![id]), directory.path(), Machine::default(), Alone).unwrap();

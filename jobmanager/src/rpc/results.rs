@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_is_found_who_has_gone_away() {
+    async fn query_is_not_found_after_its_client_disconnects() {
         let results = Results::default();
         let waiting = results.wait();
         let query = waiting.query.clone();

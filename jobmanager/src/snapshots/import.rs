@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_whole_is_measured() {
+    async fn intact_snapshot_reports_its_size_and_origin() {
         let manifest = manifest();
         let found = examined(&manifest).await.unwrap();
         assert_eq!((&found.manifest, found.bytes), (&manifest, encoded_bytes(&manifest).unwrap()));
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_stopped_ends_with_the_reason() {
+    async fn stopped_import_fails_with_the_stop_reason() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().to_str().unwrap();
         publish_manifest(open_store(path).unwrap().as_ref(), &manifest()).unwrap();
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn texts_that_could_harm_whoever_reads_them_are_refused() {
+    async fn unsafe_manifest_strings_are_rejected() {
         type Spoil = fn(&mut Manifest);
         let spoils: [Spoil; 5] = [
             |manifest| manifest.job_name = "a\u{1b}[2J".to_owned(),
@@ -317,7 +317,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().to_str().unwrap().to_owned();
         assert_eq!(looked_at(&path).await.unwrap_err().code, Code::NotFound);
-        // Opening what a link leads to, or a pipe, could wait for ever.
+        // Opening a symlink's target or a FIFO could block forever.
         std::os::unix::fs::symlink("/dev/zero", directory.path().join(MANIFEST)).unwrap();
         assert_eq!(looked_at(&path).await.unwrap_err().code, Code::NotFound);
         std::fs::write(directory.path().join(FLINK), "").unwrap();

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_empty_mount_point_says_nothing_about_the_snapshots_below_it() {
+    async fn empty_mount_point_does_not_imply_that_snapshots_are_lost() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().to_str().unwrap();
         let mut state = State::default();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_directory_that_an_older_build_has_used_is_there_unless_it_is_empty() {
+    async fn root_of_an_older_build_counts_as_mounted_unless_empty() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().to_str().unwrap();
         let snapshot = SnapshotId::new("sp-a-1").unwrap();

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whatever_goes_on_ends_with_the_first_reason_or_with_its_stopper() {
+    fn operations_end_with_the_first_stop_reason_or_when_the_stopper_is_dropped() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("a"), "abc").unwrap();
         let first = Stopper::default();

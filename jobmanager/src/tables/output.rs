@@ -168,7 +168,7 @@ mod tests {
 
     use super::*;
 
-    /// The directories that a job writes to, and what the names of its files there begin with.
+    /// Returns a job's output directories, each with the prefix of its file names.
     fn directories(record: &JobRecord) -> Vec<(PathBuf, String)> {
         let sinks = record.committed_sinks().into_iter();
         sinks.map(|sink| (PathBuf::from(&sink.place.name), parts::file_family(&record.id, &sink.uid))).collect()
@@ -186,7 +186,7 @@ mod tests {
         job_of(&table("totals", options), store)
     }
 
-    /// A table with these options, and what writes it.
+    /// Returns a table declaration with these options, and an INSERT into it.
     fn table(name: &str, options: &str) -> String {
         format!(
             "CREATE TABLE {name} (n BIGINT) WITH ('format' = 'json', {options});
@@ -257,7 +257,7 @@ mod tests {
         (record.attempt, record.output.markers_since) = (Attempt(2), Some(Attempt(2)));
         put_markers(&store, &record).await.unwrap();
         assert_eq!(code(resolve_output(&store, &record, &commit(2)).await), Ok(()), "nothing waits there");
-        // The mount point is there, and nothing is mounted on it.
+        // Simulate an unmounted volume: the mount point exists but is empty.
         std::fs::rename(&out, base.path().join("aside")).unwrap();
         std::fs::create_dir(&out).unwrap();
         assert_eq!(code(resolve_output(&store, &record, &commit(2)).await), Err(Code::Unavailable));
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_place_that_is_away_keeps_nobody_from_what_is_written_to_others() {
+    async fn unavailable_sink_does_not_block_the_output_of_other_sinks() {
         let store = StoreClient::connect("127.0.0.1:1").unwrap();
         let base = tempfile::tempdir().unwrap();
         let script = ["a", "b"].map(|name| {

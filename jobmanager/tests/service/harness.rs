@@ -30,12 +30,12 @@ use weir_types::release::RELEASE;
 use weir_types::snapshot::{OperatorSnapshot, SnapshotTimings, StateFile, SubtaskSnapshot};
 use weir_types::{Code, Error, Result};
 
-/// Nothing in these tests takes this long, on however busy a machine.
+/// The test timeout, long enough for a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Longer than any test: nobody is given up because the test had to wait for its turn.
+/// A timeout longer than any test, so that scheduling delays never expire a node.
 const NEVER_MS: u64 = 3_600_000;
 
-/// Awaits something that must come soon.
+/// Awaits a future, and panics on timeout.
 pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, what).await.expect("it never came")
 }
@@ -122,7 +122,7 @@ impl JobManager {
         (job, deployment)
     }
 
-    /// Waits until the job's detail is as wanted; it is pushed, not polled.
+    /// Watches a job until its details satisfy `wanted`.
     pub(crate) async fn until(&mut self, job: &str, wanted: impl Fn(&client::JobDetail) -> bool) -> client::JobDetail {
         let request = client::JobRequest { job: job.to_owned(), ..Default::default() };
         let mut details = self.client.watch_job(request).await.unwrap().into_inner();
@@ -164,7 +164,7 @@ impl JobManager {
         tokio::spawn(async move { client.trigger_snapshot(request).await.map(tonic::Response::into_inner) })
     }
 
-    /// Waits until a snapshot's request is known, and says how far it is.
+    /// Waits until the JobManager knows a snapshot request, and returns its progress.
     pub(crate) async fn until_asked(&mut self, request_id: &str) -> client::SnapshotProgress {
         let known = async {
             loop {
@@ -191,19 +191,19 @@ pub(crate) struct TaskManager {
     id: TaskManagerId,
     say: mpsc::Sender<control::TaskManagerMessage>,
     hear: Streaming<control::JobManagerMessage>,
-    /// Whether it says that its splits are read to their ends.
+    /// Whether it reports its splits as finished.
     pub(crate) at_end: bool,
-    /// State that it says it has written, of each source.
+    /// The state files that it reports for each source.
     pub(crate) files: Vec<StateFile>,
 }
 
 impl TaskManager {
     pub(crate) async fn join(jobmanager: &JobManager, id: &str, slots: u32, running: Vec<SubtaskStatus>) -> Self {
-        // Nobody listens there: one that breaks off its session is gone.
+        // Nothing listens at this address, so the TaskManager counts as dead as soon as its session breaks.
         Self::join_from("127.0.0.1:1", jobmanager, id, slots, running).await
     }
 
-    /// The same for one that others reach at `data_address`.
+    /// Like `join`, with the given `data_address`.
     pub(crate) async fn join_from(
         data_address: &str,
         jobmanager: &JobManager,
@@ -214,7 +214,7 @@ impl TaskManager {
         Self::register(jobmanager, Registration { running, ..registration(data_address, id, slots) }).await
     }
 
-    /// The same for one that introduces itself in this way.
+    /// Like `join`, with a custom registration.
     pub(crate) async fn register(jobmanager: &JobManager, registration: Registration) -> Self {
         let mut coordinator = CoordinatorClient::connect(jobmanager.address.clone()).await.unwrap();
         let (say, said) = mpsc::channel(64);
@@ -226,12 +226,12 @@ impl TaskManager {
         task_manager
     }
 
-    /// Why the JobManager does not take in a TaskManager with so many slots.
+    /// Returns the error with which the JobManager rejects a TaskManager of `slots` slots.
     pub(crate) async fn refused(jobmanager: &JobManager, slots: u32) -> tonic::Status {
         Self::refused_from("127.0.0.1:1", jobmanager, "greedy", slots).await
     }
 
-    /// The same for one that others reach at `data_address`.
+    /// Like `refused`, with the given `data_address` and `id`.
     pub(crate) async fn refused_from(
         data_address: &str,
         jobmanager: &JobManager,
@@ -247,14 +247,14 @@ impl TaskManager {
         }
     }
 
-    /// What the JobManager says next, heartbeats aside.
+    /// Returns the JobManager's next message, skipping heartbeats.
     pub(crate) async fn next(&mut self) -> ToTaskManager {
         loop {
             let message = soon(self.hear.message()).await.unwrap().expect("the session has ended");
             match message.try_into().unwrap() {
                 ToTaskManager::Heartbeat(_) => {}
                 ToTaskManager::SnapshotOutcome(outcome) if outcome.failure.is_some() => {
-                    // Nothing is written here.
+                    // This fake has no writers, so it confirms immediately.
                     let SnapshotOutcome { job, attempt, snapshot, .. } = outcome.clone();
                     self.say(&FromTaskManager::WritersStopped(WritersStopped { job, attempt, snapshot })).await;
                     return ToTaskManager::SnapshotOutcome(outcome);
@@ -272,7 +272,7 @@ impl TaskManager {
         loop {
             match self.next().await {
                 ToTaskManager::Deploy(deployment) => return *deployment,
-                // An attempt that is over is let go when that has been committed.
+                // An ended attempt is released once its end has been committed.
                 ToTaskManager::Cancel(_) => {}
                 other => panic!("expected a deployment, not {other:?}"),
             }
@@ -286,12 +286,12 @@ impl TaskManager {
         }
     }
 
-    /// Expects to be told to cancel, and does.
+    /// Waits for a cancel command, and reports the subtasks as cancelled.
     pub(crate) async fn cancel(&mut self, deployment: &Deployment) {
         loop {
             match self.next().await {
                 ToTaskManager::Cancel(cancel) => break assert_eq!(cancel.attempt, deployment.attempt),
-                // The next periodic checkpoint may have come first, and so may the end of the last one.
+                // The next periodic trigger, or the previous checkpoint's outcome, may arrive first.
                 ToTaskManager::Trigger(_) | ToTaskManager::SnapshotOutcome(_) => {}
                 other => panic!("expected a cancellation, not {other:?}"),
             }
@@ -322,7 +322,8 @@ impl TaskManager {
         }
     }
 
-    /// Acknowledges a barrier for every subtask here: each split has moved on by ten, and sinks that commit have output.
+    /// Acknowledges a barrier for every local subtask. Each split advances by ten, and transactional sinks report
+    /// output.
     pub(crate) async fn acknowledge(&self, deployment: &Deployment, trigger: &TriggerBarrier) {
         for subtask in self.subtasks(deployment) {
             let chain = deployment.graph.chains().into_iter().find(|chain| chain.id == subtask.chain).unwrap();
@@ -370,7 +371,7 @@ impl TaskManager {
         }
     }
 
-    /// Expects to hear how the snapshot ended; says whether it completed.
+    /// Waits for a snapshot's outcome, and returns whether it completed.
     pub(crate) async fn outcome(&mut self) -> bool {
         match self.next().await {
             ToTaskManager::SnapshotOutcome(outcome) => outcome.failure.is_none(),
@@ -378,7 +379,7 @@ impl TaskManager {
         }
     }
 
-    /// Takes the savepoint that was asked for, of a job that runs here alone.
+    /// Completes a requested savepoint of a job that runs only on this TaskManager.
     pub(crate) async fn complete_savepoint(&mut self, deployment: &Deployment, asked: Asked) -> client::Snapshot {
         let barrier = self.trigger().await;
         self.acknowledge(deployment, &barrier).await;
@@ -387,7 +388,7 @@ impl TaskManager {
         savepoint
     }
 
-    /// The same for a stop, which is answered once the job has ended.
+    /// Like `complete_savepoint`, for a stop, which responds once the job has ended.
     pub(crate) async fn complete_stop(&mut self, deployment: &Deployment, asked: Asked) -> client::Snapshot {
         let barrier = self.trigger().await;
         self.acknowledge(deployment, &barrier).await;
@@ -397,7 +398,7 @@ impl TaskManager {
     }
 }
 
-/// How a TaskManager introduces itself that others reach at `data_address`.
+/// Returns the registration of a TaskManager at `data_address`.
 pub(crate) fn registration(data_address: &str, id: &str, slots: u32) -> Registration {
     Registration {
         cluster: None,
@@ -411,7 +412,7 @@ pub(crate) fn registration(data_address: &str, id: &str, slots: u32) -> Registra
     }
 }
 
-/// Where the splits of an attempt begin: file and offset.
+/// Returns the file and start offset of each split of an attempt.
 pub(crate) fn offsets(deployment: &Deployment) -> Vec<(String, u64)> {
     let mut offsets: Vec<_> =
         deployment.splits.iter().map(|split| (split.position.split.clone(), split.position.offset)).collect();

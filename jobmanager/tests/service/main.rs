@@ -20,7 +20,7 @@ fn at(offset: u64) -> Vec<(String, u64)> {
     vec![("file-a.jsonl".to_owned(), offset), ("file-b.jsonl".to_owned(), offset)]
 }
 
-/// Waits until nothing is at `path`.
+/// Waits until `path` no longer exists.
 async fn gone(path: &std::path::Path) {
     let gone = async {
         while path.exists() {
@@ -131,7 +131,7 @@ async fn a_silent_task_manager_is_lost() {
     let mut cluster = Cluster::new();
     cluster.heartbeat_timeout_ms = 150;
     let mut jobmanager = cluster.start().await;
-    // The job is there first: it is given the slot at once, however soon the TaskManager is lost.
+    // Submit the job first, so that it gets the slot however soon the TaskManager expires.
     let job = jobmanager.submit(cluster.script("")).await;
     let _silent = TaskManager::join(&jobmanager, "silent", 1, vec![]).await;
     let restarting = jobmanager.until_state(&job, client::JobState::Restarting).await;
@@ -140,7 +140,7 @@ async fn a_silent_task_manager_is_lost() {
 }
 
 #[tokio::test]
-async fn a_new_jobmanager_goes_on_with_jobs_and_ends_what_was_in_flight() {
+async fn new_jobmanager_adopts_jobs_and_aborts_in_flight_snapshots() {
     let cluster = Cluster::new();
     let mut jobmanager = cluster.start().await;
     let mut worker = TaskManager::join(&jobmanager, "worker", 1, vec![]).await;
@@ -160,7 +160,8 @@ async fn a_new_jobmanager_goes_on_with_jobs_and_ends_what_was_in_flight() {
     assert!(again.term > status.term);
     let running = worker.statuses(&deployment, SubtaskState::Running);
     let mut worker = TaskManager::join(&jobmanager, "worker", 1, running).await;
-    // The attempt goes on, and hears what has become of both snapshots: perhaps nobody had lived to say so.
+    // The attempt continues and receives both snapshot outcomes, since the old leader may have died before sending
+    // them.
     assert!(worker.outcome().await);
     let asked = jobmanager.savepoint(&job, "next", None);
     let mut aborted = false;
@@ -179,7 +180,7 @@ async fn a_new_jobmanager_goes_on_with_jobs_and_ends_what_was_in_flight() {
     let detail = jobmanager.until_state(&job, client::JobState::Running).await;
     assert_eq!(detail.summary.unwrap().attempt, deployment.attempt.0);
 
-    // The one in flight has failed, whoever asks, and its late acknowledgement has changed nothing.
+    // The in-flight savepoint has failed, for retries too, and its late acknowledgement had no effect.
     let error = soon(jobmanager.savepoint(&job, "in-flight", None)).await.unwrap().unwrap_err();
     assert_eq!(from_status(&error).code, Code::Unavailable);
     assert_eq!(soon(jobmanager.savepoint(&job, "done", None)).await.unwrap().unwrap().id, done.id);
@@ -203,7 +204,7 @@ async fn a_savepoint_waits_for_the_next_attempt_where_a_new_jobmanager_finds_non
     let waits = client::SnapshotProgress { job_starts: true, ..Default::default() };
     let progress = jobmanager.until_asked("early").await;
     assert_eq!(progress, waits, "the job is listed as running, and nobody has registered yet");
-    // The process that ran it was started anew meanwhile: it has nothing of the attempt.
+    // The TaskManager has restarted meanwhile, so it no longer runs the attempt.
     let mut worker = TaskManager::join(&jobmanager, "worker", 1, vec![]).await;
     let again = worker.deployment().await;
     assert_eq!(again.attempt, deployment.attempt.next());
@@ -264,7 +265,7 @@ async fn a_savepoint_that_was_moved_is_restored_at_another_parallelism() {
     assert!(restored.splits.iter().all(|split| split.index.0 == 0));
     assert_eq!(restored.restore.unwrap().directory, moved.display().to_string());
 
-    // State that nobody takes is refused; so is a snapshot that is not there.
+    // Both state without a matching operator and a missing snapshot are rejected.
     let other = client::SubmitRequest {
         sql: cluster.script("").replace("TABLE t", "TABLE u").replace("FROM t", "FROM u"),
         ..restore.clone()
@@ -336,7 +337,7 @@ async fn mistakes_are_refused_with_their_codes() {
 async fn a_job_that_is_too_large_for_the_log_is_refused_whenever_it_is_submitted() {
     let cluster = Cluster::new();
     let mut jobmanager = cluster.start().await;
-    // A long text, and twenty operators that have it.
+    // A long string literal, repeated in twenty operators.
     let view = format!("CREATE VIEW v AS SELECT a, '{}' AS b FROM t", "x".repeat(900_000));
     let insert = format!("{view}; INSERT INTO s {}", ["SELECT a, b FROM v"; 20].join(" UNION ALL "));
     let sql = cluster.script("").replace("s (a BIGINT)", "s (a BIGINT, b STRING)");
@@ -361,7 +362,7 @@ async fn snapshots_wait_until_it_is_known_whether_the_one_left_in_flight_is_comp
     jobmanager.stop().await;
     soon(asked).await.unwrap().unwrap_err();
 
-    // The storage refuses the abort marker: where the directory was, there is none.
+    // The abort marker cannot be written, because a file occupies the directory's path.
     let directory = std::path::PathBuf::from(&barrier.barrier.directory);
     std::fs::create_dir_all(directory.parent().unwrap()).unwrap();
     std::fs::write(&directory, "in the way").unwrap();
@@ -408,7 +409,7 @@ async fn a_failed_snapshot_is_swept_when_its_writers_have_stopped() {
     worker.decline(&deployment, &barrier).await;
     soon(asked).await.unwrap().unwrap_err();
     assert!(stray.exists(), "it may still be written");
-    // Confirms that it has stopped.
+    // This also confirms that the worker has stopped writing.
     assert!(!worker.outcome().await);
     gone(&directory).await;
     jobmanager.stop().await;
@@ -422,7 +423,7 @@ async fn a_job_can_be_cancelled_as_soon_as_anybody_sees_it() {
         let name = format!("job{number}");
         let mut other = jobmanager.client.clone();
         let cancelled = async {
-            // Of the same age as the submission: it may come at any moment of it.
+            // The cancellation races with the submission.
             loop {
                 match other.cancel_job(job_request(&name)).await {
                     Err(status) if from_status(&status).code == Code::NotFound => tokio::task::yield_now().await,
@@ -438,7 +439,7 @@ async fn a_job_can_be_cancelled_as_soon_as_anybody_sees_it() {
 }
 
 #[tokio::test]
-async fn whoever_changes_a_policy_is_answered_with_what_they_have_set() {
+async fn each_policy_change_returns_the_policy_that_it_set() {
     let cluster = Cluster::new();
     let jobmanager = cluster.start().await;
     let set = |keep_last: u32| {
@@ -467,7 +468,7 @@ async fn whoever_changes_a_policy_is_answered_with_what_they_have_set() {
 }
 
 #[tokio::test]
-async fn a_job_that_has_never_had_slots_is_not_waited_for_to_stop_it() {
+async fn stopping_a_job_that_has_never_run_is_rejected_immediately() {
     let cluster = Cluster::new();
     let mut jobmanager = cluster.start().await;
     let job = jobmanager.submit(cluster.script("")).await;

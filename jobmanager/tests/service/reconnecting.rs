@@ -9,7 +9,7 @@ use weir_types::{Code, Error};
 
 use crate::harness::{Cluster, TaskManager, soon};
 
-/// The next barrier; that earlier snapshots have failed is said before it, perhaps more than once.
+/// Returns the next barrier, skipping the possibly repeated failure notifications of earlier snapshots.
 async fn next_barrier(task_manager: &mut TaskManager) -> TriggerBarrier {
     loop {
         match task_manager.next().await {
@@ -47,7 +47,7 @@ async fn a_task_manager_whose_connection_broke_comes_back_with_what_it_runs_and_
     let summary = detail.summary.unwrap();
     assert_eq!((summary.attempt, detail.failures_total), (deployment.attempt.0, 0), "it was restarted");
 
-    // The process ends: its listener is closed with everything else.
+    // Simulate a process exit by closing both its listener and its session.
     drop((listener, second));
     let restarting = jobmanager.until_state(&job, client::JobState::Restarting).await;
     let failure = Error::from(restarting.summary.unwrap().failure.unwrap());
@@ -69,7 +69,7 @@ async fn a_second_task_manager_of_one_name_is_refused_while_the_first_one_is_the
     assert_eq!(refused.detail.as_deref(), Some("it is registered from a:1, this one from b:1"));
     let (_, deployment) = jobmanager.run_on(&mut first, cluster.script("")).await;
 
-    // Once the first one is gone, the other one may have its name.
+    // Once the first TaskManager is gone, its name can be reused.
     drop(first);
     let noticed = async {
         let status = async || jobmanager.client.clone().cluster_status(client::ClusterStatusRequest {}).await;

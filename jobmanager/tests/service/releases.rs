@@ -14,7 +14,7 @@ async fn a_task_manager_of_an_older_release_finishes_what_it_runs_and_gets_nothi
     let (job, deployment) = jobmanager.run_on(&mut old, cluster.script("")).await;
     jobmanager.stop().await;
 
-    // The new JobManager hears of it by a registration that says nothing of releases.
+    // The old TaskManager registers with the new JobManager without a release field.
     let mut jobmanager = cluster.start().await;
     let running = old.statuses(&deployment, SubtaskState::Running);
     let older = Registration { running, release: String::new(), ..registration("127.0.0.1:1", "old", 2) };
@@ -27,7 +27,7 @@ async fn a_task_manager_of_an_older_release_finishes_what_it_runs_and_gets_nothi
     let listed = status.task_managers.iter().map(|tm| (tm.id.as_str(), tm.slots_free, tm.other_release.as_str()));
     assert_eq!(listed.collect::<Vec<_>>(), [("old", 0, "an older one")]);
 
-    // What it runs goes on, with savepoints.
+    // Its job keeps running and can take savepoints.
     let savepoint = jobmanager.savepoint(&job, "during-the-upgrade", None);
     let savepoint = old.complete_savepoint(&deployment, savepoint).await;
     assert_eq!(savepoint.state, "COMPLETED");

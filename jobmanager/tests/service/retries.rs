@@ -17,7 +17,7 @@ fn policy(request_id: &str) -> client::SetPolicyRequest {
 async fn a_policy_is_set_and_removed_once_and_both_tries_hear_so() {
     let cluster = Cluster::new();
     let mut jobmanager = cluster.start().await;
-    // The second try comes while the first one is being committed, or when it is answered already.
+    // The retry arrives either during or after the commit of the first request.
     let [mut first, mut second] = [(); 2].map(|()| jobmanager.client.clone());
     let (one, other) = tokio::join!(first.set_policy(policy("set")), second.set_policy(policy("set")));
     assert_eq!(one.unwrap().into_inner(), other.unwrap().into_inner());

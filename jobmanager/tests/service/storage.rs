@@ -12,14 +12,14 @@ async fn a_job_waits_for_storage_that_is_not_mounted_and_goes_on_from_its_snapsh
     let cluster = Cluster::new();
     let mut jobmanager = cluster.start().await;
     let mut worker = TaskManager::join(&jobmanager, "worker", 1, vec![]).await;
-    // The one restart that it may have is for the TaskManager.
+    // The only permitted restart is used by the loss of the TaskManager.
     let options = "SET 'restart-strategy.type' = 'fixed-delay'; SET 'restart-strategy.fixed-delay.attempts' = '1';";
     let (job, deployment) = jobmanager.run_on(&mut worker, cluster.script(options)).await;
     let asked = jobmanager.savepoint(&job, "asked", None);
     let savepoint = worker.complete_savepoint(&deployment, asked).await;
     jobmanager.stop().await;
 
-    // The mount point is there, and nothing is mounted on it.
+    // Simulate an unmounted volume: the mount point exists but is empty.
     let root = cluster.path("data/savepoints");
     let aside = cluster.path("aside");
     std::fs::rename(&root, &aside).unwrap();
@@ -43,7 +43,7 @@ async fn a_job_waits_for_storage_that_is_not_mounted_and_goes_on_from_its_snapsh
 }
 
 #[tokio::test]
-async fn savepoints_are_refused_while_earlier_ones_are_missing_and_taken_again_once_nobody_misses_them() {
+async fn savepoints_are_rejected_while_catalogued_ones_are_missing_from_storage() {
     let cluster = Cluster::new();
     let mut jobmanager = cluster.start().await;
     let mut worker = TaskManager::join(&jobmanager, "worker", 1, vec![]).await;
@@ -51,7 +51,7 @@ async fn savepoints_are_refused_while_earlier_ones_are_missing_and_taken_again_o
     let asked = jobmanager.savepoint(&job, "first", None);
     let first = worker.complete_savepoint(&deployment, asked).await;
 
-    // Somebody has cleared everything away.
+    // Delete the savepoint root externally.
     std::fs::remove_dir_all(cluster.path("data/savepoints")).unwrap();
     let refused = soon(jobmanager.savepoint(&job, "second", None)).await.unwrap().unwrap_err();
     assert_eq!(from_status(&refused).code, Code::Unavailable);
@@ -102,7 +102,7 @@ async fn a_savepoint_that_is_restored_through_a_link_is_held_like_one_that_is_na
 }
 
 #[tokio::test]
-async fn a_failed_savepoint_that_is_deleted_goes_once_nobody_writes_it_any_more() {
+async fn deleting_a_failed_savepoint_waits_for_its_writers_to_stop() {
     let cluster = Cluster::new();
     let mut jobmanager = cluster.start().await;
     let mut worker = TaskManager::join(&jobmanager, "worker", 1, vec![]).await;
@@ -126,7 +126,7 @@ async fn a_failed_savepoint_that_is_deleted_goes_once_nobody_writes_it_any_more(
     };
     soon(marked).await;
     assert!(!deleted.is_finished() && directory.exists(), "it may still be written, and is charged");
-    // Confirms that it has stopped.
+    // This also confirms that the worker has stopped writing.
     assert!(!worker.outcome().await);
     soon(deleted).await.unwrap().unwrap();
     assert!(!directory.exists());
@@ -142,7 +142,7 @@ async fn a_snapshot_whose_files_the_jobmanager_does_not_see_fails_and_names_who_
     let (job, deployment) = jobmanager.run_on(&mut worker, cluster.script("")).await;
     let name = format!("{}-t.state.arrow", state_file_prefix(&worker.subtasks(&deployment)[0], 0));
     worker.files = vec![StateFile { path: name.clone(), table: "t".to_owned(), bytes: 5, ..StateFile::default() }];
-    // It is on the worker's own disk; then a part of it is there; then all.
+    // The file is first missing, as if on the worker's local disk, then incomplete, then complete.
     for (there, found) in [("", "does not exist"), ("par", "has 3 bytes, expected 5"), ("whole", "")] {
         let asked = jobmanager.savepoint(&job, &format!("asked-{there}"), None);
         let barrier = worker.trigger().await;

@@ -36,7 +36,7 @@ fn at(offset: u64) -> StreamCut {
 }
 
 impl Streams {
-    /// A store in this directory of the cluster's; where the last one was, if there was one.
+    /// Starts a store in a subdirectory of the cluster, on the previous store's port if there was one.
     async fn open(cluster: &mut Cluster, directory: &str) -> Self {
         let port = cluster.store.get_or_insert_with(|| Port::reserve().unwrap());
         let listener = port.listen().await.unwrap();
@@ -75,13 +75,13 @@ impl Streams {
         pins.into_iter().map(|pin| (pin.holder.to_string(), pin.cut)).collect()
     }
 
-    /// Asks until the pins are as wanted: they follow what was decided.
+    /// Polls until the pins equal `wanted`, since they are updated asynchronously.
     async fn until_pins(&self, wanted: &[(&str, u64)]) {
         let wanted: Vec<_> = wanted.iter().map(|(holder, offset)| ((*holder).to_owned(), at(*offset))).collect();
         soon(async { while self.pins().await != wanted {} }).await;
     }
 
-    /// What the sink of a job does until its first barrier: it writes a record, and prepares it.
+    /// Writes a record and prepares its transaction, as a job's sink does up to its first barrier.
     async fn write_as(&self, deployment: &Deployment) {
         let uid = &CommittedSink::of(&deployment.graph)[0].uid;
         let id = ProducerId::new(producer(&deployment.job, uid, 0)).unwrap();
@@ -97,7 +97,7 @@ impl Streams {
         self.store.prepare_transaction(&name(), &written, &ends, Some(1)).await.unwrap();
     }
 
-    /// How many records committed readers get.
+    /// Returns the number of records that a read-committed reader sees.
     async fn committed(&self) -> u32 {
         let info = soon(self.store.describe_stream(&name())).await.unwrap();
         let options = ReaderOptions { until: Some(info.ends()), ..ReaderOptions::default() };
@@ -130,7 +130,7 @@ fn script(sources: &[&str]) -> String {
     )
 }
 
-/// Whether another store has kept the job from starting again.
+/// Returns whether a restart failed because a different store is running.
 fn waits_for_its_store(detail: &client::JobDetail) -> bool {
     let mut errors = detail.failures.iter().filter_map(|failure| failure.error.as_ref());
     errors.any(|error| error.message.starts_with("a different stream store is running"))
@@ -243,7 +243,7 @@ async fn another_store_in_the_place_of_the_jobs_marks_no_snapshot_damaged_and_jo
     let refused = loop {
         let refused = from_status(&soon(jobmanager.client.submit(restore.clone())).await.unwrap_err());
         assert_eq!(refused.code, Code::Unavailable);
-        // The connection to the first store may have to be lost first.
+        // Retry until the JobManager has dropped its connection to the first store.
         if refused.message.starts_with("a different stream store is running") {
             break refused;
         }
@@ -280,7 +280,7 @@ async fn a_job_that_only_writes_streams_waits_for_its_store_and_loses_nothing_to
     assert_eq!(deployment.store_address.id, home);
     streams.write_as(&deployment).await;
 
-    // The other one has a stream of that name, and knows of nothing that is prepared there.
+    // The other store has a stream of the same name, but none of its prepared transactions.
     streams.stop().await;
     let other = Streams::open(&mut cluster, "another").await;
     soon(other.store.wait_ready(Duration::from_secs(60))).await.unwrap();
@@ -305,7 +305,7 @@ async fn a_job_that_only_writes_streams_waits_for_its_store_and_loses_nothing_to
 }
 
 #[tokio::test]
-async fn whoever_cancels_a_job_that_has_finished_but_for_its_output_is_told_so() {
+async fn cancel_reports_that_a_finished_job_is_still_committing_output() {
     let mut cluster = Cluster::new();
     let (streams, mut jobmanager, mut worker) = started(&mut cluster).await;
     let sink = "'stream-store', 'stream' = 'shop/clicks', 'format' = 'json', \

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_is_kept_by_its_client_as_it_is() {
+    fn session_round_trips_through_its_client() {
         let declared = |kind: ObjectKind| Declaration {
             kind,
             name: format!("db.{kind}"),

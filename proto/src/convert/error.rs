@@ -108,7 +108,7 @@ mod tests {
         let cut = Status::internal("h2 protocol error: http2 error");
         assert_eq!(from_status(&cut).code, Code::Unavailable);
         assert_eq!(from_status(&Status::internal("a message that cannot be read")).code, Code::Internal);
-        // What a Weir process has cancelled is not.
+        // A cancellation by a Weir process keeps its code.
         assert_eq!(from_status(&to_status(&Error::new(Code::Cancelled, "m"))).code, Code::Cancelled);
     }
 

@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_peer_must_not_send_is_refused() {
+    fn invalid_wire_values_are_rejected() {
         let stamp = pb::ProducerStamp { producer: "../x".to_owned(), epoch: 0, sequence: 0, transaction: None };
         assert_eq!(ProducerStamp::try_from(stamp).unwrap_err().code, Code::InvalidArgument);
         assert!(format_from_pb(17).is_err());

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn types_that_nobody_here_has_are_refused() {
+    fn unsupported_types_are_rejected() {
         let later = pb::Type { kind: Some(Kind::Plain(99)) };
         for unknown in [pb::Type::from(&DataType::Float16), later] {
             assert_eq!(DataType::try_from(unknown).unwrap_err().code, Code::Unsupported);

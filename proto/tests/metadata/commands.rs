@@ -197,14 +197,14 @@ fn command() -> impl Strategy<Value = Command> {
 
 proptest! {
     #[test]
-    fn commands_apply_alike_everywhere_and_all_of_it_survives_encoding(
+    fn commands_apply_deterministically_and_commands_and_state_round_trip(
         commands in prop::collection::vec(command(), 1..60),
         cut in 0usize..60,
     ) {
         let mut here = State::default();
         let mut there = State::default();
         for (index, command) in commands.into_iter().enumerate() {
-            // Somebody sets the clock now and then.
+            // The clock occasionally jumps backwards.
             let now = Millis((index as u64 * 7) % 40);
             let (then, decoded) = decode_command(&encode_command(now, &command)).unwrap();
             prop_assert_eq!((then, &decoded), (now, &command));
@@ -216,7 +216,7 @@ proptest! {
             prop_assert_eq!(&there.apply(now, decoded), &reply);
             prop_assert_eq!(&decode_reply(&encode_reply(&reply)), &reply);
             prop_assert_eq!(&here, &there);
-            // What has ended stays ended, and what is complete goes only through its mark.
+            // Terminal job states never change, and a completed snapshot must be marked before it is removed.
             for job in before.jobs.values().filter(|job| job.state.is_terminal()) {
                 prop_assert_eq!(here.jobs[&job.id].state, job.state);
             }

@@ -211,13 +211,13 @@ fn superseded_checkpoints_are_retired_and_savepoints_never() {
     assert_eq!(state.recovery_point(&job(1)).unwrap().id, snapshot(Checkpoint, 4));
     state.apply(Millis(9), Command::Deleted { snapshot: snapshot(Checkpoint, 1) }).unwrap();
     assert_eq!(state_of(&state, Checkpoint, 1), None);
-    // Only what is marked goes.
+    // Only a snapshot marked for deletion is removed.
     state.apply(Millis(9), Command::Deleted { snapshot: snapshot(Savepoint, 2) }).unwrap();
     assert_eq!(state_of(&state, Savepoint, 2), Some(SnapshotState::Completed));
 }
 
 #[test]
-fn what_a_job_would_restart_from_cannot_be_deleted() {
+fn snapshot_needed_for_recovery_cannot_be_deleted() {
     let mut state = running();
     take(&mut state, Savepoint, 1);
     let error = state.apply(Millis(2), delete(Savepoint, 1)).unwrap_err();
@@ -229,7 +229,7 @@ fn what_a_job_would_restart_from_cannot_be_deleted() {
 }
 
 #[test]
-fn what_a_job_was_restored_from_is_held_until_it_has_its_own() {
+fn restored_snapshot_is_held_until_the_job_takes_its_own() {
     let mut state = running();
     take(&mut state, Savepoint, 1);
     state.apply(Millis(2), change(1, JobChange::Finish)).unwrap();
@@ -369,7 +369,7 @@ fn the_directories_of_snapshots_survive_the_log_and_its_snapshots() {
 }
 
 #[test]
-fn a_reservation_that_waits_makes_room_when_its_turn_comes_but_one_of_an_older_build_has_done_so_at_once() {
+fn queued_reservation_evicts_on_admission_but_immediately_in_older_logs() {
     let Command::Reserve(reserve) = reserve(Savepoint, 1, Trigger::User, None) else { panic!("a reservation") };
     for evict in [Evict::Never, Evict::OnAdmission, Evict::AtOnce] {
         let command = Command::Reserve(Box::new(Reserve { evict, ..*reserve.clone() }));
@@ -455,7 +455,7 @@ fn an_import_survives_the_log_and_its_snapshots() {
 }
 
 #[test]
-fn what_a_claimant_still_owes_survives_snapshots_of_the_log() {
+fn outstanding_claim_survives_log_snapshots() {
     let mut state = running();
     take(&mut state, Checkpoint, 1);
     state.apply(Millis(2), change(1, JobChange::Fail)).unwrap();
@@ -496,7 +496,7 @@ fn a_reservation_ends_once_and_only_under_its_own_nonce() {
 }
 
 #[test]
-fn a_quota_refuses_typed_and_the_catalogue_remembers() {
+fn quota_rejection_is_typed_and_recorded_in_the_catalogue() {
     let mut state = running();
     state.apply(Millis(1), found(Some(1), None)).unwrap();
     take(&mut state, Savepoint, 1);
@@ -512,7 +512,7 @@ fn a_quota_refuses_typed_and_the_catalogue_remembers() {
 }
 
 #[test]
-fn failures_alike_are_one_entry_and_others_are_bounded() {
+fn identical_failures_share_an_entry_and_distinct_ones_are_bounded() {
     let mut state = running();
     for number in 1..=5 {
         state.apply(Millis(number), reserve(Checkpoint, number, Trigger::Periodic, None)).unwrap();
@@ -555,7 +555,7 @@ fn attempts_only_grow_and_ended_jobs_stay_ended() {
 }
 
 #[test]
-fn checkpoints_go_when_their_job_ends_unless_it_failed() {
+fn checkpoints_are_deleted_when_their_job_ends_unless_it_failed() {
     for (last, kept) in [(JobChange::Finish, false), (JobChange::Fail, true)] {
         let mut state = running();
         take(&mut state, Checkpoint, 1);

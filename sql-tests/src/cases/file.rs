@@ -8,16 +8,16 @@ use weir_types::{Error, Result};
 use super::values::Exactness;
 use super::{Asked, Failure, Input, Way, values};
 
-/// What a file says.
+/// The parsed contents of a case file.
 #[derive(Debug)]
 pub struct Cases {
-    /// Declarations, in their order; they hold for all questions.
+    /// The declarations, in order. They apply to all queries.
     pub statements: Vec<String>,
-    /// In their order.
+    /// The queries, in order.
     pub questions: Vec<Question>,
 }
 
-/// A query, and what should come of it.
+/// A query and its expected result.
 #[derive(Debug)]
 pub struct Question {
     place: String,
@@ -26,7 +26,7 @@ pub struct Question {
     columns: usize,
     exactness: Exactness,
     only: Option<String>,
-    /// `skipif weir`: Weir gives something else, on purpose or not yet.
+    /// Set by `skipif weir`: Weir's result differs, by design or because support is missing.
     differs: bool,
 }
 
@@ -37,10 +37,10 @@ enum Expected {
 }
 
 impl Cases {
-    /// Reads a file.
+    /// Reads a case file.
     ///
     /// # Errors
-    /// `INVALID` with the place of what is no such record.
+    /// `INVALID`, with the location of a malformed record.
     pub fn read(path: &Path) -> Result<Self> {
         let invalid = |error: &dyn std::fmt::Display| {
             Error::invalid("a file of cases cannot be read").with_detail(error.to_string())
@@ -88,7 +88,8 @@ impl Cases {
 }
 
 impl Question {
-    /// Whether `onlyif` leaves it in: `inserts`, for queries of time or of the order in which rows come.
+    /// Returns whether this query runs in the given mode. `onlyif inserts` marks queries that depend on time or arrival
+    /// order.
     pub(super) fn is_for(&self, way: Way) -> bool {
         match self.only.as_deref() {
             _ if self.differs => way == Way::default(),
@@ -98,12 +99,12 @@ impl Question {
         }
     }
 
-    /// What to ask.
+    /// Returns the query to run.
     pub(super) fn asked(&self) -> Asked<'_> {
         Asked { sql: &self.sql, columns: self.columns }
     }
 
-    /// What is wrong with the answer.
+    /// Compares a result with the expectation, and returns the failure if they differ.
     pub(super) fn judge(&self, answer: Result<Vec<String>>) -> Option<Failure> {
         let why = match (&self.expected, answer) {
             (Expected::Rows(expected), Ok(found)) => values::same(&found, expected, self.exactness).err(),

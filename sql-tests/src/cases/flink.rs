@@ -12,13 +12,14 @@ use weir_types::{Code, Error, Result};
 use super::scripts::{Script, Scripts, expanded, rows};
 use super::values::fields;
 
-/// Flink's libraries, as its own package for Python brings them.
+/// The official Python package that contains Flink's libraries.
 const PACKAGE: &str = "apache-flink-libraries==2.2.1";
 
-/// How many expressions one job computes. A job takes longer to start than they do.
+/// Expressions per job. Starting a job takes longer than evaluating them.
 const TOGETHER: usize = 40;
 
-/// Answers the cases of all files whose path has one of these parts, or of all. `directory` is where Flink is, or will be.
+/// Records Flink's results for the case files whose path contains one of `wanted`, or for all if it is empty. Flink is
+/// installed in `directory` if necessary.
 ///
 /// # Errors
 /// If files cannot be read or written, or Flink does not run.
@@ -50,7 +51,7 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// A process in which Flink runs; `sql-tests/flink/Flink.java` is its other side. It ends with its standard input.
+/// A Flink process that runs `sql-tests/flink/Flink.java`. It exits when its stdin is closed.
 struct Flink(Child);
 
 impl Flink {
@@ -74,7 +75,7 @@ impl Flink {
         Ok(Self(java.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().map_err(failed)?))
     }
 
-    /// What Flink answers; the error is its own if it is `INVALID_SQL`.
+    /// Sends a command to Flink and returns the response. Flink's own errors have the code `INVALID_SQL`.
     fn ask(&mut self, verb: &str, objects: &[&str]) -> Result<String> {
         let order = [&[verb], objects].concat().join("\0");
         let answer = self.exchange(order.as_bytes()).map_err(|error| Error::io("Flink has gone away", &error))?;
@@ -116,7 +117,7 @@ impl Drop for Flink {
     }
 }
 
-/// The statements of a script, without comments. One that has others between BEGIN and END is whole.
+/// Splits a script into statements without comments. A BEGIN … END block is one statement.
 fn statements(script: &str) -> Result<Vec<String>> {
     let tokens = Tokenizer::new(&GenericDialect {}, script).with_unescape(false).tokenize();
     let tokens = tokens.map_err(|error| Error::new(Code::InvalidSql, error.to_string()))?;
@@ -143,14 +144,14 @@ fn statements(script: &str) -> Result<Vec<String>> {
     Ok(all.filter(|statement| !statement.is_empty()).collect())
 }
 
-/// A block of a file of expressions that asks something: `SELECT id, x FROM t`.
+/// A query block of an expression file: `SELECT id, x FROM t`.
 struct Question {
     block: usize,
     /// `skipif weir`, if it is there.
     conditions: String,
     expression: String,
     table: String,
-    /// The expression's type, and its value in each row, behind the row's id.
+    /// The expression's type, and its value for each row, prefixed with the row's id.
     answer: Result<(String, Vec<String>)>,
 }
 
@@ -163,7 +164,7 @@ impl Question {
         Some(Self { block, conditions, expression: expression.to_owned(), table: table.to_owned(), answer })
     }
 
-    /// The block with what Flink has answered.
+    /// Formats the block with Flink's result.
     fn answered(&self, data_type: &str, rows: &[String]) -> String {
         let kind = match data_type.trim_end_matches(" NOT NULL") {
             "INT" | "BIGINT" | "SMALLINT" | "TINYINT" => "II",
@@ -203,7 +204,7 @@ fn expressions(flink: &mut Flink, tables: &Path, file: &Path) -> Result<String> 
     Ok(kept.collect::<Vec<_>>().join("\n\n") + "\n")
 }
 
-/// Has expressions over one table computed together; by halves if one of them fails.
+/// Evaluates expressions over one table in one job, bisecting on failure.
 fn compute(flink: &mut Flink, questions: &mut [Question]) -> Result<()> {
     let Some(table) = questions.first().map(|first| first.table.clone()) else { return Ok(()) };
     let out = tempfile::tempdir().map_err(|error| Error::io("no directory for answers", &error))?;
@@ -240,7 +241,7 @@ fn compute(flink: &mut Flink, questions: &mut [Question]) -> Result<()> {
     }
 }
 
-/// The rows in the files of a directory, value by value, in the order of their first column.
+/// Reads the values of the rows in a directory's files, sorted by the first column.
 fn written(directory: &Path) -> Result<Vec<Vec<String>>> {
     let unreadable = |error: std::io::Error| Error::io("answers cannot be read", &error);
     let mut rows = Vec::new();

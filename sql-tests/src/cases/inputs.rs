@@ -6,21 +6,21 @@ use std::path::Path;
 
 use weir_types::{Error, Result};
 
-/// As what a table's rows come. What is left in the end is always the same.
+/// The form in which a table's rows arrive. All forms produce the same final table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Each row once.
+    /// One insert per row.
     Inserts,
-    /// Debezium's changes: among them rows that are deleted again, and rows that are updated until they are right.
+    /// A Debezium changelog, including transient rows and rows that are updated to their final values.
     Changes,
-    /// Versions of the row of each `id`, of which the last is right.
+    /// Upserts by `id`, the last of which has the final values.
     Versions,
 }
 
-/// Into how many files rows are dealt: each is a split.
+/// The number of files, and thus splits, over which rows are distributed.
 const FILES: usize = 3;
 
-/// A declaration as the job needs it: one without `WITH` gets a connector and files.
+/// Completes a declaration: a table without `WITH` gets a connector and input files.
 pub(super) fn declare(statement: &str, tables: &Path, directory: &Path, way: super::Way) -> Result<String> {
     let statement = statement.trim().trim_end_matches(';');
     let is_whole = !statement.starts_with("CREATE TABLE ") || statement.contains(" WITH (");
@@ -34,7 +34,7 @@ pub(super) fn declare(statement: &str, tables: &Path, directory: &Path, way: sup
     let text = std::fs::read_to_string(&source)
         .map_err(|error| Error::io(format!("no rows for table {name}: {}", source.display()), &error))?;
     let rows: Vec<&str> = text.lines().collect();
-    // Event time is for rows that come once.
+    // Tables with event time are always append-only.
     let input = if statement.contains("WATERMARK") { Input::Inserts } else { way.input };
     let folder = directory.join(name);
     std::fs::create_dir_all(&folder).map_err(|error| Error::io("no directory for a table", &error))?;
@@ -85,7 +85,7 @@ fn names(columns: &str) -> Vec<&str> {
     names
 }
 
-/// Every row comes right in the end; now and then it has other values before, or a row of a new `id` is there for a while.
+/// Returns a changelog that results in `rows`, with random intermediate values and transient rows of other ids.
 fn changes(rows: &[&str], noise: &mut Noise) -> String {
     let mut lines = String::new();
     let mut waiting = Vec::new();
@@ -116,7 +116,7 @@ fn changes(rows: &[&str], noise: &mut Noise) -> String {
     lines
 }
 
-/// Some rows have other values first.
+/// Returns upserts that result in `rows`. Some rows first have other values.
 fn versions(rows: &[&str], noise: &mut Noise) -> String {
     let mut lines = String::new();
     for row in rows {
@@ -129,14 +129,14 @@ fn versions(rows: &[&str], noise: &mut Noise) -> String {
     lines
 }
 
-/// The values of `other` under the `id` of `row`, which is the first column of each.
+/// Returns `other` with the `id` of `row`. The id is the first column.
 fn with_id(row: &str, other: &str, sign: &str) -> String {
     let id = row.split(',').next().and_then(|id| id.split_once(':')).map_or("", |(_, id)| id.trim());
     let rest = other.split_once(',').map_or("", |(_, rest)| rest);
     format!("{{\"id\":{sign}{id},{rest}")
 }
 
-/// Numbers that follow from a seed.
+/// A deterministic random number generator.
 pub(crate) struct Noise(pub(crate) u64);
 
 impl Noise {

@@ -26,26 +26,26 @@ pub use inputs::Input;
 pub(crate) use inputs::Noise;
 pub use values::{Exactness, rows_left, same};
 
-/// Marks what Weir gives otherwise, on purpose or not yet.
+/// Marks a case where Weir's result differs, by design or because support is missing.
 const SKIPPED: &str = "skipif weir";
 
-/// Queries that one job answers: fewer jobs take less time, and one that fails is cut in two until it is found out who it was.
+/// Queries per job. Batching saves time, and a failing batch is bisected to find the cause.
 const QUESTIONS_MAX: usize = 24;
-/// The same of expressions, which need no sink of their own.
+/// Expressions per job. Unlike queries, they share one sink.
 const EXPRESSIONS_MAX: usize = 40;
 
-/// How the tables' rows come, and how the job runs; by default once, in one subtask and in one go.
+/// The input form and execution mode of a run. The default is inserts only, one subtask and no restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Way {
-    /// As what the rows come.
+    /// The form of the input.
     pub input: Input,
     /// How many subtasks there are.
     pub parallelism: u32,
-    /// Whether the job is killed on the way, and goes on from a checkpoint with one subtask less.
+    /// Whether the job is killed midway and resumes from a checkpoint with one subtask fewer.
     pub is_killed: bool,
-    /// Whether there is no memory for state, which goes to the disk after every few rows.
+    /// Whether the state memory is zero, so that state spills every few rows.
     pub spills: bool,
-    /// Of the noise in the input.
+    /// The seed for the random changes in the input.
     pub seed: u64,
 }
 
@@ -55,21 +55,21 @@ impl Default for Way {
     }
 }
 
-/// A case that came out otherwise than it says.
+/// A case whose result differs from the expected one.
 #[derive(Clone, Debug)]
 pub struct Failure {
     /// The file and the line.
     pub place: String,
     /// The query.
     pub sql: String,
-    /// What is wrong.
+    /// A description of the difference.
     pub why: String,
 }
 
-/// Answers all questions of a file that are meant for this way, and returns those that came out otherwise.
+/// Runs all queries of a file that apply to `way`, and returns the failures.
 ///
 /// # Errors
-/// Unless the file can be read and its tables can be written.
+/// If the file cannot be read or its tables cannot be written.
 pub fn check(path: &Path, way: Way) -> Result<Vec<Failure>> {
     let cases = Cases::read(path)?;
     let tables = path.parent().and_then(Path::parent).unwrap_or(Path::new(".")).join("tables");
@@ -84,7 +84,7 @@ pub fn check(path: &Path, way: Way) -> Result<Vec<Failure>> {
     Ok(failures)
 }
 
-/// Expressions over one table are asked together, and so are neighbouring queries.
+/// Groups expressions by table, and other queries with their neighbours.
 fn groups<'a>(questions: &[&'a Question]) -> Vec<Vec<&'a Question>> {
     let mut expressions: BTreeMap<&str, Vec<&Question>> = BTreeMap::new();
     let mut others = Vec::new();
@@ -101,24 +101,24 @@ fn groups<'a>(questions: &[&'a Question]) -> Vec<Vec<&'a Question>> {
     groups
 }
 
-/// A query, and how many columns it has; none: it is not known.
+/// A query and its column count, which is 0 if unknown.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
     /// The query.
     pub sql: &'a str,
-    /// How many columns it has; 0 if it should be refused.
+    /// The column count, or 0 if the query should be rejected.
     pub columns: usize,
 }
 
 impl<'a> Asked<'a> {
-    /// Of `SELECT id, x FROM t`: x and t.
+    /// Returns `x` and `t` if the query has the form `SELECT id, x FROM t`.
     fn expression(self) -> Option<(&'a str, &'a str)> {
         let (text, table) = self.sql.strip_prefix("SELECT id, ")?.rsplit_once(" FROM ")?;
         let is_name = !table.is_empty() && table.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
         (self.columns == 2 && is_name && !text.contains(" OVER (")).then_some((text, table))
     }
 
-    /// The query with a name of its own for each column.
+    /// Returns the query with a unique name for each column.
     fn named_columns(self) -> String {
         if self.columns == 0 {
             return self.sql.to_owned();
@@ -128,7 +128,7 @@ impl<'a> Asked<'a> {
     }
 }
 
-/// Declared tables, whose rows lie in files, and the way in which queries over them run.
+/// A set of file-backed tables, and the mode in which queries over them run.
 pub struct Run {
     declarations: String,
     directory: TempDir,
@@ -147,7 +147,7 @@ impl Run {
         Ok(Self { declarations, directory, way })
     }
 
-    /// The rows of each query. All are asked at once, and each half by itself if that fails.
+    /// Returns the rows of each query. Runs them in one job, bisecting on failure.
     pub fn ask(&self, queries: &[Asked]) -> Vec<Result<Vec<String>>> {
         let answered = match queries {
             [] => return Vec::new(),
@@ -166,7 +166,7 @@ impl Run {
         }
     }
 
-    /// `SELECT id, x FROM t` for many x: one row has all their values.
+    /// Evaluates many `SELECT id, x FROM t` queries as one, with a column per expression.
     fn expressions(&self, questions: &[Asked]) -> Result<Vec<Vec<String>>> {
         let parts: Vec<(&str, &str)> = questions.iter().filter_map(|question| question.expression()).collect();
         let Some((_, table)) = parts.first() else { return Ok(Vec::new()) };
@@ -210,7 +210,7 @@ impl Run {
     fn legs(&self) -> Vec<Leg> {
         let Way { parallelism, is_killed, spills, .. } = self.way;
         if spills {
-            // A barrier cuts a batch, so that keys are spilled and come back between the few rows that there are.
+            // Barriers split batches, so that keys are spilled and reloaded even with so few rows.
             let first = Leg::killed_at(parallelism, 12).with_checkpoints(&[2, 3, 5, 8]);
             let second = Leg::to_the_end(parallelism.saturating_sub(1).max(1)).with_checkpoints(&[11, 15]);
             return [first, second].into_iter().skip((!is_killed).into()).map(|leg| leg.with_memory(0)).collect();

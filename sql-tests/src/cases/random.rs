@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 
 use super::inputs::Noise;
 
-/// The tables of every query, as both engines know them; `id` tells rows apart.
+/// The tables that queries use in both engines. `id` is unique.
 pub const TABLES: [(&str, &str); 2] =
     [("t", "id INT, a INT, b INT, s STRING, p BOOLEAN"), ("u", "id INT, c INT, d INT, s STRING, p BOOLEAN")];
 
-/// Rows of each table: enough for groups and partners.
+/// Rows per table, enough to produce groups and join matches.
 const ROWS: usize = 40;
 const TEXTS: [&str; 5] = ["x", "y", "xy", "", "zz"];
 
@@ -39,10 +39,10 @@ pub fn rows(table: usize, seed: u64) -> String {
     lines
 }
 
-/// A query and how many columns it has.
+/// Generates a query and returns it with its column count.
 pub fn query(seed: u64) -> (String, usize) {
     let mut writer = Writer { noise: Noise(seed), scope: Vec::new() };
-    // The first numbers of neighbouring seeds are alike.
+    // Discard the first numbers, which are similar for adjacent seeds.
     for _ in 0..8 {
         writer.noise.below(2);
     }
@@ -87,7 +87,7 @@ impl Writer {
         }
     }
 
-    /// One table or both, as `x` and `y`.
+    /// Generates a FROM clause over one or both tables, aliased `x` and `y`.
     fn from(&mut self) -> String {
         let columns = |alias: &str, numbers: [&str; 2]| {
             let named = |name: &str, kind| Column { name: format!("{alias}.{name}"), kind };
@@ -101,7 +101,7 @@ impl Writer {
         self.scope.extend(columns("y", ["c", "d"]));
         let join = self.one_of(&["JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"]);
         let on = self.one_of(&["x.id = y.id", "x.a = y.c", "x.s = y.s AND x.a = y.d", "x.id = y.c"]);
-        // An outer join by more than equalities is what DuckDB leaves out, too.
+        // Outer joins use only equality conditions, because DuckDB does not support others either.
         let more =
             if join == "JOIN" && self.noise.below(2) == 0 { format!(" AND {}", self.truth(2)) } else { String::new() };
         format!("t AS x {join} u AS y ON {on}{more}")

@@ -5,12 +5,12 @@ use super::inputs::Noise;
 
 const COMPARISONS: [&str; 7] = ["=", "=", "=", "<>", "<", ">=", ">"];
 
-/// Joins of three to five relations, and how many columns they have.
+/// Generates a join of three to five relations. Returns the query and its number of columns.
 pub fn joins(seed: u64) -> (String, usize) {
     let mut writer = Writer::new(seed);
     let mut from = writer.relation();
     let mut conditions = Vec::new();
-    // Behind a comma, ON cannot name what stands before it.
+    // An ON clause cannot refer to the relations before a comma.
     let count = 2 + writer.noise.below(3);
     let has_commas = writer.noise.below(2) == 0;
     for _ in 0..count {
@@ -38,7 +38,7 @@ pub fn joins(seed: u64) -> (String, usize) {
     (format!("SELECT k, n, COUNT(*) FROM ({inner}) AS q WHERE {around} GROUP BY k, n"), 3)
 }
 
-/// A query with subqueries, and how many columns it has.
+/// Generates a query with subqueries. Returns the query and its number of columns.
 pub fn subqueries(seed: u64) -> (String, usize) {
     let mut writer = Writer::new(seed);
     let from = writer.table();
@@ -85,7 +85,7 @@ pub fn subqueries(seed: u64) -> (String, usize) {
 
 struct Writer {
     noise: Noise,
-    /// The numbers of each relation that can be named, the outermost first; the first of them tells its rows apart.
+    /// The numeric columns of each relation in scope, outermost relation first. The first column is a unique key.
     scope: Vec<[String; 3]>,
     aliases: usize,
 }
@@ -93,7 +93,7 @@ struct Writer {
 impl Writer {
     fn new(seed: u64) -> Self {
         let mut noise = Noise(seed);
-        // The first numbers of neighbouring seeds are alike.
+        // Discard the first values, which are similar for adjacent seeds.
         for _ in 0..8 {
             noise.below(2);
         }
@@ -125,13 +125,13 @@ impl Writer {
         self.named(derived, ["x", "y", "z"])
     }
 
-    /// Of a relation from this one on.
+    /// Returns a random column of a relation at index `first` or later.
     fn column(&mut self, first: usize) -> String {
         let relation = first + self.noise.below(self.scope.len() - first);
         self.scope[relation][self.noise.below(3)].clone()
     }
 
-    /// Of a relation before this one.
+    /// Returns a random column of a relation before index `first`.
     fn outer(&mut self, first: usize) -> String {
         let relation = self.noise.below(first);
         self.scope[relation][self.noise.below(3)].clone()
@@ -147,7 +147,7 @@ impl Writer {
         }
     }
 
-    /// What the last relation has to do with one before it: few of its rows go with each of these.
+    /// Generates a join condition between the last relation and an earlier one, with few matches per earlier row.
     fn tie(&mut self, last: usize) -> String {
         let own = self.scope[last][0].clone();
         let other = self.outer(last);
@@ -161,7 +161,7 @@ impl Writer {
         }
     }
 
-    /// `FROM … WHERE …` of a subquery, whose relations stay in scope from the one that is returned on.
+    /// Generates a subquery's `FROM … WHERE …`. Its relations stay in scope, starting at the returned index.
     fn from(&mut self, depth: usize, is_correlated: bool) -> (String, usize) {
         let first = self.scope.len();
         let mut from = self.table();
@@ -194,10 +194,10 @@ impl Writer {
         }
     }
 
-    /// A subquery of one column.
+    /// Generates a subquery with one column.
     fn rows(&mut self, depth: usize) -> String {
         let form = self.noise.below(9);
-        // An aggregate of no rows has a row only where it is asked for.
+        // An aggregate over empty input yields a row only in a correlated subquery.
         let (from, first) = self.from(depth, form < 3);
         let value = self.column(first);
         let id = self.scope[first][0].clone();

@@ -21,38 +21,38 @@ use super::values::{Exactness, fields, same};
 use super::{Failure, SKIPPED};
 use crate::job::{Leg, run};
 
-/// The line between a script and its rows.
+/// The separator between a script and its expected rows.
 const ROWS: &str = "---";
 
 /// A file of scripts.
 #[derive(Debug)]
 pub struct Scripts {
-    /// What stands before each of them.
+    /// The statements that are prepended to each script.
     pub declarations: String,
-    /// In their order.
+    /// The scripts, in file order.
     pub scripts: Vec<Script>,
 }
 
-/// A script, and what should come of it.
+/// A script and its expected result.
 #[derive(Debug)]
 pub struct Script {
-    /// What it is about; its first line if it has no name.
+    /// The script's name, or its first line if it has none.
     pub name: String,
-    /// Its statements.
+    /// The SQL statements.
     pub text: String,
-    /// See [`ROWS`], with what stands behind it.
+    /// The separator line: [`ROWS`] and any text after it.
     pub mark: String,
-    /// `TABLE [value,…]`
+    /// The expected rows, each as `TABLE [value,…]`.
     pub rows: Vec<String>,
-    /// `skipif weir`
+    /// Whether the script is marked `skipif weir`.
     pub differs: bool,
 }
 
 impl Scripts {
-    /// Reads a file.
+    /// Reads a file of scripts.
     ///
     /// # Errors
-    /// `IO` if that is not possible.
+    /// `IO` if the file cannot be read.
     pub fn read(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path).map_err(|error| Error::io("scripts cannot be read", &error))?;
         let mut parts = text.split("\n===");
@@ -76,7 +76,7 @@ impl Scripts {
         Ok(Self { declarations, scripts: parts.map(script).collect() })
     }
 
-    /// The file's text.
+    /// Renders the scripts in the file format.
     pub fn write(&self) -> String {
         let mut out = self.declarations.clone();
         for Script { name, text, mark, rows, differs } in &self.scripts {
@@ -89,7 +89,7 @@ impl Scripts {
     }
 }
 
-/// A text with the options that its placeholders stand for.
+/// Replaces the placeholders in `text` with table options.
 pub(super) fn expanded(text: &str, tables: &Path, out: &str) -> String {
     let mut expanded = String::with_capacity(text.len() * 2);
     let mut rest = text;
@@ -110,10 +110,10 @@ pub(super) fn expanded(text: &str, tables: &Path, out: &str) -> String {
     expanded + rest
 }
 
-/// Runs all scripts of a file, and returns those that came out otherwise.
+/// Runs all scripts of a file, and returns those with unexpected results.
 ///
 /// # Errors
-/// Unless the file can be read and tables can be written.
+/// If the file cannot be read or the tables cannot be written.
 pub fn check(path: &Path) -> Result<Vec<Failure>> {
     let tables = path.parent().and_then(Path::parent).unwrap_or(Path::new(".")).join("tables");
     let Scripts { declarations, scripts } = Scripts::read(path)?;
@@ -137,7 +137,7 @@ pub fn check(path: &Path) -> Result<Vec<Failure>> {
     Ok(failures)
 }
 
-/// What is left in the tables below a directory.
+/// Returns the final rows of the tables under a directory.
 pub(super) fn rows(directory: &Path, root: &Path) -> Result<Vec<String>> {
     let unreadable = |error: std::io::Error| Error::io("results cannot be read", &error);
     let mut left: BTreeMap<String, i64> = BTreeMap::new();

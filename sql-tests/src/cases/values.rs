@@ -12,11 +12,11 @@ const SHOWN: usize = 3;
 /// How exactly numbers must agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exactness {
-    /// In all their digits.
+    /// All digits must match.
     Whole,
-    /// As DOUBLEs that engines have added up in different orders.
+    /// DOUBLE precision, with a tolerance for different summation orders.
     Double,
-    /// As FLOATs, which Java writes with more digits than they have.
+    /// FLOAT precision, because Java prints more digits than are significant.
     Float,
 }
 
@@ -30,18 +30,18 @@ impl Exactness {
     }
 }
 
-/// The same as [`left`], each row as its values with blanks between them.
+/// Like [`left`], but formats each row as space-separated values.
 ///
 /// # Errors
-/// As that.
+/// As [`left`].
 pub fn rows_left(directory: &Path) -> Result<Vec<String>> {
     left(directory)?.iter().map(|row| Ok(fields(row)?.join(" "))).collect()
 }
 
-/// The rows that are left when all changes in the files of a directory are made, as JSON objects.
+/// Applies all changes in a directory's files, and returns the final rows as JSON objects.
 ///
 /// # Errors
-/// `INTERNAL` for a row that was taken back more often than it was there.
+/// `INTERNAL` if a row was retracted more often than it was inserted.
 pub(super) fn left(directory: &Path) -> Result<Vec<String>> {
     let mut rows: BTreeMap<String, i64> = BTreeMap::new();
     // A query without rows writes no file.
@@ -71,10 +71,10 @@ pub(super) fn left(directory: &Path) -> Result<Vec<String>> {
     Ok(rows.into_iter().flat_map(|(row, count)| std::iter::repeat_n(row, count as usize)).collect())
 }
 
-/// The values of a JSON object's fields, as they are written.
+/// Returns the raw text of each field value of a JSON object.
 ///
 /// # Errors
-/// `INTERNAL` if that is none.
+/// `INTERNAL` if `object` is not a JSON object.
 pub(super) fn fields(object: &str) -> Result<Vec<String>> {
     let inner = object.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
     let inner = inner.ok_or_else(|| Error::internal("a result is no row").with_detail(object))?;
@@ -99,15 +99,15 @@ pub(super) fn fields(object: &str) -> Result<Vec<String>> {
     Ok(fields)
 }
 
-/// The same text with each number outside of quotes in one form: without exponent and without zeros that say nothing,
-/// and rounded if it need not be exact. JSON has no infinities: some write them as texts, some as null.
+/// Normalises the unquoted numbers of a row: removes exponents and insignificant zeros, and rounds according to
+/// `exactness`. JSON has no infinities, so some engines write them as strings and others as null.
 fn canonical(row: &str, exactness: Exactness) -> String {
     let mut out = String::with_capacity(row.len());
     let mut number = String::new();
     let mut quoted = false;
     let mut escaped = false;
     for letter in with_pairs_joined(row).chars() {
-        // `true`, `false` and `null` have letters of numbers, but none begins with one.
+        // An `e` also occurs in `true` and `false`, but only a digit or `-` starts a number.
         let begins = letter.is_ascii_digit() || letter == '-';
         if !quoted && (begins || !number.is_empty() && matches!(letter, '+' | '.' | 'e' | 'E')) {
             number.push(letter);
@@ -129,7 +129,7 @@ fn canonical(row: &str, exactness: Exactness) -> String {
     out
 }
 
-/// Flink writes characters beyond 16 bits as two escapes: `\uD83D\uDCE6`.
+/// Decodes surrogate pairs. Flink writes characters beyond 16 bits as two escapes: `\uD83D\uDCE6`.
 fn with_pairs_joined(row: &str) -> String {
     let mut joined = String::new();
     let mut rest = row;
@@ -162,7 +162,7 @@ fn in_one_form(number: &str, exactness: Exactness) -> String {
     }
 }
 
-/// A number written out, of whatever length.
+/// Formats a number of any length without an exponent.
 fn plain(number: &str) -> String {
     let (digits, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (sign, digits) = digits.strip_prefix('-').map_or(("", digits), |digits| ("-", digits));
@@ -183,10 +183,10 @@ fn plain(number: &str) -> String {
     }
 }
 
-/// Whether both have the same rows, in whatever order, or what the difference is.
+/// Checks that `found` and `expected` have the same rows, in any order.
 ///
 /// # Errors
-/// The difference, in words.
+/// A description of the difference.
 pub fn same(found: &[String], expected: &[String], exactness: Exactness) -> Result<(), String> {
     let counted = |rows: &[String]| {
         let mut counts = BTreeMap::<String, i64>::new();
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_numbers_have_equal_texts() {
+    fn equal_numbers_have_the_same_canonical_form() {
         let exact = |text: &str| canonical(text, Exactness::Whole);
         assert_eq!(
             exact(r#"1.50 "1.50" [2.0,-0.0] 1.0E3 true null -12e-3"#),

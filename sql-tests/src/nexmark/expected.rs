@@ -5,47 +5,47 @@ use super::BASE_TIME_MS;
 /// A query of the suite.
 #[derive(Debug)]
 pub struct Query {
-    /// Its name, and that of its table.
+    /// The name of the query and of its sink table.
     pub name: &'static str,
     /// Its statements, with variables.
     pub sql: &'static str,
-    /// Columns that tell the result's rows apart, if rows change.
+    /// The key columns, if the result is updating.
     pub key: &'static [&'static str],
-    /// When its events happen, so that they cover what the query is about.
+    /// The event times, chosen to exercise the query.
     pub times: Times,
-    /// What the result must be.
+    /// The expected result.
     pub expected: Expected,
 }
 
-/// When events happen.
+/// The rate and start time of the events.
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
-    /// Events a second; at most a thousand, so that no two happen at the same time.
+    /// Events per second. At most 1,000, so that timestamps are unique.
     pub rate: u64,
-    /// The first one, in ms since the epoch.
+    /// The time of the first event, in ms since the epoch.
     pub from_ms: u64,
 }
 
-/// What a result must be.
+/// The expected result of a query.
 #[derive(Debug)]
 pub enum Expected {
     /// The rows of this query.
     Rows(&'static str),
-    /// Where SQL leaves open which of several rows it is: without the columns that may differ, the rows of this query; with
-    /// them, all of them rows of the other one.
+    /// A result in which SQL allows any of several tied rows. The `fixed` columns must equal the result of `rows`, and
+    /// the `chosen` columns must form a row of `from`.
     Ties {
-        /// Names of the columns that are equal whatever was chosen.
+        /// The columns that do not depend on how ties are broken.
         fixed: &'static [&'static str],
-        /// Their values.
+        /// The query that gives the expected values of the `fixed` columns.
         rows: &'static str,
         /// Names of columns that make up a row of the input.
         chosen: &'static [&'static str],
-        /// All rows that may be chosen.
+        /// The query that gives all candidate rows.
         from: &'static str,
     },
-    /// These rows, in the files of partitions.
+    /// The rows of this query, written to partitioned files.
     Files(&'static str),
-    /// Every bid once, in the window of processing time in which it came.
+    /// Every bid is counted once, in the processing-time window in which it arrived.
     ArrivalWindows,
 }
 
@@ -55,7 +55,7 @@ use Expected::{ArrivalWindows, Files, Rows, Ties};
 const MIDNIGHT: Times = Times { rate: 200, from_ms: BASE_TIME_MS - 40_000 };
 /// 20,000 events take five and a half hours, two of them before midnight.
 const TWO_DAYS: Times = Times { rate: 1, from_ms: BASE_TIME_MS - 2 * 3_600_000 };
-/// The same from half past five in the morning.
+/// Like `TWO_DAYS`, but starting at 05:30.
 const MORNING: Times = Times { rate: 1, from_ms: BASE_TIME_MS + 11 * 1_800_000 };
 
 macro_rules! query {
@@ -70,7 +70,7 @@ macro_rules! query {
     };
 }
 
-/// An auction's bids that came in time.
+/// Joins auctions with the bids that were placed while they were open.
 macro_rules! valid_bids {
     () => {
         r#"auction a JOIN bid b ON b.auction = a.id AND b."dateTime" BETWEEN a."dateTime" AND a.expires"#

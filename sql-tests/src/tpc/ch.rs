@@ -13,7 +13,7 @@ const WAREHOUSES: usize = 2;
 const DISTRICTS: usize = 10;
 /// The supplier of a warehouse's item is the product of their numbers, modulo this.
 const SUPPLIERS_MAX: usize = 10_000;
-/// A nation's key is the letter with which the states of its customers begin.
+/// A nation's key is the first letter of its customers' state.
 const NATIONS: [(char, &str); 6] =
     [('A', "Germany"), ('B', "Cambodia"), ('C', "France"), ('D', "Peru"), ('E', "Kenya"), ('F', "Italy")];
 const REGIONS: [&str; 2] = ["Europe", "Elsewhere"];

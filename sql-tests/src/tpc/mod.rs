@@ -13,37 +13,37 @@ use weir_types::{Error, Result};
 
 use crate::duckdb::DuckDb;
 
-/// A row in so many is updated, and another one deleted.
+/// One in this many rows is updated, and another one is deleted.
 const CHANGED: usize = 20;
-/// After so many further rows.
+/// The number of further rows after which pending updates and deletes are emitted.
 const LATER: usize = 100;
 
-/// Tables with their rows, and the queries about them.
+/// The tables, data and queries of a benchmark.
 pub struct Suite {
     /// `tpch` or `ch`.
     pub name: &'static str,
-    /// Small ones first.
+    /// The tables, small ones first.
     pub tables: Vec<Table>,
-    /// The first is query 1.
+    /// The queries, starting with query 1.
     pub queries: Vec<Query>,
 }
 
-/// See [`Suite`].
+/// A table of a [`Suite`], with its rows.
 pub struct Table {
-    /// As the queries have it.
+    /// The table name that the queries use.
     pub name: &'static str,
-    /// Names and types.
+    /// The column names and types.
     columns: &'static str,
     key: &'static str,
-    /// The column whose value is wrong at first in some rows; none: the table never changes.
+    /// The column that some rows insert with a wrong value and update later. Empty if the table never changes.
     updated: &'static str,
-    /// Values with a `|` between them; an empty one is NULL.
+    /// The rows as `|`-separated values. An empty value is NULL.
     rows: Vec<String>,
 }
 
-/// See [`Suite`].
+/// A query of a [`Suite`].
 pub struct Query {
-    /// Statements that declare what it reads, each with its `;`.
+    /// The statements that create the query's views, each ending with `;`.
     pub views: String,
     /// The SELECT.
     pub text: String,
@@ -61,15 +61,15 @@ impl Query {
 }
 
 impl Suite {
-    /// Both, at a scale at which 1 is some 7,000 rows.
+    /// Returns both suites. Scale 1 is about 7,000 rows.
     pub fn all(scale: u32) -> [Self; 2] {
         [tpch::suite(scale), ch::suite(scale)]
     }
 
-    /// Writes for each table `NAME.changes.json`, and `NAME.json` with the rows that are left in the end.
+    /// Writes each table's changelog to `NAME.changes.json`, and its final rows to `NAME.json`.
     ///
     /// # Errors
-    /// `IO` if that fails.
+    /// `IO` if a file cannot be written.
     pub fn write(&self, directory: &Path) -> Result<()> {
         for table in &self.tables {
             let (changes, left) = table.lines();
@@ -81,7 +81,8 @@ impl Suite {
         Ok(())
     }
 
-    /// Declares the tables, with their keys if `has_keys`; `options` says where one's changes are.
+    /// Returns the table declarations, with primary keys if `has_keys` is set. `options` maps a table name to its
+    /// connector options.
     pub fn declarations(&self, has_keys: bool, options: impl Fn(&str) -> String) -> String {
         let declared = |Table { name, columns, key, .. }: &Table| {
             let key = if has_keys { format!(", PRIMARY KEY ({key}) NOT ENFORCED") } else { String::new() };
@@ -90,22 +91,22 @@ impl Suite {
         self.tables.iter().map(declared).collect()
     }
 
-    /// The same for the files of [`Suite::write`].
+    /// Returns the table declarations for the files of [`Suite::write`].
     pub fn in_files(&self, has_keys: bool, directory: &Path) -> String {
         let path = directory.display();
         self.declarations(has_keys, |name| format!("'connector' = 'filesystem', 'path' = '{path}/{name}.changes.json'"))
     }
 
-    /// What DuckDB answers over the rows that are left, by query, which has so many columns.
+    /// Returns DuckDB's result for each query over the final rows. `columns` has each query's number of columns.
     ///
     /// # Errors
-    /// If it cannot be asked, or refuses a query.
+    /// If DuckDB cannot be run, or rejects a query.
     pub fn expected(&self, duckdb: &DuckDb, directory: &Path, columns: &[usize]) -> Result<Vec<Vec<String>>> {
         let table =
             |Table { name, columns, .. }: &Table| DuckDb::table(name, columns, &directory.join(format!("{name}.json")));
         let declarations: String =
             self.tables.iter().map(table).chain(self.queries.iter().map(|query| query.views.clone() + "\n")).collect();
-        // It knows no precision of intervals.
+        // DuckDB does not support interval precision.
         let queries = self.queries.iter().map(|query| query.text.replace("day (3)", "day"));
         let answers = duckdb.answers(&declarations, &queries.zip(columns.iter().copied()).collect::<Vec<_>>())?;
         answers
@@ -116,7 +117,7 @@ impl Suite {
 }
 
 impl Table {
-    /// How many rows come.
+    /// Returns the number of inserted rows.
     pub fn rows(&self) -> u64 {
         self.rows.len() as u64
     }
@@ -133,7 +134,7 @@ impl Table {
         format!("{{{}}}", self.columns.split(", ").zip(values).map(field).collect::<Vec<_>>().join(","))
     }
 
-    /// Its changes, and the rows that they leave.
+    /// Returns the table's changelog and its final rows, as JSON lines.
     fn lines(&self) -> (String, String) {
         let updated = self.columns.split(", ").position(|column| column.split(' ').next() == Some(self.updated));
         let mut changes = String::new();
@@ -170,10 +171,11 @@ impl Table {
     }
 }
 
-/// Whether rows are the expected ones, in whatever order. DuckDB divides in DOUBLEs, and Weir to six places, as Flink does.
+/// Checks that the rows match the expected ones in any order. Numbers may differ slightly, because DuckDB divides as
+/// DOUBLE while Weir, like Flink, divides to six decimal places.
 ///
 /// # Errors
-/// The first difference, in words.
+/// A description of the first difference.
 pub fn is_as_expected(found: &[String], expected: &[String]) -> Result<(), String> {
     let parts = |rows: &[String]| {
         let part = |word: &str| word.parse::<f64>().map_or((word.to_owned(), 0.0), |number| (String::new(), number));

@@ -15,10 +15,11 @@ use tpchgen::text::TextPool;
 
 use super::{Query, Suite, Table};
 
-/// Comments are cut from so much text; the specification's 300 MB would take longer to make than all rows.
+/// The size of the text pool for comment columns. The specification's 300 MB would take longer to generate than all
+/// rows.
 const TEXT_BYTES: i32 = 1 << 20;
 
-/// By query, with a `|` between them. The share of query 11 shrinks as tables grow.
+/// The `|`-separated parameters of each query. The fraction of query 11 decreases with the scale.
 const PARAMETERS: [&str; 22] = [
     "90",
     "15|BRASS|EUROPE",
@@ -63,7 +64,7 @@ fn tables(factor: f64) -> Vec<Table> {
     let words = Distributions::static_default();
     let text = &TextPool::new(TEXT_BYTES, words);
     let mut partsupp = table(PARTSUPP, PartSuppGenerator::new_with_text_pool(factor, 1, 1, text).iter());
-    // With very few suppliers, a part has the same one twice.
+    // With very few suppliers, the generator gives a part the same supplier twice.
     let mut keys = std::collections::BTreeSet::new();
     partsupp.rows.retain(|row| keys.insert(row.splitn(3, '|').take(2).collect::<Vec<_>>().join("|")));
     vec![

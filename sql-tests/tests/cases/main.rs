@@ -41,7 +41,7 @@ fn check_all(folder: &str, ways: &[Way]) {
 }
 
 #[test]
-fn expressions_are_answered_as_flink_does() {
+fn expression_results_match_flink() {
     check_all("expressions", &[Way::default()]);
 }
 
@@ -54,22 +54,22 @@ fn scripts_leave_the_rows_that_flink_leaves() {
 }
 
 #[test]
-fn queries_are_answered_alike_over_rows_that_come_once() {
+fn queries_are_correct_for_append_only_input() {
     check_all("queries", &[Way::default(), Way { parallelism: 3, is_killed: true, ..Way::default() }]);
 }
 
 #[test]
-fn queries_are_answered_alike_over_rows_that_change() {
+fn queries_are_correct_for_changelog_input() {
     check_all("queries", &[Way { input: Input::Changes, parallelism: 3, is_killed: false, spills: false, seed: 1 }]);
 }
 
 #[test]
-fn queries_are_answered_alike_over_rows_of_which_newer_versions_come() {
+fn queries_are_correct_for_upsert_input() {
     check_all("queries", &[Way { input: Input::Versions, parallelism: 3, is_killed: true, spills: false, seed: 2 }]);
 }
 
 #[test]
-fn queries_are_answered_alike_without_memory_for_state() {
+fn queries_are_correct_when_all_state_is_spilled() {
     let spilling = Way { parallelism: 2, is_killed: true, spills: true, ..Way::default() };
     check_all("queries", &[spilling, Way { input: Input::Changes, seed: 3, ..spilling }]);
 }

@@ -4,7 +4,7 @@
 use weir_sql_tests::cases::{Asked, Exactness, Input, Run, Way, random, related, same};
 use weir_sql_tests::duckdb::DuckDb;
 
-/// Queries over the same rows.
+/// The number of queries that run on each generated data set.
 const QUERIES: u64 = 24;
 
 fn compare(query: fn(u64) -> (String, usize), count: u64) {
@@ -27,7 +27,7 @@ fn compare(query: fn(u64) -> (String, usize), count: u64) {
             let path = directory.path().join(format!("{name}.jsonl"));
             std::fs::write(&path, random::rows(number, seed)).expect("rows");
             declarations.push_str(&DuckDb::table(name, columns, &path));
-            // What is known of a table decides about the order of joins.
+            // Vary the primary keys, because they affect the join order.
             let has_key = input != Input::Versions && (round / 3 + 3) >> number & 1 == 1;
             let key = if has_key { ", PRIMARY KEY (id) NOT ENFORCED" } else { "" };
             statements.push(format!("CREATE TABLE {name} ({columns}{key})"));
@@ -53,16 +53,16 @@ fn compare(query: fn(u64) -> (String, usize), count: u64) {
 }
 
 #[test]
-fn random_queries_are_answered_as_duckdb_does() {
+fn random_queries_are_consistent_with_duckdb() {
     compare(random::query, 240);
 }
 
 #[test]
-fn random_joins_are_answered_as_duckdb_does() {
+fn random_joins_are_consistent_with_duckdb() {
     compare(related::joins, 144);
 }
 
 #[test]
-fn random_subqueries_are_answered_as_duckdb_does() {
+fn random_subqueries_are_consistent_with_duckdb() {
     compare(related::subqueries, 144);
 }

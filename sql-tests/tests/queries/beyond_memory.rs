@@ -18,7 +18,7 @@ fn cluster(settings: &[&str]) -> Cluster {
     cluster
 }
 
-/// Submits a query over a table `numbers` that has each of so many keys twice, with a long text.
+/// Submits a query over the table `numbers`, which has two rows with a long string for each of `keys` keys.
 fn submit(cluster: &Cluster, keys: u64, rate: u64, query: &str, flags: &[&str]) -> String {
     let script = format!(
         "SET 'execution.checkpointing.interval' = '300 ms';
@@ -41,7 +41,7 @@ fn disk_bytes(detail: &JobDetail) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn state_of_twenty_times_its_memory_survives_a_kill_and_a_rescale() {
     let mut cluster = cluster(&["state.memory=2MiB"]);
-    // 60 MB of texts stay, and every key gets its second row long after its first.
+    // The state holds 60 MB of strings, and each key's second row arrives long after its first.
     let query = "SELECT k, COUNT(DISTINCT text) AS texts, SUM(n) AS total FROM numbers GROUP BY k";
     let job = submit(&cluster, KEYS, 100, query, &["-p", "2"]);
     let spilled = job_until(&cluster, &job, "spilled", |detail| disk_bytes(detail) > 0).await;
@@ -70,7 +70,7 @@ async fn state_of_twenty_times_its_memory_survives_a_kill_and_a_rescale() {
     assert_eq!(std::fs::read_dir(cluster.path("spill")).expect("the directory").count(), 0);
 }
 
-/// The first error of a job over so many keys: its message and its hint.
+/// Runs a job over `keys` keys, and returns the message and hint of its first error.
 async fn failure(cluster: &Cluster, keys: u64) -> (String, String) {
     let job = submit(cluster, keys, 1_000_000, "SELECT k, COUNT(DISTINCT text) AS texts FROM numbers GROUP BY k", &[]);
     let failed = job_until(cluster, &job, "a failure", |detail| !detail.failures.is_empty()).await;
@@ -81,14 +81,14 @@ async fn failure(cluster: &Cluster, keys: u64) -> (String, String) {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_key_with_more_than_all_memory_is_named() {
     let (message, hint) = failure(&cluster(&[]), 1).await;
-    // That of BIGINT 0.
+    // This is the hash of BIGINT 0.
     let said = "GroupAggregate by k: the key with hash c77b3abb6f87acd9 exceeds the TaskManager's memory budget";
     assert!(message.ends_with(said), "{message}");
     assert!(hint.contains("memory_budget"), "{hint}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn state_beyond_the_disk_budget_fails_its_job_and_says_what_to_set() {
+async fn exceeding_the_disk_budget_fails_the_job_and_names_the_setting() {
     let (message, hint) = failure(&cluster(&["state.disk_budget=8MiB"]), KEYS).await;
     assert!(message.ends_with("GroupAggregate by k: state exceeds the TaskManager's disk budget"), "{message}");
     assert!(hint.contains("state.disk_budget"), "{hint}");

@@ -12,7 +12,8 @@ use weir_sql_tests::rows::{counted, difference};
 
 const EVENTS: u64 = 6_000;
 
-/// Runs a query, whose columns are given with their types, and compares what is left of its changes with that of another query.
+/// Runs `query`, and compares its final rows with the result of the query `expected`. `columns` declares the output
+/// columns.
 fn check(columns: &str, query: &str, expected: &str) {
     let variables = Variables {
         events: EVENTS,
@@ -33,13 +34,13 @@ fn check(columns: &str, query: &str, expected: &str) {
             Leg::stopped_at(3, 2_000).with_checkpoints(&[1_500]),
             Leg::to_the_end(1).with_checkpoints(&[2_500]),
         ],
-        // State is on the disk, then all fits, then it is on the disk again.
+        // State is spilled, then fits in memory, then is spilled again.
         vec![
             Leg::killed_at(2, 1_500).with_checkpoints(&[300, 500, 1_000]).with_memory(0),
             Leg::stopped_at(3, 2_000).with_checkpoints(&[1_500]),
             Leg::to_the_end(1).with_checkpoints(&[2_500]).with_memory(20_000),
         ],
-        // The checkpoint is behind the end of all input.
+        // The checkpoint is taken after the end of the input.
         vec![Leg::killed_at(2, u64::MAX).with_checkpoints(&[u64::MAX]), Leg::to_the_end(3)],
     ];
     for legs in legs {
@@ -56,13 +57,13 @@ fn check(columns: &str, query: &str, expected: &str) {
     }
 }
 
-/// The texts of a list in an order of their own: rows of several subtasks come in any.
+/// Returns an expression that sorts a `;`-separated list, because rows from several subtasks arrive in any order.
 fn sorted(list: &str) -> String {
     format!("ARRAY_JOIN(ARRAY_SORT(SPLIT({list}, ';')), ';')")
 }
 
 #[test]
-fn texts_are_listed() {
+fn listagg_and_string_agg_concatenate_strings() {
     let all = sorted("LISTAGG(channel, ';') FILTER (WHERE price > 1000)");
     let distinct = sorted("STRING_AGG(DISTINCT channel, ';')");
     check(
@@ -74,7 +75,7 @@ fn texts_are_listed() {
 }
 
 #[test]
-fn texts_that_are_taken_back_leave_their_list() {
+fn retracted_values_are_removed_from_list_aggregates() {
     let latest = "SELECT auction, MAX(channel) AS channel, COUNT(*) AS n FROM bid GROUP BY auction";
     check(
         "k BIGINT, a STRING, b BIGINT, c BIGINT",
@@ -91,7 +92,7 @@ fn texts_that_are_taken_back_leave_their_list() {
 }
 
 #[test]
-fn lists_of_windows_are_those_of_their_rows() {
+fn windowed_listagg_contains_the_rows_of_each_window() {
     let list = sorted("LISTAGG(DISTINCT channel, ';')");
     check(
         "opened TIMESTAMP(3), a STRING, b BIGINT",
@@ -116,7 +117,7 @@ fn joined_rows_are_grouped_and_ranked_within_their_window() {
     let expected = |by: &str| {
         format!("(SELECT ms / 10000 AS s, {by} % 20 AS k, COUNT(*) AS n FROM bid GROUP BY ms / 10000, {by} % 20)")
     };
-    // Rows without a partner come when their window ends.
+    // Unmatched rows are emitted when their window ends.
     let on = "a.k = b.k AND a.n > b.n";
     check(
         "opened TIMESTAMP(3), pairs BIGINT, total BIGINT",
@@ -174,7 +175,7 @@ fn rows_are_kept_with_a_column_that_has_no_type() {
 }
 
 #[test]
-fn rows_stand_beside_an_aggregate_of_those_before_them() {
+fn over_aggregates_cover_preceding_rows() {
     let over = |time: &str| {
         let frame = "ROWS BETWEEN 2 PRECEDING AND CURRENT ROW";
         format!("SELECT auction, price, SUM(price) OVER (PARTITION BY auction ORDER BY {time} {frame}) FROM bid")
@@ -190,7 +191,7 @@ fn rows_of_both_or_of_one_relation_are_left() {
         let query = format!("{even} {op} {odd}");
         check("bidder BIGINT", &query, &query);
     }
-    // By how often they are there.
+    // The `ALL` variants respect the number of duplicates.
     let numbered = |query: &str| format!("SELECT bidder, ROW_NUMBER() OVER (PARTITION BY bidder) AS n FROM ({query})");
     let one = numbered(even);
     let other = numbered(odd);
@@ -220,7 +221,7 @@ fn rows_that_change_are_compared_as_they_are() {
 }
 
 #[test]
-fn rows_stand_beside_values_of_earlier_ones() {
+fn lag_returns_values_of_earlier_rows() {
     let before = |time: &str| {
         let over = format!("OVER (PARTITION BY bidder ORDER BY {time})");
         format!("SELECT bidder, price, LAG(price) {over}, LAG(price, 3, 0) {over} FROM bid")
@@ -245,7 +246,7 @@ fn a_subquery_of_one_row_is_a_value() {
 }
 
 #[test]
-fn a_subquery_has_a_value_for_each_row_around_it() {
+fn a_correlated_scalar_subquery_has_a_value_for_each_outer_row() {
     check(
         "id BIGINT, bids BIGINT, greatest BIGINT",
         "SELECT a.id, (SELECT COUNT(*) FROM bid WHERE auction = a.id), (SELECT MAX(b.price) FROM bid b WHERE b.auction = a.id)

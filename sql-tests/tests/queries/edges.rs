@@ -107,7 +107,7 @@ fn a_temporal_join_matches_keys_of_a_wider_type_by_value() {
     let price = |cents, second| format!(r#"{{"item":7,"cents":{cents},"ts":"2026-03-01 08:00:{second:02}"}}"#);
     let columns = format!("item INT, cents INT, {timed}, PRIMARY KEY (item) NOT ENFORCED");
     let prices = files.table("prices", &columns, "json", &[price(100, 0), price(120, 10)]);
-    // The third key of each type becomes 7 if it is cut to an INT.
+    // The third key of each type becomes 7 if it is truncated to an INT.
     for (key_type, other) in [("BIGINT", "4294967303"), ("DECIMAL(12, 1)", "7.4")] {
         let sale = |id, item, second| format!(r#"{{"id":{id},"item":{item},"ts":"2026-03-01 08:00:{second:02}"}}"#);
         let lines = [sale(1, "7", 5), sale(2, "7", 15), sale(3, other, 15)];

@@ -8,16 +8,16 @@ use weir_sql_tests::job::{Leg, run};
 use weir_sql_tests::rows::texts;
 
 const ROWS: i64 = 400;
-/// How far event time stays behind, in seconds.
+/// The watermark delay, in seconds.
 const DELAY: i64 = 5;
 
-/// Writes rows whose times go back and forth, some too far: these are late. Returns the first one of each key that is not.
+/// Writes out-of-order rows, some of which are late. Returns the first non-late row of each key.
 fn events(path: &Path) -> BTreeMap<i64, i64> {
     let mut lines = String::new();
     let mut firsts = BTreeMap::new();
     let mut latest = i64::MIN / 2;
     for id in 0..ROWS {
-        // A key's rows come for a while.
+        // Each key is active only for a limited time.
         let key = (id * 7) % 13 + id / 50 * 10;
         let at = id / 4 + (id * 31) % 17;
         writeln!(lines, r#"{{"id":{id},"k":{key},"ts":"2024-01-01 00:{:02}:{:02}"}}"#, at / 60, at % 60)
@@ -52,7 +52,7 @@ fn ways() -> [Vec<Leg>; 4] {
 }
 
 #[test]
-fn first_rows_go_into_a_table_that_only_takes_inserts() {
+fn first_row_deduplication_can_write_to_an_append_only_sink() {
     for legs in ways() {
         let directory = tempfile::tempdir().expect("a directory");
         let directory = directory.path();

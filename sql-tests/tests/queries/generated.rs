@@ -30,13 +30,13 @@ fn sequences(rows: &RecordBatch) -> Vec<(i64, String, i64, i64)> {
 }
 
 #[test]
-fn generated_rows_are_there_once_and_the_same_whatever_breaks() {
+fn generated_rows_are_deterministic_and_exactly_once_across_restarts() {
     let broken = vec![
         Leg::killed_at(2, 1_500).with_checkpoints(&[500, 1_000]),
         Leg::stopped_at(3, 2_000).with_checkpoints(&[1_500]),
         Leg::to_the_end(1),
     ];
-    // 100 rows are due in a millisecond, from the job's creation on: 2026-01-01.
+    // The generator emits 100 rows per millisecond, starting at the job's creation time, 2026-01-01.
     let expected: Vec<_> =
         (0..6_000).map(|row| (row + 1, (row - 5).to_string(), 2 * (row + 1), 1_767_225_600_000 + row / 100)).collect();
     let mut first = None;

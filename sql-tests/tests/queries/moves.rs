@@ -10,13 +10,13 @@ use std::path::Path;
 use weir_sql_tests::job::{Leg, run_at_random};
 use weir_sql_tests::rows::texts;
 
-/// How many plans are drawn.
+/// The number of random plans.
 const CASES: u64 = 60;
-/// Rows have ids below this, and keys as well.
+/// The exclusive upper bound of ids and keys.
 const IDS: i64 = 40;
 const CHANGES: usize = 900;
 
-/// A random number for each question, the same for the same seed.
+/// A seeded pseudo-random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -52,12 +52,12 @@ impl Row {
     }
 }
 
-/// Changes of rows as Debezium writes them, and what is left of them.
+/// Generates a Debezium changelog, and returns it with its final rows.
 fn changes(dice: &mut Dice) -> (String, Vec<Row>) {
     let (mut text, mut left) = (String::new(), BTreeMap::<i64, Row>::new());
     for _ in 0..CHANGES {
         let id = dice.below(IDS);
-        // Keys are few, so that rows meet again where they have been.
+        // Use few keys, so that rows often return to a previous key.
         let new = Row { id, a: dice.below(6), b: dice.below(IDS), v: dice.below(9) };
         let change = match left.get(&id).copied() {
             None => format!(r#"{{"before":null,"after":{},"op":"c"}}"#, new.json()),
@@ -74,34 +74,34 @@ fn changes(dice: &mut Dice) -> (String, Vec<Row>) {
     (text, left.into_values().collect())
 }
 
-/// What an operator does, keyed by a column.
+/// One operator of a random plan, with its key column.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     /// The first three rows of each key.
     Top(&'static str),
     /// The number of each row within its key.
     Number(&'static str),
-    /// The sum of the rows of a key so far.
+    /// The running sum within each key.
     Sum(&'static str),
     /// One row for each key.
     Group(&'static str),
-    /// With the row of another table.
+    /// An inner join with another table.
     Join(&'static str),
-    /// The same, or with nothing.
+    /// A left join with another table.
     LeftJoin(&'static str),
-    /// With another row of the same relation.
+    /// A self-join.
     Pair(&'static str),
     /// Rows whose key is in another table.
     Within(&'static str),
-    /// Two halves, put together again.
+    /// A union of two halves of the input.
     Union,
-    /// The first rows of all.
+    /// A global limit.
     Limit,
-    /// With each element of an array, of which one is left; the id is cast.
+    /// An UNNEST of an array of which one element is kept. It also casts the id.
     Elements,
 }
 
-/// The rows of the other table: some keys have none.
+/// Returns the rows of the joined table, which lacks some keys.
 fn places() -> BTreeMap<i64, i64> {
     (0..IDS).filter(|k| k % 5 != 3).map(|k| (k, 10 + k)).collect()
 }
@@ -158,7 +158,7 @@ impl Step {
         }
     }
 
-    /// The same, computed at once.
+    /// Computes the step's expected result as a batch.
     fn compute(self, mut rows: Vec<Row>) -> Vec<Row> {
         let by = |rows: &[Row], key: &str| {
             let mut groups: BTreeMap<i64, Vec<Row>> = BTreeMap::new();
@@ -221,8 +221,8 @@ impl Step {
     }
 }
 
-/// What stands in a folder of changes, if a newer row takes the place of that of its id, as who reads it by its key sees it. All
-/// changes of an id are in the files of one subtask.
+/// Applies the changes in a directory as upserts by id, and returns the final rows. All changes of an id must be in the
+/// files of one subtask.
 fn by_key(folder: &Path) -> Vec<Row> {
     let mut rows = BTreeMap::new();
     let mut writers = BTreeMap::new();
@@ -291,14 +291,14 @@ fn rows_that_move_between_keys_are_neither_lost_nor_left_behind() {
 }
 
 #[test]
-fn what_one_subtask_makes_is_put_together_with_other_rows_at_any_parallelism() {
+fn a_union_with_single_subtask_output_works_at_any_parallelism() {
     for steps in [[Step::Union, Step::Union], [Step::Limit, Step::Union], [Step::Union, Step::Limit]] {
         case(1, Some(steps));
     }
 }
 
 #[test]
-fn rows_are_written_by_their_key_whatever_the_query_has_made_of_it() {
+fn rows_are_partitioned_by_the_sink_key_even_if_the_query_transforms_it() {
     for step in [Step::Join("a"), Step::Within("b"), Step::Group("id"), Step::Elements] {
         case(2, Some([step, Step::Elements]));
     }

@@ -21,7 +21,7 @@ use weir_sql_tests::rows::{TableOutput, counted, difference};
 
 const EVENTS: u64 = 20_000;
 
-/// What a query is run with, and where.
+/// A query with its parameters and working directory.
 struct Fixture {
     query: &'static Query,
     directory: TempDir,
@@ -49,13 +49,13 @@ impl Fixture {
         Self { query, directory, variables, runtime, events: OnceCell::new() }
     }
 
-    /// The script; a table of `print` is told all of a change, one of `blackhole` only what a row has become.
+    /// Returns the script with this sink connector. `print` receives the full changelog, and `blackhole` only upserts.
     fn script(&self, sink: &str) -> String {
         let script = format!("{TABLES}{}", self.query.sql);
         self.variables.fill(&script).replace("'connector' = 'blackhole'", &format!("'connector' = '{sink}'"))
     }
 
-    /// Runs the script and compares what it has written.
+    /// Runs the script and compares its output with the expected result.
     fn check(&self, sink: &str, legs: &[Leg]) {
         let how = format!("{} into {sink}, {legs:?}", self.query.name);
         let output = run(&self.script(sink), legs).unwrap_or_else(|error| panic!("{how}: {error:#?}"));
@@ -79,7 +79,7 @@ impl Fixture {
         }
     }
 
-    /// What a changelog amounts to.
+    /// Returns the final rows of a changelog.
     fn left(&self, written: &TableOutput, sink: &str) -> RecordBatch {
         let by_key = sink == "blackhole" && !self.query.key.is_empty();
         let left = if by_key { written.upserted(self.query.key) } else { written.folded() };
@@ -94,7 +94,7 @@ impl Fixture {
         rows.unwrap_or_else(|error| panic!("{}: {error}", self.query.name))
     }
 
-    /// Where several rows would do: the columns that do not depend on the choice, and that every row is one of the input's.
+    /// Checks a result with ties: the `fixed` columns must match exactly, and every chosen row must occur in the input.
     fn ties(&self, found: &RecordBatch, fixed: (&[&str], &str), chosen: (&[&str], &str)) -> Option<String> {
         let part = |(columns, sql): (&[&str], &str)| {
             let places: Vec<usize> =
@@ -111,7 +111,7 @@ impl Fixture {
         })
     }
 
-    /// Each bidder has as many bids as in the input, in windows of ten seconds of which none is there twice.
+    /// Checks that each bidder's counts add up to its bids in the input, and that no ten-second window appears twice.
     fn arrivals(&self, found: &RecordBatch) -> Option<String> {
         let [bidders, bids] = [0, 1].map(|column| found.column(column).as_primitive::<Int64Type>());
         let [opened, closed] = [2, 3].map(|column| found.column(column).as_primitive::<TimestampMillisecondType>());
@@ -133,7 +133,7 @@ impl Fixture {
     }
 }
 
-/// What q10 has written to the files of all partitions, each of which must be complete.
+/// Reads the output of q10 from all partitions, each of which must be complete.
 pub(crate) fn of_partitions(root: &Path) -> RecordBatch {
     let column = |name: &str, data_type| Field::new(name, data_type, true);
     let time = DataType::Timestamp(TimeUnit::Millisecond, None);
@@ -187,7 +187,7 @@ fn different(found: &RecordBatch, expected: &RecordBatch) -> Option<String> {
 fn check(name: &str) {
     let fixture = Fixture::new(name);
     fixture.check("print", &[Leg::to_the_end(1)]);
-    // The averages of q6 have no key: only who is told the old ones can take them back.
+    // The averages of q6 have no key, so they need a sink that receives retractions.
     fixture.check(if name == "q6" { "print" } else { "blackhole" }, &[Leg::to_the_end(2)]);
     let rest = [
         Leg::killed_at(2, 5_000).with_checkpoints(&[1_000, 2_500, 4_000]),

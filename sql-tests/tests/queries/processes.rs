@@ -24,14 +24,14 @@ use weir_types::graph::OperatorSpec;
 
 use crate::nexmark::of_partitions;
 
-/// Queries of one job: each of them once, and together all kinds of operators that keep state.
+/// The queries that run in a single job. Together they cover all kinds of stateful operators.
 const TOGETHER: &[&str] = &["q2", "q16", "q17", "q18", "q21"];
 
 const EVENTS: u64 = 20_000;
-/// Events a second while processes are killed: the input must not end before, also on a machine that takes a minute for it. The
-/// restored job reads the rest as fast as it can.
+/// The events per second while processes are killed. The input must outlast that phase, even if it takes a minute. The
+/// restored job reads the rest at full speed.
 const PACE: u64 = 200;
-/// A bounded job reads its input within this time on however busy a machine.
+/// The time limit for a bounded job to read its input, even on a very busy machine.
 const PATIENCE: Duration = Duration::from_secs(240);
 
 fn queries() -> impl Iterator<Item = &'static Query> {
@@ -43,7 +43,7 @@ fn files() -> &'static Query {
     QUERIES.iter().find(|query| query.name == "q10").expect("a query of the suite")
 }
 
-/// The queries as one script, each into a stream of changes, and one into files.
+/// Returns one script that writes each query to a changelog stream, and q10 to files.
 fn script(variables: &Variables) -> String {
     let statements = queries().map(|query| {
         let key = query.key.join(";");
@@ -81,7 +81,7 @@ fn written(cluster: &Cluster, stream: &str, schema: &SchemaRef) -> TableOutput {
     TableOutput { schema: Arc::clone(schema), batches: vec![Batch { rows, ops: Some(ScalarBuffer::from(ops)) }] }
 }
 
-/// A cluster whose TaskManagers are lost only when they are killed, and not because they had to wait for their turn.
+/// Starts a cluster with a long heartbeat timeout, so that only killed TaskManagers are declared lost.
 pub(crate) fn cluster(task_managers: u32) -> Cluster {
     Cluster::start_with(task_managers, 2, &["heartbeat.timeout_ms=60000"])
 }
@@ -100,7 +100,7 @@ pub(crate) async fn restarted(cluster: &mut Cluster, job: &str, before: &JobDeta
     let victim = before.chains[0].subtasks[0].task_manager_id.clone();
     cluster.kill(&victim);
     cluster.restart(&victim);
-    // Until the loss is noticed, the job is said to run.
+    // The job is reported as running until the loss is detected.
     let runs = |detail: &JobDetail| in_state(detail, JobState::Running) && attempt(detail) > attempt(before);
     let after = job_until(cluster, job, "running again", runs).await;
     let newest = after.recent_snapshots.iter().map(|snapshot| snapshot.triggered_at_ms).max();
@@ -171,7 +171,7 @@ async fn upserts_are_read_as_the_newest_rows_of_their_keys() {
         output: String::new(),
         side_input: String::new(),
     };
-    // Rows come and go: a count is odd every other time.
+    // Rows are repeatedly inserted and deleted, because counts alternate between odd and even.
     let table = |more: &str| {
         format!(
             "CREATE TABLE odd (auction BIGINT, n BIGINT NOT NULL, PRIMARY KEY (auction) NOT ENFORCED) WITH (

@@ -26,7 +26,7 @@ impl Files {
     }
 }
 
-/// The rows that a query leaves, sorted, with `|` between their values.
+/// Returns the sorted final rows of a query, as `|`-separated values.
 pub(crate) fn rows(declarations: &str, query: &str) -> Vec<String> {
     let script = format!("{declarations}\nCREATE TABLE out WITH ('connector' = 'print') AS {query};");
     let output = run(&script, &[Leg::to_the_end(2)]).unwrap_or_else(|error| panic!("{script}: {error:#?}"));

@@ -14,7 +14,7 @@ fn file(text: &str) -> (tempfile::TempDir, String) {
     (directory, path)
 }
 
-/// What a query over `t (id INT)` and `u (n INT)` comes to, whichever of them comes first.
+/// Returns the final result of a query over `t (id INT)` and `u (n INT)`, regardless of which table is read first.
 fn results(u: &str, query: &str) -> Result<Vec<String>, String> {
     let (_t, t) = file("{\"id\":1}\n{\"id\":2}\n");
     let (_u, u) = file(u);
@@ -47,7 +47,7 @@ fn numbers(numbers: std::ops::Range<i64>) -> String {
 }
 
 #[test]
-fn what_a_subquery_comes_to_before_its_rows_have_come_fails_nothing() {
+fn errors_from_intermediate_subquery_results_do_not_fail_the_job() {
     let u = numbers(0..400);
     let ratio = "SELECT id, (SELECT 100 * COUNT(*) FILTER (WHERE MOD(n, 4) <> 0) / COUNT(*) FROM u) FROM t";
     assert_eq!(results(&u, ratio).expect("a job"), ["1|75|", "2|75|"]);
@@ -62,7 +62,7 @@ fn what_a_subquery_comes_to_before_its_rows_have_come_fails_nothing() {
 
 #[test]
 fn a_subquery_may_have_two_rows_while_one_is_on_its_way_out() {
-    // Rows move around between as many places, in circles.
+    // The rows rotate through as many keys as there are rows.
     let mut changes = String::new();
     for id in 0..60 {
         writeln!(changes, r#"{{"before":null,"after":{{"id":{id},"k":{id}}},"op":"c"}}"#).expect("texts grow");

@@ -84,12 +84,12 @@ fn lists_leave_nulls_out_and_keep_their_order() {
 }
 
 #[test]
-fn order_by_sees_what_the_query_could_select() {
+fn order_by_can_use_expressions_that_are_not_selected() {
     let rows = "(VALUES (1, 'b'), (2, 'd'), (2, 'a'), (3, 'c')) AS v (k, t)";
     let first = |query: &str| results(&format!("{OUT} INSERT INTO out {query};"));
     assert_eq!(first(&format!("SELECT k, MAX(t) FROM {rows} GROUP BY k ORDER BY COUNT(*) DESC LIMIT 1")), ["2|d|"]);
     assert_eq!(first(&format!("SELECT v.k, 'x' FROM {rows} ORDER BY v.t DESC LIMIT 2")), ["2|x|", "3|x|"]);
-    // A name that SELECT gives counts more than the column of that name.
+    // A SELECT alias takes precedence over an input column with the same name.
     assert_eq!(first(&format!("SELECT -k AS k, 'x' FROM {rows} ORDER BY k + 0 * CHAR_LENGTH(t) LIMIT 1")), ["-3|x|"]);
 }
 
@@ -106,14 +106,14 @@ fn lag_looks_back_past_nulls() {
 }
 
 #[test]
-fn a_key_of_rollup_is_aggregated_as_the_rows_have_it() {
+fn aggregates_of_a_rollup_key_use_its_input_values() {
     let rows = "(VALUES (1, 'x'), (1, 'y'), (2, 'x')) AS v (k, t)";
     let rolled = format!("{OUT} INSERT INTO out SELECT SUM(k), t FROM {rows} GROUP BY ROLLUP (t, k);");
     assert_eq!(results(&rolled), ["1|x|", "1|y|", "1|y|", "2|x|", "3|x|", "4|NULL|"]);
 }
 
 #[test]
-fn rows_are_ranked_as_they_come() {
+fn ranking_by_processing_time_uses_arrival_order() {
     let rows = "(VALUES (7, 'x'), (8, 'x'), (9, 'y')) AS v (k, t)";
     for function in ["ROW_NUMBER", "RANK", "DENSE_RANK"] {
         let ranked = format!("SELECT k, {function}() OVER (ORDER BY PROCTIME()) AS place FROM {rows}");
@@ -162,7 +162,7 @@ fn tables_are_named_with_the_place_where_all_are() {
 }
 
 #[test]
-fn rows_are_grouped_by_casts_of_what_is_never_null() {
+fn rows_can_be_grouped_by_casts_of_not_null_columns() {
     let (_directory, path) = file("1,x\n1,x\n2,y\n");
     let table = format!(
         "{OUT} CREATE TABLE t (k INT NOT NULL, t STRING NOT NULL)
@@ -217,7 +217,7 @@ fn rows_are_in_order_of_event_time_and_then_of_other_columns() {
     assert_eq!(in_order("ts, n DESC"), ["2|c|", "1|b|", "3|a|"]);
     assert_eq!(in_order("ts, n"), ["1|b|", "2|c|", "3|a|"]);
     assert_eq!(in_order("ts"), ["1|b|", "2|c|", "3|a|"]);
-    // A subquery's order is nobody's.
+    // ORDER BY in a subquery has no effect.
     let within = "INSERT INTO out SELECT MAX(n), name FROM (SELECT * FROM t ORDER BY name) GROUP BY name;";
     assert_eq!(results(&format!("{table} {within}")), ["1|b|", "2|c|", "3|a|"]);
 }
@@ -247,7 +247,7 @@ fn joined_rows_are_in_windows_of_the_clock() {
 }
 
 #[test]
-fn a_partition_says_what_goes_into_its_columns() {
+fn a_static_partition_clause_sets_its_columns() {
     let tables = "CREATE TABLE out (a INT, day STRING, b STRING, hour INT) WITH ('connector' = 'print');";
     let rows = "SELECT 1, 'x' UNION ALL SELECT 2, 'y'";
     let all = format!("{tables} INSERT INTO out PARTITION (day = '2020-01-01', `hour` = 5) {rows};");

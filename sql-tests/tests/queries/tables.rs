@@ -13,7 +13,7 @@ fn write(directory: &Path, name: &str, lines: &[&str]) -> String {
     path.to_str().expect("UTF-8").to_owned()
 }
 
-/// What is left in a table, in order.
+/// Returns the sorted final rows of a table.
 fn left(output: &Output, table: &str) -> Vec<String> {
     let rows = output.table(table).and_then(|written| written.folded()).expect("a changelog that folds");
     let mut rows = texts(&rows).expect("texts");
@@ -51,9 +51,9 @@ fn updates_and_deletes_that_are_read_change_the_results() {
 }
 
 #[test]
-fn changes_need_only_the_key_of_what_was_in_a_table_of_upserts() {
+fn an_upsert_table_needs_only_the_key_of_the_old_row() {
     let directory = tempfile::tempdir().expect("a directory");
-    // As PostgreSQL sends them by default.
+    // The events are in the form that PostgreSQL sends by default.
     let path = write(
         directory.path(),
         "orders.json",
@@ -88,7 +88,7 @@ fn lines(folder: &Path) -> Vec<String> {
 }
 
 #[test]
-fn rows_without_a_value_that_must_be_there_fail_the_job_or_are_dropped() {
+fn not_null_violations_fail_the_job_or_are_dropped() {
     let directory = tempfile::tempdir().expect("a directory");
     let changes = [
         r#"{"before":null,"after":{"id":1,"n":5},"op":"c"}"#,
@@ -183,7 +183,8 @@ fn partitions_are_read_back_with_their_columns() {
     assert_eq!(left(&output.expect("a job"), "out"), expected);
 }
 
-/// A table whose rows come, change and go: a record every 100 ms, about one of the last twenty rows or a new one.
+/// Generates a changelog and its final rows. Every 100 ms, a record inserts a row, or updates or deletes one of the
+/// last twenty.
 fn readings() -> (Vec<String>, BTreeMap<usize, [usize; 3]>) {
     let (mut lines, mut left) = (Vec::new(), BTreeMap::<usize, [usize; 3]>::new());
     let row = |id: usize, [k, n, ms]: [usize; 3]| {
@@ -217,7 +218,7 @@ fn readings() -> (Vec<String>, BTreeMap<usize, [usize; 3]>) {
 }
 
 #[test]
-fn windows_over_rows_that_change_hold_what_is_left_of_them() {
+fn windows_over_updating_input_aggregate_the_final_rows() {
     let directory = tempfile::tempdir().expect("a directory");
     let (lines, left_of_all) = readings();
     let path = write(directory.path(), "readings.json", &lines.iter().map(String::as_str).collect::<Vec<_>>());
@@ -298,7 +299,7 @@ fn rows_are_the_same_in_every_format() {
 }
 
 #[test]
-fn files_of_partitions_that_nobody_wants_are_not_read() {
+fn files_of_pruned_partitions_are_not_read() {
     let directory = tempfile::tempdir().expect("a directory");
     for (folder, line) in
         [("d=1", r#"{"n":1}"#), ("d=2", "no JSON"), ("d=__DEFAULT_PARTITION__", "no JSON"), ("d=3", r#"{"n":3}"#)]

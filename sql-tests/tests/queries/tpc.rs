@@ -14,14 +14,15 @@ use weir_sql_tests::tpc::{Query, Suite, is_as_expected};
 
 use crate::processes::{cluster, finished};
 
-/// Large enough for all answers to have rows.
+/// A scale at which every query has a non-empty result.
 const SCALE: u32 = 4;
 
-/// By query: most rows that subtasks hand on for ten changes that are read. They hand on some three quarters of that.
+/// For each query, the maximum number of rows that subtasks may emit per ten input changes. The actual numbers are
+/// about three quarters of these.
 const TPCH_ROWS_MAX: [u64; 22] = [13, 24, 8, 7, 12, 1, 7, 12, 14, 4, 27, 3, 16, 1, 1, 14, 30, 35, 1, 7, 28, 13];
 const CH_ROWS_MAX: [u64; 22] = [9, 32, 13, 14, 20, 10, 17, 20, 17, 20, 31, 17, 17, 16, 24, 17, 39, 25, 17, 18, 26, 20];
 
-/// The query as one that writes changes into the folder of its number.
+/// Returns statements that write the query's changelog to a directory named after its number.
 fn written(number: usize, query: &Query, directory: &Path) -> String {
     let options =
         format!("'connector' = 'filesystem', 'path' = '{}/{number}', 'format' = 'debezium-json'", directory.display());
@@ -32,7 +33,7 @@ fn all_written(suite: &Suite, directory: &Path) -> String {
     (1..).zip(&suite.queries).map(|(number, query)| written(number, query, directory)).collect()
 }
 
-/// Compares what all queries have written with DuckDB's answers.
+/// Compares the output of all queries with DuckDB's results.
 fn compare(suite: &Suite, tables: &Path, answers: &Path) {
     let Some(duckdb) = DuckDb::find() else { return };
     let columns = |(number, query)| {
@@ -42,7 +43,7 @@ fn compare(suite: &Suite, tables: &Path, answers: &Path) {
     };
     let columns: Vec<usize> = (1..).zip(&suite.queries).map(columns).collect();
     let mut expected = suite.expected(&duckdb, tables, &columns).expect("answers");
-    // A stream has no row for an aggregate of nothing.
+    // A streaming aggregate emits no row for empty input.
     expected.iter_mut().for_each(|rows| rows.retain(|row| row != "null"));
     let empty: Vec<usize> =
         (1..).zip(&expected).filter(|(_, rows)| rows.is_empty()).map(|(number, _)| number).collect();
@@ -62,7 +63,7 @@ fn each_query_is_right_and_hands_on_a_few_rows_for_each_change() {
         suite.write(directory).expect("tables");
         let mut costly = Vec::new();
         for ((number, query), limit) in (1..).zip(&suite.queries).zip(limits) {
-            // Aggregates emit once per batch: batches have to be cut by their size, not by how fast files are decoded.
+            // Aggregates emit once per batch, so batch boundaries must depend on size and not on decoding speed.
             let by_size = "SET 'execution.buffer-timeout' = '1 h';".to_owned();
             let script = by_size + &suite.in_files(true, directory) + &written(number, query, directory);
             let work = run(&script, &[Leg::to_the_end(1)])

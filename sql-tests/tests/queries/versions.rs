@@ -6,7 +6,7 @@ use std::path::Path;
 use weir_sql_tests::job::{Leg, run};
 use weir_sql_tests::rows::texts;
 
-/// Rows with what happens to them: `+` comes, `-` is what the next one was, `x` goes.
+/// A changelog, where `+` is a new row, `-` is the previous version of the next row, and `x` is a delete.
 const ORDERS: &str = "
 + 1,Euro,no1,12,2020-08-15 00:01:00
 + 2,US Dollar,no1,1,2020-08-15 00:02:00
@@ -18,7 +18,7 @@ const ORDERS: &str = "
 + 6,RMB,no1,40,2020-08-16 00:04:00
 x 6,RMB,no1,40,2020-08-16 00:04:00";
 
-/// The time of a change is that at which it happened …
+/// Rates where each change carries the time at which it happened.
 const RATES: &str = "
 + Euro,no1,114,2020-08-15 00:00:01
 + US Dollar,no1,102,2020-08-15 00:00:02
@@ -30,7 +30,7 @@ const RATES: &str = "
 + US Dollar,no1,106,2020-08-16 00:02:00
 x RMB,no1,702,2020-08-16 00:02:00";
 
-/// … or that of the row that it is about.
+/// Rates where each change carries the time of the row that it affects.
 const RATES_BEFORE: &str = "
 + Euro,no1,114,2020-08-15 00:00:01
 + US Dollar,no1,102,2020-08-15 00:00:02
@@ -42,7 +42,7 @@ const RATES_BEFORE: &str = "
 + US Dollar,no1,106,2020-08-16 00:02:00
 x RMB,no1,702,2020-08-15 00:00:04";
 
-/// Rows that only come.
+/// An append-only history of rates.
 const HISTORY: &str = "
 + Euro,no1,114,2020-08-15 00:00:01
 + US Dollar,no1,102,2020-08-15 00:00:02
@@ -52,7 +52,7 @@ const HISTORY: &str = "
 + US Dollar,no1,102,2020-08-16 00:02:00
 + US Dollar,no1,106,2020-08-16 00:02:00";
 
-/// Writes such rows as JSON, or as Debezium's changes, and declares a table of them.
+/// Writes `rows` as JSON or as Debezium changes, and returns the declaration of a table that reads them.
 fn table(directory: &Path, name: &str, rows: &str, columns: &str, more: &str, format: &str) -> String {
     let names: Vec<&str> = columns.split(", ").filter_map(|column| column.split(' ').next()).collect();
     let mut lines = String::new();
@@ -114,7 +114,7 @@ fn tables(directory: &Path) -> String {
     .concat()
 }
 
-/// Checks what a query gives, whatever way it runs.
+/// Checks a query's result in several run configurations.
 fn check(from: &str, expected: &str) {
     let directory = tempfile::tempdir().expect("a directory");
     let script = format!(
@@ -165,7 +165,7 @@ fn rows_join_the_version_of_their_time() {
 }
 
 #[test]
-fn a_delete_with_the_time_of_its_row_ends_it_from_its_beginning() {
+fn a_delete_with_the_timestamp_of_its_row_removes_that_version_entirely() {
     let rates = "rates_before FOR SYSTEM_TIME AS OF o.order_time AS r ON o.currency = r.currency";
     check(
         &format!("LEFT JOIN {rates}"),

@@ -6,10 +6,10 @@ use std::path::Path;
 use weir_sql_tests::job::{Leg, run};
 use weir_sql_tests::rows::texts;
 
-/// How far event time stays behind, in seconds.
+/// The watermark delay, in seconds.
 const DELAY: i64 = 5;
 
-/// Writes rows whose times go back and forth, and returns the ids of those that are late, with the watermark before them.
+/// Writes out-of-order rows. Returns the id of each late row, with the watermark before it.
 fn events(path: &Path) -> Vec<(i64, i64)> {
     let mut lines = String::new();
     let mut late = Vec::new();
@@ -26,7 +26,7 @@ fn events(path: &Path) -> Vec<(i64, i64)> {
 }
 
 #[test]
-fn rows_are_told_from_late_ones_by_the_rows_before_them() {
+fn lateness_is_determined_by_preceding_rows() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("events");
     let late = events(&path);

@@ -3,7 +3,8 @@
 use weir_sql_tests::job::{Leg, run};
 use weir_sql_tests::rows::texts;
 
-/// Start, end and rows of each window over a row for each of so many hours from a midnight of the zone on.
+/// Returns each window's start, end and row count. The input has one row per hour for `hours` hours, starting at local
+/// midnight.
 fn counts(zone: &str, (day, hours): (&str, u32), window: &str) -> Vec<String> {
     let script = format!(
         "SET 'table.local-time-zone' = '{zone}';
@@ -23,7 +24,7 @@ fn counts(zone: &str, (day, hours): (&str, u32), window: &str) -> Vec<String> {
 const DAYS: &str = "TUMBLE(TABLE t, DESCRIPTOR(z), INTERVAL '1' DAY)";
 
 #[test]
-fn a_day_has_as_many_hours_as_clocks_give_it() {
+fn daily_windows_follow_daylight_saving_time() {
     assert_eq!(counts("Asia/Kolkata", ("2026-03-29", 30), DAYS), ["29 00:00|30 00:00|24|", "30 00:00|31 00:00|6|"]);
     assert_eq!(counts("Europe/Berlin", ("2026-03-29", 30), DAYS), ["29 00:00|30 00:00|23|", "30 00:00|31 00:00|7|"]);
     assert_eq!(counts("Europe/Berlin", ("2026-10-25", 30), DAYS), ["25 00:00|26 00:00|25|", "26 00:00|27 00:00|5|"]);

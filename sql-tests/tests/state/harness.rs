@@ -32,7 +32,7 @@ const TABLES: &str = "SET 'table.optimizer.agg-phase-strategy' = 'ONE_PHASE';
     CREATE TABLE b (PRIMARY KEY (k) NOT ENFORCED) LIKE a;
     CREATE TABLE c LIKE a;";
 pub(crate) const TTL: &str = "SET 'table.exec.state.ttl' = '800 ms';";
-/// What the clock shows at first.
+/// The initial time of the clock.
 pub(crate) const START_MS: i64 = 1_000_000;
 
 /// A generator of pseudo-random numbers, with its seed.
@@ -165,13 +165,13 @@ impl Machine {
     }
 }
 
-/// Runs a test with one thread for the disk. Jobs then end in the order in which they began, however busy the machine is.
+/// Runs a test with one disk thread, so that disk tasks finish in submission order even on a loaded machine.
 pub(crate) fn with_one_disk_thread<T>(test: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build();
     runtime.expect("a runtime").block_on(test)
 }
 
-/// What an operator has emitted in a step, and what late rows are judged by.
+/// The rows that an operator emitted in a step, and the watermark that determines which rows are late.
 struct Emitted(Vec<String>, Watermark);
 
 impl Collector for Emitted {
@@ -194,7 +194,7 @@ pub(crate) enum Step {
     Clock(i64),
 }
 
-/// Calls until it is done, as a task loop does.
+/// Repeats `call` until it reports completion, as the task loop does.
 pub(crate) async fn finish(operator: &mut dyn Operator, mut call: impl FnMut(&mut dyn Operator) -> Result<Progress>) {
     while call(operator).expect("no failure") == Progress::More {
         // Merges are started by tasks of this runtime.

@@ -13,7 +13,7 @@ use weir_types::snapshot::OperatorSnapshot;
 use crate::harness::{Checkpoints, Machine, Row, START_MS, Step, Subject, TTL, halves, take, with_one_disk_thread};
 
 const MIB: u64 = 1 << 20;
-/// So many rows take 40 MB.
+/// The number of wide rows that occupy 40 MB.
 const ROWS: i64 = 4000;
 
 /// Rows of 10 kB with distinct strings.

@@ -18,7 +18,7 @@ use crate::harness::{Checkpoints, Machine, Random, START_MS, Step, Subject, TTL,
 const STEPS: usize = 60;
 
 impl Random {
-    /// Rows whose times lie around `now_ms`, and whose other values are few.
+    /// Generates rows with timestamps near `now_ms` and few distinct values in other columns.
     fn batch(&mut self, schema: &SchemaRef, now_ms: i64) -> Batch {
         let rows = 1 + self.below(25);
         let column = |field: &Arc<arrow_schema::Field>| {
@@ -123,7 +123,7 @@ pub(crate) fn windows(time: &str) -> Vec<String> {
     windows.map(query).into()
 }
 
-/// Queries whose state stays, unless it has a time to live.
+/// Returns queries that keep their state forever unless a TTL is set.
 pub(crate) fn lasting() -> Vec<String> {
     let ranked = |order, last| {
         format!(
@@ -172,7 +172,7 @@ async fn aggregates_ranks_frames_and_joins_emit_the_same() {
 }
 
 #[tokio::test]
-async fn state_goes_at_the_same_time_when_it_has_a_time_to_live() {
+async fn spilled_state_expires_at_the_same_time_as_in_memory_state() {
     check(TTL, &lasting()).await;
 }
 
@@ -187,6 +187,6 @@ async fn windows_of_processing_time_fire_the_same() {
 }
 
 #[tokio::test]
-async fn rows_that_wait_for_the_watermark_come_to_the_same() {
+async fn spilling_does_not_change_results_of_rows_that_wait_for_the_watermark() {
     check("", &waiting()).await;
 }

@@ -29,11 +29,11 @@ const UNRECLAIMED_BYTES: f64 = 65_536.0;
 /// Which keys get rows.
 #[derive(Clone, Copy, Debug)]
 enum Keys {
-    /// Always the same ones.
+    /// The same keys in every round.
     Fixed,
     /// New keys replace old ones, whose state has to expire.
     Drifting,
-    /// The same for the first input. The second one has rows in the first round only.
+    /// Like `Drifting` for the first input. The second input has rows only in the first round.
     DriftingLeft,
 }
 

@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_whose_positions_cannot_be_kept_stays_in_its_group_as_long_as_it_reports_them() {
+    fn reporting_positions_renews_the_lease_even_if_they_cannot_be_persisted() {
         let dir = tempfile::tempdir().unwrap();
         let name = GroupName::new("g").unwrap();
         let groups = Groups::open(dir.path().to_owned(), Millis(0)).unwrap();
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_looks_at_groups_does_not_wait_for_those_that_change_them() {
+    fn reading_groups_does_not_block_on_writers() {
         let dir = tempfile::tempdir().unwrap();
         let name = GroupName::new("g").unwrap();
         let groups = with_group(dir.path(), &name);

@@ -131,7 +131,7 @@ fn the_first_reader_gets_everything_and_the_second_its_half_by_handover() {
 }
 
 #[test]
-fn what_is_asked_back_is_left_alone_if_the_newcomer_goes() {
+fn revocation_is_cancelled_if_the_new_reader_leaves() {
     let mut group = free(2);
     join(&mut group, 0, "a");
     let b = join(&mut group, 0, "b");
@@ -173,7 +173,7 @@ fn joining_again_fences_the_older_registration() {
 }
 
 #[test]
-fn nobody_joins_the_group_of_a_job() {
+fn readers_cannot_join_a_job_managed_group() {
     let mut group = managed(1);
     let error = group.apply(Millis(0), Command::Join { reader: reader("a") }).unwrap_err();
     assert_eq!(error.code, Code::GroupInUse);
@@ -205,7 +205,7 @@ fn a_group_without_readers_completes_a_checkpoint_at_its_positions() {
 }
 
 #[test]
-fn nothing_moves_while_a_checkpoint_is_outstanding() {
+fn no_rebalance_while_a_checkpoint_is_outstanding() {
     let mut group = free(2);
     let a = join(&mut group, 0, "a");
     start(&mut group, 0, "chk-1", user()).unwrap();
@@ -233,7 +233,7 @@ fn a_dead_readers_positions_complete_the_checkpoint_and_its_partitions_wait() {
 }
 
 #[test]
-fn starting_again_by_the_same_name_starts_nothing() {
+fn starting_a_checkpoint_is_idempotent_by_name() {
     let mut group = free(1);
     join(&mut group, 0, "a");
     let first = start(&mut group, 5, "chk-1", user()).unwrap();
@@ -297,7 +297,7 @@ fn an_assignment_counts_once_and_fences_older_attempts() {
     assert_eq!(view(&group, "r0").owned, cut(&[(0, 5)]));
     let commit = Command::Commit { by: as_job(2), positions: cut(&[(0, 9)]) };
     group.apply(Millis(0), commit).unwrap();
-    // The repetition of a lost answer must not rewind what was read since.
+    // A retry after a lost response must not rewind the read positions.
     assign(&mut group, 2, &[("r0", &[0]), ("r1", &[1])], &[(0, 5), (1, 5)]).unwrap();
     assert_eq!(view(&group, "r0").owned, cut(&[(0, 9)]));
     assert_eq!(assign(&mut group, 2, &[("r0", &[0, 1])], &[(0, 5)]).unwrap_err().code, Code::Fenced);

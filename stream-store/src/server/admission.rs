@@ -134,7 +134,7 @@ mod tests {
     use super::*;
     use crate::StoreConfig;
 
-    /// A command that takes as long as it is made to.
+    /// A command that blocks until the test releases it.
     #[derive(Clone, Default)]
     struct Slow {
         begun: Arc<Notify>,
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_whose_caller_has_gone_away_holds_off_the_next_term_until_it_is_done() {
+    async fn abandoned_command_blocks_the_next_term_until_it_completes() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(StoreConfig::at(dir.path())).unwrap();
         let slow = Slow::default();

@@ -261,7 +261,7 @@ mod tests {
             while let Some(reply) = replies.message().await.unwrap() {
                 lengths.extend(Some(reply.frames.len()).filter(|len| *len > 0));
             }
-            // The first comes alone, and all are of one size.
+            // The first reply has one frame, and all frames have the same size.
             assert_eq!(lengths.iter().sum::<usize>() / lengths[0], expected);
         }
         server.abort();

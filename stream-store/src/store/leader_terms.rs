@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_term_whose_leader_has_hung_up_while_it_was_written_counts() {
+    async fn term_takes_effect_even_if_its_leader_disconnects_during_the_write() {
         let dir = tempfile::tempdir().unwrap();
         let terms = Terms::open(dir.path()).unwrap();
         let ours = cluster("ours");

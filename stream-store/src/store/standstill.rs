@@ -44,13 +44,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_time_in_which_nobody_looked_does_not_count() {
+    fn only_long_gaps_between_polls_count_as_pauses() {
         let standstill = Standstill::new(Millis(1_000), 10);
-        // However long a round of maintenance takes meanwhile.
+        // Regular polls record no pause, however long a maintenance round takes.
         let looks = (1..100).map(|round| standstill.total_ms(Millis(1_000 + round * 50)));
         assert_eq!(looks.max(), Some(0));
         assert_eq!(standstill.total_ms(Millis(6_001)), 51);
-        // Clocks are set back, and looks overtake each other.
+        // Time can go backwards, through clock adjustments or reordered polls.
         assert_eq!(standstill.total_ms(Millis(5_000)), 51);
         assert_eq!(standstill.total_ms(Millis(6_051)), 51);
         assert_eq!(standstill.total_ms(Millis(7_051)), 1_051);

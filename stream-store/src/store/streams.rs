@@ -265,7 +265,7 @@ mod tests {
     use crate::Store;
 
     #[tokio::test]
-    async fn a_deleted_stream_that_takes_the_disk_long_keeps_nobody_from_making_streams() {
+    async fn slow_stream_deletion_does_not_block_stream_creation() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(StoreConfig::at(dir.path())).unwrap();
         let name: StreamName = "s/t".parse().unwrap();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_scope_goes_with_its_last_stream() {
+    async fn scope_is_removed_with_its_last_stream() {
         let dir = tempfile::tempdir().unwrap();
         let scopes = || entries(&dir.path().join("streams")).unwrap().len();
         let store = Store::open(StoreConfig::at(dir.path())).unwrap();
@@ -302,7 +302,7 @@ mod tests {
         store.create_stream(&names[0], StreamOptions::new(1), false).await.unwrap();
         assert_eq!(scopes(), 1);
         drop(store);
-        // What an earlier release has left.
+        // An empty scope directory left by an earlier release.
         fs::create_dir(dir.path().join("streams/empty")).unwrap();
         let store = Store::open(StoreConfig::at(dir.path())).unwrap();
         assert_eq!((scopes(), store.list_streams(None).len()), (1, 1));

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_appended_is_there_again_but_for_an_unfinished_end_and_beside_its_own_file_only() {
+    fn journal_replays_complete_entries_and_only_for_its_own_base_file() {
         let dir = tempfile::tempdir().unwrap();
         let lines = || Journal::open(dir.path(), 7).map(|(_, lines)| lines);
         let (mut journal, none) = Journal::open(dir.path(), 7).unwrap();

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_for_all_takes_the_place_of_those_for_single_ones_and_lowers_none() {
+    fn family_fence_replaces_individual_fences_without_lowering_any() {
         let dir = tempfile::tempdir().unwrap();
         let fences = Fences::open(dir.path(), 10).unwrap();
         for (name, epoch) in [("job.u.0", 2), ("job.u.1", 5), ("job.u", 3)] {

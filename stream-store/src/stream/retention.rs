@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_segments_go_until_size_and_age_fit() {
+    fn oldest_segments_are_deleted_until_size_and_age_limits_are_met() {
         let sealed = [segment(0, 10, 100, 1), segment(10, 20, 100, 5), segment(20, 30, 100, 9)];
         assert_eq!(cut(&sealed, 50, None, None), Offset(0));
         assert_eq!(cut(&sealed, 50, Some(350), None), Offset(0));

@@ -39,7 +39,7 @@ fn a_write_torn_at_any_byte_of_the_last_frame_loses_that_frame_only() {
 }
 
 #[test]
-fn a_torn_write_is_cut_off_whatever_lies_in_the_pages_that_did_not_make_it() {
+fn torn_write_is_truncated_whatever_the_unwritten_pages_contain() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let store = filled(dir.path(), 2).await;
@@ -48,7 +48,7 @@ fn a_torn_write_is_cut_off_whatever_lies_in_the_pages_that_did_not_make_it() {
         let log = files(killed.path(), "log").pop().unwrap();
         let mut bytes = fs::read(&log).unwrap();
         let last = bytes.len() - (bytes.len() - 32) / 2;
-        // The length had grown, the data had not arrived.
+        // The file was extended, but the data was never written.
         bytes[last + 40..].fill(0);
         fs::write(&log, bytes).unwrap();
         let store = Store::open(config(killed.path())).unwrap();
@@ -75,7 +75,7 @@ proptest! {
             if !indexed {
                 files(dir.path(), "index").iter().for_each(|path| fs::remove_file(path).unwrap());
             }
-            // Any byte of any frame of a segment that is not the last.
+            // Corrupt an arbitrary frame byte in a segment other than the last.
             let log = &logs[logs.len() - 2];
             let mut bytes = fs::read(log).unwrap();
             let position = 32 + at.index(bytes.len() - 32);
@@ -90,7 +90,7 @@ proptest! {
             let named: u64 = error.message.rsplit(' ').next().unwrap().parse().unwrap();
             assert!(named <= position as u64 && position as u64 - named < 300, "{named} for {position}");
             assert_eq!(read_values, values(0, read_values.len() as u64));
-            // What lies after stays readable by whoever asks for it, and the log goes on.
+            // Records after the damage stay readable by offset, and appends continue.
             let end = store.describe_stream(&name()).unwrap().ends().get(P0).unwrap().0;
             assert_eq!(end, 180);
             assert_eq!(append(&store, 180, 1).await.unwrap(), Offset(180));
@@ -122,7 +122,7 @@ fn damage_in_the_middle_of_the_newest_segment_is_not_taken_for_a_torn_write() {
 }
 
 #[test]
-fn a_power_cut_that_takes_one_of_many_unsynced_frames_is_a_torn_write_and_the_log_goes_on() {
+fn losing_one_of_many_unsynced_frames_is_recovered_as_a_torn_write() {
     let runtime = runtime();
     let dir = TempDir::new().unwrap();
     let (store, disk) = runtime.block_on(on_faulty_disk(dir.path(), Durability::Os));
@@ -131,7 +131,7 @@ fn a_power_cut_that_takes_one_of_many_unsynced_frames_is_a_torn_write_and_the_lo
         append(&store, 1, 1).await.unwrap();
         store.maintain().await.unwrap();
     });
-    // Several of the others go in one write.
+    // Hold the disk so that several of the following appends share one write.
     let held = disk.hold.lock();
     let submit = async {
         let mut answers = Vec::new();
@@ -159,7 +159,7 @@ fn a_power_cut_that_takes_one_of_many_unsynced_frames_is_a_torn_write_and_the_lo
             let (before, error) = read(&store, 0).await;
             let lost = lost as u64;
             assert_eq!(before, values(0, lost));
-            // The first two had been synced: without them the log is damaged.
+            // The first two frames were synced, so losing either is corruption.
             assert_eq!(error.map(|error| error.code), (lost < 2).then_some(Code::Corrupt), "frame {lost}");
             let next = append(&store, lost, 1).await.map_err(|error| error.code);
             assert_eq!(next, if lost < 2 { Err(Code::Corrupt) } else { Ok(Offset(lost)) });
@@ -170,13 +170,14 @@ fn a_power_cut_that_takes_one_of_many_unsynced_frames_is_a_torn_write_and_the_lo
 #[test]
 fn a_log_shorter_than_what_had_been_synced_is_damage_and_its_offsets_are_not_given_out_again() {
     runtime().block_on(async {
-        // Within a record, between records, within the header; of the only segment and of the newest of several.
+        // Truncate within a record, between records and within the header, in a sole segment and in the newest of
+        // several.
         for (blocks, keep) in [(4, 300), (4, 32), (4, 5), (60, 40), (60, 0)] {
             let dir = TempDir::new().unwrap();
             drop(filled(dir.path(), blocks).await);
             let log = files(dir.path(), "log").pop().unwrap();
             OpenOptions::new().write(true).open(&log).unwrap().set_len(keep).unwrap();
-            // The damage is found by every start, also after somebody has truncated up to it.
+            // Every start detects the damage, even after the log is truncated up to it.
             for truncates in [false, true, false] {
                 let store = Store::open(config(dir.path())).unwrap();
                 let info = &store.describe_stream(&name()).unwrap().partitions[0];
@@ -198,7 +199,7 @@ fn a_log_shorter_than_what_had_been_synced_is_damage_and_its_offsets_are_not_giv
 }
 
 #[test]
-fn a_stream_whose_files_are_damaged_is_refused_and_left_as_it_is_and_the_others_go_on() {
+fn damaged_stream_is_rejected_and_left_untouched_while_others_keep_working() {
     runtime().block_on(async {
         for file in ["stream.json", "pins.json", "fences.json", "transactions.json"] {
             let dir = TempDir::new().unwrap();
@@ -235,7 +236,7 @@ fn a_stream_whose_files_are_damaged_is_refused_and_left_as_it_is_and_the_others_
 }
 
 #[test]
-fn a_stream_whose_files_cannot_be_read_for_now_is_not_said_to_be_damaged() {
+fn temporarily_unreadable_stream_is_not_reported_as_damaged() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         drop(filled(dir.path(), 1).await);

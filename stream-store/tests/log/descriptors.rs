@@ -14,7 +14,7 @@ use weir_types::stream::{Offset, StreamName};
 
 use crate::fixture::{P0, block, config, cut, filled, name, read, runtime, values};
 
-/// Runs a test by itself, in a process that may have few files open; true in there.
+/// Reruns a test in a child process with a low open-file limit. Returns `true` in the child.
 fn is_alone(test: &str) -> bool {
     const ALONE: &str = "WEIR_TEST_ALONE";
     if env::var_os(ALONE).is_some() {
@@ -29,7 +29,7 @@ fn is_alone(test: &str) -> bool {
     false
 }
 
-/// Takes all files that the process may open, but for so many.
+/// Uses up all file descriptors except `free`.
 fn all_but(free: usize) -> Vec<File> {
     let mut taken: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
     taken.truncate(taken.len() - free);
@@ -44,7 +44,7 @@ fn an_append_that_needs_a_file_too_many_is_refused_for_now_and_the_log_goes_on()
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let store = filled(dir.path(), 0).await;
-        // Each fills a segment, so that the next one has to begin another.
+        // Each append fills a segment, so the next one must create a new segment.
         let append = async || store.append(&name(), P0, block(&["x".repeat(5000)]), None).await;
         append().await.unwrap();
         for free in 0..2 {

@@ -28,7 +28,7 @@ fn a_full_disk_refuses_appends_and_the_log_goes_on_when_there_is_space() {
         assert_eq!(refused.code, Code::ResourceExhausted);
         assert_eq!(read(&store, 0).await, (values(0, 3), None));
         disk.full_after.store(0, Ordering::SeqCst);
-        // The refused block was not recorded as the producer's: it is taken now.
+        // The rejected block did not advance the producer's sequence, so the retry is not a duplicate.
         let appended = store.append(&name(), P0, block(&values(3, 6)), Some(stamp)).await.unwrap();
         assert_eq!((appended.base_offset, appended.duplicate), (Offset(3), false));
         drop(store);
@@ -38,14 +38,14 @@ fn a_full_disk_refuses_appends_and_the_log_goes_on_when_there_is_space() {
 }
 
 #[test]
-fn a_segment_that_could_not_be_begun_hides_no_records_of_the_one_that_goes_on() {
+fn failed_segment_roll_hides_no_records_of_the_active_segment() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let (store, disk) = on_faulty_disk(dir.path(), Durability::Fsync).await;
         for i in 0..5 {
             append(&store, i * 3, 3).await.unwrap();
         }
-        // To truncate everything, the next segment is begun.
+        // Truncating everything requires a new segment.
         disk.full_after.store(20, Ordering::SeqCst);
         let refused = store.truncate(&name(), cut(15), false).await.unwrap_err();
         assert_eq!(refused.code, Code::ResourceExhausted);
@@ -97,7 +97,7 @@ fn appends_that_wait_together_are_synced_together() {
         for (i, answer) in answers.into_iter().enumerate() {
             assert_eq!(answer.await.unwrap().unwrap().base_offset, Offset(i as u64));
         }
-        // The first may have been taken alone; the others were queued behind it.
+        // The first append may be synced alone, while the others queue up.
         let syncs = disk.syncs.load(Ordering::SeqCst) - before;
         assert!((1..=2).contains(&syncs), "{syncs} syncs for 20 appends");
         assert_eq!(read(&store, 0).await, (values(0, 20), None));
@@ -133,7 +133,7 @@ fn appends_of_os_durability_go_on_while_the_background_syncs() {
         });
         has_begun.recv().unwrap();
         assert_eq!(append(&store, 3, 3).await.unwrap(), Offset(3));
-        // What came meanwhile is not taken for durable, and a failure is everybody's.
+        // Appends made during the sync do not count as durable, and a failed sync also fails later appends.
         disk.fail_sync.store(true, Ordering::SeqCst);
         end.send(()).unwrap();
         assert_eq!(maintained.await.unwrap().unwrap_err().code, Code::Io);
@@ -144,7 +144,7 @@ fn appends_of_os_durability_go_on_while_the_background_syncs() {
 }
 
 #[test]
-fn what_lies_before_a_position_that_a_group_keeps_is_synced_whatever_the_durability() {
+fn records_before_a_stored_group_position_are_synced_at_any_durability() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let (store, disk) = on_faulty_disk(dir.path(), Durability::Os).await;
@@ -181,14 +181,14 @@ fn what_lies_before_a_position_that_a_group_keeps_is_synced_whatever_the_durabil
 }
 
 #[test]
-fn what_is_under_way_for_a_deleted_stream_does_not_get_into_the_next_one_of_its_name() {
+fn in_flight_appends_do_not_reach_a_recreated_stream() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let (store, disk) = on_faulty_disk(dir.path(), Durability::Fsync).await;
         let (begun, has_begun) = mpsc::channel();
         let (end, may_end) = mpsc::channel();
         *disk.held_sync.lock() = Some((begun, may_end));
-        // The first fills a segment, the second begins another one.
+        // The first block fills a segment, and the second starts a new one.
         let large = block(&["x".repeat(5000)]);
         let first = store.submit(&name(), P0, large.clone(), None).await.unwrap();
         has_begun.recv().unwrap();

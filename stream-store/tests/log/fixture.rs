@@ -55,7 +55,7 @@ pub(crate) async fn filled(dir: &Path, blocks: u64) -> Store {
     store
 }
 
-/// Reads everything from `from` on; the values, and the error that ended it, if one did.
+/// Reads from offset `from` to the end. Returns the values, and the error that stopped the read, if any.
 pub(crate) async fn read(store: &Store, from: u64) -> (Vec<String>, Option<weir_types::Error>) {
     let mut values = Vec::new();
     let mut next = Offset(from);
@@ -100,7 +100,7 @@ pub(crate) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
 
-/// A disk that misbehaves on demand, and counts.
+/// A disk that injects faults on demand and counts syncs.
 #[derive(Default)]
 pub(crate) struct FaultyDisk {
     /// Bytes until it is full; 0 means never.
@@ -108,7 +108,7 @@ pub(crate) struct FaultyDisk {
     pub(crate) fail_sync: AtomicBool,
     pub(crate) syncs: AtomicUsize,
     pub(crate) hold: parking_lot::Mutex<()>,
-    /// For the next sync: whom it tells that it has begun, and whom it waits for.
+    /// Pauses the next sync: it signals the sender when it starts, then waits on the receiver.
     pub(crate) held_sync: parking_lot::Mutex<Option<(Sender<()>, Receiver<()>)>>,
 }
 
@@ -118,7 +118,7 @@ impl Disk for FaultyDisk {
         let len: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
         let left = self.full_after.load(Ordering::SeqCst);
         if left > 0 && len >= left {
-            // As much as fits is written, as a real file system does it.
+            // Perform a partial write, as a real file system does.
             let half: Vec<u8> = slices.iter().flat_map(|slice| slice.to_vec()).take(left as usize / 2).collect();
             RealDisk.write_all_at(file, &mut [IoSlice::new(&half)], position)?;
             return Err(io::Error::from(io::ErrorKind::StorageFull));

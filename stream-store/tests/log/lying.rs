@@ -20,7 +20,7 @@ use weir_types::stream::Offset;
 
 use crate::fixture::{append, config, files, name, read, runtime, values};
 
-/// What has reached the disk of one file, and what is only in memory.
+/// The durable contents of a file, and its unsynced writes.
 #[derive(Default)]
 struct Image {
     written: Vec<u8>,
@@ -65,7 +65,7 @@ impl LyingDisk {
         Store::open_with(config(dir), clock, Arc::clone(self) as Arc<dyn Disk>).unwrap()
     }
 
-    /// Leaves of the logs what a restart of the machine does.
+    /// Reduces the log files to the data that would survive a reboot.
     fn restart_machine(&self, dir: &Path) {
         let images = self.images.lock();
         for path in files(dir, "log") {
@@ -77,7 +77,7 @@ impl LyingDisk {
 }
 
 #[test]
-fn what_a_failed_fsync_has_lost_is_written_again_before_anything_rests_on_it() {
+fn data_lost_by_a_failed_fsync_is_rewritten_before_it_is_relied_on() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let disk = Arc::new(LyingDisk::default());

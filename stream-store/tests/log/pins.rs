@@ -19,7 +19,7 @@ fn file(dir: &Path, name: &str) -> PathBuf {
     dir.join("streams/s/t").join(name)
 }
 
-/// A store whose stream has the pins of so many savepoints, in a file as it was written before there were journals.
+/// Creates a store whose stream has `savepoints` pins, in the file format that predates the pin journal.
 async fn with_savepoints(dir: &Path, savepoints: u64) -> Store {
     drop(filled(dir, 2).await);
     let pin = |number| json!({"holder": holder("sp", number), "cut": {"0": 1}, "created_at_ms": 1_798_099_115_557_u64});
@@ -28,14 +28,15 @@ async fn with_savepoints(dir: &Path, savepoints: u64) -> Store {
     Store::open(config(dir)).unwrap()
 }
 
-/// What a job asks for: a pin where its group is, raised to the checkpoint's cut; then that of the checkpoint before goes.
+/// Performs a checkpoint's pin operations: pin the group's position, advance to the checkpoint's cut, and drop the
+/// previous pin.
 async fn checkpoint(store: &Store, number: u64) {
     store.pin(&name(), holder("chk", number), cut(2)).await.unwrap();
     store.pin(&name(), holder("chk", number), cut(3)).await.unwrap();
     store.unpin(&name(), holder("chk", number - 1)).await.unwrap();
 }
 
-/// Who holds the stream, and from where.
+/// Returns the holder and offset of each pin.
 fn held(store: &Store) -> Vec<(PinHolder, u64)> {
     store.pins(&name()).unwrap().into_iter().map(|pin| (pin.holder, pin.cut.get(P0).unwrap().0)).collect()
 }

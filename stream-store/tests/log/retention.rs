@@ -62,7 +62,7 @@ fn retention_by_size_and_age_deletes_whole_segments_up_to_a_pin() {
 }
 
 #[test]
-fn records_of_a_stream_that_takes_few_go_by_age_while_others_come() {
+fn low_traffic_stream_expires_records_by_age_while_appends_continue() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let clock = Arc::new(ManualClock::new(Millis(1_000_000)));
@@ -71,12 +71,12 @@ fn records_of_a_stream_that_takes_few_go_by_age_while_others_come() {
         let mut store = open();
         let retention = Retention { max_bytes: None, max_age_ms: Some(80_000) };
         store.create_stream(&name(), StreamOptions { retention, ..StreamOptions::new(1) }, false).await.unwrap();
-        // One each second: a segment is open for 10 s and has 12 of them, and stays for 80 s after its last one.
+        // One record per second. A segment is open for 10 s, holds 12 records, and is kept for 80 s after its last one.
         for i in 0..200 {
             append(&store, i, 1).await.unwrap();
             store.maintain().await.unwrap();
             if i % 50 == 7 {
-                // How long it has been open outlives the store.
+                // A segment's age survives a restart of the store.
                 drop(store);
                 store = open();
             }
@@ -105,7 +105,7 @@ fn a_stream_keeps_no_more_bytes_than_it_should_however_large_segments_are() {
 }
 
 #[test]
-fn a_disk_that_has_no_room_for_anything_is_relieved_by_retention() {
+fn retention_frees_space_on_a_completely_full_disk() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let clock = Arc::new(ManualClock::new(Millis(1_000_000)));
@@ -119,7 +119,7 @@ fn a_disk_that_has_no_room_for_anything_is_relieved_by_retention() {
         let newest = files(dir.path(), "log").pop().unwrap();
         let base: u64 = newest.file_stem().unwrap().to_str().unwrap().parse().unwrap();
         clock.advance(10_001);
-        // Neither the next segment can be begun nor the head be written.
+        // Make both creating a segment and writing the head fail.
         disk.full_after.store(20, Ordering::SeqCst);
         fs::create_dir(partition_dir(dir.path()).join("head.tmp")).unwrap();
         assert_eq!(store.maintain().await.unwrap_err().code, Code::ResourceExhausted);
@@ -147,7 +147,7 @@ fn pins_are_broken_and_dropped_also_while_their_file_cannot_be_written() {
         assert_eq!((report.heads, holders(report.overrun)), (cut(100), vec![early.clone()]));
         let broken = |store: &Store| holders(store.broken_pins().into_iter().map(|(_, pin)| pin).collect());
         assert_eq!(broken(&store), std::slice::from_ref(&early));
-        // The file says that it holds; the head says that it does not.
+        // The pin file still lists the pin as intact, but the head has passed it.
         drop(store);
         let store = Store::open(config(dir.path())).unwrap();
         assert_eq!(broken(&store), std::slice::from_ref(&early));
@@ -188,7 +188,7 @@ fn records_that_take_the_place_of_truncated_ones_that_were_lost_stay_readable() 
         append(&store, 6, 6).await.unwrap();
         store.truncate(&name(), cut(10), false).await.unwrap();
         drop(store);
-        // As a power cut leaves a stream of durability 'os'.
+        // Simulate a power failure of a stream with durability 'os'.
         files(dir.path(), "index").iter().for_each(|path| fs::remove_file(path).unwrap());
         fs::File::options().write(true).open(&log).unwrap().set_len(synced).unwrap();
         let store = Store::open(config(dir.path())).unwrap();

@@ -23,7 +23,7 @@ impl Server {
         Self::start_on(dir, Port::reserve().unwrap()).await
     }
 
-    /// Its clock stands still: no lease runs out while a test waits for its turn on a busy machine.
+    /// Starts a store with a frozen clock, so that no lease expires on a loaded machine.
     pub(crate) async fn start_on(dir: &Path, port: Port) -> Self {
         Self::start_with(dir, port, Arc::new(ManualClock::new(SystemClock.now()))).await
     }
@@ -32,7 +32,7 @@ impl Server {
         let config = StoreConfig { segment_bytes: 64 << 10, ..StoreConfig::at(dir) };
         let store = loop {
             match Store::open_with(config.clone(), clock.clone(), Arc::new(RealDisk)) {
-                // The last connections of the store that was there may have to let go of it yet.
+                // The previous store's last connections may still hold the directory.
                 Err(error) if error.code == Code::FailedPrecondition => tokio::task::yield_now().await,
                 opened => break opened.unwrap(),
             }

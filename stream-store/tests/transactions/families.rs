@@ -8,7 +8,7 @@ use weir_types::store::TransactionState;
 use crate::fixture::{Stream, runtime, strings};
 use weir_testkit::kill::killed;
 
-/// One record of a producer in a transaction of its own, prepared under a mark if there is one.
+/// Writes one record in a new transaction, and prepares it under `mark` if given.
 async fn write(stream: &mut Stream, transaction: &str, of: (&str, u64), mark: Option<u64>) {
     let number = stream.begin(transaction, of.0, of.1).await;
     stream.append(of, Some(number), 0, transaction).await.unwrap();
@@ -40,7 +40,7 @@ fn a_commit_covers_what_its_epoch_has_prepared_up_to_its_mark_and_nothing_else()
 }
 
 #[test]
-fn older_epochs_that_nobody_has_fenced_off_are_committed_with_newer_ones() {
+fn unfenced_older_epochs_are_committed_with_newer_ones() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let mut stream = Stream::open(dir.path()).await;
@@ -74,7 +74,7 @@ fn a_rollback_commits_up_to_its_mark_and_aborts_and_fences_the_rest_of_older_epo
         let begun =
             stream.store.begin_transaction(&crate::fixture::name(), crate::fixture::spec("z", "job.u.9", 1)).await;
         assert_eq!(begun.unwrap_err().code, Code::Fenced);
-        // Whoever was replaced decides nothing any more.
+        // A decision from a replaced epoch is fenced.
         let late = stream.decide("job.u", Some((1, 9)), Some(1)).await;
         assert_eq!(late.unwrap_err().code, Code::Fenced);
         write(&mut stream, "next", ("job.u.0", 2), Some(7)).await;
@@ -85,7 +85,7 @@ fn a_rollback_commits_up_to_its_mark_and_aborts_and_fences_the_rest_of_older_epo
 }
 
 #[test]
-fn what_was_prepared_without_a_mark_is_for_others_to_decide() {
+fn family_decision_ignores_transactions_prepared_without_a_mark() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let mut stream = Stream::open(dir.path()).await;

@@ -95,7 +95,7 @@ impl Stream {
         self.store.prepare_transaction(&name(), id(transaction), StreamCut::default(), Some(mark)).await
     }
 
-    /// How many were committed and how many aborted.
+    /// Decides a producer family's transactions. Returns the numbers committed and aborted.
     pub(crate) async fn decide(
         &self,
         family: &str,
@@ -130,7 +130,7 @@ impl Stream {
     }
 }
 
-/// Everything that readers of this isolation get; what is left out must be named.
+/// Reads a partition at the given isolation level. The store must report every range that it skips.
 pub(crate) async fn read(store: &Store, partition: u32, isolation: Isolation) -> Vec<String> {
     let mut values = Vec::new();
     let mut next = Offset(0);

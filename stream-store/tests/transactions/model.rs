@@ -46,7 +46,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     proptest::collection::vec(op, 1..60)
 }
 
-/// What the store should think of a transaction.
+/// The expected state of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Expected {
     Open(TransactionNumber),
@@ -61,12 +61,12 @@ type Log = Vec<(String, Option<usize>)>;
 #[derive(Default)]
 struct Model {
     logs: [Log; 2],
-    /// All transactions there ever were: state, and whether the outcome was acknowledged.
+    /// The state of every transaction so far, and whether its outcome was acknowledged.
     transactions: Vec<(Expected, bool)>,
-    /// The epoch of each, and what it was prepared under.
+    /// The epoch and prepare mark of each transaction.
     marks: Vec<(u64, Option<u64>)>,
     next_mark: u64,
-    /// The latest of each slot.
+    /// The latest transaction of each slot.
     latest: [Option<usize>; SLOTS],
     epoch: u64,
     written: u64,

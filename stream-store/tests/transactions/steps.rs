@@ -51,13 +51,13 @@ fn committed_readers_see_all_of_a_transaction_or_nothing_and_in_order() {
         tail.mark_unchanged();
         stream.commit("one").await.unwrap();
         assert!(tail.has_changed().unwrap(), "readers that wait are told");
-        // What is not decided holds back what comes after it.
+        // An undecided transaction blocks the records after it.
         assert_eq!(stream.committed().await, [strings(&["a", "b"]), strings(&["c"])]);
         stream.abort("two").await.unwrap();
         assert_eq!(stream.committed().await, [strings(&["a", "b", "d", "e"]), strings(&["c"])]);
         assert_eq!(stream.read(0, Isolation::Uncommitted).await, strings(&["a", "b", "x", "d", "e"]));
 
-        // Decisions are for good, may be repeated, and are remembered until that is acknowledged.
+        // Decisions are final and idempotent, and are kept until acknowledged.
         stream.commit("one").await.unwrap();
         stream.abort("two").await.unwrap();
         assert_eq!(stream.abort("one").await.unwrap_err().code, Code::FailedPrecondition);
@@ -72,7 +72,7 @@ fn committed_readers_see_all_of_a_transaction_or_nothing_and_in_order() {
     });
 }
 
-/// The files of one moment.
+/// A point-in-time copy of the store's files.
 struct Image {
     dir: TempDir,
 }
@@ -96,8 +96,8 @@ fn a_kill_between_any_two_writes_of_any_step_loses_nothing_and_doubles_nothing()
         take(dir.path());
         drop(stream);
 
-        // The ledger of one step with each partition's log as of that step or the next: the markers come after the
-        // decision, in one partition, in the other, in both.
+        // Combine each step's ledger with each partition's log from that step or the next. After the decision, markers
+        // can reach either partition or both.
         for step in 0..images.len() {
             for (first, second) in [(0, 0), (1, 0), (0, 1), (1, 1)] {
                 let at = |extra: usize| (step + extra).min(images.len() - 1);
@@ -125,7 +125,7 @@ fn a_kill_between_any_two_writes_of_any_step_loses_nothing_and_doubles_nothing()
                 assert_eq!(stream.state("t"), state, "{place}");
             }
         }
-        // The decision without any marker, and with one: the ledger of the last step over the logs before it.
+        // Combine the final ledger with earlier logs, so that the decision has no marker or only one.
         for marked in [None, Some(0), Some(1)] {
             let mixed = killed(images[4].dir.path()).unwrap();
             for partition in [0, 1].into_iter().filter(|partition| Some(*partition) != marked) {
@@ -175,7 +175,7 @@ fn leases_end_open_transactions_only_and_stand_still_while_the_store_does() {
         let dir = TempDir::new().unwrap();
         let clock = Arc::new(ManualClock::new(Millis(1_000_000)));
         let config = StoreConfig { maintenance_interval_ms: 5_000, ..config(dir.path()) };
-        // Rounds of maintenance that the store makes by itself find the clock where it was.
+        // Background maintenance rounds see no change in the manual clock.
         let open = || Store::open_with(config.clone(), clock.clone(), Arc::new(RealDisk)).unwrap();
         let stream = Stream::create(open()).await;
         for (transaction, of) in [("idle", "p"), ("renewed", "q"), ("prepared", "r")] {
@@ -196,7 +196,8 @@ fn leases_end_open_transactions_only_and_stand_still_while_the_store_does() {
         let error = stream.store.renew_transaction(&name(), id("idle")).await.unwrap_err();
         assert_eq!(error.message, "transaction idle was aborted: its lease ran out");
 
-        // The store is down for a day; then there is a full lease. It may be in the middle of a round by itself.
+        // After a day of downtime, transactions get a full lease. Close first, since background maintenance may be
+        // running.
         stream.store.close().await.unwrap();
         drop(stream);
         clock.advance(86_400_000);
@@ -205,7 +206,7 @@ fn leases_end_open_transactions_only_and_stand_still_while_the_store_does() {
         clock.advance(LEASE_MS);
         stream.store.maintain().await.unwrap();
         assert_eq!(stream.state("renewed"), Some(TransactionState::Open));
-        // The machine sleeps for a day, the store with it.
+        // Simulate suspending the machine for a day.
         clock.advance(86_400_000);
         stream.store.maintain().await.unwrap();
         assert_eq!(stream.state("renewed"), Some(TransactionState::Open));
@@ -263,7 +264,7 @@ fn a_fence_aborts_what_older_incarnations_have_open_and_leaves_what_they_prepare
         assert_eq!(stream.state("open"), Some(TransactionState::Aborted { reason }));
         assert_eq!(stream.state("prepared"), Some(TransactionState::Prepared));
         assert_eq!(stream.state("other"), Some(TransactionState::Open));
-        // The zombie can do nothing any more.
+        // The zombie producer is fenced.
         for error in [
             stream.append(("job.sink.0", 1), Some(open), 0, "y").await.unwrap_err(),
             stream.store.begin_transaction(&name(), spec("late", "job.sink.0", 1)).await.unwrap_err(),
@@ -272,7 +273,7 @@ fn a_fence_aborts_what_older_incarnations_have_open_and_leaves_what_they_prepare
         }
         assert!(stream.prepare("open").await.is_err());
         stream.commit("prepared").await.unwrap();
-        // A transaction takes records of its own producer only.
+        // A transaction accepts records only from its own producer.
         let foreign = stream.append(("job.sink.9", 2), Some(other), 0, "z").await.unwrap_err();
         assert_eq!(foreign.code, Code::Fenced);
         stream.prepare("other").await.unwrap();
@@ -282,7 +283,7 @@ fn a_fence_aborts_what_older_incarnations_have_open_and_leaves_what_they_prepare
 }
 
 #[test]
-fn what_a_transaction_may_yet_commit_is_neither_truncated_nor_deleted() {
+fn records_of_undecided_transactions_are_neither_truncated_nor_deleted() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let store = Store::open(config(dir.path())).unwrap();
@@ -314,7 +315,7 @@ fn what_a_transaction_may_yet_commit_is_neither_truncated_nor_deleted() {
     });
 }
 
-/// Segments as the first version had written them: another number in the header, an index that knows no transactions.
+/// Converts segments to the first format version, which has another header version and no transactions in its index.
 fn make_first_version(dir: &Path) {
     for partition in [0, 1] {
         files(dir, partition, "index").iter().for_each(|path| fs::remove_file(path).unwrap());
@@ -362,7 +363,7 @@ fn segments_of_the_first_version_stay_readable_and_get_no_transactions() {
     });
 }
 
-/// A disk that can be full, and that counts nothing.
+/// A disk that can be made full or fail its syncs.
 #[derive(Default)]
 struct FullDisk {
     full: AtomicBool,
@@ -386,7 +387,7 @@ impl Disk for FullDisk {
 }
 
 #[test]
-fn an_empty_segment_of_the_first_version_that_cannot_be_made_anew_on_a_full_disk_goes_on_as_it_is() {
+fn empty_v1_segment_stays_usable_if_a_full_disk_prevents_its_upgrade() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         drop(Stream::open(dir.path()).await);
@@ -430,7 +431,7 @@ fn a_damaged_partition_keeps_no_other_from_learning_how_transactions_ended() {
         assert_eq!(stream.commit("t").await.unwrap_err().code, Code::Corrupt);
         assert_eq!(stream.read(1, Isolation::Committed).await, strings(&["b"]));
 
-        // What is caught up with later is so everywhere, too.
+        // When maintenance retries a commit, it also reaches the intact partition despite the damaged one.
         let number = stream.begin("u", "q", 1).await;
         stream.append(("q", 1), Some(number), 1, "c").await.unwrap();
         stream.prepare("u").await.unwrap();
@@ -455,7 +456,7 @@ fn a_disk_that_fails_while_markers_are_written_changes_no_decision() {
         stream.append(("p", 1), Some(number), 0, "a").await.unwrap();
         stream.append(("p", 1), Some(number), 1, "b").await.unwrap();
 
-        // What is prepared is durable, also where appends are not fsynced.
+        // A prepare must be durable, even if appends are not fsynced.
         disk.fail_sync.store(true, Ordering::SeqCst);
         let image = killed(dir.path()).unwrap();
         assert_eq!(stream.prepare("t").await.unwrap_err().code, Code::Io);

@@ -241,8 +241,8 @@ mod tests {
         assert_eq!(error.code, Code::Internal);
     }
 
-    /// Every byte of the message set to every interesting value, and every truncation: an error or a valid batch, and
-    /// never a panic.
+    /// Sets every byte to each of several values and tries every truncation. Decoding must return an error or a valid
+    /// batch, and never panic.
     #[test]
     fn damaged_messages_are_errors_not_panics() {
         let schema = rows().schema();

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn dictionaries_are_refused_wherever_they_hide() {
+    fn nested_dictionaries_are_rejected() {
         let dictionary = DataType::Dictionary(Box::new(DataType::Int32), Box::new(DataType::Utf8));
         let nested = DataType::Struct(Fields::from(vec![Field::new("d", dictionary, true)]));
         let error = check(&Schema::new(vec![Field::new("row", nested, true)])).unwrap_err();

@@ -59,7 +59,7 @@ struct Node {
     memory: Arc<MemoryBudget>,
     peer: Peer,
     shutdown: CancellationToken,
-    /// Nobody else comes to listen there when this one has stopped.
+    /// Keeps the port reserved after the node stops.
     _port: Port,
 }
 
@@ -107,7 +107,7 @@ async fn elements_arrive_once_and_in_order_and_the_channel_ends() {
     let a = Node::start("a").await;
     let b = Node::start("b").await;
     let mut sender = a.send(&b, attempt_channel(1, 0), ROOMY);
-    // Opened before the subtask is deployed on the other side: it waits.
+    // A channel opened before the receiving subtask is deployed waits for it.
     sender.send(batch(0, 10, 1)).await.unwrap();
     let mut receiver = b.receive(attempt_channel(1, 0), ROOMY);
     let ops = ScalarBuffer::from(vec![3_u8; 10]);
@@ -132,13 +132,13 @@ async fn elements_arrive_once_and_in_order_and_the_channel_ends() {
 }
 
 #[tokio::test]
-async fn what_was_sent_last_arrives_though_no_other_channel_is_left() {
+async fn final_elements_arrive_when_the_last_channel_closes() {
     let a = Node::start("a").await;
     let b = Node::start("b").await;
     for number in 0..100 {
         let mut sender = a.send(&b, attempt_channel(1, number), ROOMY);
         let mut receiver = b.receive(attempt_channel(1, number), ROOMY);
-        // Credits for the first come while the last is on its way.
+        // Credits for the first batch arrive while the last is in flight.
         sender.send(batch(0, 1, 1)).await.unwrap();
         sender.send(batch(1, 1, 3 << 20)).await.unwrap();
         sender.send(Element::EndOfInput).await.unwrap();
@@ -177,7 +177,7 @@ async fn a_stalled_receiver_holds_bounded_memory_and_blocks_no_other_channel() {
         () = filler => unreachable!(),
         () = others => {}
     }
-    // The window, one element beyond it, one in either end's queue and one in either task's hands.
+    // The window, one element beyond it, one in each end's queue, and one held by each task.
     let most = (WINDOW as usize / element_bytes + 1 + 4) as i64;
     assert!((7..=most).contains(&accepted), "{accepted} of at most {most}");
     assert!(b.memory.used() < WINDOW + 3 * element_bytes as u64, "{}", b.memory.used());
@@ -227,7 +227,7 @@ async fn a_broken_stream_breaks_both_ends_naming_the_peer() {
     assert_eq!(error.code, Code::Unavailable);
     assert_eq!(error.message, format!("lost the exchange with TaskManager b at {}", b.peer.address));
 
-    // Nobody listens there any more.
+    // The peer no longer listens.
     let mut sender = a.send(&b, attempt_channel(1, 1), ROOMY);
     let error = loop {
         if let Err(error) = sender.send(Element::Idle).await {
@@ -240,7 +240,7 @@ async fn a_broken_stream_breaks_both_ends_naming_the_peer() {
 }
 
 #[tokio::test]
-async fn an_end_that_goes_away_breaks_the_other_with_its_reason() {
+async fn closing_one_end_of_a_channel_fails_the_other_with_the_reason() {
     let a = Node::start("a").await;
     let b = Node::start("b").await;
     let mut receiver = b.receive(attempt_channel(1, 0), ROOMY);
@@ -332,7 +332,7 @@ async fn what_exceeds_the_memory_budget_fails_its_channel_naming_the_operator() 
     assert_eq!(b.memory.used(), 0);
 }
 
-/// A peer that speaks the protocol by hand.
+/// A fake peer that sends raw protocol frames.
 struct Impostor {
     frames: mpsc::Sender<pb::Frame>,
     credits: tonic::Streaming<pb::CreditFrame>,
@@ -367,7 +367,7 @@ impl Impostor {
 }
 
 #[tokio::test]
-async fn malformed_chunks_cost_their_channel_and_nothing_else() {
+async fn malformed_chunks_fail_only_their_channel() {
     let b = Node::start("b").await;
     let mut impostor = Impostor::connect(&b).await;
     let garbage = pb::Element { bytes: 4, kind: Some(pb::element::Kind::Batch(pb::Batch { op_bytes: 0 })) };
@@ -381,7 +381,7 @@ async fn malformed_chunks_cost_their_channel_and_nothing_else() {
         let Some(pb::credit_frame::Body::Refused(error)) = answer.body else { panic!("{answer:?}") };
         assert_eq!((answer.channel, error.code.as_str()), (number, "INVALID_ARGUMENT"));
     }
-    // The stream is still good.
+    // The stream is still usable.
     let mut receiver = b.receive(attempt_channel(1, 9), ROOMY);
     impostor.open(9, &attempt_channel(1, 9)).await;
     impostor.chunk(9, Some(pb::Element { bytes: 0, kind: Some(pb::element::Kind::WatermarkMs(5)) }), vec![]).await;
@@ -393,7 +393,7 @@ async fn malformed_chunks_cost_their_channel_and_nothing_else() {
 async fn a_peer_that_ignores_its_credits_loses_the_channel() {
     let b = Node::start("b").await;
     let mut impostor = Impostor::connect(&b).await;
-    // The gate takes one element, and nobody reads it.
+    // The gate holds one element and is never read.
     let mut receiver = b.receive(attempt_channel(1, 0), 1);
     impostor.open(1, &attempt_channel(1, 0)).await;
     let mut encoder = ipc::Encoder::new(schema()).unwrap();

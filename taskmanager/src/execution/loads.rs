@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_spent_since_the_barrier_counts_and_who_has_answered_is_left_out() {
+    fn load_counts_from_the_barrier_and_excludes_subtasks_that_have_responded() {
         let id = |index| SubtaskId {
             job: JobId::new("job").unwrap(),
             chain: ChainId(0),

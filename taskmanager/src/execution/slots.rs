@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slot_whose_thread_is_left_to_what_it_computes_goes_on_with_another() {
+    async fn slot_gets_a_new_thread_when_its_busy_thread_is_abandoned() {
         let slots = Slots::new(1).unwrap();
         let (computed, compute) = std::sync::mpsc::channel::<()>();
         let (busy, is_busy) = tokio::sync::oneshot::channel();
@@ -150,7 +150,7 @@ mod tests {
         is_busy.await.unwrap();
         slots.leave(&thread).unwrap();
         let next = slots.thread(0).unwrap().clone();
-        // Several subtasks were on it, say.
+        // Abandoning the same thread again, as a second subtask on it would, has no effect.
         slots.leave(&thread).unwrap();
         assert!(next.same_channel(&slots.thread(0).unwrap()));
         let (sender, ran) = tokio::sync::oneshot::channel();

@@ -10,7 +10,7 @@ use weir_dataflow::source::{Source, SourceContext};
 
 use super::*;
 
-/// The first source says that it has begun, and keeps its thread until the test lets it go.
+/// Connectors whose first source signals that it has started, then blocks its thread until the test releases it.
 struct Computing {
     connectors: TestConnectors,
     first: Mutex<Option<(oneshot::Sender<()>, Receiver<()>)>>,
@@ -47,7 +47,7 @@ async fn the_slot_of_a_cancelled_subtask_that_still_computes_runs_the_next_one()
     session.command(deploy(&graph, 2, &[&session])).await;
     let states = [(0, 0, 1, Starting), (0, 0, 1, Cancelled), (0, 0, 2, Starting), (0, 0, 2, Running)];
     assert_eq!(session.states(4).await, states);
-    // What it computes comes to an end after all, and nobody hears of it.
+    // The blocked computation finally ends, and its result is not reported.
     drop(let_go);
     node.stop().await;
 }

@@ -62,12 +62,12 @@ impl FakeJobManager {
         Self { sessions, address }
     }
 
-    /// The next TaskManager that registers, before it is answered.
+    /// Waits for the next registration, without responding to it.
     pub(super) async fn registering(&mut self) -> Session {
         self.sessions.recv().await.unwrap()
     }
 
-    /// The next TaskManager that registers, welcomed.
+    /// Waits for the next registration and accepts it.
     pub(super) async fn registered(&mut self) -> Session {
         let session = self.registering().await;
         session.welcome("cluster", 1).await;
@@ -94,7 +94,7 @@ impl Session {
         self.messages.message().await.unwrap().map(|message| message.try_into().unwrap())
     }
 
-    /// The next message that is no heartbeat.
+    /// Returns the next message, skipping heartbeats.
     pub(super) async fn said(&mut self) -> FromTaskManager {
         loop {
             match self.message().await.unwrap() {
@@ -104,7 +104,7 @@ impl Session {
         }
     }
 
-    /// The states that `count` messages report.
+    /// Returns the states from the next `count` status messages.
     pub(super) async fn states(&mut self, count: usize) -> Vec<(u32, u32, u32, SubtaskState)> {
         let mut states = Vec::new();
         while states.len() < count {
@@ -136,7 +136,7 @@ impl Session {
         }
     }
 
-    /// The first heartbeat whose counters satisfy `done`.
+    /// Waits for the first heartbeat whose counters satisfy `done`.
     pub(super) async fn progress(&mut self, done: impl Fn(&[SubtaskProgress]) -> bool) -> Vec<SubtaskProgress> {
         loop {
             if let FromTaskManager::Heartbeat(progress) = self.message().await.unwrap()

@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use crate::run;
 
-/// What files with a licence, or a notice that must be passed on, are called.
+/// The names of licence files and of notices that must be redistributed.
 const NAMES: [&str; 4] = ["license", "licence", "copying", "notice"];
 
-/// A list of all packages, then each text once, with the packages that bring it.
+/// Renders the third-party notices: a list of all packages, then each distinct text with the packages that include it.
 pub(super) fn all() -> Result<String> {
     let metadata = run::resolved()?;
     let packages = metadata["packages"].as_array().context("cargo metadata lists no packages")?;
@@ -38,7 +38,7 @@ pub(super) fn all() -> Result<String> {
     Ok(list)
 }
 
-/// The ids of all packages that the programs link, without what is only needed to build or test them.
+/// Returns the ids of all packages that the programs link, excluding build and dev dependencies.
 fn linked(metadata: &Value) -> Result<BTreeSet<String>> {
     let nodes = metadata["resolve"]["nodes"].as_array().context("cargo metadata resolves nothing")?;
     let nodes: BTreeMap<&str, &Value> = nodes.iter().filter_map(|node| Some((node["id"].as_str()?, node))).collect();

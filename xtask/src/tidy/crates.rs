@@ -95,7 +95,7 @@ const MAY_LINK: [(&str, &[&str]); 30] = [
             "weir-connector-kinds",
         ],
     ),
-    // The quickstart plans a user's script and computes it in batch, to check what the job made of it.
+    // The quickstart plans a user's script and computes it as a batch query, to verify the job's output.
     (
         "weir-cli",
         &[
@@ -111,7 +111,7 @@ const MAY_LINK: [(&str, &[&str]); 30] = [
             "weir-inspect",
         ],
     ),
-    // Their programs.
+    // The executables of the servers and the CLI.
     ("weir", &["weir-cli", "weir-jobmanager", "weir-service", "weir-stream-store", "weir-taskmanager"]),
     (
         "weir-benches",
@@ -146,15 +146,15 @@ const MAY_LINK: [(&str, &[&str]); 30] = [
     ("xtask", &[]),
 ];
 
-/// Crates from elsewhere that only the named ones may link.
+/// Third-party crates that only the listed workspace crates may link.
 const RESERVED: [(&str, &[&str]); 2] = [("raft", &["weir-replication"]), ("protobuf", &["weir-replication"])];
 
-/// Crates from elsewhere that pure crates may not link: they get time, randomness and I/O as arguments.
+/// Third-party crates that pure crates may not link. Pure crates receive time, randomness and I/O as arguments.
 const IMPURE: [&str; 5] = ["tokio", "rand", "object_store", "tonic", "chrono"];
 const PURE: [&str; 3] = ["weir-types", "weir-connector-kinds", "weir-coordination"];
 
-/// Where wire types (`pb` of weir-proto) may appear: at the edges of processes, where messages come in and go out. Everything
-/// behind them works on domain types. Tests may play the other side anywhere.
+/// The paths that may use wire types (`pb` of weir-proto): the process boundaries, where messages are sent and
+/// received. All other code uses domain types. Tests are exempt, because they act as the peer.
 const EDGES: [&str; 17] = [
     // Clients of a cluster.
     "benches/src/",
@@ -167,7 +167,7 @@ const EDGES: [&str; 17] = [
     "taskmanager/src/exchange/",
     "taskmanager/src/session.rs",
     "taskmanager/src/results.rs",
-    // The JobManager's services, and what answers the requests that they pass on.
+    // The JobManager's services and their request handlers.
     "jobmanager/src/http.rs",
     "jobmanager/src/cluster/members.rs",
     "jobmanager/src/rpc/",
@@ -179,21 +179,21 @@ const EDGES: [&str; 17] = [
     "jobmanager/src/planning.rs",
 ];
 
-/// Dependencies that no source names, though they are used.
+/// Dependencies that are used although no source file refers to them.
 const UNNAMED: [(&str, &str); 2] = [
-    // The code that is generated from `.proto` files names them.
+    // Only the code generated from `.proto` files uses these.
     ("weir-proto", "tonic-prost"),
     ("weir-stored", "prost"),
 ];
 
 /// One of the repository's Rust files.
 pub(super) struct Source {
-    /// Its path from the workspace's root.
+    /// The path relative to the workspace root.
     pub(super) path: String,
     pub(super) text: String,
 }
 
-/// Checks every crate's manifest, and that `sources` keep to it.
+/// Checks every crate's manifest, and that `sources` are consistent with it.
 pub(super) fn check(sources: &[Source], problems: &mut Vec<String>) -> Result<()> {
     let metadata = run::metadata()?;
     let packages = metadata["packages"].as_array().context("cargo metadata lists no packages")?;
@@ -242,8 +242,8 @@ fn lies_in(path: &str, directory: &str) -> bool {
     path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
 }
 
-/// Whether no source that may use a dependency does so: those of the crate itself, its tests as well for a dev-dependency, and
-/// `build.rs` for one of the build.
+/// Returns a problem if a dependency is unused in its scope: the crate's own sources, also its tests for a
+/// dev-dependency, or `build.rs` for a build dependency.
 fn unused(name: &str, directory: &str, own: &[&Source], called: &str, kind: Option<&str>) -> Option<String> {
     let may_use = |source: &&&Source| {
         let within = source.path.strip_prefix(directory).unwrap_or_default().trim_start_matches('/');
@@ -253,7 +253,7 @@ fn unused(name: &str, directory: &str, own: &[&Source], called: &str, kind: Opti
             _ => within.starts_with("src/"),
         }
     };
-    // A library may leave out the dashes of its package, as that of `md-5` does.
+    // A library name may omit the dashes of its package name, as with `md-5`.
     let crates = [called.replace('-', "_"), called.replace('-', "")];
     if own.iter().filter(may_use).any(|source| crates.iter().any(|called| names_crate(&source.text, called))) {
         return None;
@@ -264,7 +264,8 @@ fn unused(name: &str, directory: &str, own: &[&Source], called: &str, kind: Opti
     })
 }
 
-/// Whether code names a crate, as in `use tokio;` or `tokio::spawn`. A variable of that name, or a word in a comment, is none.
+/// Returns whether code refers to a crate, as in `use tokio;` or `tokio::spawn`. A variable or a word in a comment does
+/// not count.
 fn names_crate(text: &str, called: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || c == '_';
     text.match_indices(called).any(|(start, _)| {
@@ -275,13 +276,13 @@ fn names_crate(text: &str, called: &str) -> bool {
     })
 }
 
-/// Whether a source names wire types though it is none of the [`EDGES`].
+/// Returns a problem if a source file outside [`EDGES`] uses wire types.
 fn beyond_edges(Source { path, text }: &Source) -> Option<String> {
     let is_test = path.split('/').any(|part| part == "tests" || part == "tests.rs");
     if is_test || path.starts_with("proto/") || EDGES.iter().any(|edge| path.starts_with(edge)) {
         return None;
     }
-    // A path to `pb`, and `pb` among several imports.
+    // Match `pb` both in a path and in an import list.
     let named = text.match_indices(concat!("weir_", "proto::")).map(|(start, _)| &text[start..]);
     let wire = named.filter_map(|rest| rest.split([';', '(']).next()).any(|path| has_word(path, "pb"));
     wire.then(|| format!("{path}: uses wire types, which stay at the edges: convert them there"))
@@ -354,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn wire_types_are_found_behind_the_edges_only() {
+    fn wire_types_are_reported_only_outside_process_boundaries() {
         let texts = [
             concat!("use weir_", "proto::pb::client::v1 as pb;"),
             concat!("use weir_", "proto::{from_status, pb::common::v1 as common};"),

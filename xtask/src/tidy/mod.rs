@@ -21,7 +21,7 @@ use crates::Source;
 
 const LINES_MAX: usize = 700;
 
-/// Words and paths that must not be committed, taken apart here so that this file may be.
+/// Words and paths that must not be committed. They are split here so that this file passes the check.
 const LEFTOVERS: [(&str, &str); 6] = [
     (concat!("TO", "DO"), "leftover"),
     (concat!("FIX", "ME"), "leftover"),
@@ -102,7 +102,7 @@ fn leftovers(path: &str, text: &str, problems: &mut Vec<String>) {
     }
 }
 
-/// Whether `line` holds `word`, not as a part of a longer one.
+/// Returns whether `line` contains `word` as a whole word.
 fn has_word(line: &str, word: &str) -> bool {
     let is_part = |c: Option<char>| c.is_some_and(|c| c.is_alphanumeric() || c == '_');
     line.match_indices(word).any(|(start, _)| {
@@ -132,7 +132,7 @@ fn is_path_attribute(line: &str) -> bool {
     line.starts_with("#[") && (line.contains("#[path=") || line.starts_with("#[cfg_attr(") && line.contains(",path="))
 }
 
-/// The names given to `counter!`, `gauge!` and `histogram!` that are not only a test's.
+/// Returns the metric names passed to `counter!`, `gauge!` and `histogram!`, excluding test metrics.
 fn metric_names(text: &str) -> Vec<String> {
     ["counter!(", "gauge!(", "histogram!("]
         .into_iter()
@@ -153,7 +153,7 @@ fn error_codes(source: &str) -> BTreeSet<String> {
     arms.filter_map(|(_, rest)| rest.strip_suffix("\",")).map(str::to_owned).collect()
 }
 
-/// Checks that a page has each name, in code style.
+/// Checks that a page lists each name in backticks.
 fn listed(page: &str, names: impl IntoIterator<Item = String>, problems: &mut Vec<String>) -> Result<()> {
     let text = std::fs::read_to_string(run::root().join(page)).with_context(|| format!("could not read {page}"))?;
     let missing = names.into_iter().filter(|name| !text.contains(&format!("`{name}`")));

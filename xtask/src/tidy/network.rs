@@ -2,7 +2,7 @@
 
 use super::crates::Source;
 
-/// How code opens a socket, or has a library do so.
+/// Code patterns that open a socket, directly or through a library.
 const OPENERS: [&str; 16] = [
     "UnixDatagram::",
     "client::conn",
@@ -22,7 +22,7 @@ const OPENERS: [&str; 16] = [
     "HttpsConnector",
 ];
 
-/// What is no part of a server or of the command line.
+/// The directories that are not part of a server or of the CLI.
 const OUTSIDE: [&str; 5] = ["benches/", "crates/testkit/", "integration-tests/", "stream-store/examples/", "xtask/"];
 
 /// The files that may use one of the openers. Connections for tables have no exception: they use `weir_net::outbound`.
@@ -36,7 +36,7 @@ const EXCEPTIONS: [(&str, &str); 4] = [
     ("taskmanager/src/config.rs", "UdpSocket::"),
 ];
 
-/// Whether a source opens sockets beside `weir-net`. Tests may play the other side anywhere.
+/// Returns a problem if a source file opens sockets without `weir-net`. Tests are exempt, because they act as the peer.
 pub(super) fn beside(Source { path, text }: &Source) -> Option<String> {
     let is_test = path.split('/').any(|part| part == "tests" || part.ends_with("tests.rs"));
     let is_free = path.starts_with("crates/net/") || OUTSIDE.iter().any(|outside| path.starts_with(outside));
@@ -44,7 +44,7 @@ pub(super) fn beside(Source { path, text }: &Source) -> Option<String> {
         return None;
     }
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    // The clients that are generated for services dial by themselves, if they are asked to.
+    // The `connect` method of a generated gRPC client opens its own socket.
     let generated = code.split("Client::connect(").collect::<Vec<_>>();
     let dials = generated.iter().rev().skip(1).any(|before| !before.ends_with("Store"));
     let is_forbidden = |opener: &&str| code.contains(opener) && !EXCEPTIONS.contains(&(path.as_str(), opener));

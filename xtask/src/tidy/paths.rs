@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::crates::Source;
 
-/// Adds what pages and source files name and is not among the project's `files`.
+/// Adds a problem for each path that a page or source file mentions but that is not in `files`.
 pub(super) fn check(files: &[String], pages: &[Source], sources: &[Source], problems: &mut Vec<String>) {
     let project = Project::new(files, pages);
     problems.extend(pages.iter().flat_map(|page| project.missing_in_page(page)));
@@ -29,7 +29,7 @@ impl<'a> Project<'a> {
         Self { present, headings }
     }
 
-    /// Pages that a source file names, in comments and hints.
+    /// Returns a problem for each missing page that a source file mentions in comments or hints.
     fn missing_in_source(&self, Source { path, text }: &Source) -> Vec<String> {
         let pages = text.match_indices("docs/").filter_map(|(start, _)| page(&text[start..]));
         pages.filter(|page| !self.present.contains(page)).map(|page| told(path, page)).collect()
@@ -51,17 +51,18 @@ impl<'a> Project<'a> {
         missing.into_iter().map(|name| told(path, name)).collect()
     }
 
-    /// Words of a piece of code that are paths from the project's root, or of source files from anywhere, and are not there.
+    /// Returns the nonexistent paths in a code snippet. A word counts as a path if it starts at a top-level directory
+    /// or leads to a `.rs` file.
     fn code<'t>(&self, code: &'t str) -> impl Iterator<Item = &'t str> {
         let words = code.split(|c: char| !(c.is_ascii_alphanumeric() || "/._-@*$~:<>".contains(c)));
         words.map(|word| word.trim_end_matches(['.', ':', '/'])).filter(|word| {
             let Some((first, _)) = word.split_once('/') else { return false };
-            // Its arguments are names of nodes, which begin as folders do.
+            // This command's arguments are node names, which look like paths.
             if code.starts_with("weir certificates ") {
                 return false;
             }
             let is_ours = self.present.contains(first) || word.ends_with(".rs");
-            // Of a pattern, and of a NAME that stands for any, the folder in front of it.
+            // For a path with a glob or an upper-case placeholder, check only the directory before it.
             let stands_for_any = |part: &&str| part.contains('*') || part.chars().all(|c| c.is_ascii_uppercase());
             let plain: Vec<&str> = word.split('/').take_while(|part| !stands_for_any(part)).collect();
             is_ours && !self.present.contains(plain.join("/").as_str())
@@ -93,18 +94,18 @@ fn told(path: &str, name: &str) -> String {
     format!("{path}: names {name}, which does not exist")
 }
 
-/// The path of a page that a text begins with.
+/// Returns the page path at the start of `text`, if any.
 fn page(text: &str) -> Option<&str> {
     let end = text.find(|c: char| !(c.is_ascii_alphanumeric() || "/._-".contains(c))).unwrap_or(text.len());
     text[..end].rfind(".md").map(|extension| &text[..extension + 3])
 }
 
-/// Where the links of a line lead.
+/// Returns the targets of the Markdown links in a line.
 fn links(line: &str) -> impl Iterator<Item = &str> {
     line.match_indices("](").filter_map(|(start, _)| line[start + 2..].split_once(')')).map(|(link, _)| link)
 }
 
-/// The headings of a page, as links call them.
+/// Returns the link anchors of a page's headings.
 fn headings(text: &str) -> BTreeSet<String> {
     let titles = text.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
     let name = |title: &str| {
@@ -123,8 +124,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_found_and_nothing_else() {
-        // Apart, so that this file names no page.
+    fn exactly_the_missing_paths_are_reported() {
+        // The paths are split so that this file does not mention missing pages.
         let named = concat!("docs", "/a.md");
         let gone = concat!("docs", "/gone.md");
         let files = ["README.md", named, "crates/x/src/lib.rs"].map(str::to_owned);

@@ -349,10 +349,10 @@ mod tests {
     use super::*;
     use crate::commands::stream::follow::{LAST_LOOKS, Name};
 
-    /// Where a file begins, among the lines that were read.
+    /// Marks the start of a new file among the lines read.
     const ANEW: Option<&str> = None;
 
-    /// A log that is followed; the test is who looks at its name.
+    /// A followed log file. The test triggers the checks for rotation.
     struct Log {
         directory: tempfile::TempDir,
         name: Name,
@@ -372,7 +372,7 @@ mod tests {
             self.directory.path().join("log")
         }
 
-        /// Whoever follows it is killed and started again; from where on he reads.
+        /// Simulates a restart of the follower and returns the position at which it resumes.
         fn restart(&mut self, appended: Position) -> Position {
             (self.name, self.later, self.lines) = follow(&self.path());
             self.lines.resume(Position::from(u64::from(appended))).unwrap()
@@ -384,7 +384,7 @@ mod tests {
             }
         }
 
-        /// Reads until nothing more comes, however often one looks.
+        /// Reads until repeated polls return nothing, and compares the lines with `expected`.
         #[track_caller]
         fn check(&mut self, expected: &[Option<&str>]) {
             let mut found = Vec::new();
@@ -432,7 +432,7 @@ mod tests {
         let mut log = Log::with("one\ntw");
         log.check(&[Some("one")]);
         File::options().write(true).open(log.path()).unwrap().set_len(0).unwrap();
-        // Whoever was writing a line goes on with it.
+        // The writer finishes its partial line.
         write(&log.path(), "o\n");
         log.check(&[ANEW, Some("two")]);
         write(&log.path(), "new\n");
@@ -452,7 +452,7 @@ mod tests {
         writer.seek(SeekFrom::Start(200_000)).unwrap();
         writer.write_all(b"o\nnew\n").unwrap();
         log.check(&[Some("two"), Some("new")]);
-        // Another program was further on when the file was cut short.
+        // Another writer was at a later offset when the file was truncated.
         writer.seek(SeekFrom::Start(400_000)).unwrap();
         writer.write_all(b"newer\n").unwrap();
         log.check(&[Some("newer")]);
@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_has_lost_its_end_goes_on_there() {
+    fn truncated_file_resumes_at_its_new_end() {
         let lines = |count: u64| (0..count).map(|number| format!("{number}\n")).collect::<String>();
         let mut log = Log::with(&lines(KNOWN_LINES + 20));
         while log.lines.next().unwrap().is_some() {}
@@ -565,7 +565,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_decompressed_as_its_name_says_in_capitals_too() {
+    fn compression_is_detected_by_case_insensitive_extension() {
         let directory = tempfile::tempdir().unwrap();
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         let mut bzip2 = bzip2::write::BzEncoder::new(Vec::new(), bzip2::Compression::fast());
@@ -575,7 +575,7 @@ mod tests {
         let bzip2 = bzip2.finish().unwrap();
         for (name, bytes) in [("a.gz", &gzip), ("a.JSONL.GZ", &gzip), ("a.gzip", &gzip), ("a.Bz2", &bzip2)] {
             let path = directory.path().join(name);
-            // Two in one, as `cat` makes them.
+            // Two concatenated archives, as `cat` produces.
             fs::write(&path, [&bytes[..], bytes].concat()).unwrap();
             assert_eq!(read_lines(&path).unwrap(), ["{}", "{}"], "{name}");
             assert!(Lines::follow(&path).is_err(), "{name}");

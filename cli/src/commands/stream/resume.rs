@@ -383,7 +383,7 @@ mod tests {
         let mut feed = feed(&args, [line("two", 2), Next::Anew, line("new", 1)], 1);
 
         let producer = target.open().await.unwrap();
-        // Its streams are as if they had been deleted.
+        // Simulate the loss of the store by deleting the stream.
         target.store.delete_stream(&target.stream, true).await.unwrap();
         let lost = feed.append(&target, producer).await.unwrap_err();
         let producer = target.reopen(lost, &mut Backoff::default()).await.unwrap();
@@ -413,7 +413,7 @@ mod tests {
         let args = args();
         let directory = tempfile::tempdir().unwrap();
         let target = target(&args, &directory).await;
-        // The block that it would be alone in has a head.
+        // The line does not fit in a block together with the block header.
         let long = "2".repeat(MAX_BLOCK_BYTES - 1);
         let lines = || [line("one", 1), line(&long, 2), line("three", 3)];
         let refused = feed(&args, lines(), 0).append(&target, target.open().await.unwrap()).await.unwrap_err();

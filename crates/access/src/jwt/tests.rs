@@ -33,7 +33,7 @@ fn said(issuer: &Issuer, token: &str) -> String {
 }
 
 #[test]
-fn what_openssl_has_signed_counts_with_each_algorithm_and_not_with_other_claims() {
+fn openssl_tokens_verify_for_each_algorithm_unless_claims_are_altered() {
     let issuer = issuer(OF_OPENSSL);
     let tokens = serde_json::from_str::<Value>(OF_OPENSSL).unwrap()["tokens"].as_object().unwrap().clone();
     assert_eq!(tokens.len(), 9);

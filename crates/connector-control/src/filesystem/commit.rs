@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(commit(table.path(), &transactions).len(), 1);
     }
 
-    /// Makes one try whose rename into the partition fails, because a file has the partition's name.
+    /// Makes one commit attempt, whose rename into the partition fails because a file has the partition's name.
     fn fail_once(table: &Path, transactions: &[PreparedTransaction]) {
         let (family, settlement) = of_restored(CHAIN, transactions).unwrap();
         fs::write(table.join("dt=1"), "").unwrap();

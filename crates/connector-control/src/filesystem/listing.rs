@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_an_error_only_if_somebody_names_it() {
+    fn a_missing_file_is_an_error_only_if_a_path_or_link_refers_to_it() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("a"), "").unwrap();
         assert_eq!(visible_files(dir.path(), 9).unwrap(), ["a"]);

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_commits_up_to_its_mark_and_removes_what_older_attempts_have_left() {
+    fn a_decision_commits_up_to_its_mark_and_removes_files_of_older_attempts() {
         let directory = tempfile::tempdir().unwrap();
         let foreign = [
             ".part-j-u2-1-0-0.json.prepared-1",
@@ -235,10 +235,10 @@ mod tests {
     }
 
     #[test]
-    fn files_of_subtasks_that_run_on_wait_for_the_next_decision_and_those_of_replaced_ones_go() {
+    fn pending_files_are_kept_for_surviving_subtasks_and_removed_for_replaced_ones() {
         let directory = tempfile::tempdir().unwrap();
         let write = |name: String| fs::write(directory.path().join(name), "").unwrap();
-        // Subtask 1 runs on since attempt 1, subtask 0 was started anew by attempt 2.
+        // Subtask 1 has been running since attempt 1. Attempt 2 restarted subtask 0.
         let writers = Writers { attempt: Attempt(2), taken_over: [((CHAIN, SubtaskIndex(1)), Attempt(1))].into() };
         let waits = part(1, 1, 0);
         let open = part(1, 1, 1);
@@ -248,7 +248,7 @@ mod tests {
         let resolve = |settlement: &Settlement| resolve_output(directory.path(), "j-u", CHAIN, settlement).unwrap();
         let back = Settlement { commit: up_to(1, 4), below: Some(writers.clone()) };
         assert_eq!(resolve(&back), Settled { committed: 0, removed: 1 });
-        // A replaced subtask that nobody has told prepares once more.
+        // A subtask that does not know that it was replaced prepares another file.
         write(part(1, 0, 1).prepared(BarrierId(5)));
         write(part(2, 0, 0).prepared(BarrierId(6)));
         let commit = Settlement { commit: Some(CommitMark { writers, barrier: BarrierId(6) }), below: None };
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_that_ended_before_it_was_durable_becomes_so_when_it_is_carried_out_again() {
+    fn retrying_an_interrupted_commit_makes_it_durable() {
         let table = tempfile::tempdir().unwrap();
         let [staged, target] = ["staged", "target"].map(|name| table.path().join(name));
         fs::create_dir(&staged).unwrap();
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_not_there_has_nothing_to_decide() {
+    fn resolving_output_in_a_missing_directory_does_nothing() {
         let directory = tempfile::tempdir().unwrap();
         let missing = directory.path().join("missing");
         assert_eq!(resolve_output(&missing, "j-u", CHAIN, &Settlement::default()).unwrap(), Settled::default());

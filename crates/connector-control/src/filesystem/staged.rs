@@ -234,7 +234,7 @@ mod tests {
         PartName { family, attempt: Attempt(1), subtask: 0, number, extension: "csv".to_owned() }
     }
 
-    /// All files, relative to the table.
+    /// Returns the paths of all files, relative to the table.
     fn files(table: &Path) -> Vec<String> {
         let mut directories = Vec::new();
         below(table, &mut directories).unwrap();
@@ -284,7 +284,7 @@ mod tests {
             assert_eq!(files(table), expected);
         }
 
-        // Another job goes on from this one's savepoint, and brings no rows of its own.
+        // Another job is restored from this job's savepoint and writes no rows.
         write(&staged.join(clock_name("next-u", Attempt(7), 0, BarrierId(9), Some(i64::MAX))));
         let end = Some(CommitMark { writers: Attempt(7).into(), barrier: BarrierId(9) });
         resolve_output(table, "next-u", ChainId(0), &Settlement { commit: end, below: None }).unwrap();
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_rollback_gives_up_marks_nothing_and_leaves_nothing() {
+    fn rolled_back_output_leaves_no_files_or_success_markers() {
         let directory = tempfile::tempdir().unwrap();
         let table = directory.path();
         let staged = table.join(STAGED);

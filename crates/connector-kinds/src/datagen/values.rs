@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn values_have_the_range_of_their_type_unless_told() {
+    fn values_default_to_the_range_of_their_type() {
         assert_eq!(kind(DataType::Int8, &[]), Kind::Integer { min: -128, max: 127 });
         assert_eq!(kind(DataType::Int64, &[("fields.a.min", " -5 ")]), Kind::Integer { min: -5, max: i64::MAX });
         assert_eq!(kind(DataType::Decimal128(4, 2), &[]), Kind::Decimal { min: 0, max: 9999 });

@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_make_all_that_match_them_and_nothing_else() {
+    fn regexify_generates_exactly_the_matching_strings() {
         let mut found = values("#{regexify '(GET|PO(S|5)T){1} /a\\.b[x-z]?'}");
         found.sort();
         found.dedup();
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_lie_within_their_ends_of_which_the_last_is_none() {
+    fn numbers_stay_in_range_and_number_between_excludes_its_upper_bound() {
         let numbers = values("#{number.numberBetween '-1','2'}");
         assert!(["-1", "0", "1"].iter().all(|number| numbers.iter().any(|found| found == number)));
         assert!(numbers.iter().all(|number| number != "2"));
@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_made_is_refused() {
+    fn invalid_expressions_are_rejected() {
         for (expression, message) in [
             ("#{Internet.uuid", "'#{Internet.uuid' does not end with a '}'"),
             ("#{Internet.uid}", "no generator 'internet.uid' accepts these arguments"),

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn names_parse_to_what_they_name() {
+    fn names_round_trip() {
         let family = family(&table(), &JobId::new("j").unwrap(), "sink 1");
         assert_eq!(family, "weir-j.sink_1.");
         let transaction = Transaction { subtask: 3, attempt: 2, after: 17 };
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_begun_before_the_barrier_of_a_complete_snapshot_is_committed() {
+    fn transactions_begun_before_the_barrier_of_a_completed_snapshot_are_committed() {
         let sink = CommittedSink {
             uid: "u".to_owned(),
             table: table(),

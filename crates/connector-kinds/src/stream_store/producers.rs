@@ -53,14 +53,15 @@ mod tests {
     use super::*;
     use crate::stream_store::KIND;
 
-    /// Subtasks 0 and 2 were started by attempt 3, subtask 1 by attempt 1; those of another chain are all older.
+    /// Returns writers where attempt 3 started subtasks 0 and 2, and attempt 1 started subtask 1. Another chain also
+    /// has a subtask from an older attempt.
     fn mixed() -> Writers {
         let taken_over = [((ChainId(0), SubtaskIndex(1)), Attempt(1)), ((ChainId(7), SubtaskIndex(0)), Attempt(2))];
         Writers { attempt: Attempt(3), taken_over: taken_over.into() }
     }
 
     #[test]
-    fn the_store_fences_the_family_or_whoever_was_started_anew() {
+    fn the_store_fences_the_whole_family_or_only_restarted_subtasks() {
         let sink = |chain| CommittedSink {
             uid: "u".to_owned(),
             table: ConnectorSpec { kind: KIND, options: Default::default() },

@@ -333,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn digits_are_those_of_the_bits() {
+    fn hexadecimal_matches_standard_formatting() {
         for bits in [0, 0x0123_4567, 0x89ab_cdef, u32::MAX] {
             assert_eq!(hexadecimal(bits).as_slice(), format!("{bits:08x}").as_bytes());
         }

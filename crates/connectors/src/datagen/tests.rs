@@ -36,7 +36,7 @@ fn lines(rows: &RecordBatch) -> Vec<String> {
 const NUMBERED: [(&str, &str); 3] =
     [("fields.id.kind", "sequence"), ("fields.id.start", "-10"), ("fields.id.end", "989")];
 
-/// One column of every kind, besides `id`.
+/// Returns a table with `id` and one column of every kind.
 fn of_all_kinds() -> Table {
     let list = DataType::List(Field::new("element", DataType::Int8, true).into());
     let entries = Fields::from(vec![Field::new("keys", DataType::Utf8, false), Field::new("values", list, true)]);
@@ -163,7 +163,7 @@ async fn a_share_of_the_values_is_null() {
 }
 
 #[tokio::test]
-async fn times_are_those_at_which_rows_are_due() {
+async fn timestamps_follow_the_scheduled_time_of_each_row() {
     let time = DataType::Timestamp(TimeUnit::Millisecond, None);
     let columns = [("now", time.clone()), ("past", time)];
     let options = [("number-of-rows", "1000"), ("fields.past.max-past", "5 s")];

@@ -38,7 +38,7 @@ async fn read(split_count: u32, batch_rows: usize) -> RecordBatch {
 }
 
 #[tokio::test]
-async fn rows_are_what_their_expressions_say() {
+async fn rows_match_their_expressions() {
     let rows = read(1, 100).await;
     assert_eq!(rows.num_rows(), 1000);
     let status = rows["status"].as_primitive::<Int32Type>();
@@ -65,7 +65,7 @@ async fn rows_are_the_same_in_any_number_of_splits_and_batches() {
 }
 
 #[test]
-fn a_script_is_refused_whose_expressions_do_not_fit() {
+fn a_script_with_unsuitable_expressions_is_rejected() {
     let refused = |column: &str, options: &str| {
         let script = format!(
             "CREATE TABLE f ({column}) WITH ('connector' = 'faker'{options});

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn records_come_behind_their_lengths() {
+    fn records_are_length_prefixed() {
         let long = vec![7; 300];
         let file = [&[1, b'a', 0, 0xac, 2], long.as_slice()].concat();
         assert_eq!(read(&file).unwrap(), [b"a".to_vec(), Vec::new(), long]);

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_read_back_as_they_were_named() {
+    fn partition_directory_names_round_trip() {
         let mut path = String::new();
         push_directory("dt", "2026-01-01", &mut path);
         path.push('/');

@@ -200,7 +200,7 @@ mod tests {
         ] {
             assert!(read(&bytes).unwrap() == text);
         }
-        // Pairs lie across what is read at a time.
+        // Surrogate pairs span the boundaries between reads.
         for text in ["\u{feff}", "\u{feff}x"].map(|begin| begin.to_owned() + &"😀".repeat(READ_BYTES)) {
             assert!(read(&utf_16(&text, u16::to_le_bytes)).unwrap() == text[3..]);
         }
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_unpacked_whatever_their_names() {
+    fn compression_is_detected_from_file_content() {
         let mut bzip2 = bzip2::write::BzEncoder::new(Vec::new(), bzip2::Compression::fast());
         bzip2.write_all(&utf_16("\u{feff}ä", u16::to_le_bytes)).unwrap();
         let one = bzip2.finish().unwrap();

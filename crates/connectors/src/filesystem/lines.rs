@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_may_mean_nothing_and_others_may_escape_them() {
+    fn quotes_can_be_disabled_or_escaped() {
         let tabs = Marks { quote: None, ..marks(b'\t') };
         check("1\t\"24\n2\tx\"\n", Framing::Csv { marks: tabs, has_empty: false }, &[(1, "1\t\"24"), (2, "2\tx\"")]);
         let escaped = Framing::Csv { marks: Marks { escape: Some(b'\\'), ..marks(b',') }, has_empty: false };
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_monstrous_record_is_refused() {
+    fn an_oversized_record_is_rejected() {
         let mut reader = RecordReader::new(std::io::repeat(b'x'), LINES, 0);
         let error = reader.next_chunk(1).unwrap_err();
         assert_eq!((error.code, error.message.as_str()), (Code::MalformedRecord, "the record at line 1 is too long"));

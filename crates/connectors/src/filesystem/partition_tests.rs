@@ -17,7 +17,7 @@ use weir_types::transaction::PreparedTransaction;
 
 use crate::testing::{Table, barrier, batch};
 
-/// Columns `id BIGINT, day STRING`, partitioned by the day.
+/// Returns a table with the columns `id BIGINT, day STRING`, partitioned by `day`.
 fn table(directory: &Path, options: &[(&str, &str)]) -> Table {
     let schema = Schema::new(vec![Field::new("id", DataType::Int64, false), Field::new("day", DataType::Utf8, true)]);
     let mut table = Table::new(kind::KIND, options, schema);
@@ -33,7 +33,7 @@ fn rows(rows: &[(i64, Option<&str>)]) -> RecordBatch {
     RecordBatch::try_new(Arc::new(Schema::new(fields)), vec![Arc::new(ids), Arc::new(days)]).unwrap()
 }
 
-/// Paths of all files below a table that are not hidden, in order.
+/// Returns the sorted paths of all non-hidden files under a table.
 fn visible(table: &Path) -> Vec<String> {
     let mut found = Vec::new();
     let mut directories = vec![PathBuf::new()];
@@ -81,7 +81,7 @@ async fn rows_are_read_back_from_their_partitions() {
 }
 
 #[tokio::test]
-async fn a_partition_is_marked_by_the_first_snapshot_behind_its_end() {
+async fn a_partition_is_marked_by_the_first_snapshot_after_its_end() {
     let directory = tempfile::tempdir().unwrap();
     let options = [
         ("sink.partition-commit.policy.kind", "success-file"),
@@ -106,7 +106,7 @@ async fn a_partition_is_marked_by_the_first_snapshot_behind_its_end() {
     resolve_output(directory.path(), BarrierId(2));
     assert!(is_marked("day=1970-01-01") && !is_marked("day=1970-01-02"));
 
-    // No rows come any more, and the partition is complete all the same.
+    // The partition becomes complete even though no more rows arrive.
     sink.advance(Watermark::MAX);
     sink.finish().await.unwrap();
     resolve_output(directory.path(), END_OF_INPUT);

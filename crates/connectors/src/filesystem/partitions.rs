@@ -240,7 +240,7 @@ mod tests {
         SinkSpec {
             table: "t".to_owned(),
             connector: ConnectorSpec { kind: KIND, options },
-            // Not in the order of the columns.
+            // The partition keys are not in column order.
             metadata: BTreeMap::from([(0, key(1, "hm")), (2, key(0, "dt"))]),
             primary_key: Vec::new(),
         }

@@ -38,7 +38,7 @@ fn json_lines(ids: std::ops::Range<i64>) -> String {
 
 fn write_gzip(path: &Path, text: &str) {
     let mut encoder = GzEncoder::new(fs::File::create(path).unwrap(), Compression::default());
-    // Two members, as `cat a.gz b.gz` makes them.
+    // Two gzip members, as `cat a.gz b.gz` produces.
     let (one, other) = text.split_at(text.len() / 2);
     encoder.write_all(one.as_bytes()).unwrap();
     let mut file = encoder.finish().unwrap();
@@ -93,7 +93,7 @@ async fn files_are_splits_and_finished_ones_are_not_read_again() {
 }
 
 #[tokio::test]
-async fn files_are_known_to_be_unread_before_their_turn_comes() {
+async fn files_report_a_backlog_before_they_are_read() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("a.json"), json_lines(0..1)).unwrap();
     let mut source = table(directory.path(), &[("format", "json")]).source(files(&["a.json", "b.json"]), 1).unwrap();
@@ -105,13 +105,13 @@ async fn files_are_known_to_be_unread_before_their_turn_comes() {
 }
 
 #[test]
-fn files_that_are_read_slowly_keep_no_others_waiting() {
+fn slow_file_readers_do_not_block_other_readers() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("a.json"), json_lines(0..20)).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {
         let table = table(directory.path(), &[("format", "json")]);
-        // After their first row, these have more ahead than waits to be decoded.
+        // After their first row, these sources have more data left than fits in the decode queue.
         let mut slow: Vec<_> = (0..9).map(|_| table.source(files(&["a.json"]), 1).unwrap()).collect();
         for source in &mut slow {
             assert!(matches!(source.next().await.unwrap(), SourceEvent::Backlog { split: 0, is_empty: false }));
@@ -193,7 +193,7 @@ async fn files_that_cannot_be_read_are_named() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_deleted_before_it_is_read_is_passed_over_where_files_come_and_go() {
+async fn a_monitoring_source_skips_a_file_deleted_before_it_is_read() {
     let directory = tempfile::tempdir().unwrap();
     let table = table(directory.path(), &[("format", "json"), ("source.monitor-interval", "1 s")]);
     let error = table.read(files(&["gone.json"]), 100).await.unwrap_err();
@@ -222,7 +222,7 @@ fn visible(directory: &Path) -> Vec<String> {
     names
 }
 
-/// What the JobManager does when a snapshot is complete, or before an attempt begins.
+/// Commits and aborts output, as the JobManager does when a snapshot completes or before an attempt begins.
 fn resolve_output(directory: &Path, commit: (u32, BarrierId), below: Option<u32>) {
     let commit = Some(CommitMark { writers: Attempt(commit.0).into(), barrier: commit.1 });
     let settlement = Settlement { commit, below: below.map(|below| Attempt(below).into()) };
@@ -246,13 +246,13 @@ async fn nothing_is_written_to_a_directory_that_the_jobmanager_does_not_see() {
 const MESSAGE: &str = "syntax = \"proto3\"; message R { int64 id = 1; optional string s = 2; }";
 
 #[tokio::test]
-async fn binary_files_are_read_on_from_every_position_that_was_given() {
+async fn binary_files_resume_from_every_reported_position() {
     let protobuf = [("protobuf.schema", MESSAGE), ("protobuf.message-class-name", "R")];
     for (format, options) in [("avro", &[("avro.codec", "deflate")][..]), ("protobuf", &protobuf)] {
         let directory = tempfile::tempdir().unwrap();
         let table = table(directory.path(), &[&[("format", format)], options].concat());
         let mut sink = table.sink(1, 1).unwrap();
-        // More than a block of Avro has.
+        // More rows than fit in one Avro block.
         for start in (0..20_000).step_by(1000) {
             sink.write(&batch(rows(start..start + 1000))).unwrap();
             sink.ready().await.unwrap();
@@ -294,7 +294,7 @@ async fn a_container_may_be_read_in_parts() {
 }
 
 #[tokio::test]
-async fn raw_lines_are_texts_and_empty_ones_too() {
+async fn raw_format_reads_every_line_as_a_string_including_empty_lines() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("a.log"), "GET /\n\n{\"x\"\r\n").unwrap();
     let mut table = table(directory.path(), &[("format", "raw")]);
@@ -324,13 +324,14 @@ async fn part_files_are_hidden_until_they_are_committed_and_hold_what_came_befor
     resolve_output(&path, (3, BarrierId(1)), None);
     sink.committed(BarrierId(1));
     assert_eq!(visible(&path), names[..1]);
-    // What was written after the barrier is part of the next one; an aborted snapshot leaves it to the one after.
+    // Rows written after a barrier belong to the next snapshot. If that snapshot is aborted, the following one commits
+    // them.
     assert!(sink.prepare(&barrier(2)).unwrap().await.unwrap().is_some());
     assert_eq!(listed(sink.prepare(&barrier(3)).unwrap().await.unwrap()), [(2, 1)]);
     assert_eq!(visible(&path), names[..1]);
     resolve_output(&path, (3, BarrierId(3)), None);
     sink.committed(BarrierId(3));
-    // Nothing was written between two barriers: no file.
+    // No file is created if nothing was written between two barriers.
     assert_eq!(sink.prepare(&barrier(4)).unwrap().await.unwrap(), None);
     assert_eq!(visible(&path), names);
     assert_eq!(
@@ -347,7 +348,7 @@ async fn part_files_are_hidden_until_they_are_committed_and_hold_what_came_befor
 }
 
 #[tokio::test]
-async fn a_rollback_removes_what_nobody_committed_and_whoever_was_replaced_can_add_nothing() {
+async fn a_rollback_removes_uncommitted_files_and_fences_the_replaced_writer() {
     let directory = tempfile::tempdir().unwrap();
     let table = table(directory.path(), &[("format", "csv")]);
     let mut old = table.sink(3, 0).unwrap();
@@ -359,7 +360,7 @@ async fn a_rollback_removes_what_nobody_committed_and_whoever_was_replaced_can_a
     let mut new = table.sink(4, 0).unwrap();
     new.write(&batch(rows(2..3))).unwrap();
     new.prepare(&barrier(3)).unwrap().await.unwrap();
-    // It does not know that it was replaced.
+    // The old sink does not know that it was replaced.
     old.write(&batch(rows(2..3))).unwrap();
     old.prepare(&barrier(3)).unwrap().await.unwrap();
     resolve_output(directory.path(), (4, BarrierId(3)), None);
@@ -370,7 +371,7 @@ async fn a_rollback_removes_what_nobody_committed_and_whoever_was_replaced_can_a
 }
 
 #[tokio::test]
-async fn updates_are_refused_by_a_sink_that_appends() {
+async fn an_append_only_sink_rejects_updates() {
     let directory = tempfile::tempdir().unwrap();
     let mut sink = table(directory.path(), &[("format", "json")]).sink(1, 0).unwrap();
     let update = Batch { rows: rows(0..2), ops: Some(ScalarBuffer::from(vec![0_u8, 2])) };

@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn every_type_has_its_text_and_quotes_only_where_they_are_needed() {
+    fn every_type_is_formatted_and_quoted_only_if_needed() {
         let decimals =
             Decimal128Array::from(vec![Some(-5), Some(12_345), None]).with_precision_and_scale(10, 3).unwrap();
         let columns: Vec<(&str, ArrayRef)> = vec![
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_would_be_read_as_two_is_refused() {
+    fn an_element_that_contains_the_delimiter_is_rejected() {
         let mut lists = arrow::array::ListBuilder::new(arrow::array::StringBuilder::new());
         lists.append_value([Some("a;b"), None, Some("c\nd")]);
         let rows = RecordBatch::try_from_iter([("w", Arc::new(lists.finish()) as ArrayRef)]).unwrap();
@@ -408,14 +408,14 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_a_comment_or_a_mark_is_quoted() {
+    fn values_that_look_like_a_comment_or_byte_order_mark_are_quoted() {
         let marks = Marks { quote: Some(b'\''), has_comments: true, ..MARKS };
         assert_eq!(lines(vec![Some("#1"), Some("it's")], marks).unwrap(), "'#1'\n'it''s'\n");
         assert_eq!(lines(vec![Some("\u{feff}a"), Some("b\u{feff}")], MARKS).unwrap(), "\"\u{feff}a\"\nb\u{feff}\n");
     }
 
     #[test]
-    fn an_escape_character_stands_before_what_means_something() {
+    fn special_characters_are_escaped() {
         let texts = || vec![Some("say \"a\\b\""), Some("a,b")];
         let both = Marks { escape: Some(b'\\'), ..MARKS };
         assert_eq!(lines(texts(), both).unwrap(), "\"say \\\"a\\\\b\\\"\"\n\"a,b\"\n");

@@ -366,7 +366,7 @@ mod tests {
         }
     }
 
-    /// Values of all lengths, some with something that ends them early, and some that are none.
+    /// Generates JSON values of various lengths, including escapes, fractions and invalid values.
     fn value() -> impl Strategy<Value = String> {
         prop_oneof![
             "-?[0-9]{1,20}(\\.[0-9]|e1)?",
@@ -387,7 +387,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn texts_and_integers_are_what_a_plain_parser_makes_of_them(
+        fn strings_and_integers_match_a_reference_parser(
             members in prop::collection::vec(
                 (prop::sample::select(vec!["b", "x", "a name of more than sixteen bytes"]), "\\PC{0,50}[\"\\\\\n]{0,2}"),
                 0..4,
@@ -407,9 +407,9 @@ mod tests {
             prop_assert_eq!(rows.column(1).as_string::<i32>().iter().collect::<Vec<_>>(), [plain["b"].as_str(); 2]);
         }
 
-        /// How the records before were written is remembered, and must change nothing.
+        /// The decoder caches the layout of earlier records, which must not affect the result.
         #[test]
-        fn a_record_is_read_alike_whatever_came_before(
+        fn decoding_does_not_depend_on_earlier_records(
             records in prop::collection::vec(object(prop_oneof![3 => value(), 1 => object(value())]), 1..12),
         ) {
             let records: Vec<&str> = records.iter().map(String::as_str).collect();

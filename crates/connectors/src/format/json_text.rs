@@ -462,7 +462,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn small_integers_are_what_their_digits_say(number in "-?[0-9]{0,20}", end in "[,}\\] x.]", more in "[0-9,]{0,9}") {
+        fn small_integers_match_the_standard_parser(number in "-?[0-9]{0,20}", end in "[,}\\] x.]", more in "[0-9,]{0,9}") {
             let text = format!("{number}{end}{more}");
             let expected: Option<i64> = number.parse().ok().filter(|_| !matches!(end.as_str(), "x" | "."));
             let found = Cursor::new(&text).small_integer().map(|(value, behind)| (value, behind.at));

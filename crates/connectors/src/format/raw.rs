@@ -283,7 +283,7 @@ mod tests {
     use super::super::tests::options;
     use super::*;
 
-    /// The bytes of one value, which must be read as it was written.
+    /// Encodes one value, asserts that it round-trips, and returns the bytes.
     fn written(value: ArrayRef, given: &[(&str, &str)]) -> Vec<u8> {
         let spec = options(given);
         let schema = Arc::new(Schema::new(vec![Field::new("x", value.data_type().clone(), true)]));
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_in_the_charset_that_the_table_names() {
+    fn strings_use_the_configured_charset() {
         let text = || Arc::new(StringArray::from(vec!["é€"])) as ArrayRef;
         for (charset, bytes) in [
             ("UTF-8", "é€".as_bytes()),
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_may_hold_several_texts() {
+    fn a_line_delimiter_splits_a_record_into_several_strings() {
         let text = Arc::new(StringArray::from(vec!["a"]));
         assert_eq!(written(text, &[("raw.line-delimiter", "||")]), b"a||");
         let schema = Arc::new(Schema::new(vec![Field::new("x", DataType::Utf8, true)]));
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_other_bytes_is_malformed() {
+    fn bytes_that_do_not_fit_the_column_type_are_malformed() {
         let read = |data_type, record: &[u8]| {
             let schema = Arc::new(Schema::new(vec![Field::new("x", data_type, true)]));
             let read = decoder(&options(&[]), schema).unwrap().decode(&[record], |_| "the record".to_owned());

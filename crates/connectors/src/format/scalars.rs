@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_says_so_is_infinite() {
+    fn only_infinity_literals_parse_as_infinite() {
         assert_eq!((float("1e39", true), float("1e39", false)), (None, Some(1e39)));
         assert_eq!((float("1e400", false), float("-Infinity", false)), (None, Some(f64::NEG_INFINITY)));
         assert_eq!((float(" 0.1", true), float("inf", true)), (Some(0.1_f32.into()), Some(f64::INFINITY)));

@@ -30,7 +30,7 @@ fn timestamp_ltz() -> DataType {
     DataType::Timestamp(TimeUnit::Millisecond, Some("UTC".into()))
 }
 
-/// Options of a table of files.
+/// Returns a filesystem connector spec with these options.
 pub(super) fn options(options: &[(&str, &str)]) -> ConnectorSpec {
     let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     ConnectorSpec { kind: weir_connector_kinds::filesystem::KIND, options }
@@ -172,7 +172,7 @@ fn deep_nesting_is_malformed_and_not_a_crash() {
         let error = json(vec![Field::new("id", DataType::Int64, true)], &[&nested(depth)]).err().unwrap();
         assert_eq!(error.code, Code::MalformedRecord);
     }
-    // Brackets in strings are text.
+    // Brackets inside strings do not count as nesting.
     let text = format!(r#"{{"t":"{}\"["}}"#, "[".repeat(2000));
     assert_eq!(json(vec![Field::new("t", DataType::Utf8, true)], &[&text]).unwrap().rows.num_rows(), 1);
 }
@@ -303,7 +303,7 @@ fn values_that_do_not_fit_are_null_where_errors_are_ignored() {
     let rows = read(&mut decoder, &records).unwrap();
     assert_eq!((&rows.records, numbers(&rows), rows.misfits), (&Some(vec![0, 1, 3, 5]), expected, 4));
     assert_eq!(rows.rows["d"].as_primitive::<arrow::datatypes::Decimal128Type>().value(1), 250);
-    // No record is left out.
+    // No record is skipped.
     let rows = read(&mut decoder, &["1,x,,", "2,,,", "3,3,3,"]).unwrap();
     assert_eq!((rows.records, rows.misfits), (None, 1));
 }
@@ -454,7 +454,7 @@ fn malformed_csv_is_named() {
 }
 
 #[test]
-fn types_without_text_are_refused_by_column() {
+fn an_unsupported_type_error_names_the_column() {
     let interval = schema(vec![Field::new("i", DataType::Duration(TimeUnit::Millisecond), true)]);
     let error = json::decoder(&options(&[]), Arc::clone(&interval)).err().unwrap();
     assert_eq!(
@@ -468,12 +468,12 @@ fn types_without_text_are_refused_by_column() {
     );
 }
 
-/// Rows of every type that both formats have.
+/// Generates rows with every type that both formats support.
 pub(super) fn rows(nested: bool) -> impl Strategy<Value = RecordBatch> {
     let row = (
         any::<i64>(),
         proptest::option::of(any::<i32>()),
-        // An empty text is a null in CSV without a null literal; both directions are tested with one.
+        // Without a null literal, CSV reads an empty string as NULL, so the round trip is tested with one.
         proptest::option::of("\\PC{0,8}|[\"',;\\\\\n\r\t a-z]{0,8}"),
         proptest::option::of(-62_135_596_800_000_i64..253_402_300_800_000),
         proptest::option::of(-9_999_999_999_i128..9_999_999_999),
@@ -513,7 +513,7 @@ pub(super) fn rows(nested: bool) -> impl Strategy<Value = RecordBatch> {
             let fields =
                 Fields::from(vec![Field::new("n", DataType::Int32, true), Field::new("s", DataType::Utf8, true)]);
             let valid = NullBuffer::from_iter(rows.iter().map(|row| row.5 != Some(true)));
-            // Children of a null row are null in what is read back.
+            // The fields of a null row are read back as null.
             let mask = |array: &ArrayRef| {
                 let nulls = NullBuffer::union(Some(&valid), array.nulls());
                 arrow::array::make_array(array.to_data().into_builder().nulls(nulls).build().unwrap())
@@ -555,7 +555,8 @@ proptest! {
         let fields = vec![Field::new("a", DataType::Int64, true), Field::new("b", DataType::Utf8, true)];
         for mut decoder in [json_decoder(fields.clone(), &[JSON_IGNORES]), csv_decoder(fields, &[CSV_IGNORES])] {
             let decoded = decoder.decode(&[&bytes], |_| String::new()).unwrap();
-            // A record brings a row, or is counted; blank ones are none, arrays bring any number.
+            // A record yields one row or is counted as skipped. The exceptions are blank records (no rows) and arrays
+            // (any number of rows).
             let is_other = bytes.trim_ascii().is_empty() || bytes.trim_ascii().starts_with(b"[");
             prop_assert!(decoded.rows.num_rows() == 1 || decoded.skipped == 1 || is_other);
         }

@@ -269,7 +269,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn the_minute_before_changes_nothing(
+        fn the_cached_minute_does_not_affect_parsing(
             texts in proptest::collection::vec("(1970-01-01|2024-02-(29|30))[ Tx](00|23|24):(00|59|60)(:[056][09](\\.[0-9]{0,10})?)?(Z|\\+02| )?", 1..9),
         ) {
             let mut minute = Minute::default();

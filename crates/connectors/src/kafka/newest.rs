@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_each_key_the_newest_record_waits_until_there_are_enough_or_time_is_up() {
+    fn the_latest_record_per_key_is_buffered_until_the_row_or_time_limit() {
         let of = |options: &[(&str, &str)]| {
             let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
             Newest::of(&ConnectorSpec { kind: UPSERT_KIND, options }).unwrap()

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_partition_is_named_once_until_it_brings_something() {
+    fn a_silent_partition_is_reported_once_until_it_delivers_records() {
         let mut silence = Silence::default();
         let begin = Instant::now();
         let after = |seconds| begin + Duration::from_secs(seconds);

@@ -333,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn in_a_topic_that_was_created_anew_the_position_is_where_reading_is() {
+    fn the_position_moves_back_when_a_topic_is_recreated() {
         let mut split = Split::new(&SplitPosition::new("t-0".to_owned(), 1000, None), "t").unwrap();
         split.readable = 60;
         split.advance(Position { offset: 50, ..Position::default() });

@@ -17,7 +17,7 @@ use weir_types::snapshot::SplitPosition;
 
 use crate::testing::{Table, barrier};
 
-/// A topic of a test's own.
+/// A fixture with a dedicated topic for one test.
 struct Test {
     brokers: String,
     client: Client,
@@ -38,7 +38,7 @@ impl Test {
         Table::new(kind, &[own.as_slice(), options].concat(), Schema::new(fields))
     }
 
-    /// All that is there now.
+    /// Returns splits that cover all records currently in the topic.
     async fn splits(&self) -> Vec<SplitPosition> {
         let topics: Vec<Topic> = self.client.describe(&[self.topic]).await.unwrap();
         let partitions: Vec<_> = topics.iter().flat_map(Topic::partitions).collect();
@@ -64,7 +64,7 @@ fn rows(table: &Table, columns: Vec<ArrayRef>) -> RecordBatch {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_and_what_is_known_of_records_come_back_at_any_batch_cut() {
+async fn keys_and_metadata_round_trip_at_any_batch_size() {
     let Some(test) = Test::start("keys", 3).await else { return };
     let options = [
         ("key.format", "json"),
@@ -107,7 +107,7 @@ async fn keys_and_what_is_known_of_records_come_back_at_any_batch_cut() {
         }
         seen.sort_unstable();
         assert_eq!(seen, (0..count).collect::<Vec<_>>());
-        // From the position behind any batch, exactly what follows is read.
+        // Resuming from the position after a batch reads exactly the remaining records.
         let (split, first, position) = &read.batches[0];
         let mut rest = splits.clone();
         rest[*split].offset = *position;
@@ -136,7 +136,7 @@ async fn a_record_without_a_value_deletes_the_row_of_its_key() {
     writer.write(&Batch { rows: rows(&sink, columns), ops: Some(ops) }).unwrap();
     writer.finish().await.unwrap();
 
-    // What has no key is no row of a table that is told apart by it.
+    // A record without a key yields no row in a keyed table.
     let mut producer = Producer::open(&test.client).await.unwrap();
     producer.send(&NewRecord { topic: test.topic, ..NewRecord::default() }).await.unwrap();
     producer.flush().await.unwrap();

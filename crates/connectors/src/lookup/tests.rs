@@ -15,7 +15,8 @@ use weir_types::stream::StreamName;
 use crate::Connectors;
 use crate::stream_store::tests::TestStore;
 
-/// The lookup of a table `t (k BIGINT, v STRING, twice AS k * 2)` by `twice`, of rows whose `v` is not `'x'`.
+/// Plans a lookup by `twice` in the table `t (k BIGINT, v STRING, twice AS k * 2)`, restricted to rows whose `v` is not
+/// `'x'`.
 fn spec(options: &str) -> LookupJoinSpec {
     let script = format!(
         "CREATE TABLE s (id BIGINT, p AS PROCTIME()) WITH ('connector' = 'filesystem', 'path' = '/s', 'format' = 'json');
@@ -54,7 +55,7 @@ fn rows(range: std::ops::Range<i64>, value: &str) -> String {
 }
 
 #[tokio::test]
-async fn files_are_read_anew_as_often_as_the_table_says() {
+async fn files_are_reloaded_at_the_configured_interval() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("a.json"), rows(0..3, "a") + &rows(3..5, "x")).unwrap();
     let options = format!(
@@ -64,7 +65,7 @@ async fn files_are_read_anew_as_often_as_the_table_says() {
     );
     let mut changes = open(spec(&options), "");
     assert_eq!(read(&mut changes).await.len(), 3, "rows that the condition leaves out are not kept");
-    // Whole at once: who reads half a line goes on much later.
+    // Create the file atomically: a reload that sees a partial line is retried only much later.
     fs::write(directory.path().join(".b"), rows(5..7, "b")).unwrap();
     fs::rename(directory.path().join(".b"), directory.path().join("b.json")).unwrap();
     while read(&mut changes).await.len() != 5 {}
@@ -120,7 +121,7 @@ async fn a_stream_is_read_up_to_its_end_and_then_followed() {
 }
 
 #[tokio::test]
-async fn nobody_goes_on_reading_a_table_for_a_join_that_has_ended() {
+async fn the_lookup_reader_stops_when_its_join_ends() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut spec = spec("'connector' = 'stream-store', 'stream' = 'dims/t', 'format' = 'json'");
     spec.schema = Arc::new(spec.schema.as_ref().clone());

@@ -55,7 +55,7 @@ fn splits_of(spec: &SourceSpec, count: u32) -> Vec<SplitPosition> {
     KIND.generator().unwrap().splits(&spec.connector, Parallelism::new(count).unwrap(), Millis(0)).unwrap()
 }
 
-/// Everything until the end, and the number of events of every reported step.
+/// Reads the source to its end. Returns the batches and every reported position.
 async fn drain(source: &mut NexmarkSource) -> (Vec<RecordBatch>, Vec<(usize, u64)>) {
     let mut batches = Vec::new();
     let mut positions = Vec::new();
@@ -76,7 +76,7 @@ async fn read(spec: &SourceSpec, split_count: u32, batch_rows: usize) -> RecordB
     concat_batches(&spec.scan_schema, &drain(&mut source).await.0).unwrap()
 }
 
-/// Rows in order of event time; event times are unique if the rate is 1,000 a second.
+/// Sorts rows by event time. Event times are unique at a rate of 1,000 events per second.
 fn in_order(rows: &RecordBatch) -> RecordBatch {
     let time = |name: &str| rows[name].as_struct()["dateTime"].as_primitive::<TimestampMillisecondType>().clone();
     let person = time("person");
@@ -225,9 +225,9 @@ fn pruned_field(field: ArrowField) -> impl Strategy<Value = Option<ArrowField>> 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// The oracle makes everything and cuts it with Arrow's kernels.
+    /// The oracle generates all rows and columns, then filters and projects them with Arrow's kernels.
     #[test]
-    fn push_down_gives_what_making_everything_gives(
+    fn pushdown_matches_filtering_and_projecting_all_events(
         scan_schema in pruned(),
         values in prop::collection::vec(-1_i64..4, 0..4),
         filtered in any::<bool>(),
@@ -248,7 +248,7 @@ proptest! {
             whole.connector.options.insert("push-down".to_owned(), "false".to_owned());
             let whole = read(&whole, split_count, 1 << 20).await;
             let found = read(&pushed, split_count, batch_rows).await;
-            // Batch cuts change how splits interleave, so that order is compared within one split only.
+            // Batch boundaries change how splits interleave, so the order is compared only if there is a single split.
             if split_count == 1 {
                 prop_assert_eq!(found, whole);
             } else {
@@ -313,7 +313,7 @@ async fn references_point_to_hot_and_to_recent_ids() {
 }
 
 #[tokio::test]
-async fn auctions_live_as_long_as_the_suite_says() {
+async fn auction_durations_match_the_nexmark_suite() {
     let rows = read(&spec(&[("events.num", "100000"), ("first-event.rate", "10000")]), 1, 8192).await;
     let auctions = rows["auction"].as_struct();
     let time =
@@ -326,7 +326,7 @@ async fn auctions_live_as_long_as_the_suite_says() {
 }
 
 #[tokio::test]
-async fn texts_have_the_forms_of_the_suite() {
+async fn string_formats_match_the_nexmark_suite() {
     let rows = read(&spec(&[("events.num", "50000")]), 1, 8192).await;
     let texts = |kind: &str, field: &str| -> Vec<String> {
         rows[kind].as_struct()[field].as_string::<i32>().iter().flatten().map(str::to_owned).collect()
@@ -370,7 +370,7 @@ async fn emission_is_held_to_its_rate() {
 }
 
 #[tokio::test]
-async fn what_nexmark_does_not_have_is_refused_by_name() {
+async fn unknown_columns_are_rejected_by_name() {
     let with_columns =
         |columns: Vec<ArrowField>| SourceSpec { scan_schema: Arc::new(Schema::new(columns)), ..spec(&[]) };
     let refused = |spec: &SourceSpec| source(spec, splits_of(spec, 1), 10).err().unwrap().to_string();
@@ -385,8 +385,8 @@ async fn what_nexmark_does_not_have_is_refused_by_name() {
     assert!(refused(&none).contains("all zero"));
 }
 
-/// Lengths of every text column over the first 200,000 events of seed 0: smallest, mean, greatest, and the number of
-/// values in each eighth of the range. The connector's page publishes the same table.
+/// Checks the lengths of every string column over the first 200,000 events of seed 0: minimum, mean, maximum, and the
+/// number of values in each eighth of the range. The connector's page publishes the same table.
 #[tokio::test]
 async fn length_histograms_are_as_published() {
     let rows = read(&spec(&[("events.num", "200000")]), 1, 8192).await;

@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_is_none_is_refused_with_its_column() {
+    fn an_invalid_timestamp_error_names_the_column() {
         let nested = StructArray::from(vec![(
             Arc::new(Field::new("x", DataType::Timestamp(TimeUnit::Millisecond, None), true)),
             Arc::new(TimestampMillisecondArray::from(vec![i64::MAX])) as ArrayRef,

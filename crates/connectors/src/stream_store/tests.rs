@@ -21,7 +21,7 @@ use weir_types::{Code, splits};
 
 use crate::testing::{Table, barrier, batch};
 
-/// A store of its own; `stop` ends it.
+/// A stream store for one test; `stop` shuts it down.
 pub(crate) struct TestStore {
     port: Port,
     pub(crate) address: String,
@@ -47,7 +47,7 @@ impl TestStore {
         Self { port, address, client, stop: Some(stop), served, _directory: directory }
     }
 
-    /// The port stays its own until the test lets go of it.
+    /// Stops the store and returns its port, which stays reserved until it is dropped.
     pub(crate) async fn stop(mut self) -> Port {
         self.stop.take().unwrap().send(()).unwrap();
         self.served.await.unwrap().unwrap();
@@ -69,7 +69,7 @@ impl TestStore {
         producer.flush().await.unwrap();
     }
 
-    /// All partitions from their heads to their ends as of now.
+    /// Returns a split for each partition, from its head to its current end.
     async fn splits(&self, stream: &StreamName) -> Vec<SplitPosition> {
         let info = self.client.describe_stream(stream).await.unwrap();
         info.partitions.iter().map(|p| splits::stream_partition(p.partition, p.head, Some(p.end))).collect()
@@ -106,7 +106,7 @@ async fn a_bounded_read_ends_at_the_pinned_ends_from_every_position() {
     let records: Vec<_> = (0..40).map(|id| (id % 2, None, texts[id as usize].as_str(), None)).collect();
     store.fill(&stream(), 3, &records).await;
     let splits = store.splits(&stream()).await;
-    // What comes later does not belong to the bounded read.
+    // Records appended later are not part of the bounded read.
     store.fill(&stream(), 3, &[(0, None, "{\"id\":1000}", None), (2, None, "{\"id\":1001}", None)]).await;
     let table = table(&store, &[]);
     for start in 0..=20_u64 {
@@ -242,7 +242,7 @@ async fn truncated_and_missing_streams_fail_with_a_hint() {
 }
 
 #[tokio::test]
-async fn an_unbounded_read_goes_on_with_what_is_appended() {
+async fn unbounded_read_returns_newly_appended_records() {
     let store = TestStore::start().await;
     store.fill(&stream(), 1, &[]).await;
     let table = table(&store, &[]);
@@ -260,7 +260,7 @@ async fn an_unbounded_read_goes_on_with_what_is_appended() {
 }
 
 #[tokio::test]
-async fn partitions_have_nothing_left_to_read_only_while_the_store_says_so() {
+async fn backlog_is_empty_only_while_the_store_confirms_it() {
     let store = TestStore::start().await;
     store.fill(&stream(), 2, &[(0, None, "{\"id\":1}", None)]).await;
     let from_the_start = [0, 1].map(|id| splits::stream_partition(PartitionId(id), Offset(0), None));
@@ -420,7 +420,8 @@ async fn a_subtask_that_is_started_alone_fences_its_predecessor_and_nobody_else(
     store.stop().await;
 }
 
-/// What the JobManager does when a snapshot is complete, or before an attempt begins; how many it commits and aborts.
+/// Decides transactions as the JobManager does after a snapshot or before an attempt. Returns the numbers committed and
+/// aborted.
 async fn decide(store: &TestStore, commit: (u64, BarrierId), below: Option<u64>) -> (u64, u64) {
     let family = ProducerId::new("job0.sink_1__").unwrap();
     let commit = Some((Epoch(commit.0), commit.1.0));
@@ -429,7 +430,7 @@ async fn decide(store: &TestStore, commit: (u64, BarrierId), below: Option<u64>)
     (decided.committed, decided.aborted)
 }
 
-/// What committed readers get.
+/// Returns the ids that a read-committed reader sees.
 async fn committed(store: &TestStore, table: &Table) -> Vec<i64> {
     let info = store.client.describe_stream(&stream()).await.unwrap();
     let ends = info.readable_ends(Isolation::Committed);
@@ -442,7 +443,7 @@ async fn committed(store: &TestStore, table: &Table) -> Vec<i64> {
 #[tokio::test]
 async fn exactly_once_rows_are_shown_when_a_snapshot_that_covers_them_is_committed() {
     let store = TestStore::start().await;
-    // Records of Avro may hold line feeds.
+    // Avro records may contain line feeds.
     for format in ["json", "arrow", "avro"] {
         let table =
             table(&store, &[("sink.delivery-guarantee", "exactly-once"), ("format", format), ("sink.partitions", "2")]);
@@ -461,7 +462,7 @@ async fn exactly_once_rows_are_shown_when_a_snapshot_that_covers_them_is_committ
         }
         let [one, other] = &mut sinks;
         one.committed(BarrierId(1));
-        // A snapshot that failed leaves what was prepared to the next one, though nothing new is there.
+        // After a failed snapshot, the next one lists the prepared transactions, even without new rows.
         for at in [2, 3] {
             assert!(one.prepare(&barrier(at)).unwrap().await.unwrap().is_some());
         }
@@ -479,7 +480,7 @@ async fn exactly_once_rows_are_shown_when_a_snapshot_that_covers_them_is_committ
 }
 
 #[tokio::test]
-async fn a_new_attempt_gives_up_what_the_old_one_had_prepared_beyond_its_snapshot() {
+async fn new_attempt_aborts_transactions_prepared_after_its_snapshot() {
     let store = TestStore::start().await;
     let table = table(&store, &[("sink.delivery-guarantee", "exactly-once")]);
     let mut old = table.sink(1, 0).unwrap();
@@ -493,7 +494,7 @@ async fn a_new_attempt_gives_up_what_the_old_one_had_prepared_beyond_its_snapsho
     let mut new = table.sink(2, 0).unwrap();
     new.write(&batch(rows(3..5))).unwrap();
     new.prepare(&barrier(4)).unwrap().await.unwrap();
-    // Its output may have found out by itself already.
+    // The old sink's output task may already have detected the fencing.
     let fenced = match old.write(&batch(rows(5..6))) {
         Ok(()) => old.prepare(&barrier(4)).unwrap().await.unwrap_err(),
         Err(fenced) => fenced,
@@ -556,7 +557,7 @@ async fn a_sink_writes_nothing_to_another_store_and_waits_for_its_own() {
     let mut waiting = at_home.sink(1, 0).unwrap();
     waiting.write(&batch(rows(0..10))).unwrap();
     let mut prepared = waiting.prepare(&barrier(1)).unwrap();
-    // By the time that this one is through, the other has been refused.
+    // By the time this sink has prepared, the other one has been rejected.
     let mut sink = anywhere.sink(1, 1).unwrap();
     sink.write(&batch(rows(10..20))).unwrap();
     sink.prepare(&barrier(1)).unwrap().await.unwrap();

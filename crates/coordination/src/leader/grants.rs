@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_reserved_is_given_first_and_only_the_rest_is_charged() {
+    fn reserved_bytes_are_granted_first_and_only_the_excess_is_charged() {
         let mut account = account(100);
         ask(&mut account, 0, 10, 60);
         ask(&mut account, 1, 10, 60);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn the_marker_that_may_take_the_manifests_place_keeps_its_room() {
+    fn bytes_stay_reserved_for_the_marker_that_may_replace_the_manifest() {
         let mut account = Account { manifest: MARKER, ..account(MARKER + 100) };
         ask(&mut account, 0, 101, 101);
         assert_eq!(give(&mut account), []);

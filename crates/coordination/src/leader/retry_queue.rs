@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fails_is_tried_again_ever_later_and_one_try_at_a_time() {
+    fn failed_task_is_retried_with_backoff_and_never_concurrently() {
         let mut retry_queue = RetryQueue::default();
         let task = RetryTask::Output(JobId::new("job").unwrap());
         assert!(retry_queue.begin(task.clone()) && !retry_queue.begin(task.clone()));

@@ -24,7 +24,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// A leader that begins with what another one has left.
+    /// Creates a leader that starts from its predecessor's state.
     fn led(state: State) -> Self {
         let config = Config {
             heartbeat_interval_ms: 1_000,
@@ -48,7 +48,7 @@ impl Cluster {
         Self { state, core: Core::new(config, ClusterId::new("c").unwrap(), Term(2), 0), now: 100 }
     }
 
-    /// Tells the leader something, and commits what it wants committed. The rest comes back.
+    /// Delivers an event to the leader, commits its proposals, and returns the other effects.
     fn tell(&mut self, event: Event) -> Vec<Effect> {
         let mut events = VecDeque::from([event]);
         let mut others = Vec::new();
@@ -68,7 +68,7 @@ impl Cluster {
         others
     }
 
-    /// Lets time pass until something is to be done that the test asks for.
+    /// Advances time until the leader produces an effect that `wanted` accepts.
     fn wait_for<T>(&mut self, mut wanted: impl FnMut(&Effect) -> Option<T>) -> (u64, T) {
         let begun = self.now;
         for _ in 0..100 {
@@ -84,7 +84,7 @@ impl Cluster {
         self.register_with(session, Vec::new())
     }
 
-    /// The same of one that runs something.
+    /// Registers a TaskManager that already runs subtasks.
     fn register_with(&mut self, session: u64, running: Vec<SubtaskStatus>) -> Vec<Effect> {
         let registration = Registration {
             cluster: None,
@@ -176,7 +176,7 @@ fn an_import_that_an_earlier_leader_was_copying_is_aborted_and_swept() {
     let mut cluster = Cluster::led(state);
     let entry = cluster.tell(Event::TakeOver).iter().find_map(settled).unwrap();
     assert_eq!(entry.id, snapshot);
-    // Storage does not answer at first.
+    // Storage is unavailable at first.
     let away = checkpoint::Event::Settled(snapshot.clone(), Err(weir_types::Error::unavailable("away")));
     assert_eq!(cluster.tell(Event::Step(entry.job.clone(), away)).iter().find_map(settled), None);
     assert_eq!(cluster.wait_for(settled).1, entry);
@@ -206,7 +206,7 @@ fn a_snapshot_whose_manifest_is_there_is_completed_by_the_next_leader() {
 }
 
 #[test]
-fn who_registers_again_hears_nothing_through_its_old_session() {
+fn reregistered_task_manager_receives_nothing_on_its_old_session() {
     let mut cluster = Cluster::led(State::default());
     cluster.tell(Event::TakeOver);
     cluster.register(1);
@@ -216,7 +216,7 @@ fn who_registers_again_hears_nothing_through_its_old_session() {
         _ => None,
     });
     assert_eq!(sent.collect::<Vec<_>>(), [(SessionId(2), true)]);
-    // What is said of the old one counts for nothing.
+    // Events of the old session are ignored.
     let reason = "it broke".to_owned();
     let closed =
         Event::SessionClosed { task_manager: TaskManagerId::new("tm").unwrap(), session: SessionId(1), reason };
@@ -336,7 +336,7 @@ fn told(effect: &Effect) -> Option<AddSplits> {
 }
 
 #[test]
-fn new_splits_are_committed_then_waited_for_and_then_read_and_whoever_comes_back_is_told_again() {
+fn new_splits_are_committed_before_reading_and_resent_on_reregistration() {
     let mut state = State::default();
     let id = reading(&mut state);
     let mut cluster = Cluster::led(state);
@@ -366,7 +366,7 @@ fn new_splits_are_committed_then_waited_for_and_then_read_and_whoever_comes_back
     let read: Vec<_> = added.splits.iter().map(|split| (split.position.split.as_str(), split.index.0)).collect();
     assert_eq!((read, added.are_held), (vec![("b", 1), ("c", 0)], true));
 
-    // The checkpoint that follows cannot be taken: they are read all the same.
+    // The new splits are read even though the following checkpoint fails.
     let begun = |effect: &Effect| match effect {
         Effect::StartGroups { snapshot, .. } => Some(snapshot.clone()),
         _ => None,
@@ -382,7 +382,7 @@ fn new_splits_are_committed_then_waited_for_and_then_read_and_whoever_comes_back
 }
 
 #[test]
-fn a_job_says_what_is_new_in_its_tables_and_not_read() {
+fn job_reports_new_splits_that_it_does_not_read() {
     let mut state = State::default();
     let id = reading(&mut state);
     let mut cluster = Cluster::led(state);
@@ -401,7 +401,7 @@ fn a_job_says_what_is_new_in_its_tables_and_not_read() {
     };
     assert_eq!(unread_after(Err(weir_types::Error::unavailable("away"))), ["new splits of table t: away"]);
     assert_eq!(unread_after(Ok(vec![split("a")])), [""; 0]);
-    // It has one already.
+    // The job already has one split.
     let many = (0..=weir_types::splits::SPLITS_MAX).map(|number| split(&format!("b{number}"))).collect();
     let most = "new splits of table t: a job reads at most 4096 files or partitions of a table, and 2 remain unread";
     assert_eq!(unread_after(Ok(many)), [most]);

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn only_spent_tokens_make_room() {
+    fn valid_tokens_are_not_evicted_at_the_token_limit() {
         let mut access = Access::default();
         access.tokens.extend((0..TOKENS_MAX).map(|number| (hash(number), Token::default())));
         assert_eq!(create(&mut access, TOKENS_MAX).unwrap_err().code, Code::ResourceExhausted);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_strangers_pushes_out_nothing_but_strangers() {
+    fn unauthenticated_audit_records_evict_only_each_other() {
         let mut audit = Audit::default();
         audit.note(record(1, "ada", Outcome::Done));
         audit.note(record(2, "bob", Outcome::Refused));

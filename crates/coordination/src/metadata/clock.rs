@@ -118,20 +118,20 @@ mod tests {
     }
 
     #[test]
-    fn the_last_savepoints_are_kept_whatever_the_clock_said_before() {
+    fn latest_savepoints_are_kept_after_the_clock_is_set_back() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         take(&mut state, AHEAD, 1, 1);
         take(&mut state, AHEAD + 5, 1, 2);
         set_back(&mut state, 100);
-        // A resubmitted job counts anew.
+        // A resubmitted job restarts its snapshot numbering.
         run(&mut state, 2, "clicks", None);
         take(&mut state, 100, 2, 1);
         take(&mut state, 101, 2, 2);
         set_policy(&mut state, 102, RetentionPolicy { keep_last: Some(2), ..RetentionPolicy::default() });
         let gone = state.apply(Millis(103), Command::EnforcePolicies).unwrap().retired;
         assert_eq!(gone, [savepoint(1, 1)], "the first job would restart from its second one");
-        // Also when the time has come that the clock had shown.
+        // This still holds once time reaches the earlier, incorrect clock reading.
         take(&mut state, AHEAD + 100, 2, 3);
         let gone = state.apply(Millis(AHEAD + 101), Command::EnforcePolicies).unwrap().retired;
         assert_eq!(gone, [savepoint(2, 1)]);
@@ -151,13 +151,13 @@ mod tests {
         let refused = ask(&mut state, 600, 1, 3, false).unwrap_err();
         assert_eq!(refused.hint.as_deref(), Some("Try again in 500 ms."));
         ask(&mut state, 1_100, 1, 4, false).unwrap();
-        // From then on what was taken last counts.
+        // From now on, the minimum interval counts from the latest savepoint.
         assert_eq!(ask(&mut state, 1_200, 1, 5, false).unwrap_err().hint.as_deref(), Some("Try again in 900 ms."));
         ask(&mut state, 2_100, 1, 6, false).unwrap();
     }
 
     #[test]
-    fn the_savepoint_that_was_taken_first_makes_room() {
+    fn oldest_savepoint_is_evicted_after_the_clock_is_set_back() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         take(&mut state, AHEAD, 1, 1);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_goes_on_from_when_the_clock_was_set_right() {
+    fn schedule_resumes_from_the_clock_correction() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         set_policy(

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_taken_stays_and_nothing_else_of_the_statement_is_done() {
+    fn name_conflict_rejects_the_whole_statement() {
         let mut state = State::default();
         declare(&mut state, "", vec![create(ObjectKind::Table, "t")]).unwrap();
         let both = vec![create(ObjectKind::Database, "d"), create(ObjectKind::View, "t")];
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_room_for_so_much() {
+    fn declarations_are_limited_in_count_and_size() {
         let mut state = State::default();
         let many = |count: usize| (0..count).map(|n| create(ObjectKind::View, &format!("v{n}"))).collect::<Vec<_>>();
         assert_eq!(declare(&mut state, "", many(DECLARED_MAX + 1)).unwrap_err().code, Code::ResourceExhausted);

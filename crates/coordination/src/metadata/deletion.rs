@@ -285,7 +285,7 @@ mod tests {
         state.apply(Millis(1), Command::Verified { snapshot, by: Verifier::Request, findings, damage }).unwrap();
     }
 
-    /// The refusal's message and detail.
+    /// Returns the message and detail of a rejected deletion.
     fn refusal(state: &mut State, snapshot: &SnapshotId, force: bool) -> String {
         let error = delete(state, 9, snapshot, force).unwrap_err();
         assert_eq!(error.code, Code::FailedPrecondition);
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_running_job_needs_is_not_deleted_by_force_either() {
+    fn snapshot_needed_by_a_running_job_cannot_be_force_deleted() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         let first = take(&mut state, 2, 1, 1);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_restore_needs_is_held_until_the_job_has_its_own() {
+    fn restored_snapshot_is_held_until_the_job_has_its_own() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         let first = take(&mut state, 2, 1, 1);

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_that_nobody_needs_goes_and_its_place_is_taken_at_once() {
+    fn oldest_unneeded_savepoint_is_evicted_and_its_quota_reused_immediately() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         (1..=3).for_each(|number| drop(take(&mut state, number, 1, number)));
@@ -121,7 +121,7 @@ mod tests {
         let applied = ask(&mut state, 5, 1, 5, true).unwrap();
         assert_eq!(applied.retired, [savepoint(1, 2)], "1 is pinned");
         assert_eq!(state.snapshots[&savepoint(1, 2)].state, SnapshotState::Deleting);
-        // The place is taken: 3 is what the job would restart from, and nothing else can go.
+        // The quota is full again. Savepoint 3 is needed for recovery, and no other can be evicted.
         let refused = ask(&mut state, 6, 1, 6, true).unwrap_err();
         assert_eq!(refused.code, Code::QuotaExceeded);
         state.apply(Millis(7), Command::Deleted { snapshot: savepoint(1, 2) }).unwrap();
@@ -130,12 +130,12 @@ mod tests {
     }
 
     #[test]
-    fn as_many_go_as_the_bytes_want_or_none() {
+    fn eviction_frees_enough_bytes_or_evicts_nothing() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         (1..=4).for_each(|number| drop(take(&mut state, number, 1, number)));
         let bytes = |bytes| QuotaLimits { bytes: Some(bytes), ..QuotaLimits::default() };
-        // Four of 10 bytes each are there, a fifth is expected to have 10, and so is the job's next checkpoint.
+        // Four savepoints of 10 bytes exist. The fifth and the job's next checkpoint are each estimated at 10 bytes.
         limit(&mut state, "cluster", bytes(40));
         let applied = ask(&mut state, 5, 1, 5, true).unwrap();
         assert_eq!(applied.retired, [savepoint(1, 1), savepoint(1, 2)]);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_savepoint_that_has_to_wait_takes_a_place_only_when_its_turn_has_come() {
+    fn queued_savepoint_evicts_only_when_admitted() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         (1..=3).for_each(|number| drop(take(&mut state, number, 1, number)));
@@ -172,7 +172,7 @@ mod tests {
         let evicted: Vec<_> = state.evicted_for(&savepoint(1, 5)).map(|entry| entry.id.clone()).collect();
         assert_eq!(evicted, [savepoint(1, 1)]);
 
-        // One that is given up while it waits has cost nothing; one for which there can be no room does not wait.
+        // A savepoint aborted while queued evicts nothing. One that can never fit is not queued.
         ask(&mut state, 7, 1, 6, true).unwrap();
         let snapshot = savepoint(1, 6);
         let nonce = Nonce("6".to_owned());
@@ -185,14 +185,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_goes_for_a_limit_that_deleting_does_not_help() {
+    fn nothing_is_evicted_for_a_limit_that_deletion_cannot_satisfy() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         (1..=3).for_each(|number| drop(take(&mut state, number, 1, number)));
         let minimum = QuotaLimits { minimum_interval_ms: Some(1_000), ..QuotaLimits::default() };
         limit(&mut state, "cluster", minimum);
         assert_eq!(ask(&mut state, 4, 1, 4, true).unwrap_err().code, Code::QuotaExceeded);
-        // A stop waits for nobody, but in logs of older builds.
+        // A stop is exempt from the minimum interval, except in logs of older builds.
         let stop = |state: &mut State, number| {
             let reserve = reservation(1, number, Trigger::Stop(StopMode::Suspend));
             state.apply(Millis(4), Command::Reserve(Box::new(reserve))).map_err(|error| error.code)

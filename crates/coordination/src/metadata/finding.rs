@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_id_of_a_snapshot_that_is_gone_does_not_mean_the_next_one_that_begins_so() {
+    fn deleted_snapshot_id_is_not_matched_as_a_prefix_of_another() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         (1..=12).for_each(|number| drop(take(&mut state, number, 1, number)));
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_names_mean_nothing() {
+    fn malicious_snapshot_names_are_rejected() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         take(&mut state, 1, 1, 1);

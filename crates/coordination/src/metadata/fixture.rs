@@ -24,12 +24,12 @@ pub(crate) fn run(state: &mut State, number: u32, name: &str, restore: Option<Sn
     submit(state, number, name, "default", restore.map(|snapshot| (snapshot, ClaimMode::NoClaim)));
 }
 
-/// The same from a snapshot that is the job's own from then on.
+/// Like `run`, but the job claims the snapshot that it is restored from.
 pub(crate) fn run_claiming(state: &mut State, number: u32, name: &str, snapshot: SnapshotId) {
     submit(state, number, name, "default", Some((snapshot, ClaimMode::Claim)));
 }
 
-/// The same in another namespace.
+/// Like `run`, in the given namespace.
 pub(crate) fn run_in(state: &mut State, number: u32, name: &str, namespace: &str) {
     submit(state, number, name, namespace, None);
 }
@@ -152,7 +152,7 @@ pub(crate) fn fail(state: &mut State, at: u64, of: u32, number: u64, trigger: Tr
     snapshot
 }
 
-/// What `ann` gets to hear when she deletes a snapshot.
+/// Deletes a snapshot as user `ann`.
 pub(crate) fn delete(state: &mut State, at: u64, snapshot: &SnapshotId, force: bool) -> Result<(), Error> {
     let by = Deleter::User("ann".to_owned());
     let command = Command::MarkDeleted { snapshot: snapshot.clone(), request: None, force, by };

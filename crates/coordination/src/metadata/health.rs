@@ -158,7 +158,7 @@ mod tests {
         fail_checkpoint(&mut state, 2_000, 2, Code::Io);
         fail_checkpoint(&mut state, 3_000, 3, Code::Io);
         assert_eq!(health(&state, 3_000).problem, None);
-        // A savepoint that works does not show that checkpoints do.
+        // A successful savepoint does not prove that checkpoints work.
         take(&mut state, 3_500, 1, 4);
         fail_checkpoint(&mut state, 4_000, 5, Code::ResourceExhausted);
         let problem = Some(CheckpointProblem::Failing(Error::new(Code::ResourceExhausted, "x")));

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_deletes_a_hundred_and_the_next_one_goes_on() {
+    fn policy_deletes_at_most_100_savepoints_per_round() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         (1..=250).for_each(|number| drop(take(&mut state, number, 1, number)));
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_pinned_labelled_held_or_the_last_good_one_stays() {
+    fn policy_keeps_pinned_labelled_held_and_last_good_savepoints() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         for number in 1..=5 {
@@ -271,9 +271,9 @@ mod tests {
             RetentionPolicy { keep_for_ms: Some(100), keep_labels: labels.into(), ..RetentionPolicy::default() };
         set(&mut state, 9, "namespace:default", Some(policy)).unwrap();
         assert_eq!(enforce(&mut state, 103), [], "all of them are young");
-        // 3 is restored from, 5 is the last one.
+        // Savepoint 3 is held by a restore, and 5 is the latest.
         assert_eq!(enforce(&mut state, 500), [savepoint(1, 4)]);
-        // A resubmitted job goes on where the earlier one stopped.
+        // A resubmitted job continues its predecessor's retention history.
         take(&mut state, 600, 2, 1);
         assert_eq!(enforce(&mut state, 601), [savepoint(1, 3), savepoint(1, 5)]);
         assert!(

@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_goes_on_from_the_newest_snapshot_that_is_whole() {
+    fn job_recovers_from_the_newest_intact_snapshot() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         assert_eq!(recovery(&state, 1), Recovery::Nothing);
@@ -290,7 +290,7 @@ mod tests {
         state.apply(Millis(51), Command::CutOff { snapshot: taken[1].clone(), reason }).unwrap();
         assert_eq!(from(&state, 1), (taken[0].to_string(), vec![taken[2].to_string(), taken[1].to_string()]));
         assert_eq!(state.recovery_point(&job(1)).map(|entry| &entry.id), Some(&taken[0]));
-        // A newer one that is whole takes over.
+        // A newer intact snapshot becomes the recovery point.
         let newer = take(&mut state, 60, 1, 4);
         assert_eq!(from(&state, 1), (newer.to_string(), vec![]));
     }
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_job_was_restored_from_is_the_last_to_be_tried() {
+    fn restored_snapshot_is_the_last_fallback() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         let origin = take(&mut state, 2, 1, 1);
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fallback_is_remembered_with_what_was_passed_over() {
+    fn fallback_is_recorded_with_the_skipped_snapshots() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         let taken: Vec<_> = (1..=2).map(|number| take(&mut state, number, 1, number)).collect();

@@ -114,7 +114,7 @@ mod tests {
         RequestId::new("nightly").unwrap()
     }
 
-    /// Asks for a savepoint under the same name as always.
+    /// Requests a savepoint, always with the same request id.
     fn ask(state: &mut State, number: u64) -> Reply {
         state.apply(Millis(number), Command::Retry { request: nightly() }).unwrap();
         let reserve = Reserve { request: Some(nightly()), ..reservation(1, number, Trigger::User) };
@@ -139,7 +139,7 @@ mod tests {
         let completion = Completion::new(savepoint(1, 3), Nonce("3".to_owned()), Contents::default());
         state.apply(Millis(3), Command::Complete(Box::new(completion))).unwrap();
         assert_eq!(taken(ask(&mut state, 4)), savepoint(1, 3), "it is there");
-        // Also when a user has deleted it.
+        // The response stays the same after a user deletes the savepoint.
         take(&mut state, 5, 1, 5);
         delete(&mut state, 6, &savepoint(1, 3), true).unwrap();
         assert_eq!(taken(ask(&mut state, 6)), savepoint(1, 3));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_user_has_cancelled_is_not_taken_again_and_older_logs_know_no_retries() {
+    fn savepoints_are_not_retried_if_cancelled_or_in_older_logs() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         ask(&mut state, 1).unwrap();
@@ -165,10 +165,10 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_answers_are_remembered_in_order_and_those_restored_count() {
+    fn reply_cache_keeps_the_newest_replies_in_order_across_a_restore() {
         let id = |number: usize| RequestId::new(format!("r-{number}")).unwrap();
         let mut requests = Requests::default();
-        // Ids sort otherwise than their numbers.
+        // The lexical order of the ids differs from their numeric order.
         for number in 0..REQUESTS_MAX {
             requests.remember(id(number), Ok(Applied::default()));
         }

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_lay_below_a_directory_lies_below_the_one_that_it_has_become() {
+    fn paths_follow_a_moved_root() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         let first = take(&mut state, 1, 1, 1);

@@ -358,12 +358,12 @@ mod tests {
         end(&mut state, 1, JobState::Cancelled);
         let usage = |state: &State| state.usage(&QuotaLevel::Cluster);
         assert_eq!((usage(&state).retained_checkpoints, usage(&state).bytes), (1, 10));
-        // Who is restored from it holds it, and lets go of it again without deleting it.
+        // A restored job holds the checkpoint, then releases it without deleting it.
         run(&mut state, 2, "again", Some(kept.clone()));
         assert!(delete(&mut state, 6, &kept, true).is_err());
         take(&mut state, 7, 2, 1);
         assert_eq!(state.snapshots[&kept].state, SnapshotState::Completed);
-        // Whoever claims it deletes it like its own.
+        // A job that claims the checkpoint deletes it like one of its own.
         run_claiming(&mut state, 3, "claiming", kept.clone());
         checkpoint(&mut state, 8, 3, 1);
         assert_eq!(state.snapshots[&kept].state, SnapshotState::Deleting);

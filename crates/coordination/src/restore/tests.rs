@@ -54,7 +54,7 @@ fn table(columns: &[(&str, &str, &str)]) -> Vec<StateTable> {
 
 const COUNTS: [(&str, &str, &str); 2] = [("key0", "k", "BIGINT"), ("agg0.count", "n", "BIGINT")];
 
-/// Two subtasks of a source on two partitions and of a window.
+/// Returns a snapshot of a two-partition source and a window, at parallelism 2.
 fn held() -> SnapshotContents {
     SnapshotContents {
         entry: Some(SnapshotId::new("sp-1").unwrap()),
@@ -188,7 +188,7 @@ fn an_unchanged_job_takes_everything() {
 }
 
 #[test]
-fn another_parallelism_is_shown_per_operator_and_refuses_nothing() {
+fn changed_parallelism_is_accepted_and_shown_per_operator() {
     let graph = graph("src", "win", 5);
     let planned = plan(&held(), wanted(&graph), Terms::default());
     assert_eq!(planned.plan.check(), Ok(()));
@@ -231,7 +231,7 @@ fn positions_without_a_source_are_dropped_state_and_prepared_output_is_not() {
 }
 
 #[test]
-fn a_column_of_another_type_is_refused_whatever_is_allowed_and_a_renamed_one_is_taken() {
+fn retyped_column_is_always_rejected_and_renamed_column_is_accepted() {
     let graph = graph("src", "win", 1);
     let mut retyped = wanted(&graph);
     retyped.tables =
@@ -277,7 +277,7 @@ fn a_truncated_partition_is_refused_with_how_much_is_gone() {
 }
 
 #[test]
-fn a_source_that_goes_on_behind_gaps_is_not_refused() {
+fn source_with_auto_offset_reset_is_accepted_despite_gaps() {
     let mut graph = graph("src", "win", 1);
     let OperatorSpec::Source(source) = &mut graph.operators[0].spec else { panic!("no source") };
     source.connector.kind = weir_connector_kinds::kafka::KIND;
@@ -291,7 +291,7 @@ fn a_source_that_goes_on_behind_gaps_is_not_refused() {
 }
 
 #[test]
-fn a_stream_that_was_made_anew_is_refused() {
+fn recreated_stream_is_rejected() {
     let graph = graph("src", "win", 1);
     let mut short = wanted(&graph);
     short.extents = extents(&[("p-0", 0, 100), ("p-1", 0, 59)]);
@@ -306,7 +306,7 @@ fn new_partitions_begin_at_their_heads_and_finished_ones_need_not_be_there() {
     let mut held = held();
     held.operators[1] = part("src", None, &[("p-1", 60, true)]);
     let mut grown = wanted(&graph);
-    // As 'latest' would begin them.
+    // The start positions that 'latest' would choose.
     grown.sources = vec![source("src", &[("p-0", 100, false), ("p-2", 100, false)])];
     grown.extents = extents(&[("p-0", 10, 100), ("p-2", 20, 100)]);
     let planned = plan(&held, grown, Terms::default());
@@ -413,7 +413,7 @@ fn a_generator_keeps_the_splits_of_the_snapshot() {
 #[test]
 fn a_source_ends_where_the_new_job_says_and_not_where_the_old_one_did() {
     let graph = graph("src", "win", 1);
-    // Where a split stands, and whether it was finished, by where it ended before and where it is to end now.
+    // Returns a split's restored offset and finished flag, given its old and new end.
     let resumed = |offset: u64, before: Option<u64>, now: Option<u64>| {
         let mut held = held();
         let position = &mut held.operators[0].splits[0];

@@ -73,15 +73,15 @@ mod tests {
     }
 
     #[test]
-    fn an_exchange_by_key_connects_everybody_and_one_by_one_only_pairs() {
+    fn keyed_exchange_connects_all_subtasks_and_one_to_one_only_pairs() {
         let all = subtasks((0..5).flat_map(|chain| (0..3).map(move |index| (chain, index))));
-        // 0 → 1 one by one, 2 → 3 by key, 4 alone.
+        // 0 → 1 is one-to-one, 2 → 3 is keyed, and 4 is unconnected.
         let links = [link(0, 1, true), link(2, 3, false)];
         let region = |chain, index| connected(&links, &all, subtasks([(chain, index)]));
         assert_eq!(region(1, 2), subtasks([(0, 2), (1, 2)]));
         assert_eq!(region(3, 0), subtasks((0..3).flat_map(|index| [(2, index), (3, index)])));
         assert_eq!(region(4, 1), subtasks([(4, 1)]));
-        // Behind an exchange by key, pairs are together through it.
+        // A keyed exchange joins the one-to-one pairs around it into one region.
         let links = [link(0, 1, true), link(1, 2, false), link(2, 3, true)];
         assert_eq!(connected(&links, &all, subtasks([(0, 1)])).len(), 12);
     }

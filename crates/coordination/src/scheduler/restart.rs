@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_before_a_change_of_leaders_counts() {
+    fn failures_before_a_leader_change_count_towards_the_failure_rate() {
         let rate = RestartStrategy::FailureRate { failures_max: 2, interval_ms: 1_000, delay_ms: 5 };
         let error = io();
         let broke = |at| Broke { at: Millis(at), attempt: Attempt(4), ran_since: None, error: &error };

@@ -176,7 +176,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_begun_fits_and_is_the_most_that_does(
+        fn chosen_parallelism_is_the_largest_that_fits(
             maxima in prop::collection::vec(prop::option::of(1u32..6), 1..4),
             wanted in 1u32..9,
             least in prop::option::of(1u32..9),
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_used_once_it_has_been_there_for_a_while_and_tried_again_if_nothing_came_of_it() {
+    fn scale_up_waits_for_stable_capacity_and_is_retried() {
         let chains = vec![(ChainId(0), None)];
         let mut scaling = Scaling::new(chains, parallelism(4), Some(parallelism(1)), parallelism(1));
         assert!(!scaling.grows(Millis(0), 2, 100));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_more_subtasks_than_it_should_gives_slots_back() {
+    fn job_above_its_target_parallelism_scales_down() {
         let chains = vec![(ChainId(0), None)];
         let mut scaling = Scaling::new(chains, parallelism(1), None, parallelism(3));
         assert!(!scaling.grows(Millis(0), 3, 100) && scaling.grows(Millis(100), 3, 100));

@@ -251,7 +251,7 @@ mod tests {
             for (id, _) in &distinct {
                 *per_manager.entry(id.clone()).or_default() += 1;
             }
-            // Nobody has two more than another that still has a free slot.
+            // No TaskManager has two more slots in use than another that has a free slot.
             for (i, count) in counts.iter().enumerate() {
                 let id = TaskManagerId::new(format!("tm{i}")).unwrap();
                 let mine = per_manager.get(&id).copied().unwrap_or(0);
@@ -259,7 +259,7 @@ mod tests {
                     prop_assert!(per_manager.values().all(|other| *other <= mine + 1));
                 }
             }
-            // What is held stays, the rest goes beside it or to free slots, and nothing is placed twice.
+            // Held placements stay, the other subtasks share their slots or take free ones, and none is placed twice.
             let (held, lost): (Vec<_>, Vec<_>) = placed.iter().cloned().partition(|placement| placement.index.0 % 2 == 0);
             let taken: BTreeSet<_> =
                 held.iter().map(|placement| (placement.task_manager.clone(), placement.slot)).collect();
@@ -287,7 +287,7 @@ mod tests {
         };
         pool.remove(&id(1));
         assert_eq!(placed(&pool), ["tm2", "tm0", "tm0", "tm2"]);
-        // More room elsewhere: it is used, though two of them ran in one place.
+        // New TaskManagers are used, even though two subtasks previously shared one.
         let more = |id| SlotsOf { id, slots: 2, data_address: String::new(), of_other_release: false };
         pool.insert(more(id(3)));
         pool.insert(more(id(4)));

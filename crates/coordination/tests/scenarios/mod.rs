@@ -6,7 +6,8 @@
 use std::fmt::Write;
 use std::path::Path;
 
-/// Replays every file of a kind; `begin` makes what takes the steps of one file, each by its words, and prints what follows.
+/// Replays every scenario file of a kind. For each file, `begin` creates a closure that takes a step's words and prints
+/// its effects.
 pub(crate) fn replay<Step: FnMut(&[&str], &mut String)>(kind: &str, least: usize, begin: impl Fn() -> Step) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(kind);
     let mut files: Vec<_> = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()).collect();

@@ -116,7 +116,7 @@ mod tests {
     use crate::fixtures::{batch, values};
 
     #[test]
-    fn a_batch_is_cut_behind_its_first_rows_or_into_parts() {
+    fn a_batch_is_split_after_its_first_rows_or_into_parts() {
         let mut rows = batch(&[(1, 0), (2, 1), (1, 2), (3, 3), (2, 4)]);
         rows.ops = Some(vec![0, 0, RowOp::Delete as u8, 0, 0].into());
         assert!(Portion::All.cut(&rows).unwrap().is_none());

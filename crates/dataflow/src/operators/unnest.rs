@@ -247,12 +247,12 @@ mod tests {
     use crate::element::RowOp;
     use crate::fixtures::Collected;
 
-    /// The rows that come out, as texts, with the number of each batch's.
+    /// Returns the output rows as strings, and the number of rows in each batch.
     fn run(elements: ArrayRef, outer: bool, columns: &[usize], types: &[DataType]) -> (Vec<String>, Vec<usize>) {
         run_if(None, elements, outer, columns, types)
     }
 
-    /// The same of elements that fulfil a condition.
+    /// Like `run`, but keeps only the elements that satisfy `condition`.
     fn run_if(
         condition: Option<ScalarExpr>,
         elements: ArrayRef,

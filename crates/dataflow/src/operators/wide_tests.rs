@@ -20,11 +20,11 @@ use super::{over, rank};
 use crate::element::Batch;
 use crate::operator::{Collector, Operator, Progress};
 
-/// What has been emitted.
+/// A collector that counts emitted rows and bytes.
 #[derive(Default)]
 struct Emitted {
     rows: usize,
-    /// Since the last look.
+    /// The bytes emitted since the last check.
     bytes: usize,
     all_bytes: usize,
 }
@@ -45,7 +45,7 @@ impl Emitted {
     }
 }
 
-/// Gives an operator a batch as its chain does.
+/// Passes a batch to an operator in the same way as an operator chain.
 fn drive(operator: &mut dyn Operator, batch: Batch) -> Emitted {
     let mut out = Emitted::default();
     let mut waiting = VecDeque::from([batch]);
@@ -114,7 +114,7 @@ fn arrays_that_grow_with_their_frames_leave_some_at_a_time() {
     let mut changing = frames(OverMode::Updates { input: RowChanges::Inserts, update_before: true });
     let out = drive(changing.as_mut(), batch(&rows));
     assert!((out.rows, out.all_bytes > sum) == (ROWS, true));
-    // A row before all others changes each of their arrays.
+    // A row that sorts first changes the array of every other row.
     let out = drive(changing.as_mut(), batch(&[(7, 0, 1_000)]));
     assert!((out.rows, out.all_bytes > 2 * sum) == (2 * ROWS + 1, true));
 }

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_borders_of_several_windows_are_those_of_all() {
+    fn combined_borders_include_the_boundaries_of_every_window() {
         let borders = |size_ms, offset_ms| Borders::of_windows(&WindowSpec::Tumble { size_ms, offset_ms }).unwrap();
         assert_eq!(borders(60, 0).or(borders(25, 5)), Borders { step_ms: 5, offset_ms: 0 });
         assert_eq!(borders(60, 10).or(borders(60, 10)), borders(60, 10));
@@ -155,9 +155,10 @@ mod tests {
     }
 
     proptest! {
-        /// By definition: for each row and each window, whether the watermark of the rows before it has passed the window.
+        /// The reference checks, for each row and window, whether the watermark of the preceding rows has passed the
+        /// window.
         #[test]
-        fn pieces_judge_every_row_by_the_rows_before_it(
+        fn divided_batches_determine_lateness_from_preceding_rows(
             times in prop::collection::vec(-50i64..150, 1..40), size in 1i64..30, offset in 0i64..30, since in -60i64..60,
         ) {
             let borders = Borders::of_windows(&WindowSpec::Tumble { size_ms: size, offset_ms: offset }).unwrap();

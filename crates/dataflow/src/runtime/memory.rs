@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn snapshots_give_way_to_state_and_are_told_by_name() {
+    async fn snapshots_yield_memory_to_state_with_an_error_that_names_the_operator() {
         let budget = MemoryBudget::new(100);
         let mut state = MemoryAccount::new(Arc::clone(&budget), "TumbleWindow(ts)");
         let snapshots = SnapshotAccount::new(Arc::clone(&budget), "TumbleWindow(ts)");
@@ -283,7 +283,7 @@ mod tests {
         let mut other = std::pin::pin!(others.crowded());
         assert!(crowded.as_mut().now_or_never().is_none());
         assert!(other.as_mut().now_or_never().is_none());
-        // State may take the whole budget: it is the snapshot that has to go.
+        // State may use the whole budget, so it is the snapshot that fails.
         state.set(90).unwrap();
         let error = crowded.await;
         assert_eq!(error.code, Code::ResourceExhausted);

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_many_splits_the_silent_ones_and_those_furthest_behind_are_named() {
+    fn silent_and_most_lagging_splits_are_reported() {
         let splits = SplitsMetrics::default();
         let start = Instant::now();
         for lag in 0..100 {

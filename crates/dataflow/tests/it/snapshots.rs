@@ -8,8 +8,8 @@ use weir_types::Result;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{OperatorSnapshot, StateFile};
 
-/// Where snapshots lie, how many checkpoints there were, what the newest one that has completed consists of, and whether it was the
-/// last.
+/// A test's snapshot directory, its checkpoint count, the runs of the newest completed checkpoint, and whether the last
+/// checkpoint completed.
 pub(crate) struct Snapshots {
     directory: tempfile::TempDir,
     checkpoints: usize,
@@ -26,7 +26,7 @@ impl Snapshots {
         LocalDirectory::new(self.directory.path().join("chk"))
     }
 
-    /// Takes an incremental checkpoint, which completes or not.
+    /// Takes an incremental checkpoint, which fails unless `completes`.
     pub(crate) fn checkpoint<'o>(&mut self, subtasks: impl Iterator<Item = &'o mut dyn Operator>, completes: bool) {
         let store = self.store();
         let since = match (&self.runs, self.completed) {
@@ -46,13 +46,13 @@ impl Snapshots {
         self.completed = completes;
     }
 
-    /// What every one of these subtasks has in the newest checkpoint that has completed, if nothing has happened since.
+    /// Returns each subtask's part of the newest completed checkpoint. The subtasks must not have changed since.
     pub(crate) fn newest<'o>(&self, subtasks: impl IntoIterator<Item = &'o dyn Operator>) -> Vec<OperatorSnapshot> {
         self.runs.iter().flatten().zip(subtasks).map(|(runs, operator)| part_of(operator, runs.files())).collect()
     }
 }
 
-/// Gives an operator back what its former subtasks have written of the keys in `range`.
+/// Restores the keys in `range` from the parts that the operator's previous subtasks wrote.
 pub(crate) fn restore(
     operator: &mut dyn Operator,
     store: &LocalDirectory,
@@ -63,7 +63,7 @@ pub(crate) fn restore(
     operator.finish_restore(Horizon::restored(parts, range))
 }
 
-/// What a subtask has in a snapshot with these files.
+/// Returns a subtask's snapshot part with the given files.
 pub(crate) fn part_of(operator: &dyn Operator, files: Vec<StateFile>) -> OperatorSnapshot {
     match operator.horizon() {
         Some(horizon) => OperatorSnapshot { released: horizon.released(), ..part(files, horizon.least_ms()) },
@@ -71,7 +71,7 @@ pub(crate) fn part_of(operator: &dyn Operator, files: Vec<StateFile>) -> Operato
     }
 }
 
-/// The same as earlier versions wrote it.
+/// Returns a snapshot part as earlier versions wrote it, with a single watermark.
 pub(crate) fn part(files: Vec<StateFile>, watermark_ms: i64) -> OperatorSnapshot {
     OperatorSnapshot { uid: "o".to_owned(), watermark_ms, files, ..OperatorSnapshot::default() }
 }

@@ -10,7 +10,7 @@ use arrow::datatypes::Int32Type;
 use super::*;
 use crate::registry;
 
-/// Values of all types that a parameter takes, the extreme ones among them.
+/// Returns values of every type that a parameter accepts, including extremes.
 fn values(param: Param) -> Vec<ScalarValue> {
     let texts = ["", " ", "a", "ÄÖ€ß", "-12.5", "2024-01-31 10:00:00", "a,b=%\\_[c", "{\"a\":[1,null]}", "%4"];
     let texts = || texts.into_iter().map(ScalarValue::from);
@@ -62,7 +62,7 @@ fn nested() -> Vec<ScalarValue> {
     lists.into_iter().chain([texts, ScalarValue::Map(Arc::new(map))]).collect()
 }
 
-/// What the planner writes where a function takes no other value.
+/// Returns values for a parameter that only receives specific arguments from the planner.
 fn written(name: &str, index: usize) -> Option<Vec<ScalarValue>> {
     let texts = |texts: &[&str]| Some(texts.iter().map(|text| ScalarValue::from(*text)).collect());
     let ints = |ints: &[i32]| Some(ints.iter().map(|int| ScalarValue::from(*int)).collect());
@@ -78,7 +78,7 @@ fn written(name: &str, index: usize) -> Option<Vec<ScalarValue>> {
         ("$instant_diff", 3) => texts(&["UTC", "Europe/Berlin"]),
         ("$like_pattern", 1) => texts(&["!", "\\"]),
         ("$is_json", 1) => texts(&["VALUE", "OBJECT"]),
-        // With a time zone it takes texts to instants alone.
+        // With a time zone argument, it only casts strings to instants.
         ("$try_cast", 2) => Some(Vec::new()),
         ("$fit", 0) => texts(&["", "ÄÖ€ß"]),
         ("$fit", 1) => ints(&[1, 5]),
@@ -93,7 +93,8 @@ fn written(name: &str, index: usize) -> Option<Vec<ScalarValue>> {
     }
 }
 
-/// Whether the planner brings arguments to such types: those that may be of any are of one, or go into an array or a map.
+/// Returns whether the planner can produce these argument types: generic arguments share one type, or match the
+/// elements of an array or map.
 fn go_together(name: &str, params: &[Param], types: &[DataType]) -> bool {
     let free = |index: usize| matches!(params.get(index).or(params.last()), Some(Param::Any | Param::Number));
     let within = |data_type: &DataType| match &types[0] {
@@ -116,7 +117,7 @@ fn go_together(name: &str, params: &[Param], types: &[DataType]) -> bool {
     (1..types.len()).all(|index| !free(index) || fits(&types[index]))
 }
 
-/// Every choice of one value of each list, or so many of them that are spread evenly.
+/// Returns the Cartesian product of `lists`, or an evenly spaced sample of about `most` combinations.
 fn choices(lists: &[Vec<ScalarValue>], most: usize) -> impl Iterator<Item = Vec<ScalarValue>> {
     let all: usize = lists.iter().map(Vec::len).product();
     let step = (all / most).max(1) | 1;
@@ -131,7 +132,7 @@ fn choices(lists: &[Vec<ScalarValue>], most: usize) -> impl Iterator<Item = Vec<
 }
 
 #[test]
-fn what_never_fails_takes_any_value() {
+fn infallible_functions_accept_any_value() {
     let mut failed = Vec::new();
     for definition in crate::scalar::all().filter(|definition| matches!(definition.fails, Fails::Never)) {
         let Signature { params, required, variadic, .. } = &definition.signature;
@@ -165,7 +166,7 @@ fn what_never_fails_takes_any_value() {
 }
 
 #[test]
-fn what_nobody_has_looked_at_can_fail() {
+fn functions_are_fallible_by_default() {
     let can_fail =
         |name: &str, constants: &[Option<&ScalarValue>]| registry().lookup(name).unwrap().can_fail(constants);
     assert!(can_fail("$timestamp_add", &[None, None, None]));

@@ -66,7 +66,7 @@ fn a_week_begins_on_sunday_and_belongs_to_the_year_of_its_saturday() {
 }
 
 #[test]
-fn brackets_hold_what_may_be_missing() {
+fn brackets_mark_optional_sections() {
     let pattern = "yyyy-MM-dd[ HH:mm[:ss]]";
     assert_eq!(read(pattern, "2020-03-02").as_deref(), Some("2020-03-02 00:00:00"));
     assert_eq!(read(pattern, "2020-03-02 13:05").as_deref(), Some("2020-03-02 13:05:00"));
@@ -76,7 +76,7 @@ fn brackets_hold_what_may_be_missing() {
 }
 
 #[test]
-fn a_whole_text_is_read_just_as_the_pattern_says() {
+fn whole_string_parsing_is_strict() {
     assert_eq!(read("yyyyMMddHHmmss", "20200302130509").as_deref(), Some("2020-03-02 13:05:09"));
     assert_eq!(read("dMMMyyyy", "12Mar2020").as_deref(), Some("2020-03-12 00:00:00"));
     assert_eq!(read("yyyy-MM-dd", "2020-3-2"), None);
@@ -113,7 +113,7 @@ fn hours_of_half_a_day_are_no_more_than_twelve() {
 }
 
 #[test]
-fn what_no_time_is_read_by_is_refused() {
+fn patterns_unsupported_for_parsing_are_rejected() {
     let refusal = |pattern: &str| Pattern::to_read(pattern).unwrap_err().strip_backtrace();
     let wrong = |what: &str| format!("Execution error: the pattern {what}");
     assert_eq!(refusal("YYYY-MM"), wrong("'YYYY-MM' has the letter Y, which is not supported for parsing"));

@@ -120,7 +120,7 @@ fn floor(instant: Local, step: Step, zone: Tz) -> Option<Local> {
 mod tests {
     use super::*;
 
-    /// Seconds since the epoch that a text in UTC says.
+    /// Parses a UTC timestamp as time since the epoch.
     fn at(text: &str) -> Local {
         time::parse_local(text).unwrap()
     }
@@ -130,7 +130,7 @@ mod tests {
         let berlin = Tz::Europe__Berlin;
         let hour = Step::Seconds(3600);
         let day = Step::Seconds(86_400);
-        // Clocks show 02:30 both times.
+        // Both instants are 02:30 local time.
         let first = at("2026-10-25 00:30:00");
         let second = at("2026-10-25 01:30:00");
         assert_eq!(floor(first, hour, berlin), Some(at("2026-10-25 00:00:00")));

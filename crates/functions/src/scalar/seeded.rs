@@ -148,7 +148,7 @@ mod tests {
     use super::*;
     use crate::{decode_expr, encode_expr, registry};
 
-    /// The numbers are Flink's.
+    /// The expected numbers come from Flink.
     #[test]
     fn a_sequence_goes_on_from_batch_to_batch_and_each_subtask_has_its_own() {
         let rows = RecordBatch::try_from_iter([("a", Arc::new(Int32Array::from(vec![0, 0])) as ArrayRef)]).unwrap();

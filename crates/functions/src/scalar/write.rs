@@ -132,7 +132,7 @@ mod tests {
     use crate::bounded;
 
     #[test]
-    fn a_column_grows_no_further_than_it_may_and_one_row_always_fits() {
+    fn column_size_is_limited_but_one_row_always_fits() {
         let written = |texts: &[&str]| {
             let mut writer = TextWriter::with_capacity(texts.len(), 0);
             texts.iter().for_each(|text| writer.push(Some(text)));

@@ -14,7 +14,7 @@ use weir_types::{Code, Error};
 
 use super::fixture::{open, state, write};
 
-/// Everything that can be asked of a snapshot; the first error.
+/// Runs every inspection on a snapshot and returns the first error.
 fn everything(snapshot: &Snapshot) -> Result<(), Error> {
     query::tables(snapshot)?;
     summarise(snapshot, Depth { ranges: None, heaviest: 3 })?;
@@ -28,7 +28,7 @@ fn expected(code: Code) -> bool {
     matches!(code, Code::Corrupt | Code::Unsupported | Code::NotFound | Code::FailedPrecondition)
 }
 
-/// Writes the manifest's content with a checksum that is right.
+/// Modifies the manifest and recomputes its checksum.
 fn rewrite(directory: &Path, change: impl FnOnce(&mut Value)) {
     let path = directory.join("manifest.json");
     let mut file: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
@@ -40,7 +40,7 @@ fn rewrite(directory: &Path, change: impl FnOnce(&mut Value)) {
 
 const STATE_FILE: &str = "state-1-0-a1-o0-groups.state.arrow";
 
-/// Puts `bytes` in the state file's place, with a manifest whose checksums are those of `bytes`.
+/// Replaces the state file with `bytes` and updates the manifest's checksums to match.
 fn forge(directory: &Path, bytes: &[u8]) {
     fs::write(directory.join(STATE_FILE), bytes).unwrap();
     rewrite(directory, |content| {
@@ -62,7 +62,7 @@ fn a_forged_bit_in_any_byte_lets_no_panic_out() {
     let bytes = fs::read(directory.path().join(STATE_FILE)).unwrap();
     for place in 0..bytes.len() {
         let mut forged = bytes.clone();
-        // One bit of each byte, a different one from byte to byte: all bits of all would take minutes.
+        // Flip one bit per byte, rotating its position. Flipping every bit would take minutes.
         forged[place] ^= 1 << (place % 8);
         forge(directory.path(), &forged);
         let read = open(directory.path())
@@ -147,7 +147,7 @@ fn a_hostile_manifest_leads_nowhere_and_takes_no_memory() {
         write(&directory, "sp-a", &state(2, 20), 1, 10);
         rewrite(&directory, |content| *content.pointer_mut(&format!("{file}{at}")).unwrap() = value.clone());
         let result = open(&directory).and_then(|snapshot| everything(&snapshot));
-        // How many rows a file has is told by its blocks; only verification compares the sum.
+        // Readers take row counts from the blocks; only verification checks the total.
         let error = match result {
             Err(error) => error,
             Ok(()) => {
@@ -161,7 +161,7 @@ fn a_hostile_manifest_leads_nowhere_and_takes_no_memory() {
 }
 
 #[test]
-fn what_is_no_snapshot_is_said_to_be_none() {
+fn opening_a_non_snapshot_returns_an_error() {
     let directory = tempfile::tempdir().unwrap();
     assert_eq!(open(directory.path()).unwrap_err().code, Code::NotFound);
     fs::write(directory.path().join("manifest.json"), "{}").unwrap();

@@ -21,9 +21,9 @@ use weir_types::key_range::subtask_of;
 use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, SplitPosition};
 use weir_types::time::Millis;
 
-/// The window aggregate. It begins with digits, as uids do, and has an `e` among them, as numbers do.
+/// The window aggregate's uid. It starts with digits and contains an `e`, so it resembles a numeric literal.
 pub(crate) const WINDOW: &str = "12e45678deadbeef";
-/// The source.
+/// The source's uid.
 pub(crate) const SOURCE: &str = "ab00000000000001";
 
 /// (count, total) by (window start, sensor).
@@ -34,7 +34,7 @@ pub(crate) fn state(windows: i64, sensors: i64) -> State {
     rows.map(|(window, sensor)| ((window * 1000, format!("s{sensor}")), (sensor + 1, window * 10 + sensor))).collect()
 }
 
-/// Writes a snapshot of this state, as of so many subtasks.
+/// Writes a snapshot of `state`, partitioned among `subtasks` subtasks.
 pub(crate) fn write(directory: &Path, id: &str, state: &State, subtasks: u32, read: u64) -> Snapshot {
     let store = LocalDirectory::new(directory);
     let parallelism = Parallelism::new(subtasks).unwrap();
@@ -124,7 +124,7 @@ fn frozen(name: &str, batch: &RecordBatch, key: usize) -> FrozenTable {
     table
 }
 
-/// A column whose rows are in the slots of the same numbers.
+/// Returns a column in which row `i` is in slot `i`.
 fn gather(column: &ArrayRef) -> Gather {
     let data_type = column.data_type().clone();
     match Values::new(column).unwrap().data {

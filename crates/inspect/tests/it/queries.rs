@@ -8,7 +8,7 @@ use weir_types::{Code, Error};
 
 use super::fixture::{SOURCE, WINDOW, state, write};
 
-/// The rows of a query as text.
+/// Runs a query and returns its rows as strings.
 fn run_with(queries: &Queries, sql: &str) -> Result<Vec<Vec<String>>, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
@@ -64,7 +64,7 @@ fn an_operator_is_named_by_its_uid_with_or_without_quotes_or_by_how_it_begins() 
 }
 
 #[test]
-fn what_the_manifest_says_can_be_queried_and_joined() {
+fn manifest_tables_can_be_queried_and_joined() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = write(directory.path(), "sp-a", &state(2, 5), 2, 100);
     let rows = run(&snapshot, "SELECT split, next_offset, end_offset, finished FROM snapshot.sources ORDER BY split");
@@ -133,7 +133,7 @@ fn nulls_are_not_simplified_away() {
 }
 
 #[test]
-fn unknown_tables_get_the_names_that_come_close() {
+fn unknown_table_error_suggests_similar_names() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = write(directory.path(), "sp-a", &state(1, 2), 1, 1);
     for table in ["grups", "\"ffff\".groups", "12e4.group", "nobody.snapshot.sources"] {
@@ -163,7 +163,7 @@ fn only_reading_is_possible_and_bad_queries_are_typed_errors() {
 }
 
 #[test]
-fn a_query_beyond_its_memory_is_refused_and_not_served_from_nowhere() {
+fn query_that_exceeds_its_memory_limit_fails() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = write(directory.path(), "sp-a", &state(40, 500), 1, 1);
     let queries = Queries::new(snapshot, Vec::new(), 1 << 14).unwrap();

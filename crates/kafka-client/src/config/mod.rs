@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_of_java_are_taken_and_named_and_wrong_values_are_refused_with_their_name() {
+    fn java_properties_are_accepted_and_reported_and_invalid_values_are_rejected_by_name() {
         let found = config(&[
             ("key.deserializer", "org.apache.kafka.common.serialization.ByteArrayDeserializer"),
             ("isolation.level", "READ_COMMITTED"),

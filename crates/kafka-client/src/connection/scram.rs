@@ -97,7 +97,7 @@ mod tests {
 
     /// The example of RFC 7677.
     #[test]
-    fn the_published_example_comes_out() {
+    fn the_exchange_matches_the_rfc_7677_example() {
         let exchange = Exchange::with_nonce(Scram::Sha256, "user", "", "rOprNGfwEbeRWgbNEkqO".to_owned());
         assert_eq!(exchange.first(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let challenge = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";

@@ -243,7 +243,7 @@ mod tests {
         Config::from_properties(&[("bootstrap.servers".to_owned(), "127.0.0.1:1".to_owned())].into()).unwrap()
     }
 
-    /// A partition whose position has epoch 3 of this topic id; id 0 stands for none.
+    /// Returns a partition whose position has leader epoch 3 and this topic id. An id of 0 means no topic id.
     fn partition(id: u8) -> PartitionState {
         let from = Position { leader_epoch: Some(3), topic_id: TopicId::new([id; 16]), ..Position::at(10) };
         PartitionState::new(TopicPartition::new("t", 0), 0, from, &config())

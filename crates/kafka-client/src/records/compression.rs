@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_packed_is_unpacked_and_bombs_are_refused() {
+    fn every_codec_round_trips_and_rejects_decompression_bombs() {
         let texts = [Vec::new(), b"a".to_vec(), (0..200_000_u32).flat_map(|n| (n / 7).to_le_bytes()).collect()];
         for (name, compression) in Compression::NAMES {
             for text in &texts {
@@ -164,7 +164,7 @@ mod tests {
             let error = compression.unpack_within(&bomb, 100_000).unwrap_err();
             assert!(error.to_string().contains("more than 100000"), "{name}");
         }
-        // Snappy tells its length first: 2^32 - 1 bytes.
+        // Snappy data starts with its uncompressed length, here 2^32 - 1 bytes.
         assert!(Compression::Snappy.unpack(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]).is_err());
     }
 }

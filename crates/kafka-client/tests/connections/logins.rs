@@ -41,7 +41,7 @@ async fn log_in(broker: &FakeBroker, url: &str, options: &str) -> Result<()> {
     broker.client(&properties).topics().await.map(drop)
 }
 
-/// The distinct consecutive login messages, however many connections each client opens.
+/// Returns the login messages without consecutive duplicates, because a client may open several connections.
 fn logins(broker: &FakeBroker) -> Vec<String> {
     let mut logins = broker.state.lock().logins.clone();
     logins.dedup();

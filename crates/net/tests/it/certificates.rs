@@ -27,7 +27,7 @@ fn secrets_are_their_owners_and_a_ca_is_made_once() {
 }
 
 #[test]
-fn a_server_does_not_start_with_files_that_would_get_it_nowhere() {
+fn a_server_does_not_start_with_unusable_certificate_files() {
     let ca = Ca::new();
     let other = Ca::new();
     let store = ca.issue("store");
@@ -57,7 +57,7 @@ fn a_server_does_not_start_with_files_that_would_get_it_nowhere() {
 }
 
 #[tokio::test]
-async fn a_ca_is_replaced_under_a_server_and_its_connections_go_on() {
+async fn connections_survive_ca_rotation_on_a_running_server() {
     let old = Ca::new();
     let new = Ca::new();
     let old_client = old.node("jobmanager/1").credentials();
@@ -66,7 +66,8 @@ async fn a_ca_is_replaced_under_a_server_and_its_connections_go_on() {
     let early = server.dial(Whom::STORE, old_client.clone()).await.unwrap();
     let certificate = files.certificate.unwrap();
 
-    // What does not fit leaves things as they were: half a file, another node's, one of a CA that is not known yet.
+    // Invalid replacements are ignored: a malformed file, another node's certificate, and a certificate from a CA that
+    // is not yet trusted.
     for unfit in [
         old.layout.admin_token(),
         old.issue("jobmanager/2").certificate.unwrap(),

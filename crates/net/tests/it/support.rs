@@ -42,7 +42,7 @@ pub(crate) fn open(security: &Security) -> Secured {
     security.open(&Whom::Nodes).unwrap().unwrap()
 }
 
-/// A call as the server saw it: who made it, and its header `authorization`.
+/// The peer and the `authorization` header of a call, as the server saw them.
 pub(crate) type Seen = (Peer, Option<String>);
 
 pub(crate) struct Server {

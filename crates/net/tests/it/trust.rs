@@ -13,7 +13,7 @@ use crate::support::{Ca, Server, open};
 async fn one_port_knows_nodes_by_certificate_and_local_admins_by_the_kernel() {
     let ca = Ca::new();
     let server = Server::start(Some(&ca.node("store"))).await;
-    // Whoever says nothing holds up nobody.
+    // A silent connection does not block other clients.
     let _silent = connect_plain(&server.address).await.unwrap();
     let (node, _) = server.sees(ca.node("jobmanager/2").credentials()).await;
     assert_eq!((node.secured, node.tls, node.node), (true, true, Some(NodeName::JobManager(2))));
@@ -24,7 +24,7 @@ async fn one_port_knows_nodes_by_certificate_and_local_admins_by_the_kernel() {
 }
 
 #[tokio::test]
-async fn behind_a_proxy_local_users_are_nobody() {
+async fn local_users_are_unauthenticated_behind_a_proxy() {
     let ca = Ca::new();
     let distrustful = open(&Security { trust_local_users: false, ..ca.issue("store") });
     let (peer, _) = Server::start(Some(&distrustful)).await.sees(Credentials::NONE).await;
@@ -38,7 +38,7 @@ async fn behind_a_proxy_local_users_are_nobody() {
 }
 
 #[tokio::test]
-async fn a_dial_reaches_only_whom_it_is_for() {
+async fn dialing_rejects_a_server_with_the_wrong_identity() {
     let ca = Ca::new();
     let server = Server::start(Some(&ca.node("taskmanager/tm-1"))).await;
     let other = NodeName::TaskManager("tm-2".to_owned());
@@ -77,7 +77,7 @@ async fn http_requests_bear_their_peer_and_have_heads_of_a_bounded_size() {
         let mut stream = connect_plain(address).await.unwrap();
         let mut answer = Vec::new();
         stream.write_all(head.as_bytes()).await.unwrap();
-        // What was not read there resets the connection, behind the answer.
+        // Request bytes that the server did not read cause a connection reset after the response.
         let _reset = stream.read_to_end(&mut answer).await;
         String::from_utf8(answer).unwrap()
     };

@@ -7,7 +7,7 @@ use weir_types::Code;
 
 use crate::ledger::{applied, commands, propose, start_alone};
 
-/// A directory in which `count` commands have been applied one after the other, and its log file.
+/// Applies `count` commands sequentially in `dir`, and returns the path of the log file.
 async fn written(dir: &Path, count: usize) -> PathBuf {
     let node = start_alone(dir).unwrap();
     node.serving().await.unwrap();
@@ -21,7 +21,7 @@ fn log_file(dir: &Path) -> PathBuf {
     files.find(|path| path.file_name().unwrap().to_string_lossy().starts_with("log-")).unwrap()
 }
 
-/// Starts a member on a copy of `dir` with another log, and returns what it has applied when it serves.
+/// Starts a member on a copy of `dir` with `log` as its log file. Returns the commands applied once it is serving.
 async fn recover(dir: &Path, log: &[u8]) -> weir_types::Result<Vec<String>> {
     let copy = tempfile::tempdir().unwrap();
     for file in std::fs::read_dir(dir).unwrap().map(|file| file.unwrap()) {
@@ -39,7 +39,7 @@ async fn recover(dir: &Path, log: &[u8]) -> weir_types::Result<Vec<String>> {
 async fn a_log_cut_anywhere_keeps_every_whole_record() {
     let dir = tempfile::tempdir().unwrap();
     let log = std::fs::read(written(dir.path(), 6).await).unwrap();
-    // Magic, the first frame's header, its payload: this much appears in one step, when the file gets its name.
+    // The magic number and the first frame (header and payload) appear atomically when the file is renamed.
     let first_end = 12 + 20 + u32::from_le_bytes(log[12..16].try_into().unwrap()) as usize;
     let mut found = std::collections::BTreeSet::new();
     let mut last = usize::MAX;
@@ -112,22 +112,22 @@ async fn a_damaged_or_missing_snapshot_is_reported_with_its_file() {
 }
 
 #[tokio::test]
-async fn what_an_interrupted_replacement_leaves_is_cleaned_up() {
+async fn leftovers_of_an_interrupted_log_replacement_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let log = written(dir.path(), 3).await;
-    // A snapshot that no log names yet, and files that were not renamed yet.
+    // A snapshot that no log refers to yet, and temporary files that were never renamed.
     for leftover in ["snapshot-00000000000000ff", "snapshot-00000000000000ff.tmp", "log-0000000000000009.tmp"] {
         std::fs::write(dir.path().join(leftover), "half").unwrap();
     }
     // An older log that was to be deleted.
     std::fs::write(dir.path().join("log-0000000000000000"), "old").unwrap();
-    // What somebody else is writing beside it.
+    // A temporary file of another component in the same directory.
     std::fs::write(dir.path().join("members.tmp"), "{").unwrap();
     let node = start_alone(dir.path()).unwrap();
     node.serving().await.unwrap();
     assert_eq!(applied(&node), commands(0, 3));
     node.stop().await;
-    // The log itself was written anew.
+    // The log file was rewritten.
     let log = [log, log_file(dir.path())].map(|log| log.file_name().unwrap().to_str().unwrap().to_owned());
     assert!(log[0] < log[1], "{log:?}");
     let mut names: Vec<_> =

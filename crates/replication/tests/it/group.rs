@@ -26,13 +26,13 @@ struct Group {
     nodes: Vec<(u64, Node<Ledger>, TempDir)>,
 }
 
-/// In hours nobody misses a leader: nobody stands for election only because another one had to wait for its turn.
+/// Sets an election timeout of hours, so that scheduling delays cannot trigger an election.
 fn patient(config: &mut Config) {
     config.election_ticks = 1_000_000;
 }
 
 impl Group {
-    /// Three members; the first one leads until it is asked to let another one do so.
+    /// Starts three members. The first stays the leader until it is asked to transfer leadership.
     async fn led_by_the_first(adjust: impl Fn(&mut Config)) -> Self {
         let adjust = |config: &mut Config| {
             patient(config);
@@ -78,7 +78,7 @@ impl Group {
         &self.nodes.iter().find(|(id, ..)| *id == member).unwrap().1
     }
 
-    /// Waits until one of `members` leads and serves.
+    /// Waits until one of `members` is a serving leader, and returns its id.
     async fn leader_among(&self, members: &[u64]) -> u64 {
         let waits = members.iter().map(|member| {
             let node = self.node(*member).clone();
@@ -87,12 +87,12 @@ impl Group {
         select_first(waits.collect()).await
     }
 
-    /// Lets whoever leads apply the commands, each after the last. On a busy machine, that may be another one at any time.
+    /// Proposes the commands sequentially to the current leader, which can change at any time on a busy machine.
     async fn propose(&self, members: &[u64], from: usize, to: usize) {
         for (number, command) in (from..to).zip(commands(from, to)) {
             loop {
                 let leader = self.node(self.leader_among(members).await);
-                // What the last one has left undecided is decided when the next one answers.
+                // Once the new leader serves a read, the previous leader's pending proposals are resolved.
                 match leader.read_committed(|ledger| ledger.commands.len()).await {
                     Ok(count) if count > number => break,
                     Ok(_) => {}
@@ -106,20 +106,20 @@ impl Group {
         }
     }
 
-    /// Lets whoever leads change the members.
+    /// Applies a membership change through the current leader.
     async fn change(&self, members: &[u64], change: MemberChange) {
-        // What is so already succeeds; what the last leader has begun may be under way.
+        // Retry, because the previous leader's change may still be in flight. An already applied change succeeds.
         while self.node(self.leader_among(members).await).change_members(change).await.is_err() {}
     }
 
-    /// Waits until `member` has applied as much as `count` commands.
+    /// Waits until `member` has applied at least `count` commands, and returns its commands.
     async fn applied(&self, member: u64, count: usize) -> Vec<String> {
         let mut applied_there = self.node(member).read(|ledger| ledger.count.subscribe());
         applied_there.wait_for(|there| *there >= count).await.unwrap();
         applied(self.node(member))
     }
 
-    /// Waits until one of `members` leads and knows of another one what `is` says; who that is.
+    /// Waits until a leader among `members` reports a status for `member` that satisfies `is`. Returns that leader.
     async fn seen(&self, members: &[u64], member: u64, is: impl Fn(&MemberStatus) -> bool) -> u64 {
         loop {
             let leader = self.leader_among(members).await;
@@ -158,7 +158,7 @@ async fn three_members_elect_a_leader_and_replicate() {
 }
 
 #[tokio::test]
-async fn a_follower_refuses_what_is_misplaced_and_knows_the_leader() {
+async fn a_follower_rejects_misdirected_requests_and_knows_the_leader() {
     let group = Group::led_by_the_first(|_| {}).await;
     let follower = group.node(3);
     let mut status = follower.status();
@@ -179,7 +179,7 @@ async fn a_cut_off_leader_is_replaced_and_its_unfinished_proposal_vanishes() {
         let (outcome, barrier) = tokio::join!(group.node(old).propose("lost"), group.node(old).barrier());
         match outcome {
             Err(Error::OutcomeUnknown) => break (old, barrier),
-            // It had been deposed before it was cut off.
+            // The leader was deposed before it was partitioned.
             outcome => assert!(matches!(outcome, Err(Error::NotLeader { .. })), "{outcome:?}"),
         }
         group.network.heal(old);
@@ -233,11 +233,12 @@ async fn one_member_grows_to_three_and_survives_losing_the_first() {
 }
 
 #[tokio::test]
-async fn a_leader_that_stops_hands_over_before_it_goes() {
+async fn a_stopping_leader_transfers_leadership_first() {
     let group = Group::led_by_the_first(|_| {}).await;
     propose(group.node(1), 0, 5).await;
     group.node(1).stop().await;
-    // It waited for its successor, so there is one already, or nearly: the same batch made it one and told the leader.
+    // The leader waited for its successor, so one is serving or about to: the same batch elected it and notified the
+    // old leader.
     let successor = group.leader_among(&[2, 3]).await;
     propose(group.node(successor), 5, 6).await;
 }
@@ -263,7 +264,7 @@ async fn a_large_state_reaches_a_new_member_in_parts() {
 }
 
 #[tokio::test]
-async fn a_leader_to_be_removed_makes_another_one_lead_which_removes_it() {
+async fn a_leader_transfers_leadership_before_it_is_removed() {
     let group = Group::led_by_the_first(|_| {}).await;
     propose(group.node(1), 0, 5).await;
     let removed = group.node(1).change_members(MemberChange::Remove(id(1))).await;
@@ -277,7 +278,7 @@ async fn a_leader_to_be_removed_makes_another_one_lead_which_removes_it() {
 }
 
 #[tokio::test]
-async fn nobody_is_removed_without_whom_no_majority_would_answer() {
+async fn a_removal_that_would_lose_the_quorum_is_rejected() {
     let group = Group::found(&[1, 2, 3], |_| {});
     group.propose(&[1, 2, 3], 0, 5).await;
     group.node(3).stop().await;
@@ -289,7 +290,7 @@ async fn nobody_is_removed_without_whom_no_majority_would_answer() {
                 let expected = format!("without member {needed}, the reachable members would not form a majority");
                 break assert_eq!(why, expected);
             }
-            // The other one leads by now.
+            // The other member has become the leader.
             refused => assert!(refused.as_ref().is_err_and(is_deposed), "{refused:?}"),
         }
     }
@@ -298,7 +299,7 @@ async fn nobody_is_removed_without_whom_no_majority_would_answer() {
 }
 
 #[tokio::test]
-async fn a_member_that_has_caught_up_and_gone_gets_no_vote() {
+async fn a_caught_up_member_that_is_down_is_not_promoted_to_voter() {
     let quick = |config: &mut Config| config.tick = Duration::from_millis(2);
     let mut group = Group::found(&[1], quick);
     group.node(1).serving().await.unwrap();

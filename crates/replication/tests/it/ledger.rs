@@ -8,11 +8,11 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use weir_replication::{Alone, Command, Config, Node, NodeId, StateMachine};
 
-/// All applied commands, in order. Applying one returns how many there are.
+/// A state machine that records the applied commands in order. Applying a command returns the new count.
 #[derive(Default)]
 pub(crate) struct Ledger {
     pub(crate) commands: Vec<String>,
-    /// How many there are, for whoever waits for more.
+    /// The number of applied commands, which tests can wait on.
     pub(crate) count: watch::Sender<usize>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn commands(from: usize, to: usize) -> Vec<String> {
     (from..to).map(|number| format!("command-{number}")).collect()
 }
 
-/// Proposes `command-from`, …, `command-(to - 1)`, each after the last.
+/// Proposes `command-from`, …, `command-(to - 1)` sequentially.
 pub(crate) async fn propose(node: &Node<Ledger>, from: usize, to: usize) {
     for (number, command) in (from..to).zip(commands(from, to)) {
         assert_eq!(node.propose(command).await.unwrap(), (number + 1).to_string());

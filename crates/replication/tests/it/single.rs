@@ -115,7 +115,7 @@ async fn a_directory_in_use_is_refused() {
 }
 
 #[tokio::test]
-async fn a_stopped_node_says_so() {
+async fn a_stopped_node_reports_that_it_is_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_alone(dir.path()).unwrap();
     node.serving().await.unwrap();
@@ -128,7 +128,7 @@ async fn a_stopped_node_says_so() {
 }
 
 #[tokio::test]
-async fn oversized_proposals_and_strange_messages_are_refused() {
+async fn oversized_proposals_and_invalid_messages_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_alone(dir.path()).unwrap();
     node.serving().await.unwrap();
@@ -146,9 +146,9 @@ async fn the_founders_must_include_the_member() {
 }
 
 #[tokio::test]
-async fn an_added_member_that_never_comes_gets_no_vote_and_costs_nothing() {
+async fn an_added_member_that_never_connects_gets_no_vote_and_blocks_no_commits() {
     let dir = tempfile::tempdir().unwrap();
-    // It waits for hours, whatever else is looked at meanwhile.
+    // The membership change waits for hours, so it cannot time out during the other checks.
     let patient = Config { election_ticks: 1_000_000, ..config(1, &[1]) };
     let node = Node::start(patient, dir.path(), Ledger::default(), Alone).unwrap();
     node.serving().await.unwrap();

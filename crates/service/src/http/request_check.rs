@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_get_through_as_they_are_and_pages_of_others_do_not() {
+    fn script_requests_pass_and_cross_site_requests_are_rejected() {
         let request_check = RequestCheck { hosts: vec!["weir.example".to_owned()], ..RequestCheck::default() };
         let json = "content-type: application/json; charset=utf-8";
         let form = "content-type: application/x-www-form-urlencoded";

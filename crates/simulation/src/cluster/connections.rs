@@ -22,13 +22,13 @@ pub(super) struct Session {
     pub(super) stalled_until: u64,
     down_at: u64,
     up_at: u64,
-    /// What is under way, oldest first.
+    /// The messages in flight, oldest first.
     down: VecDeque<ToTaskManager>,
     up: VecDeque<FromTaskManager>,
 }
 
 impl World {
-    /// A step of work takes effect, or fails before or after that.
+    /// Runs a step of work. An injected failure can occur before or after its effect.
     pub(super) fn try_step(&mut self, step: Step) -> Result<()> {
         if self.troubled && self.random.chance(self.troubles.fail_step) {
             self.seen("a step fails before its effect");
@@ -42,7 +42,7 @@ impl World {
         Ok(())
     }
 
-    /// A call to the store; it may arrive a second time.
+    /// Calls the store. The call may be delivered twice.
     pub(super) fn call_store(&mut self, _member: u64, call: Call) -> Result<()> {
         if self.store.down {
             self.seen("the store does not answer");
@@ -106,7 +106,7 @@ impl World {
         });
     }
 
-    /// From a leader to a TaskManager, in order; a copy may come late, and out of order.
+    /// Sends a message from a leader to a TaskManager, in order. A duplicate may arrive late and out of order.
     pub(super) fn send_down(&mut self, session: u64, message: ToTaskManager) {
         let delay = self.work_delay();
         let repeated = self.troubled && self.random.chance(self.troubles.repeat);
@@ -120,7 +120,8 @@ impl World {
         if let Some(copy) = copy {
             self.seen("a command is repeated");
             self.after(late, move |world| {
-                // Nothing outlives its connection: what a TaskManager says of itself when it connects again is true.
+                // No message outlives its connection, so the state that a TaskManager reports on reconnecting is
+                // accurate.
                 let lasts = world.managers.get(&manager).is_some_and(|manager| manager.session == Some(session));
                 if lasts {
                     world.with_manager(&manager, |manager, world| manager.on_command(world, copy));
@@ -130,7 +131,7 @@ impl World {
         self.at(at, move |world| world.deliver_down(session));
     }
 
-    /// Delivers the oldest one: none overtakes another that has had to wait.
+    /// Delivers the oldest message, so that a delayed message is never overtaken.
     fn deliver_down(&mut self, session: u64) {
         let Some(open) = self.sessions.get(&session).filter(|open| !open.broken) else { return };
         let manager = open.manager.clone();
@@ -153,7 +154,7 @@ impl World {
         });
     }
 
-    /// From a TaskManager to a leader, in order.
+    /// Sends a message from a TaskManager to a leader, in order.
     pub(super) fn send_up(&mut self, session: u64, message: FromTaskManager) {
         let delay = self.work_delay();
         let Some(open) = self.sessions.get_mut(&session) else { return };
@@ -187,7 +188,7 @@ impl World {
         self.tell_leader(leadership, Event::Message { from, session: SessionId(session), message });
     }
 
-    /// What was under way is lost; both sides notice, sooner or later.
+    /// Breaks a session and drops its messages in flight. Both sides eventually notice.
     pub(super) fn break_session(&mut self, number: u64) {
         let Some(open) = self.sessions.get_mut(&number).filter(|open| !open.broken) else { return };
         open.broken = true;

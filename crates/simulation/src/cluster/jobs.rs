@@ -30,29 +30,29 @@ pub(super) struct JobSpec {
     pub(super) id: JobId,
     pub(super) stream: StreamName,
     pub(super) parallelism: u32,
-    /// Partitions that are there when the job is submitted, and when the others come.
+    /// The number of partitions at submission, and the time at which the others appear.
     pub(super) partitions: (usize, u64),
-    /// Each source subtask sends to one sink subtask and to no other; the key of a record is its partition.
+    /// Whether each source subtask sends to exactly one sink subtask. A record's key is then its partition.
     pub(super) one_to_one: bool,
-    /// Its sink commits with snapshots; otherwise it writes at once.
+    /// Whether the sink commits with snapshots instead of writing immediately.
     pub(super) transactional: bool,
     pub(super) options: JobOptions,
-    /// What it goes on from; such a job is submitted once, and may be refused.
+    /// The savepoint to restore from. Such a job is submitted only once, and may be rejected.
     pub(super) restore: Option<RestoreSpec>,
 }
 
-/// A restore that a user wants.
+/// A user's restore request.
 #[derive(Clone, Debug)]
 pub(super) struct RestoreSpec {
     pub(super) savepoint: SnapshotId,
-    /// How far its job had read.
+    /// The source positions of the savepoint.
     pub(super) cut: Vec<SourcePositions>,
     pub(super) claim: ClaimMode,
     pub(super) allow_duplicates: bool,
 }
 
 impl JobSpec {
-    /// What its user submits, always in the same words, with the partitions that there are at a time.
+    /// Builds the job's submission with the partitions that exist at `now`. The rest of the request is always the same.
     pub(super) fn new_job(&self, store: &Store, now: u64) -> NewJob {
         let parallelism = Parallelism::new(self.parallelism).unwrap();
         NewJob {
@@ -81,7 +81,7 @@ impl JobSpec {
         }
     }
 
-    /// The partitions that there are at a time, from their beginnings on.
+    /// Returns a split at offset 0 for each partition that exists at `now`.
     pub(super) fn splits(&self, store: &Store, now: u64) -> Vec<SplitPosition> {
         let (first, others_come_at) = self.partitions;
         let all = store.streams[&self.stream].len();
@@ -109,7 +109,7 @@ impl JobSpec {
             split_filter: None,
             pushed_filters: Vec::new(),
             calc: None,
-            // Splits that come together wait for each other.
+            // With a watermark, splits that are discovered together wait for each other.
             watermark: Some(WatermarkSpec {
                 column: 0,
                 expr: ScalarExpr { bytes: Vec::new(), text: String::new() },

@@ -19,21 +19,22 @@ use super::store::Record;
 use super::subtask::Sums;
 use super::world::World;
 
-/// How long the disk stays full when all else is well, and within which time whoever wants a snapshot then is answered.
+/// How long the disk stays full without other faults, and the deadline for responding to a snapshot request in that
+/// time.
 const FULL_MS: u64 = 8_000;
 const ANSWER_MS: u64 = 4_000;
-/// How long no record comes in a lull, and within which time those that end it are part of a checkpoint.
+/// How long the input pauses, and the deadline for checkpointing the records that follow the pause.
 const LULL_MS: u64 = 2_500;
 const CHECKPOINT_MS: u64 = 2_500;
-/// Jobs of one seed, with those that are restored.
+/// The maximum number of jobs per seed, including restored jobs.
 const JOBS_MAX: usize = 4;
-/// How long everything may take to be whole again, and to end.
+/// The time limit for the cluster to recover and for all jobs to end.
 const QUIET_MS: u64 = 30_000;
 
 impl World {
-    /// What users do while things go wrong.
+    /// Performs random user actions during fault injection.
     pub(super) fn users(&mut self) {
-        // A user whose job cannot commit moves it elsewhere, by way of a savepoint.
+        // A user whose job cannot commit migrates it with a savepoint.
         if let Some(job) = self.store.stalled_job.clone() {
             match self.random.below(25) {
                 0 => {
@@ -110,12 +111,13 @@ impl World {
         ids.into_iter().nth(any as usize)
     }
 
-    /// A job like that of a savepoint goes on from it, beside that job or after it, perhaps at another parallelism.
+    /// Restores a copy of a job from one of its savepoints, possibly at another parallelism. The original job may still
+    /// be running.
     pub(super) fn restore_any(&mut self) {
         let entry = self.any_savepoint().and_then(|id| self.leading_state()?.snapshots.get(&id).cloned());
         let Some(entry) = entry.filter(|_| self.jobs.len() < JOBS_MAX) else { return };
         let old = self.jobs[&entry.job].clone();
-        // Nothing keeps the beginning of a partition that it does not know.
+        // Nothing pins the start of a partition that is missing from the savepoint.
         let known = entry.sources.iter().map(|source| source.splits.len()).sum::<usize>();
         if known < self.store.streams[&old.stream].len() {
             return;
@@ -138,13 +140,13 @@ impl World {
         }
     }
 
-    /// The metadata as whoever leads has it.
+    /// Returns the current leader's metadata.
     fn leading_state(&self) -> Option<State> {
         let member = self.any_leader()?;
         Some(self.places[&member].running.as_ref()?.machine.read().state.clone())
     }
 
-    /// At all times.
+    /// Checks the invariants that must hold at all times.
     pub(super) fn judge(&mut self) {
         let fresh = std::mem::take(&mut self.history.lock().fresh);
         fresh.iter().for_each(|entry| self.judge_contents(entry));
@@ -154,7 +156,7 @@ impl World {
         }
     }
 
-    /// A job that has ended has no open transaction, and the output of a completed savepoint is committed.
+    /// Checks that an ended job has no open transaction, and that the output of a completed savepoint is committed.
     fn judge_promises(&self) {
         let ended = std::mem::take(&mut self.history.lock().ended_jobs);
         for job in ended {
@@ -177,7 +179,7 @@ impl World {
         }
     }
 
-    /// What lies on storage is charged, but for strays: what somebody has written who had been given up.
+    /// Checks that all stored bytes are charged, except for stray files from abandoned writers.
     fn judge_usage(&self) {
         let history = self.history.lock();
         let is_stray = |directory: &str| history.cleaned.iter().any(|snapshot| directory_is_of(directory, snapshot));
@@ -187,15 +189,15 @@ impl World {
         assert!(stored <= charged, "{stored} bytes are stored, {charged} are charged: {sizes:?}");
     }
 
-    /// A manifest was to appear.
+    /// Checks that publishing a manifest did not succeed for an aborted snapshot.
     pub(super) fn judge_manifest(&self, snapshot: &SnapshotId, published: &Result<()>) {
         let history = self.history.lock();
-        // Once its place is swept, a manifest is a stray like any other file: nothing refers to it.
+        // After the snapshot's directory is cleaned up, a manifest is only a stray file that nothing refers to.
         let barred = history.aborted.contains(snapshot) && !history.cleaned.contains(snapshot);
         assert!(published.is_err() || !barred, "a manifest of {snapshot} appears after it was aborted");
     }
 
-    /// A completed snapshot can be restored, and is exactly what its cut says.
+    /// Checks that a completed snapshot can be restored and that its state matches its cut exactly.
     fn judge_contents(&self, entry: &SnapshotEntry) {
         let store = self.storage.open(&entry.directory);
         let manifest = read_manifest(&store).unwrap_or_else(|error| panic!("{} is complete: {error}", entry.id));
@@ -231,13 +233,13 @@ impl World {
 
     // --- the end --------------------------------------------------------------------------------------------------
 
-    /// Ends all troubles.
+    /// Stops fault injection and heals all faults.
     pub(super) fn heal(&mut self) {
         self.note(|| "the troubles end".to_owned());
         self.heal_everything();
     }
 
-    /// All is well but the disk of the snapshots, which is full: whoever wants a snapshot hears soon that there will be none.
+    /// Checks that snapshot requests fail promptly when the only fault is a full snapshot disk.
     pub(super) fn ask_without_room(&mut self) {
         let full_until = self.now + FULL_MS;
         while self.now < full_until {
@@ -254,7 +256,8 @@ impl World {
         self.storage.fill(false);
     }
 
-    /// Who waits behind others of the same job would have to wait for each of these to be told that its turn does not come.
+    /// Requests a snapshot unless the job has a pending request. A queued request would have to wait for each earlier
+    /// one to fail.
     fn want_without_room(&mut self, job: &JobId) {
         if self.unanswered.values().any(|(of, asked)| of == job && self.leads(*asked)) {
             return;
@@ -270,7 +273,8 @@ impl World {
         }
     }
 
-    /// All is well and no record comes, so that jobs are idle; the records that come then are in a checkpoint soon, unasked.
+    /// Pauses the input of a healthy cluster until the jobs are idle, then checks that new records are soon
+    /// checkpointed automatically.
     pub(super) fn append_after_a_lull(&mut self) {
         self.pass(LULL_MS);
         let Some(state) = self.leading_state() else { return };
@@ -291,7 +295,7 @@ impl World {
         }
     }
 
-    /// Lets time pass in which all is well, and no quota is in the way.
+    /// Advances time without faults or quotas.
     fn pass(&mut self, ms: u64) {
         let until = self.now + ms;
         while self.now < until {
@@ -322,7 +326,7 @@ impl World {
                 healed = self.ask_leader(|leader, _| leader.set_quota(None)).is_some();
             }
             if self.now.is_multiple_of(500) {
-                // Again and again: whoever led when it was asked may be gone.
+                // Repeat the requests, because the leader that received them may have failed.
                 self.ask_leader(|leader, _| leader.set_quota(None));
                 self.jobs.keys().cloned().collect::<Vec<_>>().iter().for_each(|job| self.stop(job));
             }
@@ -341,14 +345,14 @@ impl World {
         self.want(job, request, SnapshotKind::Savepoint, Trigger::Stop(mode));
     }
 
-    /// Whether subtasks that run have taken everything; what they hold of it is for the judge to say.
+    /// Returns whether the job's subtasks have consumed all input. Their state is verified separately.
     fn has_read_all(&self, job: &JobId) -> bool {
         let written: BTreeSet<u64> = self.store.everything(job).into_iter().chain(self.inherited(job)).collect();
         let stream = &self.store.streams[&self.jobs[job].stream];
         stream.iter().flat_map(|partition| &partition.records).all(|record| written.contains(&record.value))
     }
 
-    /// What the job that it was restored from had taken already.
+    /// Returns the values that were consumed before the savepoint from which `job` was restored.
     fn inherited(&self, job: &JobId) -> BTreeSet<u64> {
         self.jobs[job].restore.iter().flat_map(|restore| self.values_before(job, &restore.cut)).collect()
     }
@@ -364,7 +368,7 @@ impl World {
         idle && self.jobs.values().all(ended) && self.live_attempts().is_empty() && self.is_clean(&state).is_ok()
     }
 
-    /// What is left belongs to somebody; what is not, is named.
+    /// Checks that every remaining resource has an owner. The error names the leaked ones.
     fn is_clean(&self, state: &State) -> std::result::Result<(), String> {
         let open: Vec<&SnapshotId> = state
             .snapshots
@@ -406,11 +410,11 @@ impl World {
         }
     }
 
-    /// After the end.
+    /// Checks the invariants that must hold after all jobs have ended.
     pub(super) fn judge_end(&mut self) {
         let state = self.leading_state().unwrap();
         for (id, spec) in self.jobs.clone() {
-            // Its restore was refused.
+            // The job's restore was rejected.
             let Some(record) = state.jobs.get(&id) else { continue };
             let rightly = match record.state {
                 JobState::Stopped => record.stopped_by.is_some(),
@@ -477,7 +481,7 @@ fn counts(values: Vec<u64>) -> BTreeMap<u64, u32> {
     counts
 }
 
-/// Whether a directory is that of a snapshot, by their names.
+/// Returns whether a directory belongs to a snapshot, based on their names.
 fn directory_is_of(directory: &str, snapshot: &SnapshotId) -> bool {
     let name = snapshot.as_str();
     directory.ends_with(name)

@@ -23,29 +23,29 @@ use super::leader::Leader;
 use super::world::{TICK_MS, World};
 use crate::disk::Disk;
 
-/// World ticks to a tick of raft.
+/// Simulation ticks per Raft tick.
 const RAFT_TICKS: u64 = 3;
-/// So many times a message may cause another one within one tick.
+/// The maximum number of message delivery rounds per tick.
 const ROUNDS_MAX: usize = 4;
 
-/// What all members have agreed on so far.
+/// The history that all members have agreed on so far.
 #[derive(Default)]
 pub(super) struct History {
-    /// By index: a digest of the answer.
+    /// A digest of the reply at each log index.
     answers: BTreeMap<u64, u64>,
     /// Whether each reservation, by snapshot and nonce, ended as complete.
     ended: BTreeMap<(SnapshotId, String), bool>,
     pub(super) completed: BTreeSet<SnapshotId>,
     pub(super) aborted: BTreeSet<SnapshotId>,
-    /// Snapshots whose files are gone for good as far as the log knows: what is written there later is a stray.
+    /// Snapshots whose files the log records as deleted. Any file written there later is an orphan.
     pub(super) cleaned: BTreeSet<SnapshotId>,
-    /// Completed since somebody looked.
+    /// Snapshots completed since the last invariant check.
     pub(super) fresh: Vec<SnapshotEntry>,
-    /// Jobs that have ended since the judge looked.
+    /// Jobs that have ended since the last invariant check.
     pub(super) ended_jobs: Vec<JobId>,
-    /// Jobs with exactly-once sinks that have begun to write since the judge looked.
+    /// Jobs with exactly-once sinks that have started writing since the last invariant check.
     pub(super) resumed_jobs: Vec<JobId>,
-    /// Savepoints that users have seen as `COMPLETED` since the judge looked.
+    /// Savepoints that users have seen as `COMPLETED` since the last invariant check.
     pub(super) committed_savepoints: Vec<SnapshotEntry>,
     /// All savepoints that users have ever seen as `COMPLETED`.
     shown_completed: BTreeSet<SnapshotId>,
@@ -74,7 +74,7 @@ impl History {
         ended.insert(snapshot.clone());
     }
 
-    /// Records the promises that the state makes about the output of a job.
+    /// Records the guarantees that the state gives about a job's output.
     fn note_promises(&mut self, state: &State, job: &JobId) {
         if state.jobs.get(job).is_some_and(|record| record.state.is_terminal()) {
             self.ended_jobs.push(job.clone());
@@ -110,7 +110,7 @@ impl StateMachine for Machine {
             Command::Abort { snapshot, nonce, .. } => Some((snapshot.clone(), nonce.0.clone(), false)),
             _ => None,
         };
-        // What a failed snapshot has written is gone when it is swept, whoever deletes its entry.
+        // A failed snapshot's files are removed by the sweep, not by the deletion of its entry.
         let has_failed = |id: &SnapshotId| self.state.snapshots.get(id).is_some_and(|entry| entry.failure.is_some());
         let cleans = match &decoded {
             Command::Swept { snapshot } => Some(snapshot.clone()),
@@ -155,20 +155,20 @@ impl StateMachine for Machine {
     }
 }
 
-/// A member that runs.
+/// A running member.
 pub(super) struct Running {
     member: Member<Machine>,
     pub(super) machine: Arc<RwLock<Machine>>,
     status: watch::Receiver<Status>,
     inbox: Vec<Request>,
-    /// Of 8 ticks, so many count.
+    /// The clock speed: ticks that the member sees out of every 8.
     pace: u64,
-    /// Tells this process from those before.
+    /// Distinguishes this process from the member's earlier ones.
     pub(super) process: u64,
     pub(super) leader: Option<Box<Leader>>,
 }
 
-/// Where a member runs, or ran.
+/// A member's machine, which outlives its process.
 pub(super) struct MemberHost {
     disk: Disk,
     pub(super) running: Option<Running>,
@@ -187,7 +187,7 @@ impl Running {
 }
 
 impl World {
-    /// Makes a group of so many members.
+    /// Creates a group of `members` members.
     pub(super) fn found(&mut self, members: u64) {
         for id in 1..=members {
             let skew_ms = self.random.pick(&[0, 0, 40, 700]);
@@ -196,7 +196,7 @@ impl World {
         (1..=members).for_each(|id| self.start_member(id));
     }
 
-    /// Starts a member that does not run.
+    /// Starts a stopped member.
     pub(super) fn start_member(&mut self, id: u64) {
         let founders: Vec<NodeId> = self.places.keys().copied().filter_map(NodeId::new).collect();
         let Some(node) = NodeId::new(id) else { return };
@@ -229,7 +229,7 @@ impl World {
         }
     }
 
-    /// The machine of a member dies.
+    /// Crashes a member's machine.
     pub(super) fn crash_member(&mut self, id: u64) {
         self.note(|| format!("member {id} crashes"));
         self.seen("a JobManager crashes");
@@ -240,7 +240,7 @@ impl World {
         place.skew_ms = skew_ms;
     }
 
-    /// Lets the disk of a member fail in the middle of something: with its machine, or for one sync.
+    /// Injects a disk failure: either a machine crash in mid-operation, or one failed sync.
     pub(super) fn break_disk(&mut self, id: u64) {
         let is_last = self.random.chance(600);
         let after = self.random.below(12);
@@ -250,7 +250,7 @@ impl World {
         }
     }
 
-    /// Ends a member whose disk has failed: its process, or, between two steps of the disk, the machine.
+    /// Handles a disk failure: crashes the machine if the disk has stopped working, otherwise ends only the process.
     fn fail_member(&mut self, id: u64) {
         if self.places[&id].disk.is_failing() {
             return self.crash_member(id);
@@ -262,7 +262,7 @@ impl World {
         }
     }
 
-    /// One tick of all members: messages, clocks, disks.
+    /// Advances the messages, clocks and disks of all members by one tick.
     pub(super) fn step_members(&mut self) {
         let tick = self.now / TICK_MS;
         for round in 0..ROUNDS_MAX {
@@ -283,7 +283,7 @@ impl World {
         }
     }
 
-    /// Lets a member do what was asked of it; false if that is nothing.
+    /// Processes a member's pending work. Returns `false` if there was none.
     fn work_member(&mut self, id: u64, ticks: bool) -> bool {
         let tick = self.now / TICK_MS + id;
         let Some(running) = self.places.get_mut(&id).and_then(|place| place.running.as_mut()) else { return false };

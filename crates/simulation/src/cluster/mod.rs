@@ -37,12 +37,12 @@ use world::{Planted, World};
 
 use crate::seeds::{self, run_all};
 
-/// Lines of a failed run that are shown.
+/// The number of trace lines shown for a failed run.
 const TRACE_LINES: usize = 250;
 
-/// So many seeds, and more, meet everything that is to be tested.
+/// The minimum number of seeds that must cover everything in `MET`.
 const SEEDS_FOR_ALL: usize = 500;
-/// Kinds of trouble, and points of the protocols at which a process was killed, that all seeds together must have met.
+/// The faults and protocol kill points that the seeds must cover together.
 const MET: [&str; 69] = [
     "a JobManager crashes",
     "a JobManager's disk loses a sync",
@@ -87,7 +87,7 @@ const MET: [&str; 69] = [
     "the store does not answer",
     "the store does not list a transaction",
     "the store goes down",
-    // Killed right before these.
+    // A process is killed immediately before these steps.
     "abort",
     "acknowledge",
     "add splits",
@@ -116,18 +116,18 @@ const MET: [&str; 69] = [
     "tell of splits",
 ];
 
-/// What happened.
+/// The summary of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Outcome {
-    /// Of everything that was decided, in order.
+    /// A digest of all decisions, in order.
     digest: u64,
     completed: usize,
     aborted: usize,
-    /// How often each kind of trouble and each step of a protocol was met.
+    /// How often each fault and protocol step occurred.
     reached: BTreeMap<&'static str, u64>,
 }
 
-/// Seeds that tests run.
+/// The default number of seeds.
 const SEEDS: u64 = 1_000;
 
 fn attempt(seed: u64, planted: Planted, trace: Option<Arc<Mutex<Vec<String>>>>) -> Result<Outcome, String> {
@@ -144,7 +144,7 @@ fn attempt(seed: u64, planted: Planted, trace: Option<Arc<Mutex<Vec<String>>>>) 
     })
 }
 
-/// Runs one seed; what went wrong comes with the last that happened before.
+/// Runs one seed. An error includes the end of the trace.
 fn run(seed: u64, planted: Planted) -> Result<Outcome, String> {
     attempt(seed, planted, None).map_err(|error| {
         let trace = Arc::new(Mutex::new(Vec::new()));
@@ -178,7 +178,7 @@ fn a_seed_replays_exactly() {
     }
 }
 
-/// What is said about a bug that is planted: the first of so many seeds that meets it.
+/// Returns the error of the first seed below `seeds` that detects an injected bug.
 fn caught(planted: Planted, seeds: u64) -> String {
     let found = seeds::first_failure(seeds, |seed| attempt(seed, planted, None));
     let (seed, error) = found.unwrap_or_else(|| panic!("{planted:?} is not noticed"));
@@ -200,7 +200,7 @@ fn an_early_notify_is_caught() {
 #[test]
 fn a_lost_compensation_is_caught() {
     let error = caught(Planted::LostCompensation, 100);
-    // Files are left behind: for ever, or with an entry that somebody has deleted.
+    // Files leak, either indefinitely or after their entry is deleted.
     assert!(["it does not come to rest", "bytes are stored"].iter().any(|what| error.contains(what)), "{error}");
 }
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use weir_state::store::{Created, NewFile, SnapshotStore, StoredFile};
 use weir_types::{Code, Error, Result};
 
-/// Who writes: what was not synced is lost with it.
+/// The id of a writer, whose unsynced files are lost when it crashes.
 pub(super) type Writer = String;
 
 /// All directories, on one disk.
@@ -25,24 +25,23 @@ type Directory = BTreeMap<String, File>;
 #[derive(Clone)]
 struct File {
     bytes: Arc<Vec<u8>>,
-    /// Who would take it along in a crash; none: it is durable.
+    /// The writer whose crash would lose the file, or `None` if it is durable.
     unsynced_of: Option<Writer>,
 }
 
-/// One directory of it, as the production code for manifests sees it.
+/// One directory of the storage, as seen by the production manifest code.
 pub(super) struct View {
     storage: Storage,
     path: String,
 }
 
 impl Storage {
-    /// A directory.
+    /// Returns a view of a directory.
     pub(super) fn open(&self, path: &str) -> View {
         View { storage: self.clone(), path: path.to_owned() }
     }
 
-    /// Takes all the room that is left, or gives it back. What is there can still be read and deleted, and a file without a byte
-    /// has its place.
+    /// Sets whether the disk is full. A full disk still allows reads, deletes and empty files.
     pub(super) fn fill(&self, full: bool) {
         self.full.store(full, Ordering::Relaxed);
     }
@@ -54,7 +53,7 @@ impl Storage {
         }
     }
 
-    /// Makes a directory if it is not there.
+    /// Creates a directory if it does not exist.
     pub(super) fn make(&self, path: &str) -> Result<()> {
         let mut directories = self.directories.lock();
         if !directories.contains_key(path) {
@@ -92,27 +91,27 @@ impl Storage {
         }
     }
 
-    /// A machine crashed: what it had not synced is lost.
+    /// Discards the unsynced files of a crashed writer.
     pub(super) fn crash(&self, writer: &Writer) {
         for directory in self.directories.lock().values_mut() {
             directory.retain(|_, file| file.unsynced_of.as_ref() != Some(writer));
         }
     }
 
-    /// A durable file.
+    /// Reads a file, provided that it is durable.
     pub(super) fn read(&self, path: &str, name: &str) -> Option<Arc<Vec<u8>>> {
         let directories = self.directories.lock();
         let file = directories.get(path)?.get(name).filter(|file| file.unsynced_of.is_none())?;
         Some(file.bytes.clone())
     }
 
-    /// Bytes by directory.
+    /// Returns the size of each directory in bytes.
     pub(super) fn sizes(&self) -> BTreeMap<String, u64> {
         let size = |directory: &Directory| directory.values().map(|file| file.bytes.len() as u64).sum();
         self.directories.lock().iter().map(|(path, directory)| (path.clone(), size(directory))).collect()
     }
 
-    /// The names in a directory.
+    /// Lists the files in a directory.
     pub(super) fn names(&self, path: &str) -> Vec<String> {
         self.directories.lock().get(path).map(|directory| directory.keys().cloned().collect()).unwrap_or_default()
     }

@@ -19,7 +19,7 @@ use super::jobs::SINK;
 /// One input record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Record {
-    /// Where it goes.
+    /// The routing key.
     pub(super) key: u32,
     /// Unique among all records.
     pub(super) value: u64,
@@ -51,18 +51,18 @@ impl Txn {
     }
 }
 
-/// How far a transaction is.
+/// The state of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TxnState {
     Open,
     Prepared,
     Committed,
     Aborted,
-    /// It was prepared, and the store has aborted it by itself, as a Kafka broker does.
+    /// The store aborted the prepared transaction on its own, as a Kafka broker does.
     TimedOut,
 }
 
-/// What is in a transaction.
+/// A transaction's state and records.
 struct FakeTransaction {
     state: TxnState,
     /// The barrier that it was prepared under.
@@ -70,7 +70,7 @@ struct FakeTransaction {
     records: Vec<u64>,
 }
 
-/// What the store is asked to do.
+/// A request to the store.
 #[derive(Clone, Debug)]
 pub(super) enum Call {
     CreateGroup(GroupName, StreamName, JobId, StreamCut),
@@ -83,13 +83,13 @@ pub(super) enum Call {
     DeleteGroup(GroupName, JobId),
     Pin(StreamName, PinHolder, StreamCut),
     Unpin(StreamName, PinHolder),
-    /// Commits these transactions by their handles, and then settles all others of a job that the store lists.
+    /// Commits these transactions by handle, then commits or aborts the job's other transactions that the store lists.
     Settle(JobId, Settlement, Vec<SinkTransaction>),
     /// Commits the transactions of a restored snapshot.
     CommitRestored(Vec<SinkTransaction>),
 }
 
-/// The whole store.
+/// The simulated stream store.
 #[derive(Default)]
 pub(super) struct Store {
     pub(super) down: bool,
@@ -97,27 +97,27 @@ pub(super) struct Store {
     pub(super) hides_transactions: bool,
     /// The settlements of this job fail, although its sinks can write.
     pub(super) stalled_job: Option<JobId>,
-    /// By stream and partition; heads rise when retention truncates.
+    /// The partitions of each stream. Retention advances their heads.
     pub(super) streams: BTreeMap<StreamName, Vec<Partition>>,
     groups: BTreeMap<GroupName, Group>,
     pub(super) pins: BTreeMap<(StreamName, PinHolder), StreamCut>,
-    /// Whom the newest attempts of jobs have replaced may not write.
+    /// The current writers of each job. Replaced writers are fenced.
     fences: BTreeMap<JobId, Writers>,
     txns: BTreeMap<Txn, FakeTransaction>,
-    /// What plain sinks wrote.
+    /// The output of non-transactional sinks.
     plain: BTreeMap<JobId, Vec<u64>>,
 }
 
 /// One partition of an input stream.
 #[derive(Default)]
 pub(super) struct Partition {
-    /// What lies below was truncated; kept for the judge.
+    /// The first readable offset. Truncated records are kept for the invariant checks.
     pub(super) head: u64,
     pub(super) records: Vec<Record>,
 }
 
 impl Store {
-    /// Carries out a call.
+    /// Executes a request.
     pub(super) fn call(&mut self, now: Millis, call: Call) -> Result<()> {
         match call {
             Call::CreateGroup(name, stream, job, positions) => {
@@ -211,8 +211,8 @@ impl Store {
         expired.flat_map(|(_, written)| &written.records).copied().collect()
     }
 
-    /// Commits what an attempt has prepared up to a mark, and gives up what attempts below have left. One that is older than
-    /// the fence decides nothing.
+    /// Commits an attempt's prepared transactions up to a mark, and aborts those left by earlier attempts. A settlement
+    /// older than the fence is rejected.
     fn resolve_output(&mut self, job: &JobId, settlement: Settlement) -> Result<()> {
         if let Some(below) = &settlement.below {
             let fence = self.fences.entry(job.clone()).or_default();
@@ -234,7 +234,7 @@ impl Store {
         Ok(())
     }
 
-    /// A record of a transactional sink; begins the transaction if need be.
+    /// Appends a record to a transaction, beginning the transaction if necessary.
     pub(super) fn append(&mut self, txn: &Txn, value: u64) -> Result<()> {
         self.check_fence(txn)?;
         let fresh = || FakeTransaction { state: TxnState::Open, mark: None, records: Vec::new() };
@@ -246,7 +246,7 @@ impl Store {
         Ok(())
     }
 
-    /// Ends the appends of a transaction. One without records needs none.
+    /// Prepares a transaction. Returns `false` if it has no records and so needs no commit.
     pub(super) fn prepare(&mut self, txn: &Txn, mark: BarrierId) -> Result<bool> {
         self.check_fence(txn)?;
         match self.txns.get_mut(txn) {
@@ -268,30 +268,30 @@ impl Store {
         }
     }
 
-    /// A record of a plain sink.
+    /// Writes a record of a non-transactional sink.
     pub(super) fn write(&mut self, job: &JobId, value: u64) {
         self.plain.entry(job.clone()).or_default().push(value);
     }
 
-    /// Time has passed.
+    /// Advances the time of all reader groups.
     pub(super) fn tick(&mut self, now: Millis) {
         for group in self.groups.values_mut() {
             group.apply(now, Command::Tick).unwrap();
         }
     }
 
-    /// It is back after an outage.
+    /// Ends an outage.
     pub(super) fn resume(&mut self, now: Millis) {
         self.down = false;
         self.groups.values_mut().for_each(|group| group.resume(now));
     }
 
-    /// Every group.
+    /// Describes all reader groups.
     pub(super) fn groups(&self) -> Vec<GroupInfo> {
         self.groups.values().map(Group::info).collect()
     }
 
-    /// One group.
+    /// Describes one reader group.
     pub(super) fn group(&self, name: &GroupName) -> Option<GroupInfo> {
         self.groups.get(name).map(Group::info)
     }
@@ -306,7 +306,7 @@ impl Store {
             .collect()
     }
 
-    /// What committed readers of a job's output see.
+    /// Returns the job's output that read-committed readers see.
     pub(super) fn output(&self, job: &JobId) -> Vec<u64> {
         let committed =
             self.txns.iter().filter(|(txn, written)| txn.job == *job && written.state == TxnState::Committed);
@@ -314,7 +314,7 @@ impl Store {
         committed.chain(self.plain.get(job).into_iter().flatten().copied()).collect()
     }
 
-    /// What was ever written for a job and not taken back.
+    /// Returns all records written for a job that were not rolled back.
     pub(super) fn everything(&self, job: &JobId) -> Vec<u64> {
         let is_kept = |txn: &Txn, written: &FakeTransaction| match written.state {
             TxnState::Aborted => false,
@@ -326,7 +326,7 @@ impl Store {
         kept.chain(self.plain.get(job).into_iter().flatten().copied()).collect()
     }
 
-    /// Lets retention drop what no pin holds.
+    /// Applies retention, dropping the records that no pin holds.
     pub(super) fn truncate(&mut self, stream: &StreamName) {
         let pins: Vec<&StreamCut> = self.pins.iter().filter(|((of, _), _)| of == stream).map(|(_, cut)| cut).collect();
         let Some(partitions) = self.streams.get_mut(stream).filter(|_| !pins.is_empty()) else { return };

@@ -15,7 +15,7 @@ use weir_types::{Code, Error};
 use super::store::{Record, Txn};
 use super::world::World;
 
-/// What flows from a source to a sink.
+/// An element of a channel from a source to a sink.
 #[derive(Clone, Debug)]
 pub(super) enum Element {
     Record(Record),
@@ -26,15 +26,15 @@ pub(super) enum Element {
 /// Count and sum by key.
 pub(super) type Sums = BTreeMap<u32, (u64, u64)>;
 
-/// One subtask that runs.
+/// A running subtask.
 pub(super) struct Subtask {
-    /// What it calls itself, by the attempt that has started it; a later one may have taken it over.
+    /// The subtask's id in the attempt that started it. A later attempt may have adopted it.
     pub(super) id: SubtaskId,
     pub(super) state: SubtaskState,
-    /// It is to end, and may not know yet.
+    /// Whether the subtask was cancelled. It may not have noticed yet.
     pub(super) cancelled: bool,
     pub(super) parallelism: u32,
-    /// With which subtasks of the other chain it exchanges records.
+    /// The subtasks of the other chain with which it exchanges records.
     pub(super) peers: Range<u32>,
     pub(super) role: Role,
 }
@@ -46,12 +46,12 @@ pub(super) enum Role {
 
 pub(super) struct Source {
     pub(super) splits: Vec<SplitPosition>,
-    /// Those that are not read yet.
+    /// Splits that are assigned but may not be read yet.
     held: Vec<SplitPosition>,
-    /// Barriers that it was told to let in.
+    /// Barriers waiting to be injected.
     pub(super) barriers: VecDeque<Barrier>,
     last: BarrierId,
-    /// It has let in the barrier of a stop, and reads no further before it knows what has become of that.
+    /// The injected barrier of a stop. The source pauses until it learns that snapshot's outcome.
     stopping: Option<(BarrierId, StopMode)>,
     pub(super) ended: bool,
 }
@@ -68,11 +68,11 @@ pub(super) struct Sink {
     txn: u64,
     /// The prepared transactions that no completed snapshot is known to cover.
     pending: Vec<PreparedTransaction>,
-    /// A snapshot's file is being written.
+    /// The number of snapshot files being written.
     pub(super) writing: usize,
 }
 
-/// What a step of a subtask comes to.
+/// The result of one step of a subtask.
 pub(super) enum Outcome {
     Nothing,
     /// A barrier has passed: this is the subtask's part of the snapshot.
@@ -89,7 +89,7 @@ pub(super) enum SnapshotPart {
 }
 
 impl Subtask {
-    /// A subtask of a deployment; sinks load their state when they start to run.
+    /// Creates a subtask of a deployment. Sinks load their state when they start running.
     pub(super) fn new(id: SubtaskId, deployment: &Deployment, transactional: bool) -> Self {
         let role = match id.chain {
             super::jobs::SOURCE => Role::Source(Source {
@@ -113,7 +113,7 @@ impl Subtask {
         Self { id, state: SubtaskState::Starting, cancelled: false, parallelism, peers, role }
     }
 
-    /// A number that grows with every record that it takes.
+    /// Returns a counter that increases with every processed record.
     pub(super) fn rows(&self) -> u64 {
         match &self.role {
             Role::Source(source) => source.splits.iter().map(|split| split.offset).sum(),
@@ -121,7 +121,7 @@ impl Subtask {
         }
     }
 
-    /// One step.
+    /// Runs one step.
     pub(super) fn step(&mut self, world: &mut World) -> Outcome {
         match &mut self.role {
             Role::Source(source) => source.step(world, &self.id, self.peers.clone()),
@@ -139,7 +139,7 @@ impl Source {
             if barrier.id <= self.last {
                 return Outcome::Nothing;
             }
-            // There is no later one unless a stop has failed, whether or not that was heard.
+            // A later barrier implies that any pending stop has failed, even if the notification was lost.
             if let Err(error) = self.stop_failed() {
                 return Outcome::Failed(error);
             }
@@ -176,7 +176,7 @@ impl Source {
         Outcome::Nothing
     }
 
-    /// Splits have come; it may know them.
+    /// Adds splits, ignoring those already being read.
     pub(super) fn add(&mut self, splits: impl Iterator<Item = SplitPosition>, are_held: bool) {
         let is_new = |split: &SplitPosition| self.splits.iter().all(|known| known.split != split.split);
         let new: Vec<_> = splits.filter(is_new).collect();
@@ -184,7 +184,8 @@ impl Source {
         if are_held { &mut self.held } else { &mut self.splits }.extend(new);
     }
 
-    /// A snapshot has ended; how, if it was that of the stop which this source waits for, decides how it goes on.
+    /// Handles the end of a snapshot. If the source is waiting for it to stop, the outcome decides how the source
+    /// continues.
     pub(super) fn hear(
         &mut self,
         world: &mut World,
@@ -202,7 +203,7 @@ impl Source {
         }
     }
 
-    /// It reads on, unless windows have fired that were not over.
+    /// Resumes after a failed stop, or fails if a drain has already fired windows early.
     fn stop_failed(&mut self) -> Result<(), Error> {
         match self.stopping.take() {
             Some((_, StopMode::Drain)) => {
@@ -212,7 +213,7 @@ impl Source {
         }
     }
 
-    /// Nothing comes any more.
+    /// Sends the end of input to all peers.
     pub(super) fn end(&mut self, world: &mut World, id: &SubtaskId, peers: Range<u32>) {
         self.ended = true;
         peers.into_iter().for_each(|to| world.emit(id, to, Element::End));
@@ -256,7 +257,7 @@ impl Sink {
             false => world.store.write(&id.job, record.value),
             true => {
                 let txn = self.txn_of(id);
-                // A fenced attempt writes into the void until it is stopped.
+                // The writes of a fenced attempt are discarded until it is stopped.
                 let _fenced = world.store.append(&txn, record.value);
             }
         }
@@ -268,7 +269,7 @@ impl Sink {
             return;
         }
         if barrier.id > current {
-            // The one before has failed somewhere.
+            // The previous snapshot has failed elsewhere.
             self.blocked.clear();
             self.aligning = Some(barrier);
         }
@@ -285,7 +286,7 @@ impl Sink {
             match world.store.prepare(&txn, barrier.id) {
                 Ok(true) => self.pending.push(PreparedTransaction { barrier: barrier.id, handle: txn.handle() }),
                 Ok(false) => {}
-                // Fenced: what it has taken is for the attempt that has replaced it.
+                // This sink is fenced. The attempt that replaced it reprocesses its records.
                 Err(_) => return Outcome::Nothing,
             }
         }
@@ -295,7 +296,7 @@ impl Sink {
         )
     }
 
-    /// A snapshot has failed: its barrier is waited for no longer, and not looked at if it comes after this.
+    /// Cancels alignment for a failed snapshot, and ignores its barrier if it arrives later.
     pub(super) fn forget(&mut self, barrier: BarrierId) {
         if self.aligning.as_ref().is_some_and(|aligning| aligning.id <= barrier) {
             self.aligning = None;
@@ -304,7 +305,7 @@ impl Sink {
         self.last = self.last.max(barrier);
     }
 
-    /// What was prepared up to this barrier is decided.
+    /// Drops the pending transactions up to `barrier`, which are now decided.
     pub(super) fn committed(&mut self, barrier: BarrierId) {
         self.pending.retain(|pending| pending.barrier > barrier);
     }

@@ -26,7 +26,7 @@ use writes::Write;
 /// Messages kept for the next session.
 const UNSENT_MAX: usize = 256;
 
-/// A process.
+/// A simulated TaskManager process.
 pub(super) struct TaskManager {
     pub(super) id: TaskManagerId,
     pub(super) slots: u32,
@@ -34,26 +34,26 @@ pub(super) struct TaskManager {
     fences: BTreeMap<JobId, Attempt>,
     attempts: BTreeMap<JobId, Running>,
     waiting: BTreeMap<JobId, Box<Deployment>>,
-    /// Subtasks that run on while their job restarts, and the attempt that takes them over.
+    /// Subtasks that keep running while their job restarts, and the attempt that adopts them.
     retained: BTreeMap<JobId, (Attempt, BTreeSet<SubtaskKey>)>,
     pub(super) session: Option<u64>,
     pub(super) connecting: bool,
     pub(super) heard_at: u64,
     heartbeat_at: u64,
-    /// It stands still until then.
+    /// The time until which the process is paused.
     pub(super) paused_until: u64,
     pub(super) unsent: VecDeque<FromTaskManager>,
-    /// Files being written, by snapshot and by what their writers call themselves.
+    /// Files being written, by snapshot and original subtask id.
     writes: BTreeMap<(SnapshotId, SubtaskId), Write>,
-    /// How subtasks have ended of attempts that no leader has let go.
+    /// The final subtask statuses of attempts that no leader has released.
     over: BTreeMap<(JobId, Attempt), Vec<SubtaskStatus>>,
-    /// Snapshots that have failed: nobody here begins to write one.
+    /// Failed snapshots, for which no new write may start.
     failed: BTreeSet<SnapshotId>,
 }
 
 struct Running {
     attempt: Attempt,
-    /// By their names in this attempt; they call themselves by the one that has started them.
+    /// The subtasks, keyed by their ids in this attempt. Each keeps its original id internally.
     subtasks: BTreeMap<SubtaskId, Subtask>,
 }
 
@@ -79,7 +79,7 @@ impl TaskManager {
         }
     }
 
-    /// How it introduces itself.
+    /// Returns the registration message.
     pub(super) fn registration(&self) -> Registration {
         let subtasks = self.attempts.values().flat_map(|running| &running.subtasks);
         let here = subtasks.map(|(id, task)| SubtaskStatus::new(id.clone(), task.state.clone()));
@@ -132,14 +132,14 @@ impl TaskManager {
         self.say(FromTaskManager::Status(SubtaskStatus::new(subtask, state)));
     }
 
-    /// Refuses a leader whose term is over.
+    /// Records a leader's term. Returns `false` if it is stale.
     pub(super) fn enter_term(&mut self, term: Term) -> bool {
         let counts = term >= self.term;
         self.term = self.term.max(term);
         counts
     }
 
-    /// Carries out a command.
+    /// Executes a command.
     pub(super) fn on_command(&mut self, world: &mut World, command: ToTaskManager) {
         let term = match &command {
             ToTaskManager::Registered(registered) => registered.term,
@@ -239,7 +239,7 @@ impl TaskManager {
         }
     }
 
-    /// Only these subtasks of a job run on, in this attempt.
+    /// Keeps only the given subtasks of a job running, for the given attempt.
     fn retain(&mut self, world: &mut World, RetainSubtasks { job, attempt, subtasks, .. }: RetainSubtasks) {
         if self.fences.get(&job).is_some_and(|fence| attempt < *fence) {
             return;
@@ -259,14 +259,14 @@ impl TaskManager {
         }
     }
 
-    /// What a subtask is called outside.
+    /// Maps a subtask's original id to its id in the current attempt.
     fn named(&self, own: &SubtaskId) -> SubtaskId {
         let running = self.attempts.get(&own.job);
         let found = running.and_then(|running| running.subtasks.iter().find(|(_, task)| task.id == *own));
         found.map_or_else(|| own.clone(), |(id, _)| id.clone())
     }
 
-    /// A subtask has connected and loads its state.
+    /// Starts a connected subtask and loads its state.
     fn start(&mut self, world: &mut World, id: &SubtaskId, restore: Option<&weir_types::deployment::Restore>) {
         let Some(task) = self.attempts.get_mut(&id.job).and_then(|running| running.subtasks.get_mut(id)) else {
             return;
@@ -286,7 +286,7 @@ impl TaskManager {
         self.say_status(id.clone(), SubtaskState::Running);
     }
 
-    /// Cancels subtasks of a job. Until they hear of it they go on as if nothing had happened.
+    /// Cancels subtasks of a job. They keep running until the cancellation reaches them.
     fn stop_running(&mut self, world: &mut World, job: &JobId, which: impl Fn(&SubtaskId) -> bool) {
         let Some(running) = self.attempts.get_mut(job) else { return };
         for (_, task) in running.subtasks.iter_mut().filter(|(id, task)| which(id) && !task.cancelled) {
@@ -300,12 +300,12 @@ impl TaskManager {
         }
     }
 
-    /// A subtask has ended, which calls itself so.
+    /// Handles the end of the subtask whose original id is `own`.
     pub(super) fn end(&mut self, world: &mut World, own: &SubtaskId, state: SubtaskState) {
         let id = self.named(own);
         let Some(running) = self.attempts.get_mut(&id.job) else { return };
         let Some(task) = running.subtasks.remove(&id) else { return };
-        // What breaks off because it is cancelled has not failed.
+        // An error after cancellation is not a failure.
         let state = match state {
             SubtaskState::Failed(_) if task.cancelled => SubtaskState::Cancelled,
             state => state,
@@ -406,7 +406,7 @@ impl TaskManager {
         }
     }
 
-    /// One tick: every subtask may do something.
+    /// Runs one tick, in which every subtask may take a step.
     pub(super) fn tick(&mut self, world: &mut World) {
         if world.now < self.paused_until {
             return;
@@ -448,7 +448,7 @@ impl TaskManager {
         }
     }
 
-    /// A random subtask, if any runs here.
+    /// Returns an arbitrary running subtask, if any.
     pub(super) fn any_subtask(&self) -> Option<SubtaskId> {
         self.attempts.values().flat_map(|running| running.subtasks.keys()).next().cloned()
     }

@@ -6,7 +6,7 @@ use super::world::World;
 use crate::network::{Network, Weather};
 use crate::random::Random;
 
-/// How often what goes wrong, in thousandths a tick, and how slow things are.
+/// Fault probabilities, in thousandths per tick, and delays.
 pub(super) struct Troubles {
     pub(super) crash_member: u64,
     pub(super) crash_manager: u64,
@@ -31,7 +31,7 @@ pub(super) struct Troubles {
 }
 
 impl Troubles {
-    /// Those of a seed: some kinds of trouble at a time, so that each is met without all others too.
+    /// Chooses a seed's fault rates. Only some faults are enabled, so that each also occurs without the others.
     pub(super) fn new(random: &mut Random) -> Self {
         Self {
             crash_member: random.pick(&[0, 2, 6, 15]),
@@ -55,7 +55,7 @@ impl Troubles {
     }
 }
 
-/// A network between members that is as bad as a seed says.
+/// Creates the members' network with fault rates chosen by the seed.
 pub(super) fn bad_network(random: &mut Random) -> Network {
     let mut network = Network::default();
     network.weather = Weather {
@@ -139,7 +139,7 @@ impl World {
         self.users();
     }
 
-    /// Thousandths of ticks in which the user of a job wants something.
+    /// Returns the probability of a user request for a job, in thousandths per tick.
     pub(super) fn troubles_of_users(&self) -> u64 {
         self.troubles.user
     }

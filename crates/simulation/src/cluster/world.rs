@@ -27,21 +27,21 @@ use super::troubles::{Troubles, bad_network};
 use crate::network::{Network, Weather};
 use crate::random::Random;
 
-/// What a tick of the world is.
+/// The duration of a simulation tick.
 pub(super) const TICK_MS: u64 = 20;
-/// Of a thousand seeds, so many go on with a full disk when all else is well again.
+/// Seeds per thousand that continue with a full disk after the other faults have ended.
 const WITHOUT_ROOM: u64 = 250;
-/// Of a thousand seeds, so many go on with a lull and some more records.
+/// Seeds per thousand that continue with an idle period and then more records.
 const WITH_LULL: u64 = 150;
-/// Of a thousand seeds, so many go on with a restore when all jobs have ended.
+/// Seeds per thousand that continue with a restore after all jobs have ended.
 const WITH_RESTORE: u64 = 200;
-/// How long things go wrong, and for how long they do again after such a restore.
+/// How long faults are injected initially, and again after such a restore.
 const TROUBLED_MS: u64 = 4_000;
 const TROUBLED_AGAIN_MS: u64 = 1_500;
 /// When virtual time begins.
 const EPOCH_MS: u64 = 1_000_000;
 
-/// What is broken on purpose, in the fakes or in the shell, to see that it is noticed.
+/// A bug injected into the fakes or the shell, to verify that the simulation detects it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Planted {
     #[default]
@@ -50,7 +50,7 @@ pub(super) enum Planted {
     SkippedFence,
     /// Subtasks are told of a completion before it is committed.
     EarlyNotify,
-    /// The files of failed snapshots stay.
+    /// The files of failed snapshots are not deleted.
     LostCompensation,
     /// A snapshot is aborted although its manifest may still appear.
     AbortWithoutMarker,
@@ -58,11 +58,11 @@ pub(super) enum Planted {
     UnsyncedAck,
     /// Files are written before their bytes are granted.
     IgnoredGrant,
-    /// A snapshot under way holds nothing in the streams.
+    /// An in-flight snapshot does not pin its streams.
     SkippedPin,
-    /// Sinks that an attempt has taken over are shut out like those that it has replaced.
+    /// Sinks that an attempt has adopted are fenced like those that it has replaced.
     WholeFence,
-    /// Heartbeats do not show that records have come.
+    /// Heartbeats do not report processed records.
     UncountedRows,
     /// Transactions are committed if the store lists them, and not by their handles.
     CommitByListing,
@@ -89,12 +89,12 @@ pub(super) struct World {
     pub(super) store: Store,
     pub(super) storage: Storage,
     pub(super) managers: BTreeMap<TaskManagerId, TaskManager>,
-    /// Of each TaskManager.
+    /// Slots per TaskManager.
     slots: u32,
     pub(super) sessions: BTreeMap<u64, Session>,
     channels: BTreeMap<ChannelKey, std::collections::VecDeque<Element>>,
     pub(super) jobs: BTreeMap<JobId, JobSpec>,
-    /// Requests for snapshots on a full disk that are not answered yet, and who was asked.
+    /// Pending snapshot requests made while the disk is full, and the leaders that received them.
     pub(super) unanswered: BTreeMap<RequestId, (JobId, Leadership)>,
     /// Jobs that their users have cancelled.
     pub(super) cancelled: BTreeSet<JobId>,
@@ -181,7 +181,7 @@ impl World {
 
     // --- time -----------------------------------------------------------------------------------------------------
 
-    /// Does something later.
+    /// Schedules an action after a delay.
     pub(super) fn after(&mut self, delay_ms: u64, deed: impl FnOnce(&mut World) + 'static) {
         self.at(self.now + delay_ms, deed);
     }
@@ -191,25 +191,25 @@ impl World {
         self.queue.insert((at, number), Box::new(deed));
     }
 
-    /// The clock of a member; 0 is the store's.
+    /// Returns the time on a member's clock. Member 0 is the store.
     pub(super) fn clock(&self, member: u64) -> Millis {
         let skew_ms = self.places.get(&member).map_or(0, |place| place.skew_ms);
         Millis(EPOCH_MS + self.now + skew_ms)
     }
 
-    /// How long a step of work takes.
+    /// Returns a random duration for one step of work.
     pub(super) fn work_delay(&mut self) -> u64 {
         let max = if self.troubled { self.troubles.delay_max_ms } else { TICK_MS };
         self.random.below(max + 1)
     }
 
-    /// A number that was never given out before.
+    /// Returns a unique number.
     pub(super) fn next_number(&mut self) -> u64 {
         self.numbers += 1;
         self.numbers
     }
 
-    /// One tick of everything.
+    /// Advances the whole simulation by one tick.
     pub(super) fn step(&mut self) {
         self.now += TICK_MS;
         self.step_members();
@@ -229,7 +229,7 @@ impl World {
         self.judge();
     }
 
-    /// Runs until everything has healed and ended.
+    /// Runs until all faults have healed and all jobs have ended.
     pub(super) fn run(&mut self) {
         self.trouble_for(TROUBLED_MS);
         if self.random.chance(WITHOUT_ROOM) {
@@ -308,19 +308,19 @@ impl World {
         running.is_some_and(|running| running.process == leadership.process)
     }
 
-    /// Tells a leader something, if it still leads.
+    /// Delivers an event to a leader, unless it has lost leadership.
     pub(super) fn tell_leader(&mut self, leadership: Leadership, event: Event) {
         self.with_leadership(leadership, |leader, world| leader.tell(world, event));
     }
 
-    /// Lets a leader do something, if it still leads.
+    /// Runs `act` on a leader, unless it has lost leadership.
     pub(super) fn with_leadership(&mut self, leadership: Leadership, act: impl FnOnce(&mut Leader, &mut World)) {
         if self.leads(leadership) {
             self.with_leader(leadership.member, act);
         }
     }
 
-    /// Somebody who leads and has taken over.
+    /// Returns a member that leads and has finished recovery.
     pub(super) fn any_leader(&self) -> Option<u64> {
         let leads = |place: &MemberHost| {
             let leader = place.running.as_ref().and_then(|running| running.leader.as_ref());
@@ -329,7 +329,7 @@ impl World {
         self.places.iter().find(|(_, place)| leads(place)).map(|(id, _)| *id)
     }
 
-    /// Asks whoever leads for something.
+    /// Runs `ask` on the current leader, if any.
     pub(super) fn ask_leader<R>(&mut self, ask: impl FnOnce(&mut Leader, &mut World) -> R) -> Option<R> {
         let member = self.any_leader()?;
         self.with_leader(member, ask)
@@ -346,7 +346,7 @@ impl World {
 
     // --- TaskManagers ---------------------------------------------------------------------------------------------
 
-    /// Lets a TaskManager do something, if it is alive.
+    /// Runs `act` on a TaskManager, if it is alive.
     pub(super) fn with_manager(&mut self, id: &TaskManagerId, act: impl FnOnce(&mut TaskManager, &mut World)) {
         if let Some(mut manager) = self.managers.remove(id) {
             act(&mut manager, self);
@@ -359,14 +359,14 @@ impl World {
         self.after(0, move |world| world.crash_manager(&id));
     }
 
-    /// A machine dies, and another one takes its place.
+    /// Crashes a TaskManager and starts a replacement.
     pub(super) fn crash_manager(&mut self, id: &TaskManagerId) {
         let Some(dead) = self.managers.remove(id) else { return };
         self.note(|| format!("{id} crashes"));
         self.seen("a TaskManager crashes");
         self.storage.crash(&id.to_string());
         if let Some(session) = dead.session {
-            // Some crashes nobody is told of: silence says it.
+            // Some crashes are detected only by the heartbeat timeout.
             match self.random.chance(700) {
                 true => self.break_session(session),
                 false => drop(self.sessions.remove(&session)),
@@ -379,7 +379,7 @@ impl World {
         self.after(back, World::start_manager);
     }
 
-    /// Some of those who exchanged records with somebody who is gone notice by themselves.
+    /// Makes some peers of a lost subtask detect the broken exchange themselves.
     fn break_exchanges(&mut self, job: &JobId, attempt: Attempt) {
         if self.jobs[job].one_to_one {
             // Pairs share a slot.
@@ -447,9 +447,9 @@ impl World {
         self.store.resume(now);
     }
 
-    /// Whether a process dies at this point of the protocol; that it came here is noted.
+    /// Returns whether to kill the process at this protocol step, and records the step for coverage.
     pub(super) fn strikes(&mut self, step: &'static str) -> bool {
-        // Few seeds come to these steps at all.
+        // Few seeds reach these steps, so they get a higher weight.
         let weight = match step {
             "rescale" | "output lost" => 8,
             "complete" => 4,
@@ -463,19 +463,19 @@ impl World {
         strikes
     }
 
-    /// Something worth testing has happened.
+    /// Records an event for coverage.
     pub(super) fn seen(&mut self, what: &'static str) {
         *self.reached.entry(what).or_default() += 1;
     }
 
-    /// Says what happens, if anybody listens.
+    /// Adds a line to the trace, if tracing is enabled.
     pub(super) fn note(&self, what: impl FnOnce() -> String) {
         if let Some(trace) = &self.trace {
             trace.lock().push(format!("{:>6} {}", self.now, what()));
         }
     }
 
-    /// A user's request for a snapshot has ended.
+    /// Checks the response to a user's snapshot request.
     pub(super) fn answered(&mut self, request: &RequestId, result: &Result<SnapshotId>) {
         self.unanswered.remove(request);
         if let Ok(snapshot) = result {

@@ -16,18 +16,18 @@ use crate::random::Random;
 use weir_replication::stepwise::Request;
 use weir_replication::{Error, Result};
 
-/// Operations under way at one time.
+/// The maximum number of operations in flight.
 const OUTSTANDING_MAX: usize = 4;
-/// Nobody waits longer than so many ticks for an answer.
+/// The longest client timeout, in ticks.
 const PATIENCE_MAX: u64 = 12;
 
 struct Write {
     operation: u32,
-    /// What had been promised when it was first asked for.
+    /// The clients' `floor` when the write was first submitted.
     floor: u32,
-    /// Its answer; none: it is to be asked for again.
+    /// The pending response, or `None` if the write must be resubmitted.
     answer: Option<oneshot::Receiver<Result<Bytes>>>,
-    /// Ticks after which it is asked for again, of somebody else perhaps.
+    /// Ticks until the write is retried, possibly on another member.
     patience: u64,
 }
 
@@ -44,13 +44,13 @@ pub(super) struct Clients {
     operations: u32,
     writes: Vec<Write>,
     reads: Vec<Read>,
-    /// Whatever is written or read from now on stands behind so many operations.
+    /// The number of operations that every future read or write must be ordered after.
     floor: u32,
     acknowledged: BTreeMap<u32, u32>,
 }
 
 impl Clients {
-    /// Clients; `careless` ones read without asking whether the leader leads.
+    /// Creates the clients. If `careless`, they read without confirming leadership.
     pub(super) fn new(careless: bool) -> Self {
         Self {
             careless,
@@ -63,7 +63,7 @@ impl Clients {
         }
     }
 
-    /// Asks for something new, and again for what had no answer.
+    /// Submits new operations and retries unanswered ones.
     pub(super) fn act(&mut self, random: &mut Random, running: &mut BTreeMap<u64, &mut Running>) {
         if self.asking && self.writes.len() < OUTSTANDING_MAX && random.chance(400) {
             self.write();
@@ -88,7 +88,7 @@ impl Clients {
         }
     }
 
-    /// Takes the answers.
+    /// Processes responses.
     pub(super) fn hear(&mut self, running: &mut BTreeMap<u64, &mut Running>) {
         for mut read in std::mem::take(&mut self.reads) {
             match (read.answer.try_recv(), running.get(&read.member)) {
@@ -122,7 +122,7 @@ impl Clients {
         }
     }
 
-    /// No new operations from now on.
+    /// Stops submitting new operations.
     pub(super) fn stop_asking(&mut self) {
         self.asking = false;
         self.reads.clear();
@@ -133,12 +133,12 @@ impl Clients {
         self.write()
     }
 
-    /// Whether everything asked for was answered.
+    /// Returns whether all writes have been acknowledged.
     pub(super) fn are_idle(&self) -> bool {
         self.writes.is_empty()
     }
 
-    /// Checks that everything that was acknowledged is where it was said to be; returns how much that is.
+    /// Checks that every acknowledged write is at its reported position, and returns their number.
     pub(super) fn check(&self, order: &[u32]) -> usize {
         for (operation, position) in &self.acknowledged {
             assert_eq!(order.get(*position as usize - 1), Some(operation), "an acknowledged operation was lost");
@@ -154,14 +154,14 @@ impl Clients {
     }
 }
 
-/// What a read from a member sees; nobody may see less from now on.
+/// Returns the number of operations that a read from a member sees. Later reads must not see fewer.
 fn saw(floor: u32, running: &Running) -> u32 {
     let seen = running.machine.read().len();
     assert!(seen >= floor, "a read saw {seen} operations, but {floor} had been promised");
     seen
 }
 
-/// Mostly somebody who leads or thinks so.
+/// Picks a member, usually one that considers itself the leader.
 fn choose<'a>(random: &mut Random, running: &'a mut BTreeMap<u64, &mut Running>) -> Option<(u64, &'a mut Running)> {
     let ids: Vec<u64> = running.keys().copied().collect();
     let leading: Vec<u64> = ids.iter().copied().filter(|id| running[id].status.borrow().serving).collect();

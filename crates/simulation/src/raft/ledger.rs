@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 
 use weir_replication::{Command, StateMachine};
 
-/// What was applied anywhere, ever.
+/// Everything that any member has applied.
 #[derive(Default)]
 pub(super) struct History {
-    /// By index: in which term it was proposed, and what.
+    /// The term and operation at each log index.
     log: BTreeMap<u64, (u64, u32)>,
     /// The operations, each once, in the order in which they took effect.
     pub(super) order: Vec<u32>,
@@ -22,13 +22,13 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Takes a number into the digest.
+    /// Mixes a number into the digest.
     pub(super) fn note(&mut self, number: u64) {
         self.digest = (self.digest.rotate_left(5) ^ number).wrapping_mul(0x517c_c1b7_2722_0a95);
     }
 }
 
-/// The operations that took effect; one that is proposed again is recognised.
+/// A state machine that records applied operations and deduplicates retries.
 pub(super) struct Ledger {
     member: u64,
     history: Arc<Mutex<History>>,
@@ -47,12 +47,12 @@ impl Ledger {
         self.operations.len() as u32
     }
 
-    /// All of them, in order.
+    /// Returns the applied operations, in order.
     pub(super) fn operations(&self) -> &[u32] {
         &self.operations
     }
 
-    /// Lets an operation take effect, and returns how many have since the beginning.
+    /// Applies an operation unless it is a duplicate, and returns its 1-based position.
     fn take(&mut self, operation: u32) -> u32 {
         if let Some(position) = self.positions.get(&operation) {
             return *position;

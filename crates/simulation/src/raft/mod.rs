@@ -19,12 +19,12 @@ use world::{Outcome, Planted, World};
 
 use crate::seeds::{self, run_all};
 
-/// Runs one seed and returns what happened, or what went wrong.
+/// Runs one seed and returns its outcome or failure message.
 fn run(seed: u64, planted: Planted) -> Result<Outcome, String> {
     seeds::outcome(|| World::new(seed, planted).run())
 }
 
-/// The first seed of so many that breaks a promise.
+/// Returns the first seed below `seeds` that violates an invariant.
 fn first_failure(seeds: u64, planted: Planted) -> Option<(u64, String)> {
     seeds::first_failure(seeds, |seed| run(seed, planted))
 }
@@ -60,7 +60,7 @@ fn a_skipped_sync_is_caught() {
 }
 
 #[test]
-fn a_read_that_does_not_ask_who_leads_is_caught() {
+fn read_without_a_leadership_check_is_caught() {
     let (_, error) = first_failure(300, Planted::ReadWithoutBarrier).unwrap();
     assert!(error.contains("a read saw"), "{error}");
 }

@@ -17,36 +17,36 @@ use weir_replication::Result;
 use weir_replication::stepwise::{Member, Request, Shared};
 use weir_replication::{Config, MemberChange, NodeId, Role, Status};
 
-/// How long things go wrong.
+/// How long faults are injected.
 const TROUBLED_TICKS: u64 = 160;
-/// How long the group may then take to be whole.
+/// How long the group may take to converge afterwards.
 const QUIET_TICKS: u64 = 1_500;
-/// So many times a message may cause another one within one tick.
+/// The maximum number of message delivery rounds per tick.
 const ROUNDS_MAX: usize = 8;
-/// Ticks of a member's clock to every 8 of the world's.
+/// Possible clock speeds, in member ticks per 8 simulation ticks.
 const PACES: [u64; 5] = [8, 8, 8, 7, 6];
-/// Ids of members that are added have these numbers.
+/// The ids of members that are added during a run.
 const ADDED: [u64; 2] = [6, 7];
 
-/// What is broken on purpose, to see that it is noticed.
+/// A bug injected to verify that the simulation detects it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Planted {
     #[default]
     Nothing,
     /// Disks do not sync.
     SkippedSync,
-    /// Clients read what is there, without asking whether the leader still leads.
+    /// Clients read local state without confirming leadership.
     ReadWithoutBarrier,
 }
 
-/// What happened.
+/// The summary of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Outcome {
-    /// Two runs with the same digest applied the same in the same order.
+    /// Runs with equal digests applied the same operations in the same order.
     pub(super) digest: u64,
     /// Writes that were acknowledged.
     pub(super) acknowledged: usize,
-    /// Leaders, one a term.
+    /// The number of terms that had a leader.
     pub(super) leaders: usize,
     /// Snapshots restored, from other members and at starts.
     pub(super) restored: usize,
@@ -56,7 +56,7 @@ pub(super) struct Outcome {
     pub(super) changes: usize,
 }
 
-/// What happens, in thousandths a tick.
+/// Fault probabilities, in thousandths per tick.
 struct Troubles {
     crash: u64,
     part: u64,
@@ -65,7 +65,7 @@ struct Troubles {
     change: u64,
 }
 
-/// A member that runs.
+/// A running member.
 pub(super) struct Running {
     member: Member<Ledger>,
     pub(super) machine: Arc<RwLock<Ledger>>,
@@ -76,7 +76,7 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Gives it something to do in its next batch.
+    /// Queues a request for the member's next batch.
     pub(super) fn ask(&mut self, request: Request) {
         self.inbox.push(request);
     }
@@ -88,7 +88,7 @@ struct MemberHost {
     running: Option<Running>,
 }
 
-/// Everything there is.
+/// The complete state of the simulation.
 pub(super) struct World {
     random: Random,
     now: u64,
@@ -124,7 +124,7 @@ impl World {
             change: random.pick(&[0, 0, 30]),
         };
         if planted == Planted::ReadWithoutBarrier {
-            // Partitions, so that there often are leaders that others have replaced.
+            // Inject only partitions, so that stale leaders are common.
             network.weather = Weather::default();
             troubles = Troubles { crash: 0, part: 60, heal: 30, stop: 0, change: 0 };
         }
@@ -147,7 +147,7 @@ impl World {
         world
     }
 
-    /// Runs until the group is whole again after all troubles; panics if it broke a promise.
+    /// Injects faults, then runs until the group converges. Panics if an invariant is violated.
     pub(super) fn run(mut self) -> Outcome {
         while self.now < TROUBLED_TICKS {
             self.trouble();
@@ -177,7 +177,7 @@ impl World {
         }
     }
 
-    /// One tick of the world.
+    /// Advances the simulation by one tick.
     fn step(&mut self) {
         for _ in 0..ROUNDS_MAX {
             self.network.collect(self.now, &mut self.random);
@@ -197,8 +197,8 @@ impl World {
         }
         for id in self.ids() {
             let Some(running) = self.places.get_mut(&id).and_then(|place| place.running.as_mut()) else { continue };
-            // Clocks change their pace now and then: with fixed timeouts, members might else stand for election together
-            // for ever, which those with random ones do not.
+            // Vary the clock speeds. Election timeouts are fixed here instead of randomised, so members could otherwise
+            // split the vote forever.
             if self.random.chance(20) {
                 running.pace = self.random.pick(&PACES);
             }
@@ -218,7 +218,7 @@ impl World {
         self.now += 1;
     }
 
-    /// Lets a member do what was asked of it; false if that is nothing.
+    /// Processes a member's pending requests. Returns `false` if there were none.
     fn work(&mut self, id: u64) -> bool {
         let waits = self.places.get(&id).and_then(|place| place.running.as_ref()).is_some_and(|r| !r.inbox.is_empty());
         if waits {
@@ -249,7 +249,7 @@ impl World {
         if self.random.chance(self.troubles.crash) {
             match self.random.below(4) {
                 0 | 1 => self.crash(id),
-                // In the middle of whatever it does next.
+                // Fail partway through the next disk operations.
                 2 => self.places[&id].disk.fail_after(self.random.below(12)),
                 _ => self.places[&id].disk.lose_sync(),
             }
@@ -311,7 +311,7 @@ impl World {
     fn start(&mut self, id: u64) {
         let (Some(place), Some(node)) = (self.places.get_mut(&id), NodeId::new(id)) else { return };
         let config = Config {
-            // Different for each, and different in other seeds: members draw no random numbers of their own.
+            // Varies by member and seed, because members generate no random numbers themselves.
             election_ticks: 8 + 2 * ((id * (1 + self.seed % 6) + self.seed) % 7) as usize,
             fixed_election_ticks: true,
             heartbeat_ticks: 2,
@@ -322,7 +322,7 @@ impl World {
         };
         let machine = Ledger::new(id, self.history.clone());
         let opened = Member::open(&config, Box::new(place.disk.clone()), machine, self.network.link(id));
-        // Its disk may fail while it starts, but what a crash leaves is never taken for damage.
+        // The disk may fail during startup, but a crash must never be reported as corruption.
         match opened {
             Ok((member, Shared { machine, status })) => {
                 let pace = self.random.pick(&PACES);
@@ -352,7 +352,7 @@ impl World {
         }
     }
 
-    /// Ends a member whose disk has failed: its process, or, between two steps of the disk, the machine.
+    /// Handles a disk failure: crashes the machine if the disk has stopped working, otherwise ends only the process.
     fn fail(&mut self, id: u64) {
         match self.places[&id].disk.is_failing() {
             true => self.crash(id),
@@ -400,7 +400,7 @@ impl World {
     }
 }
 
-/// The members that run.
+/// Returns the running members.
 fn running(places: &mut BTreeMap<u64, MemberHost>) -> BTreeMap<u64, &mut Running> {
     places.iter_mut().filter_map(|(id, place)| Some((*id, place.running.as_mut()?))).collect()
 }

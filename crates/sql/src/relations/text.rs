@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn functions_that_took_the_place_of_others_are_called_as_these_were() {
+    fn internal_functions_are_shown_under_their_original_names() {
         for (function, name) in [
             ("$json_scalar", "JSON_VALUE()"),
             ("$json_members", "JSON_OBJECT()"),

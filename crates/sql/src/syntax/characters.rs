@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_can_see_is_passed_over_but_in_quotes() {
+    fn invisible_characters_are_skipped_except_in_quotes() {
         assert_eq!(text("\u{feff}SEL\u{200b}ECT\u{a0}1\u{2003}AS a\u{ad}b;\u{200b}\u{1a}"), "SELECT 1 AS ab;");
         assert_eq!(text("'\u{feff}a\u{200b}’' `\u{200b}`"), "'\u{feff}a\u{200b}’' `\u{200b}`");
         let found = tokens("SE\u{200b}T b").unwrap();
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_looks_like_another_character_is_refused_with_what_to_type() {
+    fn lookalike_characters_are_rejected_with_a_hint() {
         for (script, message, hint) in [
             (
                 "SELECT ‘a’",

@@ -24,7 +24,7 @@ fn planned(script: &str, joins: Joins) -> Planned {
         .unwrap()
 }
 
-/// What EXPLAIN says of the order of joins.
+/// Returns the join order section of EXPLAIN.
 fn order(script: &str) -> Vec<String> {
     let explain = planned(script, Joins::Anew).explain;
     let lines = explain.split_once("Join order:\n").unwrap_or_default().1.lines();
@@ -36,7 +36,7 @@ fn joins(script: &str) -> Vec<String> {
     operators.map(|operator| operator.name).filter(|name| name.contains("Join")).collect()
 }
 
-/// Each filter, behind the table or the operator whose rows it gets.
+/// Returns each filter, prefixed with its input table or operator.
 fn filters(script: &str) -> Vec<String> {
     let graph = planned(script, Joins::Anew).graph.unwrap();
     let filter = |operator: &Operator| {
@@ -58,7 +58,7 @@ fn pairs(script: &str) -> Vec<String> {
 const APART: &str = "SELECT x.s, y.s AS t FROM x, y, z WHERE x.a = z.a AND y.b = z.b";
 
 #[test]
-fn relations_that_nothing_ties_together_wait_for_one_that_does() {
+fn join_order_avoids_cross_joins_of_unconnected_relations() {
     let first = "the first in the script that equalities tie together";
     assert_eq!(order(APART), [format!("(x) with (z): {first}"), format!("(x, z) with (y): {first}")]);
     assert_eq!(joins(APART), ["InnerJoin on a = a", "InnerJoin on b = b"]);
@@ -67,7 +67,7 @@ fn relations_that_nothing_ties_together_wait_for_one_that_does() {
 }
 
 #[test]
-fn unique_keys_come_first_and_of_them_the_filtered_ones() {
+fn join_order_prefers_unique_keys_and_then_filtered_relations() {
     let query = "SELECT n FROM sale, item, shop, land WHERE item = item.id AND shop = shop.id AND land = land.id";
     assert_eq!(
         order(&format!("{query} AND land.name = 'Peru'")),
@@ -113,7 +113,7 @@ fn rows_that_only_refer_to_the_same_are_not_paired() {
 }
 
 #[test]
-fn an_equality_that_follows_from_others_is_a_key() {
+fn transitive_equality_becomes_a_join_key() {
     let query = "SELECT x.s FROM x, y, land WHERE x.a = y.a AND y.a = land.id AND x.b < y.b";
     assert_eq!(order(query)[0], "(x) with (land): by a unique key of the right rows");
     assert_eq!(joins(query)[0], "InnerJoin on a = id");
@@ -173,25 +173,25 @@ fn rows_that_are_compared_with_a_value_learn_only_whether_that_holds() {
 }
 
 #[test]
-fn filters_pass_what_keeps_state_by_the_keys_that_they_read() {
+fn filters_on_keys_are_pushed_below_stateful_operators() {
     let grouped = "SELECT * FROM (SELECT a, COUNT(*) AS n FROM x GROUP BY a)";
     assert_eq!(
         filters(&format!("{grouped} WHERE a > 5 AND n > 1")),
         ["Source(x): a > 5", "GroupAggregate by a: n > 1"]
     );
     assert_eq!(filters("SELECT a FROM x GROUP BY a, b HAVING b = 1"), ["Source(x): b = 1"]);
-    // Each set has rows of all keys.
+    // Each grouping set aggregates rows of all keys.
     assert_eq!(filters("SELECT a FROM x GROUP BY ROLLUP (a) HAVING a = 1"), ["GroupAggregate by a, $set: a = 1"]);
     let ranked =
         "SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY a ORDER BY b) AS place FROM x) WHERE place = 1";
     assert_eq!(filters(&format!("{ranked} AND a = 2 AND b = 3"))[0], "Source(x): a = 2");
-    // Its other reader needs all groups.
+    // The view's other consumer needs all groups.
     let twice = format!("CREATE VIEW v AS {grouped}; SELECT a FROM v WHERE a > 5 UNION ALL SELECT a FROM v");
     assert_eq!(filters(&twice), ["GroupAggregate by a: a > 5"]);
 }
 
 #[test]
-fn filters_go_to_both_sides_of_an_equality_unless_rows_stay_without_partners() {
+fn filters_propagate_across_equalities_unless_unmatched_rows_are_preserved() {
     let all = ["Source(x): a > 5", "Source(y): a > 5", "Source(z): b > 5"];
     assert_eq!(filters("SELECT x.s FROM x, y, z WHERE x.a = y.a AND y.a = z.b AND x.a > 5"), all);
     assert_eq!(filters("SELECT x.s FROM x, y, z WHERE x.a = y.a AND y.a = z.b AND z.b > 5"), all);
@@ -203,7 +203,7 @@ fn filters_go_to_both_sides_of_an_equality_unless_rows_stay_without_partners() {
 }
 
 #[test]
-fn what_can_fail_is_not_computed_for_rows_that_the_script_joins_away_first() {
+fn fallible_expressions_are_not_reordered_before_earlier_joins() {
     let query = "SELECT n FROM x JOIN sale ON x.a = sale.n JOIN land ON CAST(x.s AS INT) = land.id";
     assert!(order(query)[0].starts_with("(x) with (sale)"), "{:?}", order(query));
 }
@@ -269,7 +269,7 @@ fn sizes_that_sources_tell_decide_between_joins_by_keys() {
 }
 
 #[test]
-fn files_are_chosen_by_what_all_readers_ask_of_their_folders() {
+fn partition_pruning_considers_the_filters_of_all_readers() {
     let chosen = |rest: &str, option: &str, query: &str| {
         let table = format!(
             "CREATE TABLE f (n INT, ts TIMESTAMP(3), d INT{rest}) PARTITIONED BY (d) WITH ('connector' = 'filesystem', 'path' = '/f', 'format' = 'json'{option});"
@@ -291,7 +291,7 @@ fn files_are_chosen_by_what_all_readers_ask_of_their_folders() {
 }
 
 #[test]
-fn a_source_says_which_of_its_kinds_of_rows_have_keys_and_which_are_few() {
+fn source_reports_keys_and_selectivity_for_each_kind_of_row() {
     let script = |options: &str| {
         format!(
             "CREATE TABLE events (event_type INT, person ROW<id BIGINT>, auction ROW<seller BIGINT>, bid ROW<bidder BIGINT>)

@@ -14,7 +14,7 @@ const TABLES: &str = "CREATE TABLE t (a INT, b STRING, ts TIMESTAMP(3), r ROW<x 
     WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'json');\n\
     CREATE TABLE out (a INT, b STRING) WITH ('connector' = 'print');\n";
 
-/// What the user sees, script by script.
+/// Returns the error that the user sees for each script.
 fn refusals(scripts: &[&str]) -> String {
     let mut out = String::new();
     let connectors = weir_connector_kinds::nameable().map(|kind| kind.to_string()).collect::<Vec<_>>().join(", ");
@@ -26,7 +26,7 @@ fn refusals(scripts: &[&str]) -> String {
         assert!(placed, "{script}: {error:?}");
         out.push_str(&format!("{script}\n    {}\n", error));
         if let Some(hint) = error.hint {
-            // There may be more connectors one day.
+            // Keep the snapshots stable when connectors are added.
             out.push_str(&format!("    hint: {}\n", hint.replace(&connectors, "ALL")));
         }
     }
@@ -405,7 +405,7 @@ fn no_prefix_of_a_script_makes_the_planner_panic() {
         include_str!("nexmark.sql")
     );
     for (end, _) in script.char_indices() {
-        // Most prefixes are wrong, and some are right: what counts is that each gets an answer.
+        // A prefix may be valid or not, but must never cause an internal error.
         if let Err(error) = plan(&script[..end], &PlanContext::default()) {
             assert_ne!(error.code, weir_types::Code::Internal, "{}: {error:?}", &script[..end]);
         }

@@ -23,7 +23,7 @@ use weir_types::graph::{JobGraph, OperatorSpec};
 const TABLE: &str = "CREATE TABLE t (i INT, l BIGINT, d DOUBLE, n DECIMAL(10, 2), s STRING, u STRING, b BOOLEAN,
     ts TIMESTAMP(3), lt TIMESTAMP_LTZ(3), dt DATE) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'json');\n";
 
-/// Three rows, the last one of nulls.
+/// Returns three rows, the last of which is all NULLs.
 fn rows() -> RecordBatch {
     let times = vec![Some(1_583_155_845_678), Some(-1), None];
     let columns: Vec<(&str, DataType, ArrayRef)> = vec![
@@ -101,7 +101,7 @@ fn run(settings: &str, expr: &str, sql_type: &str) -> Result<Vec<String>, String
     evaluate(&planned.graph.unwrap())
 }
 
-/// Type and values over the three rows.
+/// Checks an expression's type and its values for the three rows.
 #[track_caller]
 fn check(expr: &str, sql_type: &str, expected: [&str; 3]) {
     check_in("", expr, sql_type, expected);
@@ -113,7 +113,7 @@ fn check_in(settings: &str, expr: &str, sql_type: &str, expected: [&str; 3]) {
     assert_eq!(run(settings, expr, sql_type).unwrap(), expected, "{expr}");
 }
 
-/// A constant, whatever the row.
+/// Checks an expression that has the same value for every row.
 #[track_caller]
 fn check_constant(expr: &str, sql_type: &str, expected: &str) {
     check(expr, sql_type, [expected; 3]);
@@ -366,7 +366,7 @@ fn a_time_of_day_is_moved_past_midnight() {
 }
 
 #[test]
-fn texts_become_times_in_flinks_format_and_in_rfc_3339() {
+fn timestamps_are_parsed_in_flink_format_and_rfc_3339() {
     check_constant("TO_TIMESTAMP('2020-03-02 13:30:45')", "TIMESTAMP(3)", "2020-03-02T13:30:45");
     check_constant("TO_TIMESTAMP('2020-03-02 13:30:45.678')", "TIMESTAMP(3)", "2020-03-02T13:30:45.678");
     check_constant("TO_TIMESTAMP('2020-03-02T13:30:45Z')", "TIMESTAMP(3)", "2020-03-02T13:30:45");
@@ -390,13 +390,13 @@ fn texts_become_times_in_flinks_format_and_in_rfc_3339() {
 }
 
 #[test]
-fn texts_become_times_by_javas_patterns() {
+fn timestamps_are_parsed_with_java_patterns() {
     check_constant("TO_TIMESTAMP('2020-03-02 13:30', 'yyyy-MM-dd[ HH:mm]')", "TIMESTAMP(3)", "2020-03-02T13:30:00");
-    // What does not fit is read in the default format.
+    // A string that does not match the pattern is parsed in the default format.
     check_constant("TO_TIMESTAMP('2020-3-2 13:30:45', 'yyyy-MM-dd HH:mm')", "TIMESTAMP(3)", "2020-03-02T13:30:45");
     check_constant("TO_TIMESTAMP('2020-03-02 13:30:45', 'yyyy-MM-dd hh:mm:ss')", "TIMESTAMP(3)", "2020-03-02T13:30:45");
     check_constant("TO_TIMESTAMP('nonsense', 'yyyy-MM-dd')", "TIMESTAMP(3)", "NULL");
-    // Here the start of a text is enough.
+    // These functions only require a prefix of the string to match.
     check_constant("TO_DATE('2020-3-2 13:30', 'yyyy-MM-dd')", "DATE", "2020-03-02");
     check_constant("TO_DATE('2020-03-02', 'dd.MM.yyyy')", "DATE", "NULL");
     check_constant("UNIX_TIMESTAMP('1970-01-01 00:01:00.5', 'yyyy-MM-dd HH:mm')", "BIGINT", "60");

@@ -18,7 +18,7 @@ const TABLES: &str = "
 ";
 
 fn graph(query: &str) -> JobGraph {
-    // EXPLAIN has no graph: the query is written where all columns fit.
+    // EXPLAIN returns no graph, so insert the query into a table with matching columns.
     let columns = columns(query);
     let declared: Vec<String> = columns.iter().map(|(name, data_type)| format!("`{name}` {data_type}")).collect();
     let into = format!("CREATE TABLE all_columns ({}) WITH ('connector' = 'print');", declared.join(", "));
@@ -34,7 +34,7 @@ fn columns(query: &str) -> Vec<(String, String)> {
     columns.iter().map(|column| (text(&column["name"]), text(&column["type"]))).collect()
 }
 
-/// Every join of a query on a line: its name and output, what it keeps of each side, and what else it says.
+/// Returns one line per join: its name, its output, the columns that it stores for each side, and its other properties.
 fn joins(query: &str) -> Vec<String> {
     let graph = graph(query);
     let operators = graph.operators.iter().filter_map(|operator| match &operator.spec {
@@ -67,13 +67,13 @@ fn joins(query: &str) -> Vec<String> {
 }
 
 #[test]
-fn conditions_go_where_they_belong_and_only_what_is_read_is_kept() {
+fn predicates_are_pushed_down_and_unused_columns_are_pruned() {
     let expected = ["InnerJoin on k = k [x u] of [x k] and [x u k], if left.x < right.x [I]"];
     let query = "SELECT a.x, b.u FROM a JOIN b ON a.k = b.k AND a.x < b.x WHERE a.t = 'y' AND b.x > 3";
     assert_eq!(joins(query), expected);
     let comma = "SELECT a.x, b.u FROM a, b WHERE a.t = 'y' AND b.k = a.k AND b.x > 3 AND a.x < b.x";
     assert_eq!(joins(comma), expected);
-    // A filter of the query around it goes there, too.
+    // A filter of the outer query is pushed down too.
     let nested = "SELECT one, u FROM (SELECT a.x AS one, a.t, b.x, b.u FROM a, b WHERE a.k = b.k AND a.x < b.x) WHERE t = 'y' AND x > 3";
     assert_eq!(joins(nested), ["InnerJoin on k = k [x u] of [x k] and [x u k], if left.x < right.x [I]"]);
     let filters = |query: &str| {
@@ -84,13 +84,13 @@ fn conditions_go_where_they_belong_and_only_what_is_read_is_kept() {
 }
 
 #[test]
-fn outer_joins_filter_after_them_what_they_may_have_padded() {
+fn filters_on_null_padded_columns_stay_above_outer_joins() {
     let left = "FROM a LEFT JOIN b ON a.k = b.k AND a.x > 1 AND b.x > 2";
     assert_eq!(
         joins(&format!("SELECT a.k, b.u {left}")),
         ["LeftJoin on k = k [k u] of [k x] and [u k], if left.x > 1 [I,D]"]
     );
-    // No null passes this: it is an inner join, and all of the conditions filter the sides.
+    // The filter rejects NULLs, so the join becomes an inner join and all conditions are pushed to its inputs.
     assert_eq!(
         joins(&format!("SELECT a.k, b.u {left} WHERE b.u <> 'z'")),
         ["InnerJoin on k = k [k u] of [k] and [u k] [I]"]
@@ -142,7 +142,7 @@ fn subqueries_of_where_are_semi_and_anti_joins() {
         joins("SELECT k FROM strict WHERE k NOT IN (SELECT k FROM strict)"),
         ["AntiJoin on k = k [k] of [k] and [k] [I,D]"]
     );
-    // Unknown is neither in nor out: it is asked whether there are rows, and a NULL among them.
+    // `NOT IN` can be UNKNOWN, so a second join checks whether the subquery has rows and whether one of them is NULL.
     assert_eq!(
         joins("SELECT k FROM a WHERE k NOT IN (SELECT k FROM b)"),
         [
@@ -161,7 +161,7 @@ fn subqueries_of_where_are_semi_and_anti_joins() {
 }
 
 #[test]
-fn event_time_bounds_a_join_and_goes_on_behind_it() {
+fn an_interval_join_is_bounded_by_event_time_and_preserves_it() {
     let query = "SELECT a.k, a.ts FROM a, b WHERE a.k = b.k AND b.ts BETWEEN a.ts - INTERVAL '1' MINUTE AND a.ts + INTERVAL '5' SECOND";
     let condition = "if (right.ts >= (left.ts - INTERVAL '1 min')) AND (right.ts <= (left.ts + INTERVAL '5 s'))";
     let line = format!("InnerJoin on k = k [k ts] of [k ts] and [ts k], {condition}, within -60000..5000 [I]");
@@ -198,15 +198,15 @@ fn rows_are_kept_until_no_result_of_a_window_can_match_them() {
     };
     let window = "TABLE(TUMBLE(TABLE b, DESCRIPTOR(ts), INTERVAL '10' SECOND))";
     assert_eq!(bounds("", "a", window), Some([Some(10_000), None]));
-    // What an idle source brings later still counts, and a row that is to be taken back must be there.
+    // State cannot be bounded: an idle source may deliver rows later, and a retraction must still find its row.
     assert_eq!(bounds("SET 'table.exec.source.idle-timeout' = '1 s';", "a", window), None);
     assert_eq!(bounds("", "changing", window), None);
-    // Rows go in one way only.
+    // With a state TTL, rows expire only through the TTL.
     assert_eq!(bounds("SET 'table.exec.state.ttl' = '1 h';", "a", window), None);
 }
 
 #[test]
-fn rows_that_change_are_kept_whatever_event_time_says() {
+fn event_time_does_not_bound_a_join_of_updating_input() {
     let joined =
         "SELECT a.k, a.ts FROM a, changing AS c WHERE a.k = c.k AND c.ts BETWEEN a.ts AND a.ts + INTERVAL '5' SECOND";
     let condition = "if (right.ts >= left.ts) AND (right.ts <= (left.ts + INTERVAL '5 s'))";
@@ -220,7 +220,7 @@ fn rows_that_change_are_kept_whatever_event_time_says() {
 }
 
 #[test]
-fn what_becomes_of_a_version_does_not_change_what_was_joined_with_it() {
+fn a_temporal_join_with_an_updating_table_is_append_only() {
     assert_eq!(
         joins("SELECT a.x, c.k FROM a LEFT JOIN changing FOR SYSTEM_TIME AS OF a.ts AS c ON a.k = c.k"),
         ["LeftJoin on k = k [x k] of [x ts k] and [k ts], as of [I]"]
@@ -270,11 +270,11 @@ fn joined_rows_are_still_in_their_window() {
         format!("SELECT l.n FROM {again}"),
         format!("SELECT n FROM ({ranked}) WHERE place < 4"),
     ] {
-        // The table takes inserts only.
+        // The sink is append-only.
         let into = "CREATE TABLE o (n BIGINT) WITH ('connector' = 'stream-store', 'stream' = 's/o'); INSERT INTO o";
         plan(&format!("{TABLES}{into} {query};"), &PlanContext::default()).unwrap();
     }
-    // The other side may be missing: its borders are those of no window.
+    // The right side may be NULL-padded, so its window columns do not identify a window.
     let padded = format!("SELECT COUNT(*) FROM {joined} GROUP BY r.window_start, r.window_end");
     let planned = plan(&format!("{TABLES}EXPLAIN {padded};"), &PlanContext::default()).unwrap();
     assert!(planned.explain.contains("GroupAggregate by"), "{}", planned.explain);
@@ -282,7 +282,7 @@ fn joined_rows_are_still_in_their_window() {
 }
 
 #[test]
-fn a_time_that_joined_rows_have_behind_the_watermark_is_no_event_time() {
+fn a_joined_time_column_that_can_lag_the_watermark_is_not_event_time() {
     let side =
         |table: &str| format!("(SELECT * FROM TABLE(TUMBLE(TABLE {table}, DESCRIPTOR(ts), INTERVAL '10' SECOND)))");
     let within_window = format!(
@@ -306,7 +306,7 @@ fn a_time_that_joined_rows_have_behind_the_watermark_is_no_event_time() {
 }
 
 #[test]
-fn versions_are_those_of_a_primary_key_or_of_a_last_row() {
+fn a_versioned_table_needs_a_primary_key_or_last_row_deduplication() {
     let line = "LeftJoin on k = id [x rate] of [x ts k] and [rate since id], as of [I]";
     assert_eq!(
         joins("SELECT a.x, r.rate FROM a LEFT JOIN rates FOR SYSTEM_TIME AS OF a.ts AS r ON a.k = r.id"),
@@ -328,7 +328,7 @@ fn uid(query: &str) -> String {
 }
 
 #[test]
-fn the_state_of_a_join_is_found_again_however_it_is_written() {
+fn a_join_keeps_its_uid_when_the_query_is_rephrased() {
     let before = uid("SELECT a.x, b.u FROM a JOIN b ON a.k = b.k");
     for same in [
         "SELECT a.x, b.u FROM a, b WHERE b.k = a.k",
@@ -352,7 +352,7 @@ fn refusal(query: &str) -> String {
 }
 
 #[test]
-fn what_joins_cannot_do_is_refused_with_its_place() {
+fn invalid_joins_are_rejected_with_their_location() {
     let line = TABLES.lines().count() + 1;
     let expected = [
         ("EXPLAIN SELECT x FROM a JOIN b ON a.k = b.k", "column 16: column x is ambiguous: it exists in both a and b"),
@@ -395,7 +395,7 @@ fn conditions_pass_elements_on_their_way_to_a_join() {
 }
 
 #[test]
-fn what_is_found_for_each_row_of_a_join_keeps_no_more_of_it() {
+fn unnest_after_a_join_does_not_prevent_column_pruning() {
     let query = "SELECT a.t, e FROM a JOIN b ON a.k = b.k CROSS JOIN UNNEST(ARRAY[b.x]) AS u (e)";
     assert_eq!(joins(query), ["InnerJoin on k = k [t x] of [k t] and [k x] [I]"]);
 }
@@ -416,7 +416,7 @@ InnerJoin [k count$0] of [k count$0] and [id], if left.count$0 > right.id [I,D]
 }
 
 #[test]
-fn rows_of_a_join_live_as_long_as_the_option_or_a_hint_says() {
+fn join_state_ttl_comes_from_the_option_or_a_hint() {
     let lives = |query: &str| {
         let script = format!("{TABLES} SET 'table.exec.state.ttl' = '2 d'; EXPLAIN {query};");
         let planned = plan(&script, &PlanContext::default()).unwrap();
@@ -446,7 +446,7 @@ fn rows_of_a_join_live_as_long_as_the_option_or_a_hint_says() {
     assert_eq!(lives(bounded), [""; 0]);
 }
 
-/// Whether rows can be put in windows by a column of a view.
+/// Returns whether a view's column can be the time attribute of a window.
 fn has_event_time(views: &str, view: &str, time: &str) -> bool {
     let window = format!("TUMBLE(TABLE {view}, DESCRIPTOR({time}), INTERVAL '1' HOUR)");
     let query = format!("EXPLAIN SELECT COUNT(*) FROM TABLE({window}) GROUP BY window_start, window_end;");
@@ -460,7 +460,7 @@ fn has_event_time(views: &str, view: &str, time: &str) -> bool {
 }
 
 #[test]
-fn event_time_goes_on_only_by_the_times_that_rows_wait_by() {
+fn only_columns_that_bound_a_join_or_order_an_over_stay_event_time() {
     let within = "BETWEEN c.ts - INTERVAL '1' HOUR AND c.ts";
     let views = format!(
         "CREATE VIEW pairs AS SELECT a.k, a.ts AS one, c.ts AS two FROM a JOIN b AS c ON a.k = c.k AND a.ts {within};

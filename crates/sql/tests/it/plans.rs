@@ -388,7 +388,7 @@ EXPLAIN SELECT a FROM t WHERE b <> 0 AND a / b > 1;"#), @r##"
 "##);
 }
 
-/// A table of a blackhole with these columns, and a query into it.
+/// Explains an insert of `query` into a table with these columns and the connector `sink`.
 fn into(sink: &str, columns: &str, query: &str) -> String {
     nexmark(&format!("CREATE TABLE out ({columns}) WITH ('connector' = '{sink}');\nINSERT INTO out {query};"))
 }
@@ -445,7 +445,7 @@ fn an_aggregate_of_an_aggregate_takes_retractions_and_a_filter_needs_old_rows() 
 
 #[test]
 fn a_filter_by_the_key_needs_no_old_rows_and_a_printed_table_shows_them() {
-    // What can fail stays behind the aggregate.
+    // A predicate that can fail is not pushed below the aggregate.
     let query = "SELECT * FROM (SELECT auction, MAX(price) FROM bid GROUP BY auction) WHERE 10 / auction > 5";
     insta::assert_snapshot!(into("blackhole", "auction BIGINT, top BIGINT", query), @r#"
 [4] Sink(out) blackhole [auction, top] changelogMode=[I,UA] parallelism=1
@@ -542,7 +542,7 @@ INSERT INTO out SELECT COUNT(*) FROM bid UNION ALL SELECT SUM(price) FROM bid;")
 }
 
 #[test]
-fn aggregates_have_one_phase_if_told_so_or_alone_or_if_a_call_needs_every_row() {
+fn aggregates_are_one_phase_if_configured_or_not_parallel_or_a_call_needs_every_row() {
     let query = |parallelism: u32, strategy: &str, call: &str| {
         explain(&format!(
             "CREATE TABLE t (k BIGINT, x DOUBLE) WITH ('connector' = 'filesystem', 'path' = '/t', 'format' = 'csv');

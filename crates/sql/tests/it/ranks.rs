@@ -53,7 +53,7 @@ fn a_top_n_with_its_rank_updates_each_place() {
 }
 
 #[test]
-fn without_its_rank_rows_come_and_go_and_other_conditions_stay() {
+fn top_n_without_its_rank_emits_inserts_and_deletes_and_keeps_other_filters() {
     insta::assert_snapshot!(explain(
         "SELECT a, c FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY a ORDER BY c DESC, b) AS rn FROM t WHERE a > 0)
             WHERE c > 5 AND 3 >= rn"
@@ -132,7 +132,7 @@ fn order_by_with_limit_is_a_top_n_of_all_rows() {
 }
 
 #[test]
-fn what_is_selected_may_be_ordered_by_as_it_is_written() {
+fn order_by_can_repeat_a_select_expression() {
     let counts =
         |order: &str| explain(&format!("SELECT a, COUNT(*) AS n FROM t GROUP BY a ORDER BY {order} DESC LIMIT 5"));
     assert_eq!(counts("COUNT(*)"), counts("n"));
@@ -245,7 +245,7 @@ fn groups_are_ranked_in_the_same_query() {
 }
 
 #[test]
-fn state_lives_as_long_as_the_option_or_a_hint_says() {
+fn state_ttl_comes_from_the_option_or_a_hint() {
     let script = "SET 'table.exec.state.ttl' = '2 d'; EXPLAIN SELECT a, b FROM (
         SELECT /*+ STATE_TTL('g' = '1 h') */ *, ROW_NUMBER() OVER (PARTITION BY a ORDER BY n DESC) AS rn
             FROM (SELECT a, b, COUNT(DISTINCT c) AS n FROM t GROUP BY a, b) AS g) WHERE rn <= 1;";
@@ -261,7 +261,7 @@ state: forgotten 2 d after it was written
 }
 
 #[test]
-fn in_the_order_of_processing_time_rows_are_taken_as_they_come() {
+fn ordering_by_processing_time_uses_arrival_order() {
     let rows = "(SELECT *, PROCTIME() AS pt FROM t)";
     let one = |order: &str| {
         let ranked = format!("SELECT *, ROW_NUMBER() OVER (PARTITION BY a ORDER BY pt {order}) AS rn FROM {rows}");
@@ -314,7 +314,7 @@ fn results_that_are_final_are_computed_before_those_that_look_ahead() {
 }
 
 #[test]
-fn what_is_refused() {
+fn invalid_rank_and_over_queries_are_rejected() {
     insta::assert_snapshot!(refusals(&[
         "INSERT INTO files SELECT a, ROW_NUMBER() FROM t;",
         "INSERT INTO files SELECT a, ROW_NUMBER(c) OVER (ORDER BY c) FROM t;",
@@ -395,7 +395,7 @@ INSERT INTO files SELECT /*+ STATE_TTL('t' = 'long') */ a, COUNT(*) FROM t GROUP
 "##);
 }
 
-/// Whether the changes of a query are put in order by the key of the table that they are written to.
+/// Returns whether the plan reorders a query's changes by the key of the sink table.
 fn is_put_in_order(table: &str, query: &str) -> bool {
     let script = format!(
         "{TABLES}
@@ -422,7 +422,7 @@ fn changes_are_put_in_order_where_the_table_has_another_key_than_the_query_keeps
             "id STRING, n BIGINT, PRIMARY KEY (id) NOT ENFORCED",
             "SELECT CAST(a AS STRING), COUNT(*) FROM t GROUP BY a",
         ),
-        // What the query keeps in order is a part of the key.
+        // The key by which the query orders its changes is only a part of the sink's key.
         (true, "id INT, n BIGINT, PRIMARY KEY (id, n) NOT ENFORCED", "SELECT a, COUNT(*) FROM t GROUP BY a"),
         (true, by_id, "SELECT id, COUNT(*) OVER (PARTITION BY id ORDER BY name) FROM people"),
         (false, by_id, "SELECT id, COUNT(*) OVER (PARTITION BY city ORDER BY name) FROM people"),
@@ -437,7 +437,7 @@ fn changes_are_put_in_order_where_the_table_has_another_key_than_the_query_keeps
 }
 
 #[test]
-fn what_one_subtask_makes_is_joined_to_any_number_of_others() {
+fn single_subtask_output_can_be_combined_with_inputs_of_any_parallelism() {
     let changes = "'connector' = 'filesystem', 'format' = 'debezium-json'";
     for (table, query) in [
         ("n BIGINT", "SELECT a FROM one UNION ALL SELECT a FROM two"),

@@ -43,7 +43,7 @@ fn dml_sync_makes_a_job_of_each_insert_and_statement_set() {
 }
 
 #[test]
-fn dml_sync_does_not_wait_for_an_endless_insert_and_says_so() {
+fn dml_sync_warns_that_it_cannot_wait_for_an_unbounded_insert() {
     let script = "SET 'table.dml-sync' = 'true'; INSERT INTO f SELECT * FROM endless; INSERT INTO out SELECT * FROM f;";
     assert_eq!(jobs(script), [("f, out".to_owned(), 1)]);
     assert!(planned(script).warnings[0].contains("'table.dml-sync' cannot wait for it"));

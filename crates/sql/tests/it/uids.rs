@@ -60,7 +60,7 @@ fn a_filter_a_rename_and_a_second_sink_keep_every_uid() {
 }
 
 #[test]
-fn what_changes_the_state_changes_the_uid() {
+fn edits_that_change_the_state_change_the_uid() {
     let window = |script: &str| uids(script)["window"].clone();
     let before = window(COUNT);
     for edited in [
@@ -75,7 +75,7 @@ fn what_changes_the_state_changes_the_uid() {
     }
 }
 
-/// Windows in the graph's order, each with its uid.
+/// Returns the uids of the window operators, in graph order.
 fn windows(script: &str) -> Vec<String> {
     let operators = graph(script).operators.into_iter();
     let windows = operators.filter(|operator| matches!(operator.spec, OperatorSpec::WindowAggregate(_)));
@@ -118,7 +118,7 @@ fn edits_around_an_aggregate_keep_its_uid() {
     }
 }
 
-/// The window's uid with these tables instead.
+/// Returns the window's uid when the script is planned against `tables`.
 fn over(tables: &str, script: &str) -> String {
     let graph = plan(&format!("{tables}{script}"), &PlanContext::default()).unwrap().graph.unwrap();
     let mut operators = graph.operators.into_iter();
@@ -129,7 +129,7 @@ fn over(tables: &str, script: &str) -> String {
 }
 
 #[test]
-fn tables_count_with_what_they_read_and_compute() {
+fn uids_depend_on_a_tables_source_and_computed_columns() {
     let computed = TABLES.replace("v BIGINT, ts", "raw BIGINT, v AS raw * 2, ts");
     let sum = COUNT.replace("COUNT(*)", "SUM(v)");
     let before = over(TABLES, &sum);
@@ -177,7 +177,7 @@ fn sources_and_sinks_are_tables_and_places() {
 }
 
 #[test]
-fn a_change_of_state_changes_everything_behind_it() {
+fn a_state_change_changes_all_downstream_uids() {
     let cascade = |seconds: u32| {
         format!(
             "CREATE VIEW c AS SELECT k, window_start, window_end, window_time, COUNT(*) AS n
@@ -209,7 +209,7 @@ fn equal_aggregates_are_told_apart_by_their_sinks_then_by_their_order() {
     let distinct: std::collections::BTreeSet<&String> = all.iter().collect();
     assert_eq!((all.len(), distinct.len()), (3, 3));
     assert_eq!(all[0], windows(COUNT)[0], "the first is as if it were alone");
-    // What is added for a third sink moves none of them.
+    // Adding a query for a third sink changes none of these uids.
     let third = "CREATE TABLE more (k BIGINT, n BIGINT) WITH ('connector' = 'print');";
     let more = windows(&format!(
         "{third}{COUNT}{}{}{}",
@@ -226,7 +226,7 @@ fn equal_aggregates_are_told_apart_by_their_sinks_then_by_their_order() {
 }
 
 #[test]
-fn a_hint_names_an_aggregate_wherever_it_stands() {
+fn a_state_uid_hint_identifies_an_aggregate_regardless_of_position() {
     let hinted = |name: &str, into: &str| {
         count(into, "WHERE v > 1").replace("SELECT", &format!("SELECT /*+ STATE_UID('{name}') */"))
     };
@@ -235,12 +235,12 @@ fn a_hint_names_an_aggregate_wherever_it_stands() {
     assert_ne!(alone, windows(&hinted("idle", "other")));
     assert_eq!(windows(&format!("{COUNT}{}", hinted("busy", "other")))[1], alone[0]);
     assert_eq!(windows(&format!("{}{COUNT}", hinted("busy", "out"))), [alone[0].clone(), windows(COUNT)[0].clone()]);
-    // It is a part of the name, not all of it.
+    // The hint is only one of the inputs to the uid.
     assert_ne!(windows(&hinted("busy", "other").replace("'10'", "'11'")), alone);
 }
 
 #[test]
-fn hints_that_say_nothing_are_refused_and_comments_are_not() {
+fn invalid_hints_are_rejected_and_comments_are_ignored() {
     let error = |script: &str| plan(&format!("{TABLES}{script}"), &PlanContext::default()).unwrap_err();
     for (hint, message) in [
         ("/*+ FASTER(t) */", "the query hint FASTER(t) is not supported"),
@@ -271,7 +271,7 @@ fn a_view_that_is_read_twice_aggregates_once() {
 }
 
 #[test]
-fn whose_a_restored_snapshot_is_may_be_said_in_either_of_flinks_options() {
+fn either_flink_option_sets_the_claim_mode() {
     for key in ["execution.state-recovery.claim-mode", "execution.savepoint-restore-mode"] {
         for (value, expected) in
             [("CLAIM", ClaimMode::Claim), ("NO_CLAIM", ClaimMode::NoClaim), ("no-claim", ClaimMode::NoClaim)]
@@ -334,7 +334,7 @@ fn an_updating_aggregate_is_known_by_its_rows_keys_and_calls() {
 }
 
 #[test]
-fn a_view_brings_its_time_to_live_wherever_it_is_read_and_to_nothing_else() {
+fn a_ttl_hint_in_a_view_applies_to_every_use_of_that_view_only() {
     let count = "k, COUNT(*) AS n FROM t GROUP BY k";
     let script = format!(
         "CREATE VIEW c AS SELECT /*+ STATE_TTL('t' = '1 h') */ {count};

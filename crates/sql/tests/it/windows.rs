@@ -6,14 +6,14 @@ use weir_types::graph::OperatorSpec;
 const TABLES: &str = "CREATE TABLE t (k INT, u STRING, v BIGINT, ts TIMESTAMP(3), at AS PROCTIME(), WATERMARK FOR ts AS ts) \
     WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'json');\n";
 
-/// The plan of a query, which is written to a table with the columns that it has.
+/// Returns the plan for inserting a query into a table with these columns.
 fn explain(columns: &str, query: &str) -> String {
     let script =
         format!("{TABLES}CREATE TABLE out ({columns}) WITH ('connector' = 'print');\nINSERT INTO out {query};");
     plan(&script, &PlanContext::default()).expect(query).explain
 }
 
-/// What the user sees, query by query; each begins on line 3.
+/// Returns the user-facing error of each query. Each query begins on line 3.
 fn refusals(queries: &[&str]) -> String {
     let mut out = String::new();
     for query in queries {
@@ -269,7 +269,7 @@ FROM TABLE(CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '30' MINUTE, INTERVAL '1' 
 }
 
 #[test]
-fn rows_are_grouped_by_their_windows_behind_other_operators_too() {
+fn rows_can_be_grouped_by_window_downstream_of_other_operators() {
     let windows = |time: &str| format!("TABLE(TUMBLE(TABLE t, DESCRIPTOR({time}), INTERVAL '1' HOUR))");
     let elements = |time: &str| format!("{} CROSS JOIN UNNEST(ARRAY[k, 1]) AS u (e)", windows(time));
     let over = |time: &str| {
@@ -281,7 +281,8 @@ fn rows_are_grouped_by_their_windows_behind_other_operators_too() {
     };
     let once = counted(over("ts"));
     assert!(once.contains("emitted: at the end of the window"), "{once}");
-    // Nothing says when all elements have come, nor when the clock's windows behind another operator are over.
+    // The result is updating, because a window's end cannot be detected after UNNEST, or in processing time after
+    // another operator.
     let elements = [elements("ts"), elements("at")].map(|rows| counted(format!("(SELECT *, e AS total FROM {rows})")));
     for changing in elements.into_iter().chain([counted(over("at"))]) {
         assert!(changing.contains("changelogMode=[I,UB,UA]") && !changing.contains("emitted: "), "{changing}");
@@ -289,7 +290,7 @@ fn rows_are_grouped_by_their_windows_behind_other_operators_too() {
 }
 
 #[test]
-fn refused_windows() {
+fn invalid_windows_are_rejected() {
     insta::assert_snapshot!(refusals(&[
         "SELECT COUNT(*) FROM TABLE(TUMBLE(TABLE t PARTITION BY k, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end",
         "SELECT COUNT(*) FROM TABLE(SESSION(TABLE t PARTITION BY k, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end",
@@ -333,7 +334,7 @@ SELECT MAX(n) FROM (SELECT COUNT(*) AS n, window_start AS a, window_end AS b FRO
 }
 
 #[test]
-fn refused_older_windows() {
+fn invalid_legacy_group_windows_are_rejected() {
     insta::assert_snapshot!(refusals(&[
         "SELECT COUNT(*) FROM t GROUP BY TUMBLE(v, INTERVAL '1' HOUR)",
         "SELECT COUNT(*) FROM t GROUP BY TUMBLE(ts)",
@@ -376,7 +377,7 @@ SELECT TUMBLE(ts, INTERVAL '1' HOUR) FROM t
 }
 
 #[test]
-fn refused_grouping_sets_and_aggregates() {
+fn invalid_grouping_sets_and_aggregates_are_rejected() {
     insta::assert_snapshot!(refusals(&[
         "SELECT GROUPING(k) FROM t",
         "SELECT GROUPING(v) FROM t GROUP BY ROLLUP (k)",
@@ -421,7 +422,7 @@ fn a_random_value_of_a_row_in_a_window_is_drawn_once() {
 }
 
 #[test]
-fn a_hint_about_a_window_that_is_grouped_again_is_refused_with_its_place() {
+fn a_ttl_hint_on_a_regrouped_window_is_rejected_with_its_location() {
     let hinted = "SELECT /*+ STATE_TTL('w' = '1 h') */ window_start, window_end, COUNT(*) AS n
         FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)) AS w GROUP BY window_start, window_end";
     let query = format!("SELECT SUM(n) FROM ({hinted}) GROUP BY window_start, window_end");
@@ -472,7 +473,7 @@ fn windows_of_processing_time_begin_by_the_clocks_of_the_zone() {
 }
 
 #[test]
-fn tables_say_alike_after_how_long_they_are_idle() {
+fn tables_must_agree_on_the_idle_timeout() {
     let timeout_ms = |query: &str| {
         let script = format!("{TABLES}CREATE TABLE u WITH ('scan.watermark.idle-timeout' = '5 s') LIKE t; {query};");
         plan(&script, &PlanContext::default())

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checksum_is_that_of_the_compact_content_however_it_is_cut() {
+    fn the_checksum_covers_the_compact_content_for_any_chunking() {
         let content = json!({"a": ["} \" ]\\", {"b": "\n é"}], "c": []});
         let text = serde_json::to_vec_pretty(&json!({"content": content, "z": "{ "})).unwrap();
         for cut in 1..9 {
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_bounds_is_refused_where_that_shows() {
+    fn input_is_rejected_as_soon_as_it_exceeds_a_limit() {
         assert_eq!(Outline::default().take(&[b'['; 33]).unwrap_err(), "it is nested more than 32 levels deep");
         assert_eq!(
             Outline::default().take(&[0; 2048]).unwrap_err(),

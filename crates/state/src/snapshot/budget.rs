@@ -122,7 +122,7 @@ mod tests {
     use crate::tables::frozen::{FrozenTable, HashedRow, RowRef};
     use crate::{LocalDirectory, write_tables};
 
-    /// So many bytes, and then a refusal.
+    /// A write budget that rejects writes after a fixed number of bytes.
     struct Purse(Mutex<u64>);
 
     impl WriteBudget for Purse {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_the_bytes_of_the_files_are_drawn_and_one_less_is_a_refusal_that_leaves_nothing() {
+    fn writes_draw_exactly_the_file_sizes_and_a_smaller_budget_fails_without_leftovers() {
         let directory = tempfile::tempdir().unwrap();
         let open = |name: &str, bytes: u64| {
             let purse = Arc::new(Purse(Mutex::new(bytes)));

@@ -118,12 +118,12 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_several_subtasks_keep_their_times_until_the_least_has_come_to_them() {
+    fn merged_key_ranges_keep_their_horizons_until_the_minimum_catches_up() {
         let parts = [part(&at(range(0, 2), 100)), part(&at(range(1, 2), 50))];
         let joined = Horizon::restored(&parts, KeyRange::FULL);
         assert_eq!((joined.least_ms(), joined.greatest_ms()), (50, 100));
         assert_eq!((joined.of(0), joined.of(u64::MAX)), (100, 50));
-        // Also across another snapshot.
+        // The horizons survive another snapshot.
         let parts = [part(&joined)];
         let mut restored: Vec<Horizon> = (0..3).map(|index| Horizon::restored(&parts, range(index, 3))).collect();
         let ends = restored.iter().map(|horizon| (horizon.of(horizon.keys.start()), horizon.of(horizon.keys.end())));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_its_end_event_time_begins_anew() {
+    fn event_time_resets_when_restored_from_the_maximum_watermark() {
         let parts = [part(&at(range(0, 2), i64::MAX)), part(&at(range(1, 2), 50))];
         let restored = [0, 1].map(|index| Horizon::restored(&parts, range(index, 2)));
         assert_eq!(restored.map(|horizon| (horizon.greatest_ms(), horizon.ended())), [(i64::MIN, true), (50, false)]);

@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn merging_goes_on_to_the_next_level_at_once_if_that_is_full_then() {
+    fn a_merge_cascades_if_it_would_fill_the_next_level() {
         assert_eq!(due(&runs(&[(WHOLE, 1), (1, FAN_OUT - 1), (0, FAN_OUT)])), Some((1, 2)));
         assert_eq!(due(&runs(&[(WHOLE, 1), (2, 1), (1, FAN_OUT - 1), (0, FAN_OUT)])), Some((2, 2)));
         let full = [(WHOLE, 1), (2, FAN_OUT - 1), (1, FAN_OUT - 1), (0, FAN_OUT)];
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_go_with_their_last_segment() {
+    fn runs_expire_with_their_last_segment() {
         let of = |first, last| {
             let file = StateFile { segments: Some(Segments { first, last }), ..StateFile::default() };
             Run { level: 0, gone: None, rows: Some(file) }

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_hash_is_lost_however_small_a_filter_becomes_and_few_others_pass_at_first() {
+    fn a_filter_starts_with_few_false_positives_and_shrinks_without_false_negatives() {
         let range = KeyRange::new(1 << 62, (1 << 63) - 1).unwrap();
         let mut hashes = (0_u64..).map(|key| xxh3_64(&key.to_le_bytes())).filter(|hash| range.contains(*hash));
         let present: Vec<u64> = hashes.by_ref().take(10_000).collect();

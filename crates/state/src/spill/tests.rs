@@ -20,7 +20,7 @@ use crate::{Horizon, LocalDirectory, Runs, Since, TableReader, write_spilled_inc
 
 const LIMITS: Limits = Limits { index: 1 << 20, load: 1 << 20, key: 1 << 20 };
 
-/// The texts of each key.
+/// The strings of each key.
 type Rows = BTreeMap<i64, Vec<String>>;
 
 fn keys(keys: impl IntoIterator<Item = i64>) -> ([Values; 1], Vec<u64>) {
@@ -90,13 +90,13 @@ fn merge(tables: &mut SpilledTables, now_ms: i64) {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A key gets a text of so many bytes.
+    /// Adds a string of this length to a key.
     Add(i64, usize),
     Clear(i64),
     Evict,
-    /// A merge begins, or the one that has is adopted.
+    /// Starts a merge, or applies the result of the running one.
     Merge,
-    /// Whether it completes.
+    /// Takes a checkpoint, which completes if the flag is set.
     Checkpoint(bool),
 }
 
@@ -115,11 +115,11 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
-    fn keys_come_back_as_they_were_and_so_does_every_checkpoint(steps in steps(), appends: bool, index in prop_oneof![Just(0), Just(1 << 20)]) {
+    fn spilled_keys_and_checkpoints_round_trip(steps in steps(), appends: bool, index in prop_oneof![Just(0), Just(1 << 20)]) {
         let (mut tables, disk, directory) = tables(Layout { appends, ..Layout::default() }, u64::MAX);
         let store = LocalDirectory::new(directory.path().join("chk"));
         let limits = Limits { index, ..LIMITS };
-        // Many that stay as they are, so that checkpoints are worth building on.
+        // Many keys never change, so that incremental checkpoints are worthwhile.
         let mut all = one_text_each(100..400, 40);
         let mut in_memory = one_text_each(100..400, 40);
         let mut merging = None;
@@ -186,14 +186,14 @@ fn a_checkpoint_writes_the_keys_that_have_changed() {
     tables.evict(&mut evicted(&one_text_each(0..1000, 8), 0), LIMITS).unwrap();
     assert_eq!(checkpoint(&mut tables, Since::Start, "../shared/1"), [(false, 1000)]);
     assert_eq!(checkpoint(&mut tables, Since::LastFreeze, "../shared/2"), []);
-    // Of ten that come back, three go; and two are new.
+    // Load ten keys, delete three of them, and add two new ones.
     assert_eq!(rows_of(tables.load(&keys(990..1000).1, LIMITS).unwrap()).len(), 10);
     tables.evict(&mut evicted(&one_text_each(993..1002, 9), 0), LIMITS).unwrap();
     assert_eq!(checkpoint(&mut tables, Since::LastFreeze, "../shared/3"), [(true, 10), (false, 9)]);
 }
 
 #[test]
-fn runs_stay_few_and_take_at_most_twice_what_counts() {
+fn runs_stay_few_and_use_at_most_twice_the_live_bytes() {
     let (mut tables, disk, directory) = tables(Layout::default(), u64::MAX);
     tables.evict(&mut evicted(&one_text_each(0..1000, 50), 0), LIMITS).unwrap();
     let whole = disk.used();
@@ -236,7 +236,7 @@ fn rows_that_have_outlived_their_time_leave_the_disk_unless_they_wait() {
 }
 
 #[test]
-fn as_many_of_the_first_keys_come_back_as_fit_and_one_that_never_can_is_named() {
+fn a_load_returns_the_first_keys_that_fit_and_reports_an_oversized_key() {
     let (mut tables, _, _directory) = tables(Layout::default(), u64::MAX);
     let mut rows = one_text_each(0..64, 1000);
     rows.extend([(64, vec!["x".repeat(30_000)]), (65, vec!["x".repeat(60_000)])]);
@@ -298,7 +298,7 @@ fn a_key_with_more_rows_than_are_sorted_at_once_keeps_them_all() {
 }
 
 #[test]
-fn the_parts_of_a_split_key_come_back_together_until_they_are_replaced() {
+fn the_parts_of_a_split_key_are_loaded_together_until_they_are_replaced() {
     for load in [1000, 1 << 20] {
         let (mut tables, _, _directory) = tables(Layout::default(), u64::MAX);
         let limits = Limits { load, ..LIMITS };
@@ -332,7 +332,7 @@ fn timers_of_replaced_entries_leave_the_disk_and_the_others_fire() {
 }
 
 #[test]
-fn a_disk_that_is_full_missing_or_damaged_says_so() {
+fn a_full_missing_or_damaged_disk_is_reported() {
     let (mut small, disk, directory) = tables(Layout::default(), 1000);
     let error = small.evict(&mut evicted(&one_text_each(0..100, 50), 0), LIMITS).unwrap_err();
     assert_eq!(

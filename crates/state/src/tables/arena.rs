@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_replaced_where_they_lie_unless_a_snapshot_holds_them() {
+    fn values_are_overwritten_in_place_unless_a_snapshot_holds_them() {
         let mut arena = Arena::default();
         (0..100).for_each(|_| arena.push(b"before").unwrap());
         let full = arena.bytes();

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_freeze_keeps_what_it_was_given_while_later_ones_go_on() {
+    fn frozen_changes_are_unaffected_by_later_freezes() {
         let mut changes = Changes::default();
         changes.mark(1);
         let first = changes.freeze(Since::LastFreeze);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_tell_what_is_in_them_and_what_is_not() {
+    fn bit_sets_report_membership_and_differences() {
         let mut some = Bits::default();
         let mut others = Bits::default();
         [0, 5, 64, 130].into_iter().for_each(|slot| some.set(slot));

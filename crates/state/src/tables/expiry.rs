@@ -195,14 +195,14 @@ mod tests {
     use crate::tables::memory::uncounted;
 
     impl Expiry {
-        /// All rows that go at this time.
+        /// Removes and returns all rows that have expired at `now_ms`.
         fn take(&mut self, now_ms: i64) -> Vec<u32> {
             std::iter::from_fn(|| self.take_some(now_ms, usize::MAX)).flatten().collect()
         }
     }
 
     #[test]
-    fn rows_go_after_their_time_to_live_and_before_another_eighth_of_it_has_passed() {
+    fn rows_expire_after_their_ttl_with_a_delay_of_at_most_an_eighth() {
         for (written, ttl) in [(0, 8), (5, 8), (1_700_000_000_123, 1000), (7, 3), (1_000_003, 3_600_000)] {
             let mut expiry = Expiry::new(ttl as u64).unwrap();
             assert_eq!(expiry.timer_ms(), None);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_renews_a_row_and_others_go_without_it() {
+    fn a_write_renews_the_ttl_of_only_that_row() {
         let mut expiry = Expiry::new(80).unwrap();
         expiry.touch(&[0, 1, 2, 9], 1000);
         expiry.touch(&[1], 1050);
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_go_some_at_a_time_and_those_that_are_written_meanwhile_stay() {
+    fn rows_expire_incrementally_and_rows_written_meanwhile_are_kept() {
         let mut expiry = Expiry::new(80).unwrap();
         expiry.touch(&[0, 1, 2, 3, 4, 5], 1000);
         expiry.touch(&[3], 1050);
@@ -243,10 +243,10 @@ mod tests {
     }
 
     #[test]
-    fn all_have_gone_at_last_although_rows_that_must_stay_are_written_again_and_again() {
+    fn an_expiry_scan_terminates_even_if_rows_are_repeatedly_renewed() {
         let mut expiry = Expiry::new(8).unwrap();
         expiry.touch(&[0, 1, 2], 1000);
-        // To look through them takes longer than they live.
+        // Scanning the rows takes longer than their TTL.
         let searches = (1..10).map(|step| 1000 + step * 100).take_while(|&now_ms| match expiry.take_some(now_ms, 2) {
             Some(rows) => {
                 expiry.touch(&rows, now_ms);
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_writes_the_latest_counts_in_whatever_order_they_are_told() {
+    fn the_latest_write_time_wins_in_any_order() {
         let mut expiry = Expiry::new(80).unwrap();
         [1000, 1050, 1020].into_iter().for_each(|time_ms| expiry.touch_if_later(0, time_ms));
         assert_eq!(expiry.take(1139), [0u32; 0]);
@@ -267,14 +267,14 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_tells_when_rows_were_written_and_keeps_their_time() {
+    fn a_snapshot_preserves_write_times() {
         let mut expiry = Expiry::new(80).unwrap();
         expiry.touch(&[0], 1007);
         expiry.touch(&[1], 1033);
         let frozen = expiry.freeze(&uncounted());
         expiry.touch(&[0], 2000);
         let mut restored = Expiry::new(80).unwrap();
-        // The clock has gone on before anything is restored.
+        // The clock advances before any row is restored.
         restored.touch(&[5], 1100);
         (0..2).for_each(|slot| restored.touch(&[slot], frozen.written_ms(slot)));
         assert_eq!(restored.take(1100), [0]);

@@ -354,7 +354,7 @@ mod tests {
 
     use super::*;
 
-    /// An array of rows, each of a map and a text.
+    /// A column of arrays of rows, each with a map and a string.
     type Rows = Vec<Option<Vec<Option<(Vec<(f64, Option<i32>)>, Option<String>)>>>>;
 
     fn nested(rows: &Rows) -> ArrayRef {
@@ -394,18 +394,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn values_of_any_nesting_come_back(rows in rows()) {
+        fn nested_values_round_trip(rows in rows()) {
             let array = nested(&rows);
             let encoded = encode(&array).unwrap();
             let decoded = decode(array.data_type(), encoded.iter()).unwrap();
             prop_assert_eq!(decoded.data_type(), array.data_type());
-            // Entries of maps have an order now, in which they stay.
+            // Encoding normalises the order of map entries, which is stable from then on.
             prop_assert_eq!(bytes(&decoded), bytes(&array));
             prop_assert_eq!(&decode(array.data_type(), encode(&decoded).unwrap().iter()).unwrap(), &decoded);
         }
 
         #[test]
-        fn equal_values_have_equal_bytes_wherever_they_lie(rows in rows(), more in rows()) {
+        fn equal_values_encode_equally_regardless_of_position(rows in rows(), more in rows()) {
             let mut reversed = rows.clone();
             for (map, _) in reversed.iter_mut().flatten().flatten().flatten() {
                 map.sort_by(|(a, _), (b, _)| b.total_cmp(a));
@@ -418,9 +418,9 @@ mod tests {
         }
 
         #[test]
-        fn what_is_no_value_is_refused(bytes in prop::collection::vec(any::<u8>(), 0..40)) {
+        fn invalid_encodings_are_rejected(bytes in prop::collection::vec(any::<u8>(), 0..40)) {
             let array = nested(&vec![None]);
-            // Bytes may be a value by chance; nothing else is asked of them than to be refused without a panic.
+            // Random bytes may happen to be valid, so only check that decoding does not panic.
             let _value_by_chance = decode(array.data_type(), [Some(bytes.as_slice())].into_iter());
             prop_assert!(decode(array.data_type(), [Some([2, 1].as_slice())].into_iter()).is_err());
         }

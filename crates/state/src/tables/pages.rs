@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_whose_snapshot_is_gone_is_taken_back_without_a_copy() {
+    fn a_page_is_reused_without_copying_after_its_snapshot_is_dropped() {
         let mut pages = Pages::new();
         pages.grow(10, &1u8);
         let before = pages.freeze(&uncounted()).get(0) as *const u8;

@@ -97,7 +97,7 @@ mod tests {
         slots
     }
 
-    /// The keys that a freeze says are removed, and those that it says have changed.
+    /// Freezes the table, and returns the removed keys and the changed keys.
     fn frozen(table: &mut KeyTable, since: Since) -> (Vec<i64>, Option<Vec<i64>>) {
         let keys = table.freeze(since, &crate::tables::memory::uncounted());
         let mut removed: Vec<i64> =
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_comes_and_goes_is_kept_once() {
+    fn a_repeatedly_removed_key_has_one_tombstone() {
         let mut table = KeyTable::new(&[Form::Word], 0);
         for _ in 0..10 {
             let slots = insert(&mut table, 7..8);

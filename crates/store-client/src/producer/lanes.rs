@@ -249,7 +249,7 @@ impl Lanes {
 mod tests {
     use super::*;
 
-    /// A producer and a store that takes one block in a millisecond.
+    /// A producer, and a store that accepts one block per millisecond.
     struct Wire {
         lanes: Lanes,
         now: Instant,
@@ -284,7 +284,8 @@ mod tests {
         }
     }
 
-    /// In how many blocks 200,000 records go, of which 500 come in a millisecond, round the partitions.
+    /// Returns the number of blocks needed for 200,000 records that arrive at 500 per millisecond, partitioned
+    /// round-robin.
     fn blocks(partitions: u32, options: &ProducerOptions) -> usize {
         let mut wire = Wire::new(partitions, options);
         for record in 1..=200_000 {
@@ -304,13 +305,14 @@ mod tests {
     #[test]
     fn blocks_grow_while_the_store_works_on_others() {
         let counts = [10, 100, 1_000].map(|partitions| blocks(partitions, &ProducerOptions::default()));
-        // The 400 that the store takes meanwhile, and what is left then; by their age alone they would be 80 for each partition.
+        // The store accepts 400 blocks meanwhile, and the rest follow at the end. Flushing by age alone would send 80
+        // per partition.
         assert_eq!(counts, [410, 500, 2_500]);
     }
 
     #[test]
-    fn a_full_buffer_is_shared_out_among_the_partitions_and_not_sent_as_it_comes_free() {
-        // It holds some 36 records for each.
+    fn full_buffer_is_divided_among_partitions_without_sending_tiny_blocks() {
+        // The buffer holds about 36 records per partition.
         let options = ProducerOptions { buffer_bytes: 4 << 20, ..ProducerOptions::default() };
         assert_eq!(blocks(1_000, &options), 6_500);
     }

@@ -15,17 +15,17 @@ use std::time::Duration;
 use crate::port::Port;
 use crate::programs::{Programs, installed, started};
 
-/// Who has signed the brokers' certificates, as PEM.
+/// The CA that signed the brokers' certificates, as PEM.
 pub const CA: &str = include_str!("tls/ca.pem");
-/// A client's certificate, which the listener SSL asks for, as PEM.
+/// The client certificate that the SSL listener requires, as PEM.
 pub const CLIENT_CERTIFICATE: &str = include_str!("tls/client.pem");
-/// Its key.
+/// The private key of the client certificate.
 pub const CLIENT_KEY: &str = include_str!("tls/client-key.pem");
 const SERVER: &str = include_str!("tls/server.pem");
 
-/// Who may log in with PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512. OAUTHBEARER takes any token without a signature.
+/// The user for PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512. OAUTHBEARER accepts any unsigned token.
 pub const USER: &str = "alice";
-/// The password. It has characters that are easily got wrong.
+/// The password, which contains characters that need escaping.
 pub const PASSWORD: &str = r#"se\cret "=;"#;
 
 /// Sixteen bytes in base64.
@@ -34,20 +34,20 @@ const CLUSTER_ID: &str = "d2Vpci1rYWZrYS10ZXN0cw";
 /// How a client connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listener {
-    /// Without login and encryption.
+    /// No authentication or encryption.
     Plaintext,
-    /// With TLS, where the client shows a certificate too.
+    /// Mutual TLS.
     Ssl,
-    /// With a login.
+    /// SASL without encryption.
     SaslPlaintext,
-    /// With a login through TLS.
+    /// SASL over TLS.
     SaslSsl,
 }
 
 impl Listener {
     const ALL: [Self; 4] = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
 
-    /// Its name in `security.protocol`.
+    /// Returns the value of `security.protocol`.
     pub fn protocol(self) -> &'static str {
         match self {
             Self::Plaintext => "PLAINTEXT",
@@ -58,16 +58,16 @@ impl Listener {
     }
 }
 
-/// What is special about a cluster.
+/// The options of a test cluster.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// Nodes beside the first.
+    /// The number of nodes in addition to the first.
     pub more_nodes: usize,
     /// Settings of every node.
     pub settings: &'static [(&'static str, &'static str)],
     /// Arguments of `kafka-storage format`, such as `--feature transaction.version=1`.
     pub format: &'static [&'static str],
-    /// Whether it is to be fast rather than to start quickly: for measurements.
+    /// Whether to favour throughput over startup time, for benchmarks.
     pub optimised: bool,
 }
 
@@ -89,13 +89,15 @@ struct Node {
 }
 
 impl Kafka {
-    /// The cluster of one node that the tests of this process share; `None`, after a message, where Kafka is not installed.
+    /// Returns the single-node cluster shared by this process's tests. Prints a message and returns `None` if Kafka is
+    /// not installed.
     pub fn shared() -> Option<&'static Self> {
         static SHARED: OnceLock<Option<Kafka>> = OnceLock::new();
         SHARED.get_or_init(|| Self::start(Options::default())).as_ref()
     }
 
-    /// Starts a cluster of one's own, and waits until it answers; `None`, after a message, where Kafka is not installed.
+    /// Starts a dedicated cluster and waits until it responds. Prints a message and returns `None` if Kafka is not
+    /// installed.
     ///
     /// # Panics
     /// If it does not start.
@@ -141,25 +143,25 @@ impl Kafka {
         started(self.programs.kill(&self.nodes[id - 1].name));
     }
 
-    /// Starts a killed node again, and waits until it answers.
+    /// Restarts a killed node and waits until it responds.
     ///
     /// # Panics
-    /// If it does not.
+    /// If it does not start.
     pub fn restart(&self, id: usize) {
         started(self.launch(id - 1, &Options::default()).and_then(|()| self.wait_for(id - 1, 1)));
     }
 
-    /// One of Kafka's own tools, such as `org.apache.kafka.tools.TopicCommand`, to be run with arguments.
+    /// Returns a command for a Kafka tool, such as `org.apache.kafka.tools.TopicCommand`.
     pub fn tool(&self, class: &str) -> Command {
         let mut command = self.java();
         command.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", class]);
         command
     }
 
-    /// CPU time that the nodes have taken so far.
+    /// Returns the total CPU time of the nodes.
     ///
     /// # Errors
-    /// Where processes do not tell in `/proc`.
+    /// If it cannot be read from `/proc`.
     pub fn cpu_time(&self) -> io::Result<Duration> {
         let mut ticks = 0;
         for node in &self.nodes {
@@ -213,7 +215,7 @@ impl Kafka {
         self.programs.start(node, &command)
     }
 
-    /// Waits until a node answers and knows so many brokers.
+    /// Waits until a node responds and reports at least `brokers` brokers.
     fn wait_for(&self, index: usize, brokers: usize) -> io::Result<()> {
         let node = &self.nodes[index];
         let address = node.listeners[0].address();
@@ -273,7 +275,7 @@ listener.name.ssl.ssl.client.auth=required
         ];
         for listener in ["sasl_plaintext", "sasl_ssl"] {
             for (mechanism, module) in &modules {
-                // A backslash is one of the file's own.
+                // Backslashes must be escaped in a properties file.
                 let module = module.replace('\\', r"\\");
                 let key = format!("listener.name.{listener}.{mechanism}.sasl.jaas.config");
                 let _ = writeln!(text, "{key}=org.apache.kafka.common.security.{module};");
@@ -286,7 +288,7 @@ listener.name.ssl.ssl.client.auth=required
     }
 }
 
-/// Asks a broker for the cluster's members: the number of those that work.
+/// Asks a broker for the number of live brokers.
 fn brokers_known_at(address: SocketAddr) -> io::Result<usize> {
     let patience = Duration::from_secs(5);
     let mut stream = TcpStream::connect_timeout(&address, patience)?;

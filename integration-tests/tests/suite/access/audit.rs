@@ -7,7 +7,7 @@ use weir_proto::pb::client::v1::client_client::ClientClient;
 
 use super::{DENIED, IDLE, NOT_FOUND, Site, text};
 
-/// Records as lines, without what differs from run to run.
+/// Formats audit records as lines, omitting the fields that vary between runs.
 fn told(json_lines: &str) -> Vec<String> {
     let line = |line: &str| {
         let record: Value = serde_json::from_str(line).expect("JSON lines");
@@ -65,7 +65,7 @@ fn deeds_and_refusals_are_in_the_log_and_in_the_files_and_outlive_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_do_not_flood_it() {
+async fn unauthenticated_calls_do_not_flood_the_audit_log() {
     let site = Site::start(&[]);
     let dial = Dial::new(Whom::JobManagers, &site.cluster.jobmanagers()[0]).expect("an address");
     let mut stranger = ClientClient::new(dial.credentials(site.credentials("")).connect().await.expect("a connection"));
@@ -73,7 +73,7 @@ async fn strangers_do_not_flood_it() {
         let refusal = stranger.list_jobs(ListJobsRequest::default()).await.expect_err("a refusal");
         assert_eq!(refusal.code(), tonic::Code::Unauthenticated);
     }
-    // On a busy machine a minute may end meanwhile: then there are the next ten, and the count of the others.
+    // On a busy machine the one-minute window may roll over, which adds ten more records and a summary record.
     for records in [told(&site.ok(&site.admin, &["--json", "audit"])), file(&site, "jobmanager")] {
         assert!((10..=21).contains(&records.len()), "{records:#?}");
         assert!(

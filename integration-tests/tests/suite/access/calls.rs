@@ -16,7 +16,7 @@ use weir_types::{Code, Error};
 
 use super::{IDLE, Site};
 
-/// What a call takes at least.
+/// The minimum privilege that a call requires.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 enum Takes {
     Viewer,
@@ -26,8 +26,8 @@ enum Takes {
     Node,
 }
 
-/// What is said here, and not taken from the product's table: what each call takes, and a message about something of the namespace
-/// `shop` that leaves it there.
+/// Returns the privilege that a call requires, and a request that targets an object in the namespace `shop` without
+/// removing it. The privileges are deliberately independent of the product's table.
 fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
     use Takes::*;
     macro_rules! message {
@@ -90,7 +90,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         }
         "DescribeGroup" | "WatchGroup" => (Viewer, message!(store::GroupRef, group: group)),
         "CreateGroup" => (Developer, message!(store::GroupSpec, name: group, stream: stream)),
-        // And these the group.
+        // All of these have the group as their first field.
         "Join" | "Leave" | "Heartbeat" | "ReleasePartitions" | "WatchMember" | "StartCheckpoint"
         | "CancelCheckpoint" => (Developer, message!(store::GroupRef, group: group)),
         "ReleaseCheckpoint" | "Reset" | "DeleteGroup" => (Developer, message!(store::GroupRef, group: group)),
@@ -100,7 +100,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
     }
 }
 
-/// Messages as they are.
+/// A codec that passes messages through as raw bytes.
 #[derive(Clone, Copy)]
 struct Raw;
 
@@ -138,13 +138,13 @@ impl Decoder for Raw {
     }
 }
 
-/// All that a call is answered with, but for those that go on: their first message.
+/// Returns all responses to a call, or only the first if the response stream is unbounded.
 async fn answer(server: &Dial, credentials: &Credentials, call: &Call, message: &[u8]) -> Result<String, Error> {
     let mut grpc = tonic::client::Grpc::new(server.clone().credentials(credentials.clone()).connect().await?);
     grpc.ready().await.expect("a connection");
     let (sender, messages) = tokio::sync::mpsc::channel(1);
     sender.send(message.to_vec()).await.expect("room for one");
-    // A read ends when its client says no more.
+    // A read ends when the client closes its request stream, so keep that open.
     let _open = (call.name == "Read").then_some(sender);
     let request = tonic::Request::new(tokio_stream::wrappers::ReceiverStream::new(messages));
     let path = format!("/{}/{}", call.service, call.name).parse().expect("a path");
@@ -165,7 +165,7 @@ async fn answer(server: &Dial, credentials: &Credentials, call: &Call, message: 
     Ok(String::from_utf8_lossy(&all).into_owned())
 }
 
-/// Something of every kind in the namespace `shop`, all of it ada's.
+/// Creates one object of every kind in the namespace `shop`, owned by ada.
 async fn furnish(site: &Site, ada: &str) {
     site.submit(ada, IDLE, &["--name", "orders"]);
     site.ok(ada, &["savepoint", "orders", "--name", "gone"]);
@@ -186,7 +186,7 @@ async fn furnish(site: &Site, ada: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_call_is_made_by_who_may_and_by_nobody_else() {
+async fn every_call_is_allowed_for_exactly_the_authorised_roles() {
     let site = Site::start(&[r#"access.roots=["{files}/{namespace}"]"#]);
     let [viewer, operator, developer] =
         ["viewer:shop", "operator:shop", "developer:shop"].map(|role| site.token("ada", &[role]));

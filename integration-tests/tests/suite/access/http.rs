@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::{IDLE, Site, each};
 
-/// Status and body of the answer to `METHOD PATH` with these headers, and with the server's address as `Host` unless they have one.
+/// Sends `METHOD PATH` with these headers, and returns the response's status and body. `Host` defaults to the server's
+/// address.
 fn ask(site: &Site, server: &str, request: &str, headers: &[&str]) -> (u16, Value) {
     let (status, body) = ask_text(site, server, request, headers);
     (status, serde_json::from_str(&body).unwrap_or_default())

@@ -81,7 +81,7 @@ fn a_login_is_kept_for_its_cluster_in_a_file_that_only_its_user_reads() {
 }
 
 #[test]
-fn without_security_nobody_leaves_a_token_for_later_and_nothing_is_audited() {
+fn without_security_tokens_cannot_be_created_and_nothing_is_audited() {
     let cluster = Cluster::start(0, 1);
     assert_eq!(cluster.weir(&["token", "create", "eve", "--role", "admin"]).code, 8);
     assert_eq!(cluster.weir(&["quota", "set", "cluster", "--savepoints", "1"]).code, 0);

@@ -28,16 +28,16 @@ const NOT_FOUND: i32 = 6;
 const UNAUTHENTICATED: i32 = 24;
 const DENIED: i32 = 25;
 
-/// A job that never ends, and touches nothing.
+/// An unbounded job that accesses no external resources.
 const IDLE: &str = "CREATE TABLE t (a INT) WITH ('connector' = 'datagen', 'rows-per-second' = '1');
     CREATE TABLE o (a INT) WITH ('connector' = 'blackhole'); INSERT INTO o SELECT a FROM t;";
 
 /// A secured cluster.
 struct Site {
     cluster: Cluster,
-    /// What `{files}` stands for in its settings.
+    /// The directory that replaces `{files}` in the settings.
     files: TempDir,
-    /// The token that it was set up with.
+    /// The initial admin token.
     admin: String,
 }
 
@@ -59,13 +59,13 @@ impl Site {
         self.files.path().join(name).to_string_lossy().into_owned()
     }
 
-    /// A new token.
+    /// Creates a token for a user with these roles.
     fn token(&self, user: &str, roles: &[&str]) -> String {
         let roles = roles.iter().flat_map(|role| ["--role", role]);
         self.ok(&self.admin, &["token", "create", user].into_iter().chain(roles).collect::<Vec<_>>()).trim().to_owned()
     }
 
-    /// `weir` with a token; with none if that is empty.
+    /// Builds a `weir` command that uses `token`, or no token if it is empty.
     fn command(&self, token: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary_path("weir"));
         command.args(arguments).current_dir(self.cluster.path("")).env("XDG_CONFIG_HOME", self.cluster.path("home"));
@@ -80,7 +80,7 @@ impl Site {
         run(&mut self.command(token, arguments), "")
     }
 
-    /// What a command prints that must succeed.
+    /// Runs a command, asserts that it succeeds, and returns its output.
     #[track_caller]
     fn ok(&self, token: &str, arguments: &[&str]) -> String {
         let ran = self.weir(token, arguments);
@@ -93,7 +93,7 @@ impl Site {
         serde_json::from_str(&self.ok(token, &[&["--json"], arguments].concat())).expect("JSON")
     }
 
-    /// The message of a command that must end with this code.
+    /// Runs a command, asserts that it exits with `code`, and returns its error message.
     #[track_caller]
     fn refused(&self, token: &str, arguments: &[&str], code: i32) -> String {
         let ran = self.weir(token, arguments);
@@ -102,24 +102,24 @@ impl Site {
         line.split_once(": ").unwrap_or_default().1.to_owned()
     }
 
-    /// A file with a script.
+    /// Writes a script to a file, and returns the path.
     fn script(&self, sql: &str) -> String {
         self.cluster.write("job.sql", sql)
     }
 
-    /// Submits a job; its id.
+    /// Submits a job, and returns its id.
     #[track_caller]
     fn submit(&self, token: &str, sql: &str, arguments: &[&str]) -> String {
         text(&self.json(token, &[&["run", "-d", &self.script(sql)], arguments].concat())["id"])
     }
 
-    /// What a program dials with that has this token; none if it is empty.
+    /// Returns client credentials with `token`, or without a token if it is empty.
     fn credentials(&self, token: &str) -> Credentials {
         let credentials = self.cluster.credentials();
         if token.is_empty() { credentials } else { credentials.with_token(token).expect("a token") }
     }
 
-    /// The files of the cluster that hold a text, by their paths within its directory.
+    /// Returns the files that contain `text`, relative to the cluster's directory.
     fn files_with(&self, text: &str) -> Vec<String> {
         let root = PathBuf::from(self.cluster.path(""));
         let has = |file: &PathBuf| {
@@ -150,12 +150,12 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_else(|| panic!("{value} is no text")).to_owned()
 }
 
-/// One member of each entry of a list.
+/// Returns the field `key` of each element of a JSON array.
 fn each(list: &Value, key: &str) -> Vec<String> {
     list.as_array().expect("a list").iter().map(|entry| text(&entry[key])).collect()
 }
 
-/// Looks until something is so that nothing tells of.
+/// Polls until a condition holds, for changes that have no notification.
 #[track_caller]
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + DEADLINE;

@@ -3,11 +3,11 @@
 use super::{DENIED, IDLE, NOT_FOUND, Site, each, text};
 
 #[test]
-fn what_lies_in_another_namespace_is_answered_as_what_does_not_exist() {
+fn objects_in_another_namespace_appear_not_to_exist() {
     let site = Site::start(&[]);
     let ada = site.token("ada", &["developer:shop"]);
     let bob = site.token("bob", &["developer:bank"]);
-    // One name and one request id, for each their own.
+    // Both users use the same job name and request id, without conflict.
     let [of_ada, of_bob] =
         [&ada, &bob].map(|token| site.submit(token, IDLE, &["--name", "totals", "--request-id", "once"]));
     assert_eq!(site.submit(&ada, IDLE, &["--name", "totals", "--request-id", "once"]), of_ada);
@@ -42,7 +42,7 @@ fn what_lies_in_another_namespace_is_answered_as_what_does_not_exist() {
     );
     assert_eq!(each(&site.json(&bob, &["quota", "list"]), "level"), ["namespace:bank", "owner:bob", "job:bank/totals"]);
 
-    // To see a snapshot is not to read the state in it.
+    // Permission to view a snapshot does not include permission to read its state.
     let carl = site.token("carl", &["viewer:shop", "developer:bank"]);
     site.ok(&carl, &["snapshots", "show", &snapshot]);
     let restore = ["run", "-d", &script, "--namespace", "bank", "-s", &snapshot];
@@ -50,7 +50,7 @@ fn what_lies_in_another_namespace_is_answered_as_what_does_not_exist() {
 }
 
 #[test]
-fn the_owner_is_who_has_logged_in_and_others_things_take_an_admin() {
+fn owner_is_the_authenticated_user_and_acting_for_others_requires_admin() {
     let site = Site::start(&[]);
     let [ada, bob] = ["ada", "bob"].map(|user| site.token(user, &["developer:shop"]));
     let viewer = site.token("vera", &["viewer:shop"]);

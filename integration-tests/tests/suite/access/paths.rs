@@ -30,7 +30,7 @@ fn rows_in(directory: &str) -> String {
 }
 
 #[test]
-fn paths_lie_below_the_roots_of_their_namespace_wherever_links_lead() {
+fn paths_must_resolve_under_the_roots_of_their_namespace() {
     let site = with_files(&[r#"access.roots=["{files}/{namespace}"]"#]);
     let ada = site.token("ada", &["developer:shop"]);
     let path = |name: &str| site.file(name);
@@ -74,7 +74,7 @@ fn paths_lie_below_the_roots_of_their_namespace_wherever_links_lead() {
 }
 
 #[test]
-fn a_taskmanager_looks_again_where_a_link_leads_when_it_opens_a_file() {
+fn taskmanager_rechecks_symlinks_when_opening_a_file() {
     let mut site = with_files(&[r#"access.roots=["shop={files}/shop"]"#]);
     let ada = site.token("ada", &["developer:shop"]);
     site.cluster.kill("tm-1");
@@ -91,7 +91,7 @@ fn a_taskmanager_looks_again_where_a_link_leads_when_it_opens_a_file() {
 }
 
 #[test]
-fn a_taskmanager_looks_again_where_a_link_leads_when_it_restores_a_snapshot() {
+fn taskmanager_rechecks_symlinks_when_restoring_a_snapshot() {
     const COUNTING: &str = "SET 'restart-strategy.type' = 'none';
         CREATE TABLE i (a INT) WITH ('connector' = 'datagen', 'rows-per-second' = '100');
         CREATE TABLE o (a INT, n BIGINT) WITH ('connector' = 'blackhole');
@@ -126,7 +126,7 @@ fn without_roots_admins_alone_name_paths() {
     site.ok(&ada, &["savepoint", &job]);
 }
 
-/// A table with a secret option; nothing is asked of its registry before a record comes.
+/// Declares a table with a secret option. Its registry is not contacted until a record arrives.
 fn with_secret(site: &Site, value: &str) -> String {
     format!(
         "CREATE TABLE s (a INT) WITH ('connector' = 'stream-store', 'stream' = 'shop/in', 'format' = 'avro-confluent',
@@ -204,11 +204,11 @@ fn a_secret_that_is_written_into_a_script_is_shown_nowhere() {
         let (status, body) = ask_text(&site, "jobmanager", &format!("GET {route}"), &[&login]);
         assert_eq!((status, body.contains("sesame")), (200, false), "{route}: {body}");
     }
-    // Its author is shown what stands in the wrong place, and nobody else.
+    // The syntax error shows the misplaced secret only to the script's author.
     let misplaced = site.script(&reading(&table.replace("token' =", "token'")));
     assert!(site.refused(&ada, &["run", &misplaced], 3).contains(SECRET));
     assert!(!site.ok(&site.admin, &["audit"]).contains(SECRET));
-    // The job has to have it, and so the replicated log does.
+    // The job needs the secret, so the replicated log contains it.
     let mut files = site.files_with(SECRET);
     files.retain(|file| !file.ends_with(".sql") && !file.starts_with("jobmanager/metadata/"));
     assert_eq!(files, [""; 0]);
@@ -225,7 +225,7 @@ fn a_secret_that_is_named_is_one_of_the_jobs_namespace_and_is_kept_nowhere() {
     site.ok(&ada, &["stream", "create", "shop/in"]);
     let script = |name: &str| reading(&with_secret(&site, name));
     for name in ["secret:registry", "secret:other"] {
-        // It is taken only of a job that runs.
+        // A successful savepoint proves that the job is running.
         let job = site.submit(&ada, &script(name).replace("'none'", "'fixed-delay'"), &["--namespace", "shop"]);
         site.ok(&ada, &["savepoint", &job]);
         let missing = site.refused(&ada, &["run", &site.script(&script(name)), "--namespace", "bank"], 8);

@@ -101,13 +101,13 @@ fn a_job_survives_the_rotation_of_the_job_key_and_loses_its_old_token_when_it_re
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_jobmanager_the_store_lets_in_whom_it_was_told_of_and_a_job_to_its_streams_only() {
+async fn store_accepts_known_tokens_without_a_jobmanager_and_limits_jobs_to_their_streams() {
     let mut site = Site::start(&[]);
     let ada = site.token("ada", &["developer:shop"]);
     for stream in ["shop/in", "shop/out", "shop/other"] {
         site.ok(&ada, &["stream", "append", stream, &site.cluster.write("in.jsonl", "{}\n"), "--create", "1"]);
     }
-    // The test tells of a job in the JobManager's place: nobody else gets to know a job's token.
+    // The test registers a job in place of the JobManager, because it cannot obtain the token of a real job.
     site.cluster.kill("jobmanager");
     let token = tokens::of_job(&Secret::new("key"), &"job".parse().expect("an id"));
     let mut told = keyring(&site);

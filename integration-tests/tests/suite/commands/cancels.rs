@@ -7,7 +7,7 @@ use weir_proto::pb::client::v1::JobState;
 use crate::support::{append, readings, submit, totals_script};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_ends_cancelled_though_its_jobmanager_dies_as_soon_as_it_has_said_so() {
+async fn cancellation_survives_an_immediate_jobmanager_crash() {
     let mut cluster = Cluster::start(1, 1);
     append(&cluster, "test/in", &readings(0, 100));
     let job = submit(&cluster, &totals_script("1 h"), &[]);
@@ -20,7 +20,8 @@ async fn a_job_ends_cancelled_though_its_jobmanager_dies_as_soon_as_it_has_said_
     cluster.ended("jobmanager");
     assert_eq!(std::fs::read_to_string(&proof).expect("it was reached"), "job.cancelled");
     cluster.restart("jobmanager");
-    // It hears the answer, or that the connection broke, and waits for the next JobManager to say what has become of the job.
+    // The client gets the response or a broken connection, then waits for the next JobManager to report the job's
+    // state.
     assert!(asked.wait().expect("a child").success());
     job_in_state(&cluster, &job, JobState::Cancelled).await;
 }

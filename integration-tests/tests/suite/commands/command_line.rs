@@ -11,7 +11,7 @@ use crate::support::{append, has_read, readings, submit, totals_script};
 
 const EVENTS: u64 = 50_000;
 
-/// Auctions of a bounded generator, into a stream of Arrow rows.
+/// Returns a script that writes a bounded generator's auctions to an Arrow stream.
 fn auctions() -> String {
     format!(
         "CREATE TABLE events (event_type INT, auction ROW<id BIGINT, category BIGINT>)
@@ -24,7 +24,7 @@ fn auctions() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ended_job_still_tells_what_it_did_and_its_arrow_rows_are_read_as_json() {
+async fn ended_job_keeps_its_metrics_and_its_arrow_rows_are_read_as_json() {
     let cluster = Cluster::start(2, 1);
     let script = cluster.write("auctions.sql", &auctions());
     let ended = cluster.weir_json(&["run", "-p", "2", &script]);
@@ -76,7 +76,7 @@ async fn records_are_read_with_their_keys_and_lines_that_are_no_objects_are_refu
 }
 
 #[test]
-fn what_is_written_is_read_as_it_was() {
+fn written_data_is_read_back_unchanged() {
     let cluster = Cluster::start(1, 1);
     let ok = |ran: Ran| {
         assert_eq!(ran.code, 0, "{}", ran.stderr);
@@ -99,7 +99,7 @@ fn what_is_written_is_read_as_it_was() {
 }
 
 #[test]
-fn warnings_are_shown_to_whoever_runs_or_explains_a_script_and_errors_are_json_for_programs() {
+fn run_and_explain_show_warnings_and_errors_can_be_json() {
     let cluster = Cluster::start(1, 1);
     let script = |option: &str| {
         let text =
@@ -122,7 +122,7 @@ fn warnings_are_shown_to_whoever_runs_or_explains_a_script_and_errors_are_json_f
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancelled_job_is_reported_once_it_has_ended_and_whoever_follows_it_fails() {
+async fn cancel_returns_after_the_job_ends_and_an_attached_client_fails() {
     let cluster = Cluster::start(1, 1);
     let ran = cluster.weir(&["stream", "create", "test/in"]);
     assert_eq!(ran.code, 0, "{}", ran.stderr);
@@ -139,7 +139,7 @@ async fn a_cancelled_job_is_reported_once_it_has_ended_and_whoever_follows_it_fa
 }
 
 #[test]
-fn a_closed_pipe_is_no_failure_of_whoever_writes_into_it() {
+fn closed_output_pipe_is_not_an_error() {
     let (reader, closed) = std::io::pipe().expect("a pipe");
     drop(reader);
     let end = || closed.try_clone().expect("another handle");
@@ -159,7 +159,7 @@ fn a_closed_pipe_is_no_failure_of_whoever_writes_into_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_held_in_the_store_for_nobody_is_let_go_by_name() {
+async fn orphaned_store_resources_can_be_released_by_name() {
     let cluster = Cluster::start(1, 1);
     append(&cluster, "test/in", &readings(0, 100));
     let job = submit(&cluster, &totals_script("1 s"), &[]);

@@ -16,7 +16,7 @@ fn values<'a>(list: &'a Value, key: &str) -> Vec<&'a str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flag_goes_before_the_configuration_file_and_lists_show_the_present_namespace() {
+async fn flags_override_the_config_file_and_lists_show_the_current_namespace() {
     let cluster = Cluster::start(2, 1);
     append(&cluster, "test/in", &readings(0, 100));
     let file = cluster.write("me.toml", "owner = \"ada\"\nnamespace = \"team-a\"\n");
@@ -33,7 +33,7 @@ async fn a_flag_goes_before_the_configuration_file_and_lists_show_the_present_na
         assert_eq!((&shown["job"]["owner"], &shown["job"]["namespace"]), (&json!(owner), &json!(namespace)));
     }
 
-    // Both jobs have one name, which means that of the present namespace.
+    // Both jobs have the same name, which resolves within the current namespace.
     assert_eq!(cluster.weir(&["savepoint", "job"]).code, 2, "without a namespace it means both");
     let in_a = cluster.weir_json(&["savepoint", "job", "--config", &file]);
     let in_b = cluster.weir_json(&["savepoint", "job", "--namespace", "team-b", "--owner", "carl"]);

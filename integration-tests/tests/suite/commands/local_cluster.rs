@@ -11,7 +11,7 @@ use serde_json::Value;
 use weir_integration_tests::cluster::{DEADLINE, binary_path};
 use weir_service::net::AddressFile;
 
-/// How often to look at a file that cannot be waited for.
+/// The polling interval for files.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 fn weir(dir: &Path, arguments: &[&str]) -> Output {
@@ -23,7 +23,8 @@ fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).expect("UTF-8")
 }
 
-/// Runs a command of a cluster of several JobManagers until it succeeds: a busy one may be missed for a moment; what it printed.
+/// Retries a command until it succeeds, and returns its output. A busy JobManager in a group may briefly be
+/// unreachable.
 fn until_done(dir: &Path, arguments: &[&str]) -> String {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -64,7 +65,7 @@ fn a_local_cluster_is_secured_unless_told_otherwise_and_its_owner_needs_no_token
     let parent = tempfile::tempdir().expect("a temporary directory");
     let dir = parent.path().join("cluster");
     let mode = |name: &str| dir.join(name).metadata().expect("a file").permissions().mode() & 0o777;
-    // Whether it is secured; asked as an earlier client does, which knows an address and nothing else.
+    // Detects whether the cluster is secured by connecting as an older client does, with only an address.
     let start = |flags: &[&str]| {
         let started = stdout(&weir(&dir, &[&["--json", "cluster", "start", "--port", "0", "-t", "1"], flags].concat()));
         let started: Value = serde_json::from_str(&started).expect("JSON");
@@ -83,7 +84,7 @@ fn a_local_cluster_is_secured_unless_told_otherwise_and_its_owner_needs_no_token
         [0o700, 0o600, 0o600, 0o600]
     );
     assert_eq!(start(&["--unsecured"]), (false, id.clone()));
-    // As an earlier release has left it.
+    // Simulate a directory left by an earlier release.
     std::fs::remove_dir_all(dir.join("security")).expect("a directory");
     assert_eq!(start(&[]), (true, id));
 }
@@ -106,7 +107,7 @@ fn a_start_that_is_interrupted_leaves_nothing_running() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let log = dir.path().join("log");
     std::fs::create_dir(&log).expect("a log directory");
-    // Whoever opens a pipe waits for its other end, so that the start stands still at the TaskManager's output.
+    // Opening a FIFO blocks until it has a reader, so startup stalls at the TaskManager's output file.
     let output = log.join("tm-1.out");
     mknodat(CWD, &output, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).expect("a pipe with a name");
     let mut start = Command::new(binary_path("weir"))
@@ -126,7 +127,7 @@ fn a_start_that_is_interrupted_leaves_nothing_running() {
         }
     });
     kill_process(Pid::from_child(&start), Signal::INT).expect("a process that runs");
-    // It may have ended by now; opened for both, a pipe waits for nobody.
+    // The command may already have exited. Opening the FIFO read-write never blocks.
     let _reader = std::fs::File::options().read(true).write(true).open(&output).expect("a pipe");
     assert_eq!(start.wait().expect("a child of this process").code(), Some(18), "the code of CANCELLED");
     for pid in servers {

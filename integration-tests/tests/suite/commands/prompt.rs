@@ -20,7 +20,7 @@ fn ok(ran: Ran) -> String {
     ran.stdout
 }
 
-/// The jobs, and the reader groups.
+/// Returns the remaining jobs and reader groups.
 fn left(cluster: &Cluster) -> (Value, Value) {
     (asked(cluster, &["list", "-a"]), asked(cluster, &["group", "list"]))
 }
@@ -40,12 +40,12 @@ fn until_a_query_runs(cluster: &Cluster) {
 }
 
 #[test]
-fn rows_come_to_the_client_as_table_csv_and_json_and_nothing_stays_behind() {
+fn query_prints_table_csv_and_json_and_leaves_no_job_or_group() {
     let cluster = Cluster::start(2, 2);
     assert_eq!(ok(cluster.weir(&["sql", "-e", "SELECT 1 AS a, 'x' AS b"])), "a  b\n1  x\n");
     let query = "SELECT * FROM (VALUES (1, 'x'), (2, CAST(NULL AS STRING))) AS t (a, b)";
     assert_eq!(ok(cluster.weir(&["sql", "--format", "csv", "-e", query])), "a,b\n1,x\n2,\n");
-    // A comment ends with its own text.
+    // A comment does not extend into the next `-e` argument.
     let two = ["sql", "--format", "csv", "-e", "SELECT 1 AS a -- one", "-e", "SELECT 2 AS a"];
     assert_eq!(ok(cluster.weir(&two)), "a\n1\na\n2\n");
     let lines = ok(cluster.weir(&["sql", "--json", "-e", query]));
@@ -55,7 +55,7 @@ fn rows_come_to_the_client_as_table_csv_and_json_and_nothing_stays_behind() {
 }
 
 #[test]
-fn a_result_that_changes_is_shown_as_it_ends_or_change_by_change() {
+fn updating_result_is_shown_as_a_final_table_or_a_changelog() {
     let cluster = Cluster::start(2, 2);
     let stream = cluster.write("in.jsonl", "{\"k\":\"a\"}\n{\"k\":\"b\"}\n{\"k\":\"a\"}\n");
     ok(cluster.weir(&["stream", "append", "test/in", &stream, "--create", "1"]));
@@ -66,7 +66,7 @@ fn a_result_that_changes_is_shown_as_it_ends_or_change_by_change() {
     assert_eq!(ok(cluster.weir(&["sql", "-p", "2", "--format", "csv", "-e", &sorted])), "k,n\na,2\nb,1\n");
     let changes = ok(cluster.weir(&["sql", "--changelog", "--format", "csv", "-e", table, "-e", query]));
     let of_a: Vec<&str> = changes.lines().filter(|line| line.contains(",a,")).collect();
-    // Both of them may come at once.
+    // Both rows may arrive in one batch.
     assert!(of_a == ["+I,a,2"] || of_a == ["+I,a,1", "-U,a,1", "+U,a,2"], "{changes}");
     until_nothing_is_left(&cluster);
 }
@@ -78,7 +78,7 @@ fn an_endless_query_ends_with_its_limit_or_its_client() {
     let rows = ok(cluster.weir(&["sql", "--json", "--limit", "7", "-e", "SELECT id FROM endless"]));
     assert_eq!(rows.lines().count(), 7);
     until_nothing_is_left(&cluster);
-    // One that does not read its output is killed: until then, the job waits for it.
+    // Kill a client that does not read its output. Until then, it backpressures the job.
     let mut client = cluster.weir_in_background(&["sql", "-e", "SELECT id FROM endless"]);
     until_a_query_runs(&cluster);
     client.kill().expect("killed");
@@ -129,7 +129,7 @@ fn with_dml_sync_a_statement_reads_the_rows_of_the_insert_before_it() {
 }
 
 #[test]
-fn who_reads_no_more_than_the_first_row_waits_for_no_other() {
+fn client_that_reads_only_the_first_row_does_not_wait_for_more() {
     let cluster = Cluster::start(1, 2);
     let line = cluster.write("in.jsonl", "{\"k\":\"a\"}\n");
     ok(cluster.weir(&["stream", "append", "test/in", &line, "--create", "1"]));
@@ -158,7 +158,7 @@ fn a_query_outlives_the_leadership_of_its_jobmanager_but_not_the_jobmanager() {
     assert!(client.wait().expect("ended").success());
     until_nothing_is_left(&cluster);
 
-    // No row comes that could not be delivered.
+    // The stream is quiet, so no row delivery can fail.
     let stream = cluster.write("in.jsonl", "{\"k\":\"a\"}\n");
     ok(cluster.weir(&["stream", "append", "test/in", &stream, "--create", "1"]));
     let quiet =
@@ -189,7 +189,7 @@ fn errors_have_their_place_in_the_script_and_the_exit_code_of_run() {
 }
 
 #[test]
-fn what_is_declared_stays_for_others_and_a_scripts_own_comes_first() {
+fn declarations_persist_and_script_declarations_shadow_them() {
     let mut cluster = Cluster::start(1, 2);
     ok(cluster.weir(&["sql", "-e", ORDERS, "-e", "CREATE VIEW few AS SELECT id FROM orders WHERE id <= 2"]));
     let secret = "CREATE TABLE s (a INT) WITH ('connector' = 'print', 'print-identifier' = 'x')";
@@ -204,7 +204,7 @@ fn what_is_declared_stays_for_others_and_a_scripts_own_comes_first() {
     assert_eq!(ok(cluster.weir(&["sql", "--format", "csv", "-e", "SELECT * FROM few ORDER BY id"])), "id\n1\n2\n");
     let taken = cluster.weir(&["sql", "-e", "CREATE TABLE few (a INT) WITH ('connector' = 'print')"]);
     assert_eq!(taken.code, 3, "{}", taken.stderr);
-    // A script has a table of its own that is called so.
+    // The script declares its own table with the same name.
     let own = "CREATE TABLE orders (id INT) WITH ('connector' = 'datagen', 'number-of-rows' = '5');
         CREATE TABLE out (id INT) WITH ('connector' = 'blackhole'); INSERT INTO out SELECT id FROM orders;
         INSERT INTO out SELECT id FROM few;";

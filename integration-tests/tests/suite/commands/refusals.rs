@@ -8,7 +8,7 @@ use weir_integration_tests::cluster::{Cluster, DEADLINE, Ran};
 use crate::support::usage::logged;
 use crate::support::{append, copy, damage, has_read, lines, readings, submit, totals_script};
 
-/// The first line of an error, and its exit code.
+/// Returns the exit code and the first line of the error.
 fn refusal(ran: &Ran) -> (i32, &str) {
     (ran.code, ran.stderr.lines().next().unwrap_or_default())
 }
@@ -21,7 +21,7 @@ async fn unknown_things_are_not_found() {
         (&["cancel", "nothing"], "error[NOT_FOUND]: "),
         (&["savepoint", "nothing"], "error[NOT_FOUND]: "),
         (&["snapshots", "show", "sp-nothing"], "error[NOT_FOUND]: "),
-        // It makes no stream for a file that is not there.
+        // No stream is created if the input file is missing.
         (&["stream", "append", "no/stream", "/no/such/file", "--create", "1"], "error[NOT_FOUND]: "),
         (
             &["stream", "append", "no/stream", "/no/such/file", "--create", "1", "--producer", "p", "-f"],
@@ -65,7 +65,7 @@ async fn a_missing_or_damaged_savepoint_is_refused_before_the_job_starts() {
     let job = submit(&cluster, &totals_script("1 s"), &[]);
     has_read(&cluster, &job, 1_000).await;
     let savepoint = cluster.weir_json(&["stop", &job]);
-    // A copy: what becomes of savepoints of the catalogue is entered there.
+    // Use a copy, because the catalogue records damage to its own savepoints.
     let directory = &cluster.path("copy");
     copy(savepoint["directory"].as_str().expect("a directory"), directory);
     let files = || std::fs::read_dir(directory).expect("a directory").flatten().map(|entry| entry.path());
@@ -91,7 +91,7 @@ async fn a_missing_or_damaged_savepoint_is_refused_before_the_job_starts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_malformed_record_fails_the_job_naming_where_it_lies() {
+async fn malformed_record_fails_the_job_with_its_location() {
     let cluster = Cluster::start(1, 1);
     append(&cluster, "test/in", &readings(0, 10));
     let file = cluster.write("bad.jsonl", "{\"sensor\": 5");
@@ -105,7 +105,7 @@ async fn a_malformed_record_fails_the_job_naming_where_it_lies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_of_another_kind_is_named_for_what_it_is() {
+async fn error_identifies_a_server_of_the_wrong_kind() {
     let cluster = Cluster::start(0, 1);
     let store = cluster.address("store");
     let pages = cluster.http_address("jobmanager");
@@ -114,7 +114,7 @@ async fn a_server_of_another_kind_is_named_for_what_it_is() {
         let deadline = Instant::now() + DEADLINE;
         let ran = loop {
             let ran = cluster.weir(&["--jobmanager", &address, "list"]);
-            // One that is busy for too long is not recognized.
+            // Retry, because a server that responds too slowly is not identified.
             if refusal(&ran).1 == expected || Instant::now() >= deadline {
                 break ran;
             }
@@ -125,7 +125,7 @@ async fn a_server_of_another_kind_is_named_for_what_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_of_two_jobs_is_refused_with_their_ids_and_what_to_do() {
+async fn ambiguous_job_name_is_rejected_with_the_ids_and_a_hint() {
     let cluster = Cluster::start(0, 1);
     append(&cluster, "test/in", &readings(0, 10));
     let jobs = [submit(&cluster, &totals_script("1 h"), &[]), submit(&cluster, &totals_script("1 h"), &[])];

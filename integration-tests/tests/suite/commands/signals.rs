@@ -8,12 +8,12 @@ use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::process::{Pid, Signal, kill_process};
 use weir_integration_tests::cluster::{DEADLINE, binary_path};
 
-/// How often a server that ends is looked at.
+/// The polling interval while waiting for a server to exit.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A server reads its configuration from a pipe, so that it stands still there: it has begun, and has nothing yet.
+/// The configuration file is a FIFO, so the server blocks at the very start of its initialisation.
 #[test]
-fn a_server_that_has_not_even_read_its_configuration_ends_in_order() {
+fn server_exits_cleanly_on_sigterm_before_reading_its_configuration() {
     for server in ["weir-store", "weir-jobmanager", "weir-taskmanager"] {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let config = directory.path().join("config.toml");
@@ -26,7 +26,7 @@ fn a_server_that_has_not_even_read_its_configuration_ends_in_order() {
             .stderr(Stdio::null())
             .spawn()
             .unwrap_or_else(|error| panic!("could not start {server}: {error}"));
-        // This waits until it opens the other end.
+        // This blocks until the server opens the FIFO.
         let mut pipe = std::fs::File::options().write(true).open(&config).expect("a server that reads");
         kill_process(Pid::from_child(&child), Signal::TERM).expect("a process that runs");
         writeln!(pipe, "# Nothing but defaults.").expect("a process that still reads");

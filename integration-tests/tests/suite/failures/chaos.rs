@@ -17,7 +17,7 @@ use crate::support::{append, goes_on, half_taken, has_read, readings, runs_after
 
 /// Kills per run of the random test.
 const KILLS: u64 = 6;
-/// Rows that are appended before each of them.
+/// Rows appended before each kill.
 const ROWS_PER_STEP: u64 = 3_000;
 
 fn now_ms() -> u64 {
@@ -63,7 +63,7 @@ async fn survives_kills(seed: u64) {
         cluster.kill(victim);
         cluster.restart(victim);
         if let Some(before) = seen.filter(|_| random.below(2) == 0) {
-            // The death of the store or the JobManager restarts nobody, nor does that of a TaskManager that runs nothing.
+            // Killing the store, the JobManager or an idle TaskManager does not restart the job.
             let ran_there =
                 before.chains.iter().flat_map(|chain| &chain.subtasks).any(|task| task.task_manager_id == victim);
             if ran_there {
@@ -87,13 +87,13 @@ async fn kills_at_random_moments_leave_the_result_exact() {
     survives_kills(seed.unwrap_or(1)).await;
 }
 
-/// A cluster of three TaskManagers with a job on tm-1 and tm-2 that has read everything, and `rows` of which the second
-/// half is not appended yet. Spare slots are on tm-3.
+/// Starts three TaskManagers and a job on tm-1 and tm-2; tm-3 is spare. The job has read the first half of the returned
+/// rows, and the second half is not appended yet.
 async fn half_way() -> (Cluster, String, Vec<Value>) {
     half_way_with(&[]).await
 }
 
-/// The same with settings of the JobManager, `KEY=VALUE`.
+/// Like `half_way`, with `KEY=VALUE` settings for the JobManager.
 async fn half_way_with(settings: &[&str]) -> (Cluster, String, Vec<Value>) {
     let cluster = Cluster::start_with(3, 1, settings);
     let rows = readings(0, 8_000);
@@ -105,7 +105,8 @@ async fn half_way_with(settings: &[&str]) -> (Cluster, String, Vec<Value>) {
     (cluster, job, rows)
 }
 
-/// Freezes a TaskManager of the job, so that a savepoint cannot complete, and starts one; the TaskManager's name.
+/// Freezes one of the job's TaskManagers and starts a savepoint, which cannot complete. Returns the TaskManager's name
+/// and the client process.
 async fn savepoint_in_flight(cluster: &Cluster, job: &str) -> (String, std::process::Child) {
     let detail = job_in_state(cluster, job, JobState::Running).await;
     let victim = detail.chains[0].subtasks[0].task_manager_id.clone();
@@ -139,13 +140,13 @@ async fn a_jobmanager_killed_during_a_savepoint_aborts_it_and_leaves_nothing_out
     let (victim, mut savepoint) = savepoint_in_flight(&cluster, &job).await;
     let before = attempt(&job_in_state(&cluster, &job, JobState::Running).await);
     cluster.kill("jobmanager");
-    // Whoever asks would find the next one, and ask again.
+    // Kill the client, which would otherwise retry with the next JobManager.
     savepoint.kill().expect("a child of this process");
     savepoint.wait().expect("a child of this process");
     cluster.restart("jobmanager");
     cluster.thaw(&victim);
     goes_on(&cluster, &job, before).await;
-    // The new leader ends it beside the job.
+    // The new leader aborts the savepoint while the job keeps running.
     listed_as(&cluster, "FAILED").await;
     let listed = savepoints(&cluster);
     assert_eq!(listed, [("FAILED".to_owned(), Some("UNAVAILABLE".to_owned()))]);
@@ -189,7 +190,7 @@ async fn a_job_that_ends_while_the_store_is_down_leaves_nothing_in_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_task_manager_is_replaced_and_fenced_when_it_goes_on() {
+async fn frozen_task_manager_is_replaced_and_fenced_when_it_resumes() {
     let (cluster, job, rows) = half_way_with(&["heartbeat.timeout_ms=5000"]).await;
     let detail = job_in_state(&cluster, &job, JobState::Running).await;
     let victim = detail.chains[0].subtasks[0].task_manager_id.clone();
@@ -200,7 +201,7 @@ async fn a_frozen_task_manager_is_replaced_and_fenced_when_it_goes_on() {
     ends_exactly_and_leaves_nothing(&cluster, &job, &rows).await;
 }
 
-/// SIGTERM; the process ends in order, and long before it would have to.
+/// Sends SIGTERM and checks that the process exits cleanly, well within the grace period.
 fn ends_in_order(cluster: &mut Cluster, name: &str) {
     let asked = Instant::now();
     assert_eq!(cluster.terminate(name), Some(0), "{name}");

@@ -20,7 +20,7 @@ fn text<'v>(value: &'v Value, key: &str) -> &'v str {
     value[key].as_str().expect("a text")
 }
 
-/// Never checkpoints by itself, and keeps what it has taken.
+/// Returns a script that takes no periodic checkpoints during a test, and retains the requested ones.
 fn script() -> String {
     totals_script("1 h") + "SET 'execution.checkpointing.num-retained' = '9';"
 }
@@ -50,7 +50,7 @@ async fn fell_back(cluster: &Cluster, job: &str, to: &Value) -> Value {
     cluster.weir_json(&["job", "show", job])["fallback"].clone()
 }
 
-/// Ids of what was passed over, newest first.
+/// Returns the ids of the skipped snapshots, newest first.
 fn passed_over(fallback: &Value) -> Vec<&str> {
     let passed = fallback["passed_over"].as_array().expect("a list");
     passed.iter().map(|passed| text(passed, "snapshot")).collect()
@@ -98,7 +98,7 @@ async fn a_flipped_bit_in_the_newest_checkpoint_sends_the_job_back_to_the_one_be
     assert_eq!(metric(&cluster, "jobmanager", "weir_job_fallbacks_total").await, Some(1.0));
     assert_eq!(metric(&cluster, "jobmanager", "weir_snapshots_condemned_total").await, Some(1.0));
 
-    // The next checkpoint is the newest that is whole, and a restart goes on from that.
+    // The next checkpoint becomes the newest intact one, and a restart resumes from it.
     cluster.weir_json(&["checkpoint", &job]);
     let before = runs_after(&cluster, &job, 0).await;
     cluster.restart("tm-1");
@@ -114,7 +114,7 @@ async fn a_torn_manifest_and_a_missing_file_are_both_passed_over_after_all_were_
     let rows = readings(0, 4 * STEP as u64);
     let (job, taken) = checkpoints(&cluster, &rows, 3).await;
     let missing = own_files(&cluster, &taken[1], Some(&taken[0]))[0].clone();
-    // The second one's file, unless the third one needs it too: then both are damaged by it.
+    // Delete a file of the second checkpoint. If the third shares it, both are damaged.
     std::fs::remove_file(&missing).expect("a state file");
     damage::tear(&manifest_of(&taken[2]));
     for name in ["jobmanager", "tm-1"] {
@@ -153,7 +153,7 @@ async fn with_every_snapshot_damaged_the_job_fails_naming_all_of_them_instead_of
     let states = cluster.weir_json(&["snapshots", "list", "--checkpoints"]);
     let states: Vec<&str> = states.as_array().expect("a list").iter().map(|of| text(of, "state")).collect();
     assert_eq!(states, ["DAMAGED", "DAMAGED"]);
-    // They are of no use any more, and go without force.
+    // Damaged snapshots can be deleted without force.
     for id in [first, second] {
         let deleted = cluster.weir(&["snapshots", "delete", id]);
         assert_eq!(deleted.code, 0, "{}", deleted.stderr);
@@ -174,14 +174,14 @@ async fn a_snapshot_that_a_user_named_is_not_replaced_by_another_one() {
     let ran = cluster.weir(&["run", "-p", "2", "-s", text(&newest, "id"), &file]);
     assert_eq!(ran.code, 19, "{}", ran.stderr);
     assert!(ran.stderr.contains("error[CORRUPT]: "), "{}", ran.stderr);
-    // From now on that is known beforehand.
+    // The damage is now recorded, so the restore is rejected up front.
     let refused = cluster.weir(&["run", "-d", "-s", text(&newest, "id"), &file]);
     assert_eq!(refused.code, 21, "{}", refused.stderr);
     let resumed = submit(&cluster, &script(), &["-p", "2", "-s", text(&older, "id")]);
     ends_exactly(&cluster, &resumed, &rows, 2 * STEP).await;
 }
 
-/// A partition that was read between two snapshots: `PARTITION=OFFSET` of the later one.
+/// Returns `PARTITION=OFFSET` from the later snapshot, for a partition that advanced between the two.
 fn place_between(earlier: &Value, later: &Value) -> String {
     let sources = |of: &Value| of["sources"].as_array().expect("sources").clone();
     let moved = sources(later).into_iter().find(|split| {
@@ -245,7 +245,7 @@ async fn a_truncation_that_was_forced_while_the_jobmanager_was_down_makes_a_snap
     let planned = cluster.weir(&["run", "-s", first, "--plan", &file]);
     assert_eq!((planned.code, &planned.stderr), (21, &refused.stderr));
 
-    // Its files and its broken pin go like those of any other; the job goes on from the newer one.
+    // Deletion removes its files and broken pin as usual. The job recovers from the newer snapshot.
     assert_eq!(cluster.weir(&["snapshots", "delete", first]).code, 0);
     let store = StoreClient::connect(&cluster.address("store")).expect("an address");
     assert_eq!(store.broken_pins().await.expect("pins"), []);

@@ -10,7 +10,7 @@ use crate::support::{append, drain, read, readings, submit, totals_script};
 
 const ROWS: u64 = 30_000;
 
-/// Runs the job over the first half, lets `fault` happen after a checkpoint, and goes on with the rest.
+/// Processes half of the input, injects `fault` after a checkpoint, and processes the rest.
 async fn survives(fault: impl AsyncFnOnce(&mut Cluster)) {
     let mut cluster = Cluster::start(2, 2);
     let rows = readings(0, ROWS);
@@ -20,7 +20,7 @@ async fn survives(fault: impl AsyncFnOnce(&mut Cluster)) {
     checkpoint_after(&cluster, &job, 0).await;
     fault(&mut cluster).await;
     append(&cluster, "test/in", rest);
-    // The positions of a checkpoint say what was read, whatever was restarted meanwhile.
+    // A checkpoint's positions show how much was read, regardless of restarts.
     job_until(&cluster, &job, "a checkpoint at the end of the input", |detail| {
         is_running(detail)
             && detail.recent_snapshots.iter().any(|snapshot| {
@@ -71,7 +71,7 @@ async fn a_store_that_is_down_costs_a_pause_and_neither_an_attempt_nor_a_row() {
     let job = submit(&cluster, &totals_script("100 ms"), &["-p", "2"]);
     let before = checkpoint_after(&cluster, &job, 0).await;
     cluster.kill("store");
-    // Down for long enough that several checkpoints are given up for it, which the job survives.
+    // Keep the store down until several checkpoints have failed. The job must survive that.
     let completed = |detail: &JobDetail| detail.recent_snapshots.iter().map(|s| s.triggered_at_ms).max().unwrap_or(0);
     let killed_after = completed(&before);
     job_until(&cluster, &job, "failed checkpoints", |detail| {

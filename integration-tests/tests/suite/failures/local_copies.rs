@@ -18,13 +18,13 @@ fn add_task_manager(cluster: &mut Cluster, name: &str) {
     cluster.add_task_manager_with(name, 1, &[&copies]);
 }
 
-/// Where subtask `index` of every chain runs.
+/// Returns the TaskManager that runs subtask `index` of every chain.
 fn home(cluster: &Cluster, job: &str, index: usize) -> String {
     let detail = cluster.weir_json(&["job", "show", job]);
     detail["chains"][0]["subtasks"][index]["task_manager"].as_str().expect("a name").to_owned()
 }
 
-/// Waits until a TaskManager has counted some of it; how much.
+/// Waits until a TaskManager's metric is positive, and returns its value.
 async fn counted(cluster: &Cluster, on: &str, what: &str) -> f64 {
     let counted = async {
         loop {
@@ -37,7 +37,7 @@ async fn counted(cluster: &Cluster, on: &str, what: &str) -> f64 {
     tokio::time::timeout(DEADLINE, counted).await.unwrap_or_else(|_| panic!("{on} has no {what}"))
 }
 
-/// Damages every copy, and nothing else: they may be second names of the snapshot's own files.
+/// Corrupts every local copy without affecting the snapshot's files, to which the copies may be hard links.
 fn damage_copies(directory: &Path) -> usize {
     let mut damaged = 0;
     for entry in std::fs::read_dir(directory).expect("a directory").flatten() {

@@ -10,7 +10,7 @@ use crate::support::{append, goes_on, has_read, metric, readings, submit, totals
 /// Rows that are appended at a time.
 const ROWS: u64 = 2_000;
 
-/// Waits until the JobManager has sessions with so many TaskManagers.
+/// Waits until the JobManager has `task_managers` sessions.
 async fn connected(cluster: &Cluster, task_managers: f64) {
     let seen = async {
         while metric(cluster, "jobmanager", "weir_task_managers").await != Some(task_managers) {
@@ -22,7 +22,7 @@ async fn connected(cluster: &Cluster, task_managers: f64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_that_breaks_restarts_no_job_and_reads_no_row_twice() {
-    // Nobody is silent for so long: only what the JobManager makes of a broken connection counts.
+    // The heartbeat timeout is never reached, so only the handling of broken connections is tested.
     let mut cluster = Cluster::start_with(1, 1, &["heartbeat.timeout_ms=60000", "heartbeat.interval_ms=200"]);
     let way = Proxy::to(cluster.address("jobmanager")).await;
     cluster.add_task_manager_through("far", 1, vec![way.address().to_owned()]);

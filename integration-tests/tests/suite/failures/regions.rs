@@ -15,7 +15,7 @@ use crate::support::{append, covering, drain, goes_on, has_read, read, readings,
 
 const ROWS: u64 = 2_000;
 
-/// Each subtask passes on the rows of its own partitions, and exchanges none.
+/// A job without exchanges: each subtask copies the rows of its own partitions.
 const SCRIPT: &str = "
 CREATE TABLE readings (sensor STRING, reading BIGINT, `at` STRING)
 WITH ('connector' = 'stream-store', 'stream' = 'test/in', 'format' = 'json');
@@ -24,7 +24,7 @@ WITH ('connector' = 'stream-store', 'stream' = 'test/out', 'format' = 'json', 's
 SET 'execution.checkpointing.interval' = '1 h';
 INSERT INTO copies SELECT * FROM readings;";
 
-/// Waits until so many rows have come out.
+/// Waits until the output has `rows` rows.
 async fn written(cluster: &Cluster, rows: u64) {
     let written = async {
         while read(cluster, "test/out").len() < rows as usize {
@@ -34,7 +34,7 @@ async fn written(cluster: &Cluster, rows: u64) {
     tokio::time::timeout(DEADLINE, written).await.expect("so many rows");
 }
 
-/// Where the subtasks run, and how many rows they have read: of each chain, as each has a source, those of one number together.
+/// Returns, per subtask index, its TaskManager and the rows read by each chain. Every chain has a source.
 fn subtasks(cluster: &Cluster, job: &str) -> Vec<(String, Vec<u64>)> {
     let detail = cluster.weir_json(&["job", "show", job]);
     let mut subtasks = vec![(String::new(), Vec::new()); 2];
@@ -48,7 +48,7 @@ fn subtasks(cluster: &Cluster, job: &str) -> Vec<(String, Vec<u64>)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_task_manager_costs_only_the_subtasks_that_depended_on_it() {
+async fn killed_task_manager_restarts_only_dependent_subtasks() {
     let mut cluster = Cluster::start(3, 1);
     append(&cluster, "test/in", &readings(0, ROWS));
     let job = submit(&cluster, SCRIPT, &["-p", "2"]);
@@ -59,7 +59,7 @@ async fn a_killed_task_manager_costs_only_the_subtasks_that_depended_on_it() {
     assert!(lost > 0 && lost < ROWS, "{before:#?}");
     cluster.kill(&before[0].0);
     assert_eq!(runs_after(&cluster, &job, 1).await, 2);
-    // There was no checkpoint: what had run there begins anew, and nobody else does.
+    // Without a checkpoint, the lost subtasks restart from the beginning. The others keep running.
     has_read(&cluster, &job, ROWS).await;
     append(&cluster, "test/in", &readings(ROWS, ROWS));
     has_read(&cluster, &job, 2 * ROWS).await;
@@ -74,7 +74,7 @@ fn sorted(rows: impl IntoIterator<Item = Value>) -> Vec<String> {
     rows
 }
 
-/// The rows of all files that readers see.
+/// Returns the rows of all committed files.
 fn rows_of_files(directory: &Path) -> Vec<Value> {
     let files = std::fs::read_dir(directory).expect("a directory").flatten();
     let visible = files.filter(|file| !file.file_name().to_string_lossy().starts_with('.'));
@@ -83,7 +83,7 @@ fn rows_of_files(directory: &Path) -> Vec<Value> {
     texts.flat_map(rows).collect()
 }
 
-/// The job to a stream and to files, exactly once.
+/// Returns a script that writes exactly once to both a stream and files.
 fn exact_script(cluster: &Cluster) -> String {
     let guarantee = "'sink.partitions' = '2', 'sink.delivery-guarantee' = 'exactly-once'";
     let files = format!(
@@ -96,7 +96,7 @@ fn exact_script(cluster: &Cluster) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn subtasks_that_run_on_write_exactly_once_beside_those_that_were_started_anew() {
+async fn surviving_and_restarted_subtasks_write_exactly_once() {
     let mut cluster = Cluster::start(3, 1);
     let rows = readings(0, 3 * ROWS);
     let parts: Vec<&[Value]> = rows.chunks(ROWS as usize).collect();
@@ -107,7 +107,7 @@ async fn subtasks_that_run_on_write_exactly_once_beside_those_that_were_started_
     has_read(&cluster, &job, sources * ROWS).await;
     let count =
         |cluster: &Cluster| subtasks(cluster, &job).iter().map(|(_, rows)| rows.iter().sum()).collect::<Vec<u64>>();
-    // First one is lost, then the other, which has run since the first attempt.
+    // Lose one subtask, then the other, which has run since the first attempt.
     for (attempt, lost) in [(1, 0), (2, 1)] {
         cluster.weir_json(&["checkpoint", &job]);
         let committed = attempt as usize * ROWS as usize;
@@ -130,7 +130,7 @@ async fn subtasks_that_run_on_write_exactly_once_beside_those_that_were_started_
     nothing_undecided(&cluster, "test/out");
 }
 
-/// A job that has written a part of its rows, and the TaskManager of one of its subtasks.
+/// Starts a job and commits `rows`. Returns the job id and the TaskManager of one subtask.
 async fn committed(cluster: &Cluster, rows: &[Value]) -> (String, String) {
     append(cluster, "test/in", rows);
     let job = submit(cluster, &exact_script(cluster), &["-p", "2"]);
@@ -142,7 +142,7 @@ async fn committed(cluster: &Cluster, rows: &[Value]) -> (String, String) {
     (job, at)
 }
 
-/// Lets the job read everything and ends it; everything has been written once.
+/// Ends the job after it has read all input, and checks that every row was written exactly once.
 async fn ends_exactly(cluster: &Cluster, job: &str, rows: &[Value]) {
     let sources = subtasks(cluster, job)[0].1.len();
     covering(cluster, job, sources * rows.len()).await;
@@ -154,12 +154,12 @@ async fn ends_exactly(cluster: &Cluster, job: &str, rows: &[Value]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_task_manager_that_comes_back_after_its_subtasks_were_replaced_writes_nothing() {
-    // Whoever stands still for longer is lost, and nobody else is.
+    // Only the frozen TaskManager should exceed this timeout.
     let cluster = Cluster::start_with(3, 1, &["heartbeat.timeout_ms=10000"]);
     let rows = readings(0, 3 * ROWS);
     let parts: Vec<&[Value]> = rows.chunks(ROWS as usize).collect();
     let (job, frozen) = committed(&cluster, parts[0]).await;
-    // It has rows in hand that no checkpoint covers.
+    // The TaskManager holds rows that no checkpoint covers.
     append(&cluster, "test/in", parts[1]);
     cluster.freeze(&frozen);
     assert_eq!(runs_after(&cluster, &job, 1).await, 2);
@@ -173,7 +173,7 @@ async fn a_frozen_task_manager_that_comes_back_after_its_subtasks_were_replaced_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_lost_while_some_subtasks_start_anew_costs_the_others_nothing() {
+async fn output_stays_exactly_once_if_the_leader_is_lost_during_a_region_restart() {
     // The new leader waits for the lost TaskManager for a little longer than this, if it needs it.
     let mut cluster = Cluster::start_group_with(3, 3, 1, &["heartbeat.timeout_ms=10000"]);
     let rows = readings(0, 2 * ROWS);
@@ -185,7 +185,7 @@ async fn a_leader_lost_while_some_subtasks_start_anew_costs_the_others_nothing()
     let leader = leader(&cluster);
     cluster.kill(&leader);
     append(&cluster, "test/in", rest);
-    // The new leader adopts the attempt; one that was not deployed everywhere yet it begins once more.
+    // The new leader adopts the attempt, or restarts it if it was not fully deployed.
     let attempt = runs_after(&cluster, &job, 1).await;
     assert!(attempt <= 3, "{attempt}");
     ends_exactly(&cluster, &job, &rows).await;

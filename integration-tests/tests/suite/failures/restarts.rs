@@ -15,7 +15,7 @@ fn task_manager_of(detail: &JobDetail) -> String {
     detail.chains[0].subtasks[0].task_manager_id.clone()
 }
 
-/// Waits until the job runs in this attempt; where it runs.
+/// Waits until the given attempt is running, and returns its TaskManager.
 async fn runs(cluster: &Cluster, job: &str, attempt: u32) -> String {
     let detail = job_until(cluster, job, "an attempt that runs", |detail| {
         detail
@@ -41,7 +41,7 @@ async fn fails(cluster: &Cluster, job: &str) -> Value {
     tokio::time::timeout(DEADLINE, failed).await.expect("the job fails")
 }
 
-/// Attempt, TaskManager, code and what followed of each failure, oldest first.
+/// Returns the attempt, TaskManager, code and consequence of each failure, oldest first.
 fn history(shown: &Value) -> Vec<(u64, String, String, Value)> {
     let failures = shown["failures"].as_array().expect("a history");
     let one = |failure: &Value| {
@@ -52,7 +52,7 @@ fn history(shown: &Value) -> Vec<(u64, String, String, Value)> {
     failures.iter().rev().map(one).collect()
 }
 
-/// Kills one TaskManager after the other, until the job has failed as its strategy says; the delays of its restarts.
+/// Kills TaskManagers until the restart strategy fails the job. Returns the restart delays.
 async fn killed_until_it_fails(options: &str) -> Vec<Value> {
     let mut cluster = Cluster::start(3, 1);
     append(&cluster, "test/in", &readings(0, 100));
@@ -85,7 +85,7 @@ async fn a_job_without_a_restart_strategy_fails_with_its_task_manager() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_restarts_as_often_and_as_late_as_fixed_delay_says() {
+async fn fixed_delay_strategy_sets_restart_count_and_delay() {
     let options = "SET 'restart-strategy.type' = 'fixed-delay'; SET 'restart-strategy.fixed-delay.attempts' = '1';
         SET 'restart-strategy.fixed-delay.delay' = '70 ms';";
     assert_eq!(killed_until_it_fails(options).await, [json!(70), Value::Null]);
@@ -123,13 +123,13 @@ async fn a_job_moves_to_standby_slots_and_keeps_its_history_when_the_jobmanager_
     assert_eq!(after["failures"], before, "a change of leaders is no failure, and loses none");
     let delays: Vec<u64> =
         before.as_array().expect("a list").iter().filter_map(|failure| failure["restart_after_ms"].as_u64()).collect();
-    // A lost TaskManager does not make delays grow; the jitter is a tenth.
+    // Losing a TaskManager does not increase the backoff. The jitter is 10%.
     assert!(delays.len() == 2 && delays.iter().all(|delay| (90..=110).contains(delay)), "{delays:?}");
     append(&cluster, "test/in", rest);
     ends_exactly(&cluster, &job, &rows).await;
 }
 
-/// Waits until the job runs with so many subtasks per chain.
+/// Waits until the job runs at `parallelism`.
 async fn runs_at(cluster: &Cluster, job: &str, parallelism: u32) -> JobDetail {
     job_until(cluster, job, "its parallelism", |detail| {
         detail.summary.as_ref().is_some_and(|summary| {
@@ -148,7 +148,7 @@ async fn a_job_is_rescaled_up_and_down_while_it_runs_and_its_output_is_exact() {
     let mut parts = rows.chunks(10_000);
     let mut append_more = || append(&cluster, "test/in", parts.next().expect("three parts"));
     append_more();
-    // No checkpoint but those that rescaling takes.
+    // Only rescaling triggers checkpoints.
     let job = submit(&cluster, &totals_script("1 h"), &["-p", "2"]);
     runs_at(&cluster, &job, 2).await;
     let up = cluster.weir_json(&["rescale", &job, "-p", "4", "--request-id", "up"]);
@@ -171,7 +171,7 @@ async fn a_job_is_rescaled_up_and_down_while_it_runs_and_its_output_is_exact() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_with_a_minimum_goes_on_with_fewer_subtasks_and_grows_when_slots_are_back() {
+async fn job_with_min_parallelism_scales_down_and_back_up_with_available_slots() {
     let settings = ["scheduling.resource_wait_ms=300", "scheduling.resource_stabilization_ms=500"];
     let mut cluster = Cluster::start_with(2, 1, &settings);
     let rows = readings(0, 30_000);
@@ -191,7 +191,7 @@ async fn a_job_with_a_minimum_goes_on_with_fewer_subtasks_and_grows_when_slots_a
     cluster.add_task_manager("tm-3", 1);
     let grown = runs_at(&cluster, &job, 2).await;
     assert!(grown.recent_snapshots.iter().any(|s| s.trigger == "rescale" && s.state == "COMPLETED"), "{grown:?}");
-    // What it has does not change with the leader.
+    // The parallelism survives a leader change.
     cluster.kill("jobmanager");
     cluster.restart("jobmanager");
     runs_at(&cluster, &job, 2).await;
@@ -233,7 +233,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_a_rescale_carries_it_out_o
         runs_at(&cluster, &job, from).await;
         let wanted = to.to_string();
         let rescale = ["rescale", &job, "-p", &wanted, "--request-id", step];
-        // It is refused until the TaskManagers have registered; then the JobManager ends before it answers.
+        // The request is rejected until the TaskManagers have registered. Then the JobManager exits before responding.
         let deadline = Instant::now() + DEADLINE;
         while !Path::new(&reached).exists() {
             assert_ne!(cluster.weir(&rescale).code, 0, "nobody has answered");

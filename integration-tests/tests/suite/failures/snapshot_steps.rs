@@ -14,7 +14,7 @@ use crate::support::{
     append, covering, ends_exactly, goes_on, half_taken, has_read, read, readings, runs_after, submit, totals_script,
 };
 
-/// Rows that are there before the first step, and that each step adds.
+/// The number of initial rows, and of rows added by each step.
 const ROWS: u64 = 1_000;
 
 /// A job over two TaskManagers, its input so far, and the JobManager that ends at fail points.
@@ -22,7 +22,7 @@ struct Steps {
     cluster: Cluster,
     job: String,
     rows: Vec<Value>,
-    /// The attempt that runs: the death of a JobManager starts none.
+    /// The running attempt, which a JobManager crash does not change.
     attempt: u32,
 }
 
@@ -36,12 +36,12 @@ impl Steps {
         Self { cluster, job, rows, attempt: 1 }
     }
 
-    /// Waits until the JobManager that has come back knows that the attempt runs on.
+    /// Waits until the restarted JobManager has adopted the running attempt.
     async fn goes_on(&self) {
         goes_on(&self.cluster, &self.job, self.attempt).await;
     }
 
-    /// Restarts the JobManager so that it ends at the fail point `step`; the file that proves it.
+    /// Restarts the JobManager with the fail point `step` armed. Returns the file that is written when it is reached.
     async fn arm(&mut self, step: &str) -> String {
         let proof = self.cluster.path(step);
         self.cluster.terminate("jobmanager");
@@ -53,8 +53,8 @@ impl Steps {
         proof
     }
 
-    /// Waits for the end of the JobManager at the fail point, and starts it again without one. Whoever has `asked` would find it,
-    /// and ask again: he goes first.
+    /// Waits until the JobManager exits at the fail point, and restarts it without one. Kills the client `asked` first,
+    /// so that it does not retry.
     fn killed_at(&mut self, step: &str, proof: &str, asked: &mut Child) {
         self.cluster.ended("jobmanager");
         let _ended = asked.kill();
@@ -62,9 +62,9 @@ impl Steps {
         self.cluster.restart("jobmanager");
     }
 
-    /// The snapshot that was asked for under this request id, once it has ended.
+    /// Waits until the snapshot with this request id has ended, and returns it.
     async fn outcome(&self, request: &str) -> Value {
-        // Whoever asks again for it waits for its end; what that is, the catalogue says.
+        // Repeating the request waits for the snapshot to end. The catalogue then has the outcome.
         let again = self.cluster.weir(&["savepoint", &self.job, "--request-id", request]);
         let all = self.cluster.weir_json(&["snapshots", "list", "--savepoints", "-n", "1"]);
         let snapshot = all[0].clone();
@@ -72,7 +72,7 @@ impl Steps {
         snapshot
     }
 
-    /// Waits until usage is what lies on storage, and nothing of a snapshot that failed is left in the store.
+    /// Waits until quota usage matches storage, and the store holds nothing of a failed snapshot.
     async fn leaks_nothing(&self, step: &str, snapshot: &Value) {
         self.goes_on().await;
         stable_usage(&self.cluster).await;
@@ -86,7 +86,7 @@ impl Steps {
         assert!(clean.is_ok(), "{step}: a file, a group checkpoint or a pin of {id} is left");
     }
 
-    /// Whether files or pins are left of a snapshot that nobody needs.
+    /// Returns whether garbage collection finds files or pins of this snapshot.
     fn is_garbage(&self, snapshot: &str) -> bool {
         let garbage = self.cluster.weir_json(&["snapshots", "gc", "--dry-run", "--older-than", "0s"]);
         let mut found = garbage.as_array().expect("a list").iter();
@@ -107,14 +107,14 @@ impl Steps {
         })
     }
 
-    /// What the job has written in the end is what a batch program computes.
+    /// Checks that the job's final output equals the batch result.
     async fn ends_exactly(self) {
         ends_exactly(&self.cluster, &self.job, &self.rows).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_jobmanager_killed_between_any_two_steps_of_a_savepoint_ends_it_one_way() {
+async fn savepoint_completes_or_fails_after_a_jobmanager_kill_at_any_step() {
     let mut steps = Steps::start().await;
     for (step, state) in [
         ("snapshot.reserved", "FAILED"),
@@ -149,7 +149,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_an_abort_ends_it() {
         covering(&steps.cluster, &steps.job, steps.rows.len()).await;
         steps.cluster.freeze("tm-2");
         let mut asked = steps.cluster.weir_in_background(&["savepoint", &steps.job, "--request-id", step]);
-        // Before anybody writes there would be nothing to mark.
+        // An abort marker is only needed once a subtask has started writing.
         half_taken(&steps.cluster, &steps.job).await;
         let snapshot = listed_as(&steps.cluster, "IN_PROGRESS").await;
         let id = snapshot["id"].as_str().expect("an id");
@@ -165,7 +165,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_an_abort_ends_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_whose_jobmanager_is_killed_before_its_savepoint_is_published_is_given_up_and_the_job_goes_on() {
+async fn jobmanager_kill_before_publishing_aborts_a_stop_and_the_job_continues() {
     let mut steps = Steps::start().await;
     for step in ["snapshot.reserved", "snapshot.groups", "snapshot.barriers", "snapshot.acknowledged"] {
         let proof = steps.arm(step).await;
@@ -175,11 +175,11 @@ async fn a_stop_whose_jobmanager_is_killed_before_its_savepoint_is_published_is_
         asked.wait().expect("a child");
         let again = steps.cluster.weir(&stop);
         assert_eq!(again.code, 17, "{step}: {}", again.stderr);
-        // Asked for once more, it would be tried anew.
+        // Read the catalogue, because repeating the request would retry the stop.
         let snapshot = steps.cluster.weir_json(&["snapshots", "list", "--savepoints", "-n", "1"])[0].clone();
         assert_eq!(snapshot["state"], "FAILED", "{step}: {snapshot:#}");
         steps.leaks_nothing(step, &snapshot).await;
-        // Sources that had stopped at the barrier read on.
+        // Sources that paused at the barrier resume reading.
         let rows = steps.rows.len() as u64;
         has_read(&steps.cluster, &steps.job, rows).await;
     }
@@ -218,7 +218,7 @@ async fn a_marker_that_cannot_be_written_keeps_a_recovered_snapshot_from_being_a
     steps.cluster.kill("jobmanager");
     let _ended = asked.kill();
     asked.wait().expect("a child");
-    // Nothing can be put into the savepoint's directory, or found there.
+    // Make the savepoint's directory unreadable and unwritable.
     for name in ["tm-1", "tm-2"] {
         steps.cluster.kill(name);
     }
@@ -235,7 +235,7 @@ async fn a_marker_that_cannot_be_written_keeps_a_recovered_snapshot_from_being_a
     for name in ["tm-1", "tm-2"] {
         steps.cluster.restart(name);
     }
-    // What ran on the TaskManagers that were killed has started anew.
+    // The subtasks of the killed TaskManagers have restarted.
     steps.attempt = runs_after(&steps.cluster, &steps.job, 1).await;
     steps.leaks_nothing("marker", &failed).await;
     steps.ends_exactly().await;
@@ -246,7 +246,7 @@ async fn a_recovered_job_runs_its_stored_graph_and_is_not_planned_again() {
     let mut cluster = Cluster::start(0, 1);
     let rows = readings(0, 2 * ROWS);
     append(&cluster, "test/in", &rows[..ROWS as usize]);
-    // Planned again, the job would end where the stream ends by then.
+    // If the job were replanned, it would read up to the stream's new end.
     let bounded = "'stream' = 'test/in', 'scan.bounded.mode' = 'latest'";
     let job = submit(&cluster, &totals_script("1 h").replace("'stream' = 'test/in'", bounded), &["-p", "1"]);
     let planned = cluster.weir_json(&["job", "show", &job])["plan"].clone();

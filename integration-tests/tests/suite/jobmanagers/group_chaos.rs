@@ -25,24 +25,24 @@ use crate::support::{append, read, readings, submit, totals_script};
 
 /// How long JobManagers are killed, unless the environment says otherwise.
 const SECONDS: u64 = 10;
-/// Rows that are appended before each loss.
+/// Rows appended before each JobManager is killed.
 const ROWS_PER_LOSS: u64 = 500;
 /// Rows of the jobs that clients submit.
 const SMALL_ROWS: u64 = 400;
-/// Members lag a little while commands are under way.
+/// The tolerated lag of members while commands are in flight.
 const LAG_MAX: u64 = 50;
 
 fn from_environment(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|value| value.parse().expect("a number"))
 }
 
-/// A job over what `test/small` holds now, which ends by itself.
+/// Returns a bounded job over the current contents of `test/small`.
 fn small_script(name: &str) -> String {
     let bounded = "'stream' = 'test/small', 'scan.bounded.mode' = 'latest'";
     totals_script("1 s").replace("'stream' = 'test/in'", bounded).replace("test/out", &format!("test/{name}"))
 }
 
-/// The clients at work.
+/// The running client tasks.
 struct Clients {
     savepoints: Vec<JoinHandle<Savepoints>>,
     quotas: Vec<JoinHandle<BTreeMap<String, u64>>>,
@@ -63,7 +63,7 @@ impl Clients {
     }
 }
 
-/// Kills JobManagers, or asks them to end, one at a time; all rows appended meanwhile.
+/// Kills or terminates JobManagers one at a time. Returns all rows appended meanwhile.
 fn lose_jobmanagers(cluster: &mut Cluster, random: &mut Random, until: Instant) -> Vec<Value> {
     let mut rows = Vec::new();
     while Instant::now() < until {
@@ -77,7 +77,7 @@ fn lose_jobmanagers(cluster: &mut Cluster, random: &mut Random, until: Instant) 
             true => assert_eq!(cluster.terminate(&victim), Some(0), "{victim}"),
             false => cluster.kill(&victim),
         }
-        // Sometimes it is away for long enough to miss something, sometimes not.
+        // Vary the downtime, so that the member only sometimes misses log entries.
         std::thread::sleep(Duration::from_millis(random.below(600)));
         cluster.restart(&victim);
         all_follow(cluster, 3, LAG_MAX);
@@ -90,7 +90,8 @@ fn ids(listed: &Value) -> Vec<String> {
     listed.map(|entry| entry["id"].as_str().expect("an id").to_owned()).collect()
 }
 
-/// What clients were promised of savepoints is so: each is there once, with its label, or gone for good, and no others are.
+/// Checks the catalogue against acknowledged operations: each savepoint exists once with its label or stays deleted,
+/// and no others exist.
 async fn savepoints_are_as_promised(cluster: &Cluster, job: &str, promised: &[Savepoints]) {
     let complete = asked(cluster, &["snapshots", "list", "--savepoints", "--state", "completed"]);
     let mut listed = ids(&complete);
@@ -107,7 +108,7 @@ async fn savepoints_are_as_promised(cluster: &Cluster, job: &str, promised: &[Sa
     let deleted: BTreeSet<&String> = promised.iter().flat_map(|promised| &promised.deleted).collect();
     assert!(removed.iter().eq(deleted), "deleted: {removed:#?}, promised: {promised:#?}");
 
-    // Whoever asks once more hears the same, unless what had failed can be done now.
+    // A repeated request gets the same response, unless it had failed and can now succeed.
     let mut again = Client::new(cluster, "again", 1, Instant::now());
     for (request, answer) in promised.iter().flat_map(|promised| &promised.requests) {
         let answered = again.savepoint(job, request).await;
@@ -128,7 +129,7 @@ fn deleted_by_anybody(promised: &[Savepoints], id: &str) -> bool {
     promised.iter().any(|promised| promised.deleted.contains(id))
 }
 
-/// Every job that was accepted is there once, and no others are; what they wrote is what a batch program computes.
+/// Checks that exactly the accepted jobs exist, once each, and that their output equals the batch result.
 fn jobs_are_as_promised(cluster: &Cluster, job: &str, promised: &BTreeMap<String, String>, rows: &[Value]) {
     let mut listed = ids(&asked(cluster, &["list", "--all"]));
     listed.sort();
@@ -140,7 +141,7 @@ fn jobs_are_as_promised(cluster: &Cluster, job: &str, promised: &BTreeMap<String
     }
 }
 
-/// Waits until there is nothing that nobody needs.
+/// Waits until garbage collection finds nothing.
 async fn there_is_no_garbage(cluster: &Cluster) {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -154,7 +155,7 @@ async fn there_is_no_garbage(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_jobmanager_may_go_at_any_time_while_clients_are_promised_things() {
+async fn acknowledged_operations_survive_the_loss_of_any_jobmanager() {
     let seed = from_environment("WEIR_CHAOS_SEED").unwrap_or(1);
     println!("seed {seed}");
     let duration = Duration::from_secs(from_environment("WEIR_CHAOS_SECONDS").unwrap_or(SECONDS));
@@ -190,7 +191,7 @@ async fn any_jobmanager_may_go_at_any_time_while_clients_are_promised_things() {
         jobs.len()
     );
 
-    // Everybody has it on disk.
+    // Restart all members to check that the state is durable.
     for number in 1..=3 {
         cluster.kill(&format!("jobmanager-{number}"));
     }

@@ -16,12 +16,12 @@ const SAVEPOINTS_MAX: usize = 6;
 /// Quota levels that one client changes.
 const LEVELS: u64 = 3;
 
-/// What a client that takes savepoints was promised.
+/// The savepoint operations that were acknowledged to a client.
 #[derive(Debug, Default)]
 pub(crate) struct Savepoints {
-    /// By request id: what was answered.
+    /// The response for each request id.
     pub(crate) requests: BTreeMap<String, std::result::Result<String, Code>>,
-    /// By id, with the value of their label, if they were given one.
+    /// The remaining savepoints by id, with their label value if any.
     pub(crate) kept: BTreeMap<String, Option<String>>,
     pub(crate) deleted: BTreeSet<String>,
 }
@@ -74,7 +74,7 @@ pub(crate) async fn keep_savepoints(mut client: Client, job: String) -> Savepoin
     promised
 }
 
-/// Changes limits; the last promised of each level.
+/// Changes limits repeatedly. Returns the last acknowledged limit of each level.
 pub(crate) async fn set_quotas(mut client: Client) -> BTreeMap<String, u64> {
     let mut limits = BTreeMap::new();
     while client.goes_on() {
@@ -87,7 +87,7 @@ pub(crate) async fn set_quotas(mut client: Client) -> BTreeMap<String, u64> {
     limits
 }
 
-/// Runs jobs of scripts that the name is put into, one after the other; their ids by their names.
+/// Runs jobs sequentially, building each script from the job's name. Returns the job ids by name.
 pub(crate) async fn run_jobs(mut client: Client, script: impl Fn(&str) -> String) -> BTreeMap<String, String> {
     let mut jobs = BTreeMap::new();
     while client.goes_on() {
@@ -99,7 +99,7 @@ pub(crate) async fn run_jobs(mut client: Client, script: impl Fn(&str) -> String
     jobs
 }
 
-/// A savepoint may fail for what was lost, and for nothing else.
+/// Asserts that the loss of a process explains a savepoint's error, and returns its code.
 fn code_of_a_loss(error: Error) -> Code {
     let losses = [Code::Unavailable, Code::FailedPrecondition, Code::Cancelled];
     assert!(losses.contains(&error.code), "{error:?}");

@@ -16,11 +16,11 @@ use crate::support::{append, drain, goes_on, has_read, read, readings, submit};
 
 /// How often a JobManager is killed.
 const ROUNDS: u64 = 5;
-/// Rows that are there at first, and that each round adds.
+/// The number of initial rows, and of rows added by each round.
 const ROWS: u64 = 1_000;
 const SEED: u64 = 4;
 
-/// A job that reads all that is there by now into a stream of its own.
+/// A bounded job that processes the current input into its own stream.
 struct Bounded {
     job: String,
     stream: String,
@@ -28,7 +28,7 @@ struct Bounded {
 }
 
 impl Bounded {
-    /// Submits it to whoever leads; whoever dies meanwhile, it is submitted once.
+    /// Submits the job to the leader exactly once, even if JobManagers die meanwhile.
     async fn submit(api: &mut Api, round: u64, rows: usize) -> Self {
         let stream = format!("test/out-{round}");
         let sql = exact_script("1 h")
@@ -50,7 +50,7 @@ impl Bounded {
     }
 }
 
-/// What is committed by now is a part of what is expected, and nothing of it is there twice.
+/// Checks that the committed output is a subset of the expected output, without duplicates.
 fn check(cluster: &Cluster, rows: &[Value]) {
     let expected = expected(rows);
     for (window, totals) in each_once(&read(cluster, "test/out")) {
@@ -59,7 +59,7 @@ fn check(cluster: &Cluster, rows: &[Value]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_of_three_jobmanagers_killed_in_a_loop_loses_doubles_and_leaks_nothing() {
+async fn repeated_jobmanager_kills_cause_no_loss_duplicates_or_leaks() {
     let mut cluster = Cluster::start_group_with(3, 2, 4, &["snapshots.writers_timeout_ms=500"]);
     let mut random = Random::new(SEED);
     let mut api = Api::new(&cluster.jobmanagers());
@@ -70,7 +70,7 @@ async fn any_of_three_jobmanagers_killed_in_a_loop_loses_doubles_and_leaks_nothi
     let mut bounded = Vec::new();
     let mut savepoints = Vec::new();
     for round in 1..=ROUNDS {
-        // The leader every other time, in the middle of something.
+        // Kill the leader in every other round, while a savepoint is in flight.
         let victim = if round % 2 == 1 { leader(&cluster) } else { format!("jobmanager-{}", 1 + random.below(3)) };
         let mut under_way = cluster.weir_in_background(&["savepoint", &job]);
         cluster.kill(&victim);

@@ -12,7 +12,7 @@ use crate::support::{append, ends_exactly, readings, submit, totals_script};
 const ROWS: u64 = 2_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_goes_on_when_the_leading_jobmanager_is_killed_and_another_when_it_is_asked_to_end() {
+async fn job_survives_a_killed_leader_and_a_terminated_leader() {
     let mut cluster = Cluster::start_group(3, 2, 2);
     let rows = readings(0, 3 * ROWS);
     let (first, rest) = rows.split_at(ROWS as usize);
@@ -40,7 +40,7 @@ async fn a_job_goes_on_when_the_leading_jobmanager_is_killed_and_another_when_it
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jobmanagers_killed_in_turn_lose_and_double_nothing_that_was_promised() {
+async fn rolling_jobmanager_kills_neither_lose_nor_duplicate_acknowledged_operations() {
     let mut cluster = Cluster::start_group(3, 1, 2);
     let rows = readings(0, ROWS);
     append(&cluster, "test/in", &rows);
@@ -51,7 +51,7 @@ async fn jobmanagers_killed_in_turn_lose_and_double_nothing_that_was_promised() 
         job_in_state(&cluster, &job, JobState::Running).await;
         let name = format!("round-{round}");
         savepoints.push(asked(&cluster, &["savepoint", &job, "--name", &name])["id"].clone());
-        // The leader every other time, else one in turn.
+        // Kill the leader in even rounds, and otherwise each member in turn.
         let victim = if round % 2 == 0 { leader(&cluster) } else { format!("jobmanager-{}", 1 + round % 3) };
         cluster.kill(&victim);
         let limit = (100 + round).to_string();

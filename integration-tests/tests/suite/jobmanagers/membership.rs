@@ -25,7 +25,7 @@ async fn a_fresh_member_joins_under_load_and_takes_the_place_of_the_leader() {
     append(&cluster, "test/in", &rows[..1_500]);
     let job = submit(&cluster, &totals_script("1 h"), &["-p", "1"]);
     has_read(&cluster, &job, 1_500).await;
-    // It goes on until it is told by the clock, which is looked at again below.
+    // The load runs until this deadline, which is checked again below.
     let until = Instant::now() + Duration::from_secs(4);
     let load = tokio::spawn(set_quotas(Client::new(&cluster, "load", 7, until)));
 
@@ -42,7 +42,7 @@ async fn a_fresh_member_joins_under_load_and_takes_the_place_of_the_leader() {
 
     let limits = load.await.expect("no failure");
     assert!(!limits.is_empty());
-    // Of the three that remain two are a majority, the fresh one among them.
+    // Any two of the three remaining members, which include the new one, form a majority.
     let lost = if leader(&cluster) == "jobmanager-4" { "jobmanager-2" } else { "jobmanager-4" };
     let lost = if lost == left { "jobmanager-3" } else { lost };
     cluster.kill(lost);
@@ -70,14 +70,14 @@ async fn a_jobmanager_that_has_lost_its_disk_catches_up_under_a_new_number() {
     all_follow(&cluster, 3, 0);
     let gone = leader(&cluster);
     cluster.kill(&gone);
-    // A majority needs the new one.
+    // A majority now requires the new member.
     client.set_quota("owner:o", 13).await.expect("a limit");
     let limits = ["cluster", "namespace:n", "owner:o"].map(|level| limit(&cluster, level));
     assert_eq!(limits, [Some(11), Some(12), Some(13)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_jobmanager_that_votes_and_has_lost_its_disk_ends_whether_it_had_joined_or_founded_the_cluster_alone() {
+async fn voter_that_lost_its_disk_exits_whether_it_joined_or_founded_the_cluster() {
     let mut cluster = Cluster::start(0, 1);
     for number in [2, 3] {
         cluster.join_jobmanager(number);
@@ -88,7 +88,7 @@ async fn a_jobmanager_that_votes_and_has_lost_its_disk_ends_whether_it_had_joine
     for lost in ["jobmanager-3", "jobmanager"] {
         cluster.kill(lost);
         std::fs::remove_dir_all(cluster.path(lost)).expect("its directory");
-        // It is refused as often as it is started.
+        // Every restart is rejected.
         for _again in 0..2 {
             cluster.restart(lost);
             cluster.ended(lost);
@@ -136,7 +136,7 @@ async fn a_leader_that_is_asked_to_end_leaves_commands_under_way_to_another_and_
     }
     let answer = savepoint.await.expect("no failure").map(|snapshot| snapshot.id).map_err(|error| error.code);
     let again = client(&cluster, 0).savepoint(&job, request).await.expect("a savepoint").id;
-    // Who was told that it failed, as its leader went, gets another try.
+    // A request that failed because the leader stopped can be retried.
     assert_eq!(answer.unwrap_or_else(|_| again.clone()), again, "whoever asks again hears the same");
     let listed = asked(&cluster, &["snapshots", "list", "--savepoints", "--state", "completed"]);
     let listed = listed.as_array().expect("a list").iter().map(|listed| listed["id"].as_str());

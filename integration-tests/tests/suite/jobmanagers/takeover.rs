@@ -19,10 +19,10 @@ use crate::support::{
 
 /// Rows that are appended at a time.
 const ROWS: u64 = 2_000;
-/// A leader is deposed when it is lost, and not when a loaded machine stands still for a moment.
+/// A long election timeout, so that a brief stall on a loaded machine does not depose the leader.
 const STEADY: &str = "cluster.election_timeout_ms=3000";
 
-/// Asks all JobManagers but `gone` until one of them leads; how long that took since `since`.
+/// Polls all JobManagers except `gone` until one leads. Returns the time elapsed since `since`.
 async fn without_leader(cluster: &Cluster, gone: Option<&str>, since: Instant) -> Duration {
     let gone = gone.map(|gone| cluster.address(gone));
     let addresses: Vec<_> =
@@ -79,7 +79,7 @@ async fn a_single_jobmanager_that_is_killed_and_started_again_takes_its_jobs_ove
     for more in steps {
         let killed = Instant::now();
         cluster.kill("jobmanager");
-        // Nobody leads meanwhile, and the job goes on.
+        // The job keeps running while there is no leader.
         append(&cluster, "test/in", more);
         cluster.restart("jobmanager");
         let without = without_leader(&cluster, None, killed).await;
@@ -91,7 +91,7 @@ async fn a_single_jobmanager_that_is_killed_and_started_again_takes_its_jobs_ove
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_that_reads_to_its_end_while_nobody_leads_has_finished() {
+async fn job_that_ends_while_there_is_no_leader_becomes_finished() {
     let mut cluster = Cluster::start(1, 2);
     let rows = readings(0, ROWS);
     append(&cluster, "test/in", &rows);
@@ -128,15 +128,15 @@ async fn a_task_manager_that_dies_with_the_leading_jobmanager_costs_one_restart(
     cluster.kill(&lost);
     append(&cluster, "test/in", rest);
     assert_eq!(runs_after(&cluster, &job, 1).await, 2);
-    // Its own loss, or what a survivor said when it registered: that it had lost the exchange with it.
+    // The failure is either the TaskManager's loss, or the broken exchange that a survivor reported when registering.
     let failure = asked(&cluster, &["job", "show", &job])["job"]["failure"]["message"].to_string();
     assert!(failure.contains(&format!("TaskManager {lost} ")), "{failure}");
     ends_exactly(&cluster, &job, &rows).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_leader_is_deposed_and_completes_nothing_when_it_goes_on() {
-    // TaskManagers look for another leader when theirs has said nothing for so long, and have two intervals to find it.
+async fn frozen_leader_is_deposed_and_completes_nothing_when_it_resumes() {
+    // TaskManagers look for a new leader after the heartbeat timeout, and have two intervals to find one.
     let settings = [STEADY, "heartbeat.timeout_ms=10000", "heartbeat.interval_ms=3000"];
     let cluster = Cluster::start_group_with(3, 2, 1, &settings);
     let rows = readings(0, 2 * ROWS);
@@ -157,10 +157,10 @@ async fn a_frozen_leader_is_deposed_and_completes_nothing_when_it_goes_on() {
     println!("freeze {deposed}: {} ms without a leader", without.as_millis());
     append(&cluster, "test/in", rest);
     goes_on(&cluster, &job, 1).await;
-    // It goes on with what it knew: every acknowledgement, a lease on nothing, and a place to write the manifest to.
+    // The old leader resumes with all acknowledgements and the manifest's location, but is no longer the leader.
     cluster.thaw(&deposed);
     savepoint.wait().expect("a child");
-    // That one has failed. Whoever has been told so and asks again gets another one.
+    // That savepoint has failed. A client that retries after the failure gets a new one.
     let ask = ["--json", "savepoint", &job, "--request-id", "frozen"];
     let mut again = cluster.weir(&ask);
     while again.code == 17 && frozen.elapsed() < DEADLINE {

@@ -131,7 +131,7 @@ async fn savepoints_stops_and_cancels_keep_their_promises_during_coordinator_ele
             if command != "cancel" {
                 committed = written;
             }
-            // Neither check waits: the command has promised both.
+            // Neither check waits, because the command guarantees both when it returns.
             assert!(!has_open_transaction(&topics).await, "{command}");
             assert_eq!(sorted(topics.read("out").await), rows(0..committed), "{command}");
             match election {

@@ -14,10 +14,10 @@ use crate::support::exactly_once::{each_once, exact_script, expected, nothing_un
 use crate::support::usage;
 use crate::support::{append, covering, drain, goes_on, has_read, read, readings, sorted_readings, submit};
 
-/// Rows that are there before the first step, and that each step adds.
+/// The number of initial rows, and of rows added by each step.
 const ROWS: u64 = 1_000;
 
-/// A job whose processes end at fail points, and its input so far.
+/// A job whose processes are killed at fail points, and its input so far.
 struct Steps {
     cluster: Cluster,
     job: String,
@@ -47,7 +47,7 @@ impl Steps {
         self.attempt = detail.summary.map_or(before, |job| job.attempt);
     }
 
-    /// Restarts a process so that it ends at the fail point `step`; the file that proves it.
+    /// Restarts a process so that it exits at the fail point `step`. Returns the path of the file that it writes there.
     fn arm(&mut self, process: &str, step: &str) -> String {
         let proof = self.cluster.path(step);
         self.cluster.terminate(process);
@@ -55,7 +55,7 @@ impl Steps {
         proof
     }
 
-    /// Waits for the end of a process at the fail point, and starts it again without one.
+    /// Waits until a process exits at the fail point, and restarts it without one.
     fn killed_at(&mut self, process: &str, step: &str, proof: &str) {
         self.cluster.ended(process);
         assert_eq!(std::fs::read_to_string(proof).expect(step), step, "it was reached");
@@ -68,7 +68,7 @@ impl Steps {
         self.rows.extend(more);
     }
 
-    /// What is committed is a part of what is expected, and nothing of it is there twice.
+    /// Asserts that the committed output is a subset of the expected output, without duplicates.
     fn check(&self, step: &str) -> usize {
         let committed = each_once(&read(&self.cluster, "test/out"));
         let expected = expected(&self.rows);
@@ -78,8 +78,8 @@ impl Steps {
         committed.len()
     }
 
-    /// Waits until the newest savepoint, which covers all rows, is complete, and all that it has prepared is committed: the
-    /// windows that are not in its state. How many there are.
+    /// Waits until the newest savepoint, which covers all rows, has completed and its output is committed. That output
+    /// is the windows that are no longer in its state. Returns their number.
     async fn commits(&self, step: &str) -> usize {
         let savepoint = async {
             loop {
@@ -113,7 +113,7 @@ impl Steps {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_jobmanager_killed_between_any_two_steps_commits_once_what_was_completed() {
+async fn completed_snapshots_commit_once_after_a_jobmanager_crash_at_any_step() {
     let mut steps = Steps::start("1 h").await;
     let mut committed = 0;
     for (step, completes) in [
@@ -131,7 +131,7 @@ async fn a_jobmanager_killed_between_any_two_steps_commits_once_what_was_complet
         has_read(&steps.cluster, &steps.job, steps.rows.len() as u64).await;
         let mut asked = steps.cluster.weir_in_background(&["savepoint", &steps.job]);
         steps.cluster.ended("jobmanager");
-        // Whoever asks would find the next one, and ask again.
+        // Kill the client, or it would retry with the next leader.
         let _ended = asked.kill();
         steps.killed_at("jobmanager", step, &proof);
         asked.wait().expect("a child");
@@ -147,7 +147,7 @@ async fn a_jobmanager_killed_between_any_two_steps_commits_once_what_was_complet
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_jobmanager_killed_while_it_rolls_back_does_so_again() {
+async fn a_rollback_is_repeated_after_a_jobmanager_crash() {
     let mut steps = Steps::start("1 h").await;
     steps.cluster.weir_json(&["savepoint", &steps.job]);
     steps.append_more();
@@ -163,17 +163,18 @@ async fn a_jobmanager_killed_while_it_rolls_back_does_so_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_task_manager_or_store_killed_with_prepared_output_costs_and_doubles_nothing() {
+async fn a_task_manager_or_store_crash_does_not_lose_or_duplicate_prepared_output() {
     let mut steps = Steps::start("1 h").await;
     for (process, step) in [("tm-1", "sink.prepared"), ("store", "store.prepared"), ("store", "store.decided")] {
-        // A savepoint of the step before may still be under way: the process may end as soon as it is there.
+        // The previous step's savepoint may still be in flight, so the process may hit the fail point as soon as it
+        // starts.
         steps.append_more();
         let proof = steps.arm(process, step);
         if process == "tm-1" {
             steps.runs_again().await;
         }
         let asked = async {
-            // One that comes before there is output completes, and the next one is asked for.
+            // A savepoint taken before there is output completes without hitting the fail point, so request another.
             while !Path::new(&proof).exists() {
                 let mut asked = steps.cluster.weir_in_background(&["savepoint", &steps.job]);
                 while !Path::new(&proof).exists() && asked.try_wait().expect("a child").is_none() {
@@ -195,13 +196,13 @@ async fn a_task_manager_or_store_killed_with_prepared_output_costs_and_doubles_n
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everybody_killed_in_turn_under_periodic_checkpoints_and_a_store_that_is_away_for_long() {
+async fn output_is_exactly_once_across_crashes_of_every_process_and_a_long_store_outage() {
     let mut steps = Steps::start("200 ms").await;
     for process in ["tm-1", "jobmanager", "tm-2", "store"] {
         steps.append_more();
         steps.cluster.kill(process);
         if process == "store" {
-            // Long enough for checkpoints to be asked for, and to fail.
+            // Wait long enough for checkpoints to be triggered and to fail.
             tokio::time::sleep(Duration::from_secs(5)).await;
         }
         steps.cluster.restart(process);
@@ -212,7 +213,7 @@ async fn everybody_killed_in_turn_under_periodic_checkpoints_and_a_store_that_is
     steps.ends_exactly().await;
 }
 
-/// A bounded job over one input with a stream and a directory behind it, without checkpoints.
+/// Returns a bounded job without checkpoints that writes one input to a stream and a directory.
 fn bounded_script(cluster: &Cluster) -> String {
     let bounded = "'stream' = 'test/in', 'scan.bounded.mode' = 'latest'";
     let script = exact_script("1 h").replace("'stream' = 'test/in'", bounded);
@@ -236,7 +237,7 @@ fn files(cluster: &Cluster) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bounded_job_ends_finished_with_all_of_its_output_whoever_is_killed_at_its_end() {
+async fn a_bounded_job_finishes_with_all_output_despite_a_crash_at_its_end() {
     for (process, step) in [
         ("", ""),
         ("tm-1", "subtask.finished"),
@@ -266,7 +267,7 @@ async fn a_bounded_job_ends_finished_with_all_of_its_output_whoever_is_killed_at
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_job_goes_on_with_another_parallelism_and_repeats_its_output_only_if_it_may() {
+async fn a_stopped_job_resumes_at_another_parallelism_and_duplicates_output_only_if_allowed() {
     let mut steps = Steps::start("1 h").await;
     let early = steps.cluster.weir_json(&["savepoint", &steps.job]);
     steps.append_more();
@@ -296,18 +297,18 @@ async fn a_stopped_job_goes_on_with_another_parallelism_and_repeats_its_output_o
     assert_eq!(each_once(&read(&steps.cluster, "test/out")), expected(&rows));
     assert!(stopped_at < expected(&rows).len());
 
-    // Another job has gone on from there, and has written.
+    // Another job was already restored from this savepoint and has written output.
     assert_eq!(run(&steps, &from(&savepoint), &[]).code, 23);
     let allowed = run(&steps, &from(&savepoint), &["--allow-duplicates"]);
     assert_eq!(allowed.code, 0, "{}", allowed.stderr);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancelled_job_leaves_nothing_that_readers_wait_for() {
+async fn a_cancelled_job_leaves_no_undecided_transactions() {
     let mut steps = Steps::start("1 h").await;
     steps.cluster.weir_json(&["savepoint", &steps.job]);
     let committed = steps.commits("savepoint").await;
-    // It has output that no snapshot covers.
+    // Give the job output that no snapshot covers.
     steps.append_more();
     has_read(&steps.cluster, &steps.job, 2 * ROWS).await;
     steps.cluster.weir_json(&["cancel", &steps.job]);

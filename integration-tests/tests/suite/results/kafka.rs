@@ -18,7 +18,7 @@ use crate::support::{covering, drain, goes_on, has_read, readings, runs_after, s
 const ROWS: u64 = 1_000;
 const TOPICS: &[(&str, i32)] = &[("in", 4), ("out", 2)];
 
-/// Appends the readings that follow these.
+/// Appends the next `ROWS` readings to the input topic and to `rows`.
 async fn append(topics: &Topics, rows: &mut Vec<Value>) {
     let more = readings(rows.len() as u64, ROWS);
     topics.append("in", None, &more).await;
@@ -31,7 +31,7 @@ fn sorted(mut rows: Vec<Value>) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_from_kafka_are_in_kafka_once_whoever_dies() {
+async fn kafka_to_kafka_is_exactly_once_across_process_crashes() {
     let Some(topics) = Topics::start(TOPICS).await else { return };
     let mut rows = Vec::new();
     append(&topics, &mut rows).await;
@@ -39,7 +39,7 @@ async fn rows_from_kafka_are_in_kafka_once_whoever_dies() {
     let job = submit(&cluster, &topics.totals_script("1 s"), &["-p", "2"]);
     has_read(&cluster, &job, ROWS).await;
 
-    // A transaction is open in each case: windows end all the time, and checkpoints only once a second.
+    // A transaction is open at every kill, because windows fire continuously and checkpoints occur only once a second.
     append(&topics, &mut rows).await;
     cluster.kill("tm-1");
     cluster.restart("tm-1");
@@ -62,7 +62,7 @@ async fn rows_from_kafka_are_in_kafka_once_whoever_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancelled_job_leaves_no_transaction_open_and_a_savepoint_goes_on_at_another_parallelism() {
+async fn cancelling_leaves_no_open_transaction_and_a_savepoint_resumes_at_another_parallelism() {
     let Some(topics) = Topics::start(TOPICS).await else { return };
     let mut rows = Vec::new();
     append(&topics, &mut rows).await;
@@ -88,7 +88,8 @@ async fn a_cancelled_job_leaves_no_transaction_open_and_a_savepoint_goes_on_at_a
     topics.nothing_undecided().await;
 }
 
-/// Appends rows that differ from all others to a partition; what a job makes of them that adds where they were.
+/// Appends unique rows to a partition. Returns the expected output, where each row is tagged with its topic and
+/// partition.
 async fn numbered(topics: &Topics, topic: &str, partition: i32, round: u64) -> Vec<Value> {
     let ids = round * ROWS..(round + 1) * ROWS;
     topics.append(topic, Some(partition), &ids.clone().map(|id| json!({"id": id})).collect::<Vec<_>>()).await;
@@ -96,7 +97,7 @@ async fn numbered(topics: &Topics, topic: &str, partition: i32, round: u64) -> V
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitions_and_topics_that_come_while_a_job_runs_are_read_once_from_their_beginnings() {
+async fn discovered_partitions_and_topics_are_read_once_from_the_start() {
     let Some(topics) = Topics::start(&[("in-a", 1), ("out", 2)]).await else { return };
     let connector = topics.connector();
     let script = format!(
@@ -120,7 +121,7 @@ async fn partitions_and_topics_that_come_while_a_job_runs_are_read_once_from_the
     rows.extend(numbered(&topics, "in-b", 1, 3).await);
     covering(&cluster, &job, passed_over + rows.len()).await;
 
-    // Nobody looks meanwhile, so that these have records when they are found.
+    // Discovery stops while the JobManager is down, so the new partitions already have records when they are found.
     cluster.kill("jobmanager");
     let mut grow = topics.kafka.tool("org.apache.kafka.tools.TopicCommand");
     grow.args(["--bootstrap-server", &topics.brokers, "--alter", "--topic", "in-a", "--partitions", "3"]);
@@ -133,7 +134,7 @@ async fn partitions_and_topics_that_come_while_a_job_runs_are_read_once_from_the
     goes_on(&cluster, &job, 1).await;
     has_read(&cluster, &job, rows.len() as u64).await;
 
-    // No checkpoint knows of them when a TaskManager is lost.
+    // Kill a TaskManager before any checkpoint includes the new partitions.
     let shown = cluster.weir_json(&["job", "show", &job]);
     cluster.kill(shown["chains"][0]["subtasks"][0]["task_manager"].as_str().expect("a name"));
     runs_after(&cluster, &job, 1).await;
@@ -145,7 +146,7 @@ async fn partitions_and_topics_that_come_while_a_job_runs_are_read_once_from_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_checkpoints_a_job_commits_at_its_end_and_one_without_an_end_is_refused() {
+async fn without_checkpoints_a_bounded_job_commits_at_its_end_and_an_unbounded_one_is_rejected() {
     let Some(topics) = Topics::start(TOPICS).await else { return };
     let mut rows = Vec::new();
     append(&topics, &mut rows).await;
@@ -218,10 +219,10 @@ async fn the_published_tables_of_nexmark_are_written_and_read_unmodified() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_begins_and_ends_where_its_modes_say_and_an_offset_that_is_gone_fails_unless_it_may_be() {
+async fn scan_modes_set_start_and_end_offsets_and_a_missing_offset_fails_unless_allowed() {
     let Some(topics) = Topics::start(&[("in", 1)]).await else { return };
     let mut producer = Producer::open(&topics.client).await.expect("a producer");
-    // Brokers delete what is old, and refuse what lies far ahead.
+    // Use current timestamps, because brokers delete old records and reject those far in the future.
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_millis() as i64;
     let time = |id: i64| now + id;
     for id in 0..6 {

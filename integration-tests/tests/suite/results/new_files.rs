@@ -5,10 +5,10 @@ use weir_integration_tests::cluster::Cluster;
 
 use crate::support::{covering, ends_exactly, goes_on, has_read, lines, readings, runs_after, submit, totals_script};
 
-/// Rows of a file.
+/// The number of rows per file.
 const ROWS: usize = 1_000;
 
-/// The totals of what is in the files of a directory.
+/// Returns the totals script with a directory of files as its input.
 fn script(cluster: &Cluster) -> String {
     let stream = "'connector' = 'stream-store', 'stream' = 'test/in'";
     let script = totals_script("1 h");
@@ -20,7 +20,7 @@ fn script(cluster: &Cluster) -> String {
     script.replace(stream, &files)
 }
 
-/// Puts files there, each of which appears whole.
+/// Creates input files, each atomically.
 fn put(cluster: &Cluster, rows: &[Value], numbers: std::ops::Range<usize>) {
     std::fs::create_dir_all(cluster.path("files")).expect("a directory");
     for number in numbers {
@@ -31,7 +31,7 @@ fn put(cluster: &Cluster, rows: &[Value], numbers: std::ops::Range<usize>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_that_come_while_a_job_runs_are_read_once_whoever_is_lost_meanwhile() {
+async fn discovered_files_are_read_once_across_process_crashes() {
     let mut cluster = Cluster::start(3, 1);
     let rows = readings(0, 9 * ROWS as u64);
     put(&cluster, &rows, 0..1);
@@ -40,7 +40,7 @@ async fn files_that_come_while_a_job_runs_are_read_once_whoever_is_lost_meanwhil
     put(&cluster, &rows, 1..3);
     has_read(&cluster, &job, 3 * ROWS as u64).await;
 
-    // New splits are in the log, and their readers have not heard of them.
+    // Crash after the new splits are committed to the log, but before their readers are notified.
     let reached = cluster.path("splits.committed");
     cluster.terminate("jobmanager");
     cluster.restart_with("jobmanager", &[("WEIR_FAIL_POINT", format!("splits.committed={reached}"))]);
@@ -51,7 +51,7 @@ async fn files_that_come_while_a_job_runs_are_read_once_whoever_is_lost_meanwhil
     goes_on(&cluster, &job, 1).await;
     covering(&cluster, &job, 5 * ROWS).await;
 
-    // Of these no checkpoint knows when a TaskManager is lost.
+    // Kill a TaskManager before any checkpoint includes these files.
     put(&cluster, &rows, 5..7);
     has_read(&cluster, &job, 7 * ROWS as u64).await;
     let shown = cluster.weir_json(&["job", "show", &job]);

@@ -30,7 +30,7 @@ async fn files_of_parquet_have_each_row_once_though_their_writer_is_killed() {
     let job = submit(&cluster, &copy(&cluster, "input", "files"), &["-p", "2"]);
     covering(&cluster, &job, ROWS as usize).await;
 
-    // These are in files that have no end.
+    // These rows are in unfinished files that have no footer yet.
     append_more(&cluster);
     has_read(&cluster, &job, 2 * ROWS).await;
     cluster.kill("tm-1");

@@ -8,7 +8,7 @@ use weir_integration_tests::oracle::millis;
 
 use crate::support::{append, drain, has_read, read, readings, submit};
 
-/// Readings are added up until there would be too much; the next one closes the match.
+/// A pattern that sums readings up to a limit. The reading that would exceed the limit ends the match.
 const SCRIPT: &str = "
     CREATE TABLE readings (sensor STRING, reading BIGINT, `at` TIMESTAMP(3), WATERMARK FOR `at` AS `at` - INTERVAL '3' SECOND)
     WITH ('connector' = 'stream-store', 'stream' = 'test/in', 'format' = 'json');
@@ -61,7 +61,7 @@ fn found(rows: &[Value]) -> Filled {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn matches_that_have_begun_go_on_at_another_parallelism() {
+async fn partial_matches_resume_at_another_parallelism() {
     let cluster = Cluster::start(2, 2);
     let rows = readings(0, 10_000);
     let (first, rest) = rows.split_at(5_000);

@@ -6,7 +6,7 @@ use weir_integration_tests::cluster::Cluster;
 
 use crate::support::read;
 
-/// Of jobs whose last rows were cut off, one in 20 to 30 failed.
+/// Enough jobs to catch a race that cuts off the last rows, which fails about one job in 20 to 30.
 const JOBS: u64 = 80;
 const GROUPS: u64 = 60;
 
@@ -61,7 +61,7 @@ async fn expressions_as_deep_as_any_that_is_planned_are_computed() {
         Box::new(|depth| calls("CASE WHEN a > 1 THEN a ELSE ", " END", depth)),
     ];
     for deep in kinds {
-        // The deepest that is not refused.
+        // Binary search for the deepest nesting that is accepted.
         let mut taken = 1;
         let mut refused = 512;
         while refused - taken > 1 {

@@ -77,7 +77,7 @@ async fn transactions_outlive_a_kill_of_the_store_and_are_listed_and_aborted_by_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_transaction_outlives_an_outage_that_is_longer_than_its_lease() {
-    // A lease that outlives the moments for which a busy machine stands still, and an outage that outlives the lease.
+    // The lease is longer than the stalls of a busy machine, and the outage is longer than the lease.
     let lease = Duration::from_secs(10);
     let outage = Duration::from_secs(12);
     let mut cluster = Cluster::start(0, 1);
@@ -108,7 +108,7 @@ async fn an_open_transaction_outlives_an_outage_that_is_longer_than_its_lease() 
 }
 
 #[test]
-fn lines_of_a_pipe_are_shown_when_it_falls_silent_and_not_only_when_it_ends() {
+fn piped_lines_are_committed_when_the_pipe_is_idle() {
     let cluster = &Cluster::start(0, 1);
     let created = cluster.weir(&["stream", "create", "test/tx"]);
     assert_eq!(created.code, 0, "{}", created.stderr);
@@ -124,7 +124,7 @@ fn lines_of_a_pipe_are_shown_when_it_falls_silent_and_not_only_when_it_ends() {
         let expected = "2 records appended to test/tx, after 0 appended earlier\n";
         assert_eq!((appended.code, appended.stdout.as_str()), (0, expected), "{}", appended.stderr);
     });
-    // What comes before a line that cannot be appended is shown as well, and at once.
+    // The lines before an invalid line also become visible immediately.
     let file = cluster.path("lines");
     std::fs::write(&file, b"{\"n\":3}\n\xff\n").expect("a file");
     let refused = cluster.weir(&["stream", "append", "test/tx", &file, "--producer", "other"]);
@@ -134,7 +134,7 @@ fn lines_of_a_pipe_are_shown_when_it_falls_silent_and_not_only_when_it_ends() {
 }
 
 #[test]
-fn a_log_that_is_rotated_while_it_is_followed_is_appended_on_from_the_new_file() {
+fn append_follow_continues_with_the_new_file_after_log_rotation() {
     let cluster = Cluster::start(0, 1);
     assert_eq!(cluster.weir(&["stream", "create", "test/log"]).code, 0);
     let log = cluster.write("app.log", "{\"n\":1}\n");

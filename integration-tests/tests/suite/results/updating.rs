@@ -11,7 +11,7 @@ use crate::support::{append, drain, read, readings, runs_after};
 
 const ROWS: u64 = 20_000;
 
-/// Totals per sensor, and how many sensors have equally many hundreds of readings.
+/// Computes totals per sensor, and a histogram of sensors by their number of readings in hundreds.
 const SCRIPT: &str = "
     CREATE TABLE readings (sensor STRING, reading BIGINT, `at` TIMESTAMP(3),
         WATERMARK FOR `at` AS `at` - INTERVAL '3' SECOND)
@@ -29,8 +29,8 @@ const SCRIPT: &str = "
     INSERT INTO totals SELECT * FROM per_sensor;
     INSERT INTO hundreds SELECT n / 100, COUNT(*), MAX(sensor) FROM per_sensor GROUP BY n / 100;";
 
-/// The rows that are left at the end of a changelog in which the changes of a key are in order; changes that a restart
-/// has written twice do not matter.
+/// Returns the final rows of a changelog that is ordered per key. Duplicate changes from a restart do not affect the
+/// result.
 fn fold(changes: &[Value], key: &str) -> BTreeMap<String, Value> {
     let mut rows = BTreeMap::new();
     for change in changes {

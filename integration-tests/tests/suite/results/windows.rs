@@ -47,7 +47,7 @@ async fn late_rows_go_to_their_own_stream_and_every_row_is_in_exactly_one_place(
     let script = move_late_table_first(&script);
     append(&cluster, "test/in", &rows[..8_000]);
     let job = submit(&cluster, &script, &["-p", "2"]);
-    // Event time of the windows has passed the first minute: half a minute is late from now on.
+    // Once the window's watermark passes one minute, a row at 30 seconds is late.
     let a_minute = millis("2026-01-01T00:01:00.000Z");
     job_until(&cluster, &job, "event time beyond the first minute", |detail| {
         let windows = detail.chains.last().expect("a chain of windows");
@@ -68,7 +68,7 @@ async fn late_rows_go_to_their_own_stream_and_every_row_is_in_exactly_one_place(
     assert_eq!(fold(&read(&cluster, "test/out"), "sensor"), on_time);
 }
 
-/// Tables are declared before they are used.
+/// Moves the table `late` to the start of the script, because a table must be declared before it is used.
 fn move_late_table_first(script: &str) -> String {
     let at = script.find("CREATE TABLE late").expect("the table of late rows");
     format!("{}\n{}", &script[at..], &script[..at])

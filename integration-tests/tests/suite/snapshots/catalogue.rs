@@ -8,7 +8,7 @@ use weir_integration_tests::jobs::job_until;
 
 use crate::support::{append, has_read, readings, submit, totals_script};
 
-/// A job that has read everything, and takes no checkpoints by itself.
+/// Starts a job without periodic checkpoints, and waits until it has read all input.
 async fn running() -> (Cluster, String) {
     let cluster = Cluster::start(1, 1);
     append(&cluster, "test/in", &readings(0, 1_000));
@@ -30,7 +30,7 @@ fn refusal(ran: &Ran) -> (i32, &str) {
     (ran.code, ran.stderr.lines().next().unwrap_or_default())
 }
 
-/// What a successful command printed.
+/// Runs a command, asserts that it succeeds, and returns its output.
 fn printed(cluster: &Cluster, arguments: &[&str]) -> String {
     let ran = cluster.weir(arguments);
     assert_eq!(ran.code, 0, "weir {arguments:?}: {}", ran.stderr);
@@ -137,7 +137,7 @@ async fn snapshots_are_listed_filtered_sorted_and_annotated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deletion_names_who_needs_a_snapshot_and_what_was_deleted_is_remembered() {
+async fn deletion_names_the_holders_of_a_snapshot_and_deleted_snapshots_are_recorded() {
     let (cluster, job) = running().await;
     let first = cluster.weir_json(&["savepoint", &job, "--name", "first", "--pin"]);
     let second = cluster.weir_json(&["savepoint", &job]);
@@ -195,7 +195,7 @@ async fn deletion_names_who_needs_a_snapshot_and_what_was_deleted_is_remembered(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_jobmanager_killed_between_any_two_steps_of_a_deletion_ends_it() {
+async fn a_deletion_completes_after_a_jobmanager_crash_at_any_step() {
     let (mut cluster, job) = running().await;
     for step in ["delete.mark", "delete.manifest", "delete.files", "delete.pins", "delete.entry"] {
         let doomed = cluster.weir_json(&["savepoint", &job]);
@@ -214,7 +214,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_a_deletion_ends_it() {
         cluster.ended("jobmanager");
         assert_eq!(std::fs::read_to_string(&reached).expect(step), step, "it was reached");
         cluster.restart("jobmanager");
-        // The new leader goes on with what was marked; whoever deletes again waits for that.
+        // The new leader resumes the marked deletion, and a repeated delete waits for it.
         let again = cluster.weir(&["snapshots", "delete", id, "--force"]);
         assert!([0, 6].contains(&again.code), "{step}: {}", again.stderr);
         assert!(!Path::new(directory).exists(), "{step}");
@@ -231,7 +231,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_a_deletion_ends_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn garbage_is_named_with_its_reason_and_only_what_is_this_clusters_goes() {
+async fn garbage_is_listed_with_reasons_and_deleted_only_if_this_cluster_owns_it() {
     let (cluster, job) = running().await;
     let savepoint = cluster.weir_json(&["savepoint", &job]);
     let id = text(&savepoint, "id");
@@ -280,7 +280,7 @@ async fn garbage_is_named_with_its_reason_and_only_what_is_this_clusters_goes() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_oldest_savepoints_make_room_when_that_is_wanted() {
+async fn the_oldest_savepoints_are_evicted_on_request_to_meet_a_quota() {
     let (cluster, job) = running().await;
     let first = cluster.weir_json(&["savepoint", &job, "--name", "first"]);
     let second = cluster.weir_json(&["savepoint", &job]);

@@ -15,7 +15,7 @@ fn text<'v>(value: &'v Value, key: &str) -> &'v str {
     value[key].as_str().expect("a text")
 }
 
-/// Runs over `rows` as `ann`, and stops with a savepoint.
+/// Runs a job over `rows` as the user `ann`, and stops it with a savepoint.
 async fn stopped(cluster: &Cluster, rows: &[Value]) -> Value {
     append(cluster, "test/in", rows);
     let job = submit(cluster, &totals_script("1 h"), &["--owner", "ann"]);
@@ -30,7 +30,7 @@ fn charged(cluster: &Cluster, level: &str) -> (u64, u64) {
     (used("savepoints"), used("bytes"))
 }
 
-/// Waits until the catalogue knows a snapshot no more.
+/// Waits until a snapshot is no longer in the catalogue.
 async fn gone(cluster: &Cluster, snapshot: &str) {
     let gone = async {
         while cluster.weir(&["snapshots", "show", snapshot]).code != 6 {
@@ -40,7 +40,7 @@ async fn gone(cluster: &Cluster, snapshot: &str) {
     tokio::time::timeout(DEADLINE, gone).await.expect("a snapshot that goes");
 }
 
-/// Waits until the catalogue knows no checkpoint any more, not even as one that is being removed.
+/// Waits until the catalogue has no checkpoints, including ones that are being deleted.
 async fn no_checkpoint(cluster: &Cluster) {
     let is_empty = |listed: Value| listed.as_array().expect("a list").is_empty();
     let none = async {
@@ -56,7 +56,7 @@ async fn no_checkpoint(cluster: &Cluster) {
     tokio::time::timeout(DEADLINE, none).await.expect("checkpoints that go");
 }
 
-/// The lines of a snapshot's description that say who needs it and whose it is.
+/// Returns the lines of `snapshots show` that name the snapshot's holders and owner.
 fn holders(cluster: &Cluster, snapshot: &str) -> Vec<String> {
     let ran = cluster.weir(&["snapshots", "show", snapshot]);
     assert_eq!(ran.code, 0, "{}", ran.stderr);
@@ -92,7 +92,7 @@ async fn a_restore_holds_its_snapshot_until_its_first_checkpoint_and_then_never_
     assert_eq!(holders(&cluster, id), [""; 0]);
     cluster.weir_json(&["snapshots", "delete", "--force", id]);
     assert!(!Path::new(text(&savepoint, "directory")).exists());
-    // What the job restarts from is all its own.
+    // The job recovers from its own checkpoint, which does not depend on the savepoint.
     cluster.kill("tm-1");
     cluster.restart("tm-1");
     runs_after(&cluster, &job, 1).await;
@@ -101,7 +101,7 @@ async fn a_restore_holds_its_snapshot_until_its_first_checkpoint_and_then_never_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_claimed_snapshot_is_its_jobs_and_goes_with_the_first_checkpoint() {
+async fn a_claimed_snapshot_belongs_to_its_job_and_is_deleted_after_the_first_checkpoint() {
     let cluster = Cluster::start(1, 2);
     let rows = readings(0, 4_000);
     let savepoint = stopped(&cluster, &rows[..2_000]).await;
@@ -125,7 +125,7 @@ async fn a_claimed_snapshot_is_its_jobs_and_goes_with_the_first_checkpoint() {
     }
     assert_eq!(charged(&cluster, "owner:ann"), (1, bytes), "a plan changes nothing");
 
-    // Flink's option in the script does what the flag does.
+    // Flink's option in the script is equivalent to the command-line flag.
     let script = format!("SET 'execution.state-recovery.claim-mode' = 'CLAIM';\n{}", totals_script("1 h"));
     let job = submit(&cluster, &script, &["-s", id, "--owner", "bob"]);
     assert_eq!((charged(&cluster, "owner:ann"), charged(&cluster, "owner:bob")), ((0, 0), (1, bytes)));
@@ -156,7 +156,7 @@ async fn a_claimed_snapshot_is_its_jobs_and_goes_with_the_first_checkpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_claim_that_a_quota_leaves_no_room_for_is_refused_and_moves_nothing() {
+async fn a_claim_over_quota_is_rejected_and_transfers_nothing() {
     let cluster = Cluster::start(1, 1);
     let savepoint = stopped(&cluster, &readings(0, 1_000)).await;
     let id = text(&savepoint, "id");
@@ -177,7 +177,7 @@ async fn a_claim_that_a_quota_leaves_no_room_for_is_refused_and_moves_nothing() 
     assert_eq!((charged(&cluster, "owner:ann"), charged(&cluster, "owner:bob")), (before, (0, 0)));
     assert_eq!(holders(&cluster, id), [""; 0]);
 
-    // Neither what the catalogue does not know, nor modes that there are not.
+    // A snapshot outside the catalogue cannot be claimed, and unknown claim modes are rejected.
     let copy = cluster.path("copy");
     std::fs::rename(text(&savepoint, "directory"), &copy).expect("a movable directory");
     let stranger = cluster.weir(&["run", "-d", "-s", &copy, "--claim-mode", "claim", &file]);
@@ -192,7 +192,7 @@ async fn a_claim_that_a_quota_leaves_no_room_for_is_refused_and_moves_nothing() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_jobmanager_killed_between_any_two_steps_of_a_claim_ends_it() {
+async fn a_claim_completes_after_a_jobmanager_crash_at_any_step() {
     let mut cluster = Cluster::start(1, 1);
     let rows = readings(0, 3_000);
     let mut savepoint = stopped(&cluster, &rows[..2_000]).await;
@@ -200,7 +200,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_a_claim_ends_it() {
     for step in ["job.accepted", "retire.mark", "delete.manifest", "delete.files", "delete.pins", "delete.entry"] {
         let id = text(&savepoint, "id").to_owned();
         let reached = cluster.path(step);
-        // Removing what the job before has left would reach the fail point too early.
+        // Deleting the previous job's checkpoints would hit the fail point too early.
         no_checkpoint(&cluster).await;
         cluster.terminate("jobmanager");
         cluster.restart_with("jobmanager", &[("WEIR_FAIL_POINT", format!("{step}={reached}"))]);
@@ -211,7 +211,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_a_claim_ends_it() {
         } else {
             let job = cluster.weir_json(&run)["id"].as_str().expect("an id").to_owned();
             has_read(&cluster, &job, 0).await;
-            // How this is answered depends on how far the JobManager gets.
+            // The result of this request depends on where the JobManager crashes.
             cluster.weir_in_background(&["checkpoint", &job])
         };
         cluster.ended("jobmanager");

@@ -14,7 +14,7 @@ fn text<'v>(value: &'v Value, key: &str) -> &'v str {
     value[key].as_str().expect("a text")
 }
 
-/// Runs over 1,000 readings.
+/// Starts a job and waits until it has read 1,000 readings.
 async fn running(cluster: &Cluster) -> String {
     append(cluster, "test/in", &readings(0, 1_000));
     let job = submit(cluster, &totals_script("1 h"), &[]);
@@ -22,7 +22,7 @@ async fn running(cluster: &Cluster) -> String {
     job
 }
 
-/// Waits until `look` sees it; what it saw.
+/// Polls `look` until it returns a value.
 async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let seen = async {
         loop {
@@ -62,7 +62,7 @@ async fn a_snapshot_of_a_deleted_stream_is_refused_with_that_reason_and_marked()
         (text(&shown, "state"), text(&shown, "unrestorable")),
         ("UNRESTORABLE", "stream test/in does not exist any more")
     );
-    // A stream of that name is not the one that was read.
+    // A recreated stream with the same name is a different stream.
     append(&cluster, "test/in", &readings(0, 2_000));
     assert_eq!(cluster.weir(&["run", "-d", "-s", id, &script]).code, 21);
 }
@@ -92,7 +92,7 @@ async fn a_deletion_by_force_is_noticed_without_a_restore_and_nothing_recovers_f
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_that_planning_a_restore_meets_is_entered_and_refuses_it() {
+async fn damage_found_while_planning_a_restore_is_recorded_and_fails_the_restore() {
     let cluster = Cluster::start(1, 1);
     let job = running(&cluster).await;
     let savepoint = cluster.weir_json(&["stop", &job]);

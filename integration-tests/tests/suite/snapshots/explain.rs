@@ -9,7 +9,7 @@ use weir_proto::pb::client::v1::client_client::ClientClient;
 use crate::support::usage::{self, logged};
 use crate::support::{append, has_read, readings, submit, totals_script};
 
-/// A job over both TaskManagers whose periodic checkpoints stay out of the way.
+/// Starts a job on both TaskManagers, without periodic checkpoints.
 async fn running_job(cluster: &Cluster) -> String {
     append(cluster, "test/in", &readings(0, 2_000));
     let job = submit(cluster, &totals_script("1 h"), &["-p", "2"]);
@@ -29,12 +29,12 @@ fn said<'a>(explanation: &'a Value, node: &str) -> Vec<&'a str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_completed_savepoint_is_told_from_its_reservation_to_its_end_by_every_node() {
+async fn explain_shows_the_full_timeline_of_a_completed_savepoint_from_every_node() {
     let mut cluster = Cluster::start(2, 1);
     let job = running_job(&cluster).await;
     let savepoint = cluster.weir_json(&["savepoint", &job]);
     let id = savepoint["id"].as_str().expect("an id");
-    // Pins follow a savepoint that is complete.
+    // Pins are created after the savepoint completes.
     logged(&cluster, &["store"], &format!("holder={id}")).await;
     let explained = usage::explained(&cluster, id, &[]);
     let took = savepoint["ended_at_ms"].as_u64().expect("a time") - savepoint["triggered_at_ms"].as_u64().expect("one");
@@ -66,7 +66,7 @@ async fn a_completed_savepoint_is_told_from_its_reservation_to_its_end_by_every_
     let text = cluster.weir(&["snapshots", "explain", id]).stdout;
     assert_eq!(text.lines().next(), Some(format!("savepoint {id} completed in {took} ms").as_str()));
 
-    // What it has said before a restart, the JobManager finds in its log.
+    // After a restart, the JobManager reads its earlier events from its log file.
     cluster.kill("jobmanager");
     cluster.restart("jobmanager");
     let again = usage::explained(&cluster, id, &[]);
@@ -75,12 +75,12 @@ async fn a_completed_savepoint_is_told_from_its_reservation_to_its_end_by_every_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_savepoint_that_timed_out_names_who_had_not_acknowledged_and_who_does_not_answer() {
+async fn a_timed_out_savepoint_reports_missing_acks_and_unresponsive_nodes() {
     let cluster = Cluster::start(2, 1);
     let job = running_job(&cluster).await;
     let detail = cluster.weir_json(&["job", "show", &job]);
     cluster.freeze("tm-2");
-    // Barriers are sent long before that also by a busy cluster.
+    // Even a busy cluster sends the barriers well before this timeout.
     let ran = cluster.weir(&["savepoint", &job, "--timeout", "8s"]);
     assert_eq!(ran.code, 16, "{}", ran.stderr);
     let id = format!("sp-{}-1", &job[..8]);
@@ -109,7 +109,7 @@ async fn a_savepoint_that_timed_out_names_who_had_not_acknowledged_and_who_does_
         explained["nodes"].as_array().expect("nodes").iter().filter(|node| !node["failure"].is_null()).collect();
     assert_eq!(silent.len(), 1, "{silent:?}");
     assert_eq!((&silent[0]["name"], &silent[0]["failure"]["code"]), (&json!("tm-2"), &json!("TIMEOUT")));
-    // The other one waited for barriers that never came, and was told so.
+    // The other TaskManager waited for barriers that never arrived, and was notified of the failure.
     assert!(said(&explained, "tm-1").contains(&"snapshot failed"), "{explained:#}");
     assert!(explained["hints"].as_array().is_some_and(|hints| !hints.is_empty()), "{explained:#}");
     assert_eq!(texts(&explained["steps"], "name")[..4], ["reserving", "reserved", "reader groups", "barriers sent"]);

@@ -16,7 +16,7 @@ fn text<'v>(value: &'v Value, key: &str) -> &'v str {
     value[key].as_str().expect("a text")
 }
 
-/// Runs over `rows`, and stops with a savepoint.
+/// Runs a job over `rows`, and stops it with a savepoint.
 async fn stopped(cluster: &Cluster, rows: &[Value]) -> Value {
     append(cluster, "test/in", rows);
     let job = submit(cluster, &totals_script("1 h"), &[]);
@@ -46,7 +46,7 @@ fn files(directory: &str) -> Vec<(String, Vec<u8>)> {
     files
 }
 
-/// Savepoints that lie where the cluster keeps its own.
+/// Counts the savepoints in the cluster's savepoint directory.
 fn savepoints_on_storage(cluster: &Cluster) -> usize {
     on_storage(cluster, "savepoints").len()
 }
@@ -121,7 +121,7 @@ async fn a_savepoint_of_another_cluster_is_imported_restored_and_deleted() {
         assert_eq!(ran.code, 0, "{command}: {}", ran.stderr);
     }
 
-    // The streams here decide whether its cut means anything here.
+    // The savepoint's cut is validated against the streams of the importing cluster.
     let file = here.write("job.sql", &totals_script("1 h"));
     let plan = ["run", "-s", id, "--plan", &file];
     assert_eq!(refusal(&here, &plan).0, 6, "there is no such stream");
@@ -155,7 +155,7 @@ async fn a_savepoint_of_another_cluster_is_imported_restored_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_whole_savepoint_is_refused_and_leaves_nothing() {
+async fn importing_an_incomplete_savepoint_fails_without_leftovers() {
     let cluster = Cluster::start(1, 1);
     let savepoint = stopped(&cluster, &readings(0, 1_000)).await;
     let directory = text(&savepoint, "directory");
@@ -201,7 +201,7 @@ async fn what_is_no_whole_savepoint_is_refused_and_leaves_nothing() {
     let snapshots = cluster.weir_json(&["snapshots", "list"]);
     assert_eq!(snapshots.as_array().map(Vec::len), Some(1), "{snapshots:#}");
 
-    // A copy outlives what it is a copy of, and a quota has the last word.
+    // A copy remains usable after the original is deleted, but importing it is subject to quotas.
     let kept = spoilt("kept", &|_| {});
     cluster.weir_json(&["snapshots", "delete", "--force", id]);
     assert_eq!(cluster.weir(&["quota", "set", "owner:ann", "--savepoints", "0"]).code, 0);
@@ -216,7 +216,7 @@ async fn what_is_no_whole_savepoint_is_refused_and_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_jobmanager_killed_between_any_two_steps_of_an_import_leaves_all_of_it_or_nothing() {
+async fn an_import_is_atomic_across_a_jobmanager_crash_at_any_step() {
     let mut cluster = Cluster::start(1, 1);
     let savepoint = stopped(&cluster, &readings(0, 1_000)).await;
     let kept = cluster.path("kept");
@@ -231,7 +231,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_an_import_leaves_all_of_it
         let import = ["snapshots", "import", &kept, "--request-id", step];
         let mut asked = cluster.weir_in_background(&import);
         cluster.ended("jobmanager");
-        // Whoever asks would find the next one, and ask again.
+        // Kill the client, or it would retry with the next leader.
         let _ended = asked.kill();
         asked.wait().expect("a child");
         assert_eq!(std::fs::read_to_string(&reached).expect(step), step, "it was reached");
@@ -241,7 +241,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_an_import_leaves_all_of_it
             assert_eq!(again.code, 0, "{step}: {}", again.stderr);
         } else {
             assert_eq!(again.code, 17, "{step}: {}", again.stderr);
-            // What was given up is gone for good, and does not keep it from being imported after all.
+            // The aborted import is permanently removed and does not block a new import.
             assert_eq!(cluster.weir(&["snapshots", "import", &kept]).code, 0, "{step}");
         }
         let complete = cluster.weir_json(&["snapshots", "list", "--state", "completed"]);
@@ -273,7 +273,7 @@ async fn an_import_that_waits_ends_at_its_deadline_or_when_it_is_cancelled() {
     let mut asked = cluster.weir_in_background(&["savepoint", &job]);
     let in_flight = usage::listed_as(&cluster, "IN_PROGRESS").await;
 
-    // It is in the catalogue, and waits, long before that also in a busy cluster.
+    // Even in a busy cluster, the import is in the catalogue and waiting well before this timeout.
     let late = cluster.weir(&["snapshots", "import", &kept, "--timeout", "8s"]);
     let line = format!("error[TIMEOUT]: the import of {kept} took too long");
     assert_eq!((late.code, late.stderr.lines().next()), (16, Some(&*line)));

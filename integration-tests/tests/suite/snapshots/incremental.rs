@@ -15,7 +15,7 @@ use crate::support::leftovers::leaves_nothing;
 use crate::support::usage::stable_usage;
 use crate::support::{append, covering, drain, growing_script, has_read, of_sensors, read, submit};
 
-/// Takes a checkpoint; what it has written.
+/// Takes a checkpoint, and returns it with the number of bytes written.
 fn checkpoint(cluster: &Cluster, job: &str) -> (Value, u64) {
     let taken = cluster.weir_json(&["checkpoint", job]);
     let subtasks = taken["timings"].as_array().expect("timings");
@@ -23,7 +23,7 @@ fn checkpoint(cluster: &Cluster, job: &str) -> (Value, u64) {
     (taken, written)
 }
 
-/// The files that a checkpoint's manifest names, by their paths.
+/// Returns the file paths that a checkpoint's manifest lists.
 fn files(checkpoint: &Value) -> BTreeSet<String> {
     let path = Path::new(checkpoint["directory"].as_str().expect("a directory")).join("manifest.json");
     let manifest: Value =
@@ -34,14 +34,14 @@ fn files(checkpoint: &Value) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_bytes_of_a_checkpoint_follow_what_has_changed() {
+async fn checkpoint_size_is_proportional_to_the_changes() {
     let cluster = Cluster::start(2, 1);
     let mut rows = of_sensors(0..20_000);
     append(&cluster, "test/in", &rows);
     let job = submit(&cluster, &growing_script(), &["-p", "2"]);
     has_read(&cluster, &job, 20_000).await;
     let (whole, whole_bytes) = checkpoint(&cluster, &job);
-    // It is gone as soon as the next one is complete; its files are not.
+    // This checkpoint is deleted as soon as the next one completes, but its shared files remain.
     let whole = files(&whole);
     let changed = of_sensors(0..200);
     append(&cluster, "test/in", &changed);
@@ -56,7 +56,7 @@ async fn the_bytes_of_a_checkpoint_follow_what_has_changed() {
     assert!(savepoint["bytes"].as_u64().expect("bytes") * 2 > whole_bytes);
     stable_usage(&cluster).await;
 
-    // Every command reads the merged view, which is that of the savepoint.
+    // Every command reads the merged runs, whose contents equal the savepoint's.
     let id = increment["id"].as_str().expect("an id");
     let query = "SELECT COUNT(*) AS k, SUM(count) AS n, SUM(sum_reading) AS total FROM groups";
     let ask =
@@ -110,7 +110,7 @@ async fn a_job_killed_between_incremental_checkpoints_and_rescaled_from_one_give
     covering(&cluster, &job, covered).await;
     give(&cluster, 100);
     let increment = covering(&cluster, &job, covered + 100).await;
-    // What a job leaves that fails is restored by another one, with other key ranges.
+    // Another job can restore the checkpoint with different key ranges, as it would after a job failure.
     let rescaled = submit(
         &cluster,
         &growing_script().replace("'test/out'", "'test/rescaled'"),
@@ -140,11 +140,11 @@ async fn a_jobmanager_killed_while_shared_files_are_deleted_and_released_leaks_n
         let reached = cluster.path(step);
         cluster.terminate("jobmanager");
         cluster.restart_with("jobmanager", &[("WEIR_FAIL_POINT", format!("{step}={reached}"))]);
-        // All rows change, so that the files of the checkpoint before are nobody's as soon as this one is complete.
+        // Change all rows, so that the previous checkpoint's files become unreferenced when this one completes.
         append(&cluster, "test/in", &of_sensors(0..500));
         rows += 500;
         has_read(&cluster, &job, 0).await;
-        // Whether one is answered depends on how far the JobManager gets.
+        // Whether a request gets a response depends on where the JobManager crashes.
         let deadline = Instant::now() + DEADLINE;
         while !Path::new(&reached).exists() {
             cluster.weir(&["checkpoint", &job]);

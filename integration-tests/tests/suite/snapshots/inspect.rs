@@ -132,7 +132,7 @@ async fn a_savepoint_is_looked_into_without_any_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn verification_tells_what_is_damaged_missing_or_foreign() {
+async fn verification_reports_damaged_missing_and_foreign_files() {
     let cluster = Cluster::start(1, 1);
     let (_job, savepoint) = three_readings(&cluster).await;
     let directory = text(&savepoint["directory"]);
@@ -174,7 +174,7 @@ async fn verification_tells_what_is_damaged_missing_or_foreign() {
     ok(cluster.weir(&["snapshots", "verify", id]));
 }
 
-/// What the state tables of a snapshot say, as the job would write it.
+/// Returns the windows in a snapshot's state tables, in the form of the job's output.
 fn windows(cluster: &Cluster, snapshot: &str) -> Windows {
     let sql = "SELECT sensor, window_start, n, total FROM groups";
     let rows = cluster.weir_json(&["snapshots", "query", snapshot, sql]);
@@ -187,7 +187,7 @@ fn windows(cluster: &Cluster, snapshot: &str) -> Windows {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn state_is_what_the_job_writes_later_and_differences_are_what_it_read_between() {
+async fn inspected_state_matches_later_output_and_diffs_match_the_input_between_snapshots() {
     let cluster = Cluster::start(2, 2);
     let rows = readings(0, 6_000);
     append(&cluster, "test/in", &rows[..2_000]);

@@ -17,7 +17,8 @@ use crate::support::{append, drain, has_read, read, submit};
 const ROWS: u64 = 120;
 const HALF: u64 = ROWS / 2;
 
-/// Each of its queries is planned otherwise than it is written: in another order, with a key, with a summary, with a filter moved.
+/// The optimiser rewrites each of these queries: it reorders joins, derives a join key, aggregates an input or moves a
+/// filter.
 const SCRIPT: &str = "
     CREATE TABLE t (sensor STRING, id BIGINT, a BIGINT, b BIGINT, PRIMARY KEY (id) NOT ENFORCED)
     WITH ('connector' = 'stream-store', 'stream' = 'test/in', 'format' = 'json');
@@ -40,7 +41,7 @@ fn rows(ids: Range<u64>) -> Vec<Value> {
 
 type Answers = BTreeMap<[Option<u64>; 3], i64>;
 
-/// Over so many rows.
+/// Returns the expected results for `count` input rows.
 fn answers(count: u64) -> Answers {
     let all: Vec<[u64; 3]> = (0..count).map(row).collect();
     let mut answers = Answers::new();
@@ -64,7 +65,7 @@ fn answers(count: u64) -> Answers {
     answers
 }
 
-/// What the changes of the output make of these rows.
+/// Applies the job's output changelog to `rows`.
 fn changed(cluster: &Cluster, mut rows: Answers) -> Answers {
     for change in read(cluster, "test/out") {
         let (row, count) = if change["op"] == "d" { (&change["before"], -1) } else { (&change["after"], 1) };
@@ -74,7 +75,7 @@ fn changed(cluster: &Cluster, mut rows: Answers) -> Answers {
     rows
 }
 
-/// Runs a script over the first half, and stops it; the directory of its savepoint.
+/// Runs a script over the first half of the input, stops it, and returns the savepoint's directory.
 async fn first_half(cluster: &Cluster, script: &str) -> String {
     let job = submit(cluster, script, &["-p", "2"]);
     has_read(cluster, &job, HALF).await;
@@ -99,7 +100,7 @@ fn tar(arguments: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_release_has_saved_goes_on_with_the_joins_of_the_script() {
+async fn a_savepoint_of_an_earlier_release_restores_with_the_joins_as_written() {
     let script = SCRIPT.replace("FILTERED", "p");
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/joins");
     if let Ok(version) = std::env::var("WEIR_RELEASE") {
@@ -121,7 +122,7 @@ async fn what_a_release_has_saved_goes_on_with_the_joins_of_the_script() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_filter_leaves_the_order_of_a_restored_job_unless_it_is_planned_anew() {
+async fn a_changed_filter_keeps_the_join_order_of_a_restored_job_unless_replanned() {
     let cluster = cluster();
     let [before, after] = ["p", "q"].map(|filtered| SCRIPT.replace("FILTERED", filtered));
     let savepoint = first_half(&cluster, &before).await;

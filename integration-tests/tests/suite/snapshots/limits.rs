@@ -18,27 +18,27 @@ fn set(cluster: &Cluster, limits: &[&str]) {
     assert_eq!(ran.code, 0, "{}", ran.stderr);
 }
 
-/// What a command that a limit refuses prints.
+/// Runs a command that must exceed a quota, and returns its stderr.
 fn refused(cluster: &Cluster, arguments: &[&str]) -> String {
     let ran = cluster.weir(arguments);
     assert_eq!(ran.code, 12, "{arguments:?}: {}{}", ran.stdout, ran.stderr);
     ran.stderr
 }
 
-/// The attempt that a job runs.
+/// Returns the attempt number of a running job.
 fn attempt(cluster: &Cluster, job: &str) -> u64 {
     let job = &cluster.weir_json(&["job", "show", job])["job"];
     assert_eq!(job["state"], "RUNNING", "{job:#}");
     job["attempt"].as_u64().expect("a number")
 }
 
-/// The cells of a table's row, without those that depend on the time.
+/// Splits a table row into its non-empty cells.
 fn cells(line: &str) -> Vec<&str> {
     line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_is_told_alike_by_list_show_explain_and_the_logs_of_every_node() {
+async fn a_quota_rejection_is_reported_consistently_by_list_show_explain_and_logs() {
     let cluster = cluster(2, 1);
     let job = running_job(&cluster, "2").await;
     set(&cluster, &["namespace:default", "--savepoints", "0"]);
@@ -88,7 +88,7 @@ async fn a_limit_that_is_lowered_during_an_upload_ends_the_snapshot_and_not_the_
     cluster.freeze("tm-2");
     let mut asked = cluster.weir_in_background(&["savepoint", &job, "--request-id", "mine"]);
     let snapshot = listed_as(&cluster, "IN_PROGRESS").await;
-    // It is below what is charged already: what was granted may be written, and nothing more.
+    // The new limit is below the current usage, so only bytes that were already granted can be written.
     set(&cluster, &["owner:default", "--bytes", "1KiB"]);
     cluster.thaw("tm-2");
     assert_eq!(asked.wait().expect("a child").code(), Some(12));
@@ -132,7 +132,7 @@ async fn savepoints_keep_their_distance_and_old_ones_keep_new_ones_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retained_checkpoints_are_limited_after_those_that_a_new_one_supersedes() {
+async fn the_retained_checkpoint_limit_excludes_superseded_checkpoints() {
     let cluster = cluster(1, 1);
     let job = running_job(&cluster, "1").await;
     set(&cluster, &["cluster", "--retained-checkpoints", "0"]);
@@ -178,7 +178,7 @@ async fn a_cancelled_checkpoint_is_no_failure_of_a_job_that_tolerates_none() {
     stable_usage(&cluster).await;
     assert_eq!(attempt(&cluster, &job), 1, "it was not restarted");
 
-    // A checkpoint that fails of itself is one.
+    // A checkpoint that fails without being cancelled does count as a failure.
     cluster.freeze("tm-2");
     assert_eq!(cluster.weir(&["checkpoint", &job, "--timeout", "300ms"]).code, 16, "the code of TIMEOUT");
     cluster.thaw("tm-2");

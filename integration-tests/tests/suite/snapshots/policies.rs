@@ -25,7 +25,7 @@ async fn scheduled_savepoints_are_taken_and_only_the_newest_are_kept() {
     assert_eq!((&policy["keep_last"], &policy["every_ms"]), (&json!(2), &json!(1_000)));
     assert_eq!(policy["scheduled"][0]["job"], json!(job));
 
-    // Of five at least three are marked; the files of some may just be going.
+    // At least three of the five savepoints are marked as deleted, though their files may still exist.
     let detail = job_until(&cluster, &job, "five savepoints, of which two are kept", |detail| {
         scheduled(detail).any(|snapshot| snapshot.barrier >= 6) && scheduled(detail).count() <= 2
     })
@@ -45,7 +45,7 @@ async fn scheduled_savepoints_are_taken_and_only_the_newest_are_kept() {
         assert_ne!(record["id"], kept["id"], "its label keeps it");
     }
 
-    // A savepoint that nobody could take is made up for, once.
+    // A savepoint that was missed during the outage is taken afterwards, once.
     cluster.kill("jobmanager");
     cluster.restart("jobmanager");
     let before = detail.recent_snapshots.iter().map(|snapshot| snapshot.barrier).max().unwrap_or_default();
@@ -62,7 +62,7 @@ async fn scheduled_savepoints_are_taken_and_only_the_newest_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn policies_are_shown_as_they_were_set_and_nonsense_is_refused() {
+async fn policies_are_shown_as_set_and_invalid_ones_are_rejected() {
     let cluster = Cluster::start(0, 1);
     let set = [
         "policy",

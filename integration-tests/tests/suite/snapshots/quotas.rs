@@ -51,7 +51,7 @@ async fn a_refusal_is_one_error_on_the_command_line_over_http_and_in_every_log()
     assert!(ran.stderr.contains("limit of minimum_interval"), "{}", ran.stderr);
 }
 
-/// Posts nothing; status and body.
+/// Sends an empty POST request, and returns the status and body.
 async fn post(address: &str) -> (u16, Value) {
     let rest = address.strip_prefix("http://").expect("http");
     let (host, path) = rest.split_once('/').expect("a path");
@@ -178,7 +178,7 @@ async fn a_jobmanager_killed_during_a_snapshot_leaks_nothing() {
     let mut asked = cluster.weir_in_background(&["savepoint", &job]);
     listed_as(&cluster, "IN_PROGRESS").await;
     cluster.kill("jobmanager");
-    // Whoever asks would find the next one, and ask again.
+    // Kill the client, or it would retry with the next leader.
     let _ended = asked.kill();
     asked.wait().expect("a child");
     cluster.thaw("tm-2");
@@ -207,7 +207,7 @@ async fn a_task_manager_killed_during_a_snapshot_leaks_nothing() {
     stable_usage(&cluster).await;
 }
 
-/// Numbers that look random and are the same for the same seed.
+/// A seeded pseudo-random number generator.
 struct Random(u64);
 
 impl Random {
@@ -233,7 +233,7 @@ async fn client(cluster: &Cluster) -> ClientClient<tonic::transport::Channel> {
     }
 }
 
-/// `WEIR_INTERRUPTIONS` says how many, `WEIR_SEED` which.
+/// `WEIR_INTERRUPTIONS` sets the number of interruptions, and `WEIR_SEED` the seed.
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_broken_off_at_random_leave_usage_equal_to_storage() {
     let count = number("WEIR_INTERRUPTIONS", 40);
@@ -249,7 +249,7 @@ async fn snapshots_broken_off_at_random_leave_usage_equal_to_storage() {
         job_in_state(&cluster, &job, pb::JobState::Running).await;
         let mut jobmanager = client(&cluster).await;
         let kind = random.below(100);
-        // What changes between checkpoints.
+        // Change some state between checkpoints.
         append(&cluster, "test/in", &of_sensors(round * 5..round * 5 + 10));
         let request = pb::TriggerSnapshotRequest {
             request_id: format!("round-{round}"),

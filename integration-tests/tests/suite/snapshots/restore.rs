@@ -25,14 +25,14 @@ fn plan(cluster: &Cluster, snapshot: &str, script: &str, arguments: &[&str]) -> 
     cluster.weir(&all)
 }
 
-/// The same as JSON, with the exit code and what people are told on stderr.
+/// Like `plan`, but returns both the JSON plan and the result of a text-mode run.
 fn plan_json(cluster: &Cluster, snapshot: &str, script: &str, arguments: &[&str]) -> (Value, Ran) {
     let as_json: Vec<&str> = arguments.iter().copied().chain(["--json"]).collect();
     let shown = plan(cluster, snapshot, script, &as_json);
     (serde_json::from_str(&shown.stdout).expect("a plan"), plan(cluster, snapshot, script, arguments))
 }
 
-/// Lines with single blanks, and sizes as `SIZE`: what remains does not depend on compression.
+/// Collapses whitespace and replaces sizes with `SIZE`, so that the result does not depend on compression.
 fn plain(text: &str) -> String {
     let line = |line: &str| {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -52,7 +52,7 @@ fn plain(text: &str) -> String {
     text.lines().map(line).collect()
 }
 
-/// What becomes of every operator, by name.
+/// Returns each operator's name and how it starts according to the restore plan.
 fn starts(plan: &Value) -> Vec<(String, String)> {
     let operators = plan["operators"].as_array().expect("operators").iter();
     operators.map(|operator| (text(operator, "name").to_owned(), text(operator, "start").to_owned())).collect()
@@ -248,7 +248,7 @@ async fn a_renamed_key_keeps_its_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_truncated_source_is_refused_with_how_much_is_gone() {
+async fn restoring_with_a_truncated_source_fails_and_reports_the_amount_lost() {
     let cluster = Cluster::start(1, 1);
     let savepoint = stopped(&cluster, &readings(0, 2_000), "1").await;
     append(&cluster, "test/in", &readings(2_000, 2_000));

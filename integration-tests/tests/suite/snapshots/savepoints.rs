@@ -56,7 +56,7 @@ async fn a_savepoint_of_a_job_that_was_submitted_a_moment_ago_waits_until_it_run
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_savepoint_taken_while_the_job_goes_on_can_be_moved_and_resumed() {
+async fn a_savepoint_of_a_running_job_can_be_moved_and_restored() {
     let cluster = Cluster::start(1, 2);
     let rows = readings(0, 4_000);
     append(&cluster, "test/in", &rows);
@@ -80,7 +80,7 @@ async fn a_directory_given_as_a_file_url_is_the_same_directory_and_other_schemes
     has_read(&cluster, &job, 500).await;
     let refused = cluster.weir(&["stop", "-p", "s3://bucket/mine", &job]);
     assert_eq!(refused.code, 4, "{}", refused.stderr);
-    // Nor does a URL lead past the rules for directories.
+    // A URL does not bypass the restrictions on directories.
     let mut client = ClientClient::connect(format!("http://{}", cluster.address("jobmanager"))).await.expect("an API");
     let among_checkpoints = Some(format!("file://{}", cluster.path("checkpoints/mine")));
     let request = pb::StopJobRequest { job: job.clone(), directory: among_checkpoints, ..Default::default() };
@@ -100,7 +100,7 @@ async fn a_directory_given_as_a_file_url_is_the_same_directory_and_other_schemes
 async fn a_disposed_savepoint_is_gone_from_the_list_and_from_disk() {
     let cluster = Cluster::start(1, 1);
     append(&cluster, "test/in", &readings(0, 1_000));
-    // A periodic checkpoint would take the savepoint's place as what the job restarts from.
+    // A periodic checkpoint would replace the savepoint as the job's recovery point.
     let job = submit(&cluster, &totals_script("1 h"), &[]);
     has_read(&cluster, &job, 1_000).await;
     let savepoint = cluster.weir_json(&["savepoint", &job]);

@@ -14,7 +14,8 @@ fn transcripts(cluster: &Cluster) -> Transcripts {
     Transcripts::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/transcripts"), cluster)
 }
 
-/// Runs `totals.sql`, which has read everything and takes no checkpoints by itself, without a word of it in the transcript.
+/// Starts `totals.sql` without periodic checkpoints, and waits until it has read all input. The setup and the wait are
+/// not part of the transcript.
 async fn running(cluster: &Cluster, transcripts: &mut Transcripts) -> String {
     append(cluster, "test/in", &readings(0, 1_000));
     // The sink would create its stream at an unknown time, and the quotas show the number of partitions.
@@ -27,7 +28,7 @@ async fn running(cluster: &Cluster, transcripts: &mut Transcripts) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quotas_policies_and_the_catalogue_print_what_their_transcripts_say() {
+async fn quota_policy_and_catalogue_commands_match_their_transcripts() {
     let settings = ["snapshots.writers_timeout_ms=500", "quotas.owner.savepoints=20"];
     let cluster = Cluster::start_with(1, 1, &settings);
     let mut transcripts = transcripts(&cluster);
@@ -36,7 +37,7 @@ async fn quotas_policies_and_the_catalogue_print_what_their_transcripts_say() {
         transcripts.replay(&cluster, name);
     }
 
-    // A TaskManager that says nothing keeps a savepoint in flight, and another one waiting.
+    // A frozen TaskManager keeps one savepoint in flight and another one queued.
     cluster.freeze("tm-1");
     let mut first = cluster.weir_in_background(&["savepoint", "totals"]);
     listed_as(&cluster, "IN_PROGRESS").await;
@@ -52,7 +53,7 @@ async fn quotas_policies_and_the_catalogue_print_what_their_transcripts_say() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restores_claims_and_imports_print_what_their_transcripts_say() {
+async fn restore_claim_and_import_commands_match_their_transcripts() {
     let far = Cluster::start(1, 1);
     let mut transcripts_there = transcripts(&far);
     running(&far, &mut transcripts_there).await;

@@ -14,7 +14,7 @@ fn text<'v>(value: &'v Value, key: &str) -> &'v str {
     value[key].as_str().expect("a text")
 }
 
-/// What a command printed, without what names the place that was read.
+/// Returns a command's exit code, stdout and stderr.
 fn outcome(ran: &Ran) -> (i32, &str, &str) {
     (ran.code, &ran.stdout, &ran.stderr)
 }
@@ -57,7 +57,7 @@ async fn an_id_is_verified_like_its_directory_and_the_outcome_outlives_the_jobma
     cluster.kill("jobmanager");
     cluster.restart("jobmanager");
     assert_eq!(cluster.weir_json(&["snapshots", "show", id])["verified"], verified);
-    // The last verified savepoint of a job takes force, although a newer one is there.
+    // Deleting a job's last verified savepoint requires `--force`, even if a newer one exists.
     job_in_state(&cluster, &job, JobState::Running).await;
     cluster.weir_json(&["snapshots", "verify", text(&savepoint, "id")]);
     let newer = cluster.weir_json(&["stop", &job]);
@@ -70,7 +70,7 @@ async fn an_id_is_verified_like_its_directory_and_the_outcome_outlives_the_jobma
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_is_entered_shown_everywhere_and_refuses_a_restore() {
+async fn damage_is_recorded_shown_everywhere_and_prevents_a_restore() {
     let cluster = Cluster::start(1, 2);
     let (job, savepoint, checkpoint) = savepoint_and_checkpoint(&cluster).await;
     let id = text(&savepoint, "id");
@@ -106,7 +106,7 @@ async fn damage_is_entered_shown_everywhere_and_refuses_a_restore() {
     let planned = cluster.weir(&["run", "-s", id, "--plan", &script]);
     assert_eq!((planned.code, planned.stderr), (21, refused.stderr), "the plan is refused as the restore is");
 
-    // Without its manifest there is nothing to compare with, and that is entered as well.
+    // A missing manifest prevents verification, and the catalogue records that too.
     let manifest = Path::new(directory).join("manifest.json");
     std::fs::remove_file(&manifest).expect("a manifest");
     let there = cluster.weir(&["snapshots", "verify", id]);
@@ -115,7 +115,7 @@ async fn damage_is_entered_shown_everywhere_and_refuses_a_restore() {
     let shown = cluster.weir_json(&["snapshots", "show", id]);
     assert_eq!((&shown["state"], &shown["verified"]["damage"]["code"]), (&json!("DAMAGED"), &json!("NOT_FOUND")));
 
-    // Put back as it was, it is whole again.
+    // Restoring the original files makes the snapshot valid again.
     for entry in std::fs::read_dir(&whole).expect("a directory").flatten() {
         std::fs::copy(entry.path(), Path::new(directory).join(entry.file_name())).expect("a copy");
     }
@@ -123,7 +123,7 @@ async fn damage_is_entered_shown_everywhere_and_refuses_a_restore() {
     assert_eq!(cluster.weir_json(&["snapshots", "show", id])["state"], "COMPLETED");
     assert_eq!(cluster.weir(&["run", "-s", id, "--plan", &script]).code, 0);
 
-    // A manifest of another snapshot in its place is found out.
+    // A manifest that belongs to another snapshot is detected.
     std::fs::copy(Path::new(text(&checkpoint, "directory")).join("manifest.json"), &manifest).expect("a copy");
     let foreign = cluster.weir(&["snapshots", "verify", id]);
     assert_eq!(foreign.code, 19, "{}", foreign.stderr);
@@ -132,7 +132,7 @@ async fn damage_is_entered_shown_everywhere_and_refuses_a_restore() {
     for (unknown, code) in [("sp-nothing", 6), ("../../x", 6)] {
         assert_eq!(cluster.weir(&["snapshots", "verify", unknown]).code, code, "{unknown}");
     }
-    // What is damaged is of no use to its job, and may go.
+    // The job cannot use a damaged snapshot, so it can be deleted.
     assert_eq!(cluster.weir(&["snapshots", "delete", id]).code, 0);
     assert_eq!(cluster.weir_json(&["job", "show", &job])["job"]["state"], "RUNNING");
 }

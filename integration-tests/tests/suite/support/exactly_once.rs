@@ -8,7 +8,7 @@ use weir_integration_tests::oracle::{Windows, fold, tumble};
 
 use super::{drain, has_read, read, totals_script};
 
-/// The totals, exactly once.
+/// Returns the totals script with an exactly-once sink.
 pub(crate) fn exact_script(checkpoint_interval: &str) -> String {
     let plain = "'sink.partitions' = '2'";
     let script = totals_script(checkpoint_interval);
@@ -16,7 +16,7 @@ pub(crate) fn exact_script(checkpoint_interval: &str) -> String {
     script.replace(plain, "'sink.partitions' = '2', 'sink.delivery-guarantee' = 'exactly-once'")
 }
 
-/// The windows of these rows, each of which must be there once.
+/// Returns the windows in `rows`, and asserts that none appears twice.
 pub(crate) fn each_once(rows: &[Value]) -> Windows {
     let windows = fold(rows, "sensor");
     assert_eq!(windows.len(), rows.len(), "a window was written twice");
@@ -27,7 +27,7 @@ pub(crate) fn expected(rows: &[Value]) -> Windows {
     tumble(rows, "sensor", "at", "reading", 1000)
 }
 
-/// Waits until no transaction is left of those who have ended.
+/// Waits until ended jobs have no undecided transactions on the stream.
 pub(crate) fn nothing_undecided(cluster: &Cluster, stream: &str) {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -39,7 +39,7 @@ pub(crate) fn nothing_undecided(cluster: &Cluster, stream: &str) {
     }
 }
 
-/// Each window was written once, by the only attempt that there was.
+/// Drains the job, and asserts that it wrote each window exactly once and never restarted.
 pub(crate) async fn ends_exactly_once(cluster: &Cluster, job: &str, rows: &[Value]) {
     has_read(cluster, job, rows.len() as u64).await;
     drain(cluster, job).await;

@@ -22,7 +22,7 @@ pub(crate) fn members(cluster: &Cluster) -> Vec<Value> {
     asked(cluster, &["cluster", "members", "list"]).as_array().expect("a list").clone()
 }
 
-/// The process that leads.
+/// Returns the process name of the leading JobManager.
 pub(crate) fn leader(cluster: &Cluster) -> String {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -34,7 +34,7 @@ pub(crate) fn leader(cluster: &Cluster) -> String {
     }
 }
 
-/// Waits until all three members follow without a gap.
+/// Waits until all three members are active and have no lag.
 pub(crate) fn is_whole(cluster: &Cluster) {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -46,7 +46,7 @@ pub(crate) fn is_whole(cluster: &Cluster) {
     }
 }
 
-/// Waits until there are so many members, which all follow the leader and lag by no more entries than this.
+/// Waits until there are `count` members, all following the leader with a lag of at most `lag_max` entries.
 pub(crate) fn all_follow(cluster: &Cluster, count: usize, lag_max: u64) {
     let deadline = Instant::now() + DEADLINE;
     loop {

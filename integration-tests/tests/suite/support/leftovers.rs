@@ -10,13 +10,13 @@ use weir_store_client::StoreClient;
 
 use super::{ends_exactly, on_storage};
 
-/// Lets the job read all rows and end; its output is exact, and nothing of it is left.
+/// Lets the job read all rows and end, then asserts that its output is exact and that it leaked nothing.
 pub(crate) async fn ends_exactly_and_leaves_nothing(cluster: &Cluster, job: &str, rows: &[Value]) {
     ends_exactly(cluster, job, rows).await;
     leaves_nothing(cluster).await;
 }
 
-/// What of ended jobs is still there that only running ones need, in words. Savepoints keep their pins and files.
+/// Describes the resources of ended jobs that are not yet cleaned up. Savepoints keep their pins and files.
 async fn left_over(cluster: &Cluster, store: &StoreClient) -> Vec<String> {
     let mut left = Vec::new();
     let snapshots = cluster.weir_json(&["snapshots", "list"]);
@@ -46,7 +46,7 @@ async fn left_over(cluster: &Cluster, store: &StoreClient) -> Vec<String> {
     left
 }
 
-/// Waits until nothing is left of jobs that have ended; cleaning up goes on after their end.
+/// Waits until all resources of ended jobs are cleaned up, which happens asynchronously.
 pub(crate) async fn leaves_nothing(cluster: &Cluster) {
     let store = StoreClient::connect(&cluster.address("store")).expect("an address");
     let deadline = Instant::now() + DEADLINE;

@@ -17,14 +17,15 @@ use weir_integration_tests::oracle::{fold, tumble};
 pub(crate) use weir_integration_tests::workload::{PARTITIONS, lines, readings, rows_covered, totals_script};
 use weir_proto::pb::client::v1::{JobDetail, JobState};
 
-/// A reading of each of these sensors, all of them on one day.
+/// Returns one reading per sensor, all on the same day.
 pub(crate) fn of_sensors(sensors: impl Iterator<Item = u64>) -> Vec<Value> {
     let reading =
         |sensor| json!({"sensor": format!("s{sensor}"), "reading": sensor % 100, "at": "2026-01-01T00:00:00.000Z"});
     sensors.map(reading).collect()
 }
 
-/// The same as [`totals_script`] for each day: state grows with the sensors, and a reading changes little of it.
+/// Like [`totals_script`], but with daily windows. State grows with the number of sensors, and each reading changes
+/// little of it.
 pub(crate) fn growing_script() -> String {
     totals_script("1 h").replace("INTERVAL '1' SECOND)", "INTERVAL '1' DAY)")
 }
@@ -43,14 +44,14 @@ pub(crate) fn read(cluster: &Cluster, stream: &str) -> Vec<Value> {
     ran.stdout.lines().map(|line| serde_json::from_str(line).expect("JSON lines")).collect()
 }
 
-/// Submits a script; the job's id.
+/// Submits a script, and returns the job id.
 pub(crate) fn submit(cluster: &Cluster, script: &str, arguments: &[&str]) -> String {
     let file = cluster.write("job.sql", script);
     let all: Vec<&str> = ["run", "-d"].iter().chain(arguments).copied().chain([file.as_str()]).collect();
     cluster.weir_json(&all)["id"].as_str().expect("a job id").to_owned()
 }
 
-/// The sensor and the reading of each row, in an order that is the same for the same rows.
+/// Returns the sensor and reading of each row, sorted.
 pub(crate) fn sorted_readings(rows: &[Value]) -> Vec<String> {
     let mut texts: Vec<String> = rows.iter().map(|row| format!("{} {}", row["sensor"], row["reading"])).collect();
     texts.sort();
@@ -65,7 +66,7 @@ pub(crate) async fn has_read(cluster: &Cluster, job: &str, rows: u64) {
     .await;
 }
 
-/// Waits until the job runs, in this very attempt, and the JobManager that leads has heard from all of its subtasks.
+/// Waits until the job is running in `attempt` and all of its subtasks have reported to the leader.
 pub(crate) async fn goes_on(cluster: &Cluster, job: &str, attempt: u32) -> JobDetail {
     let detail = job_until(cluster, job, "adopted", |detail| {
         let summary = detail.summary.as_ref();
@@ -78,7 +79,7 @@ pub(crate) async fn goes_on(cluster: &Cluster, job: &str, attempt: u32) -> JobDe
     detail
 }
 
-/// Waits until the job runs in an attempt that is newer than `before`; that attempt.
+/// Waits until the job is running in an attempt after `before`, and returns that attempt.
 pub(crate) async fn runs_after(cluster: &Cluster, job: &str, before: u32) -> u32 {
     let detail = job_until(cluster, job, &format!("running in an attempt after {before}"), |detail| {
         let summary = detail.summary.as_ref();
@@ -88,12 +89,12 @@ pub(crate) async fn runs_after(cluster: &Cluster, job: &str, before: u32) -> u32
     detail.summary.map_or(0, |job| job.attempt)
 }
 
-/// Takes checkpoints until one covers so many rows, whoever restarts the job meanwhile; that one.
+/// Takes checkpoints until one covers `rows` rows, and returns it. The job may restart in the meantime.
 pub(crate) async fn covering(cluster: &Cluster, job: &str, rows: usize) -> Value {
     let deadline = Instant::now() + DEADLINE;
     loop {
         job_in_state(cluster, job, JobState::Running).await;
-        // It fails if the job restarts meanwhile, or another JobManager leads.
+        // The checkpoint fails if the job restarts or the leader changes.
         let ran = cluster.weir(&["--json", "checkpoint", job]);
         let taken = serde_json::from_str::<Value>(&ran.stdout).ok().filter(|_| ran.code == 0);
         if let Some(taken) = taken.filter(|taken| rows_covered(taken) == rows as u64) {
@@ -103,7 +104,7 @@ pub(crate) async fn covering(cluster: &Cluster, job: &str, rows: usize) -> Value
     }
 }
 
-/// Drains and stops the job, as soon as it runs. What it has not read by then, it does not read.
+/// Drains and stops the job as soon as it is running. Any remaining input stays unread.
 pub(crate) async fn drain(cluster: &Cluster, job: &str) {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -119,21 +120,22 @@ pub(crate) async fn drain(cluster: &Cluster, job: &str) {
         if ran.code == 0 {
             break;
         }
-        // Of several JobManagers the leader may be lost at any time on a loaded machine, with the savepoint or with the answer.
+        // With several JobManagers on a loaded machine, a leader change can lose the savepoint or its response at any
+        // time.
         assert!(cluster.jobmanagers().len() > 1 && Instant::now() < deadline, "{}", ran.stderr);
     }
     job_in_state(cluster, job, JobState::Stopped).await;
 }
 
-/// Lets the job that counts `rows` read all of them, whoever restarts it meanwhile; then drains it, and compares what it has
-/// written with the batch computation.
+/// Waits until the job has read all `rows`, across any restarts. Then drains it and compares its output with the batch
+/// computation.
 pub(crate) async fn ends_exactly(cluster: &Cluster, job: &str, rows: &[Value]) {
     covering(cluster, job, rows.len()).await;
     drain(cluster, job).await;
     assert_eq!(fold(&read(cluster, "test/out"), "sensor"), tumble(rows, "sensor", "at", "reading", 1000));
 }
 
-/// Waits until one part of a savepoint of the job is durable while another one is missing, as a TaskManager stands still.
+/// Waits until some, but not all, subtasks have acknowledged a savepoint. A frozen TaskManager holds up the rest.
 pub(crate) async fn half_taken(cluster: &Cluster, job: &str) {
     job_until(cluster, job, "a savepoint in flight", |detail| {
         let mut snapshots = detail.recent_snapshots.iter();
@@ -142,7 +144,7 @@ pub(crate) async fn half_taken(cluster: &Cluster, job: &str) {
     .await;
 }
 
-/// Copies a snapshot's directory, whose files all lie in it.
+/// Copies the directory of a self-contained snapshot.
 pub(crate) fn copy(from: &str, to: &str) {
     std::fs::create_dir(to).expect("a directory");
     for file in std::fs::read_dir(from).expect("a directory").flatten() {
@@ -150,7 +152,7 @@ pub(crate) fn copy(from: &str, to: &str) {
     }
 }
 
-/// What lies in the cluster's directory for `checkpoints` or `savepoints`, but for the mark that the directory bears.
+/// Lists the cluster's `checkpoints` or `savepoints` directory, excluding its marker file.
 pub(crate) fn on_storage(cluster: &Cluster, directory: &str) -> Vec<PathBuf> {
     let status = cluster.weir_json(&["cluster", "status"]);
     let mark = format!(".weir-{}", status["cluster_id"].as_str().expect("an id"));
@@ -158,12 +160,12 @@ pub(crate) fn on_storage(cluster: &Cluster, directory: &str) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).filter(|path| !path.ends_with(&mark)).collect()
 }
 
-/// The manifest of a snapshot.
+/// Returns the path of a snapshot's manifest.
 pub(crate) fn manifest_of(snapshot: &Value) -> PathBuf {
     Path::new(snapshot["directory"].as_str().expect("a directory")).join("manifest.json")
 }
 
-/// The state files of a snapshot that another one does not share.
+/// Returns the state files of `snapshot` that it does not share with `without`.
 pub(crate) fn own_files(cluster: &Cluster, snapshot: &Value, without: Option<&Value>) -> Vec<PathBuf> {
     let files = |snapshot: &Value| -> Vec<PathBuf> {
         let directory = snapshot["directory"].as_str().expect("a directory");
@@ -177,7 +179,7 @@ pub(crate) fn own_files(cluster: &Cluster, snapshot: &Value, without: Option<&Va
     own
 }
 
-/// The value of a metric without labels; none, if it has not been recorded.
+/// Returns the value of an unlabelled metric, or `None` if it has not been recorded.
 pub(crate) async fn metric(cluster: &Cluster, process: &str, name: &str) -> Option<f64> {
     let mut stream = TcpStream::connect(cluster.http_address(process)).await.expect("a listener");
     let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
@@ -187,11 +189,11 @@ pub(crate) async fn metric(cluster: &Cluster, process: &str, name: &str) -> Opti
     page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
 }
 
-/// What may happen to files.
+/// Helpers that corrupt files.
 pub(crate) mod damage {
     use std::path::Path;
 
-    /// Flips a bit in the middle; the file's name.
+    /// Flips a bit in the middle of a file, and returns the file's name.
     pub(crate) fn flip(file: &Path) -> String {
         let mut bytes = std::fs::read(file).expect("a file");
         let middle = bytes.len() / 2;
@@ -200,13 +202,13 @@ pub(crate) mod damage {
         file.file_name().expect("a name").to_str().expect("UTF-8").to_owned()
     }
 
-    /// Leaves only the first half.
+    /// Truncates a file to half its length.
     pub(crate) fn tear(file: &Path) {
         let bytes = std::fs::read(file).expect("a file");
         std::fs::write(file, &bytes[..bytes.len() / 2]).expect("a writable file");
     }
 
-    /// Takes the last byte away.
+    /// Removes a file's last byte.
     pub(crate) fn cut(file: &Path) {
         let bytes = std::fs::read(file).expect("a file");
         std::fs::write(file, &bytes[..bytes.len() - 1]).expect("a writable file");

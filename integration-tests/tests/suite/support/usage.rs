@@ -9,10 +9,10 @@ use weir_integration_tests::cluster::{Cluster, DEADLINE};
 
 use crate::support::{append, has_read, readings, submit, totals_script};
 
-/// How often to look at what nobody pushes.
+/// The polling interval for changes that have no notification.
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A job over all TaskManagers without periodic checkpoints.
+/// Starts a job on all TaskManagers, without periodic checkpoints.
 pub(crate) async fn running_job(cluster: &Cluster, parallelism: &str) -> String {
     append(cluster, "test/in", &readings(0, 2_000));
     let job = submit(cluster, &totals_script("1 h"), &["-p", parallelism]);
@@ -20,12 +20,12 @@ pub(crate) async fn running_job(cluster: &Cluster, parallelism: &str) -> String 
     job
 }
 
-/// A cluster that does not wait long for writers that are gone.
+/// Starts a cluster with a short timeout for lost snapshot writers.
 pub(crate) fn cluster(task_managers: u32, slots: u32) -> Cluster {
     Cluster::start_with(task_managers, slots, &["snapshots.writers_timeout_ms=500"])
 }
 
-/// Bytes of all files below a directory.
+/// Returns the total size of the files under a directory.
 fn bytes_below(path: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(path) else { return 0 };
     entries
@@ -49,7 +49,7 @@ pub(crate) fn used(cluster: &Cluster) -> (u64, u64) {
     (used("bytes"), used("in_flight"))
 }
 
-/// Waits until nothing is under way and usage is what lies on storage, byte for byte.
+/// Waits until no snapshot is in flight and the charged usage equals the bytes on storage.
 pub(crate) async fn stable_usage(cluster: &Cluster) -> u64 {
     let settled = async {
         loop {
@@ -86,7 +86,8 @@ pub(crate) async fn logged(cluster: &Cluster, nodes: &[&str], text: &str) {
     }
 }
 
-/// What `weir snapshots explain` tells once these nodes, and no others, do not answer: one that is only busy is asked again.
+/// Returns the output of `weir snapshots explain` once exactly the `silent` nodes are unresponsive. Retries if another
+/// node is merely slow.
 pub(crate) fn explained(cluster: &Cluster, snapshot: &str, silent: &[&str]) -> Value {
     let deadline = Instant::now() + DEADLINE;
     loop {
@@ -104,7 +105,7 @@ pub(crate) fn listed(cluster: &Cluster) -> Vec<Value> {
     cluster.weir_json(&["snapshots", "list"]).as_array().expect("a list").clone()
 }
 
-/// Waits until a snapshot of this state is listed; the snapshot.
+/// Waits until a snapshot in `state` is listed, and returns it.
 pub(crate) async fn listed_as(cluster: &Cluster, state: &str) -> Value {
     let found = async {
         loop {

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_of_ended_jobs_and_checkpoints_of_failed_snapshots_go() {
+    fn groups_of_ended_jobs_and_checkpoints_of_failed_snapshots_are_garbage() {
         use GroupCheckpointState::{Cancelled, Completed, Outstanding};
         let running = group(
             "aaaaaaaa1",
@@ -258,7 +258,7 @@ mod tests {
                 ("chk-aaaaaaaa-1", Outstanding),
                 ("chk-aaaaaaaa-2", Completed),
                 ("chk-aaaaaaaa-3", Outstanding),
-                // A savepoint that is complete is held by its pin; one that is under way needs its place.
+                // A completed savepoint is protected by its pin. One in flight still needs its group checkpoint.
                 ("sp-aaaaaaaa-4", Completed),
                 ("sp-aaaaaaaa-5", Completed),
                 ("chk-aaaaaaaa-0", Cancelled),
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn pins_and_directories_go_unless_the_catalogue_or_a_stranger_holds_them() {
+    fn pins_and_directories_are_garbage_unless_catalogued_or_foreign() {
         let stream: StreamName = "s/t".parse().unwrap();
         let pin = |holder: &str| (stream.clone(), PinHolder::new(holder).unwrap());
         let directory = |of: &str, id: &str| (job(of), snapshot(id), PathBuf::from(format!("/snapshots/{of}/{id}")));
@@ -321,7 +321,8 @@ mod tests {
                 Garbage::Pin(stream.clone(), PinHolder::new("chk-aaaaaaaa-2").unwrap()),
                 Garbage::Pin(stream.clone(), PinHolder::new("chk-bbbbbbbb-1").unwrap()),
                 Garbage::Checkpoint(snapshot("chk-aaaaaaaa-2"), PathBuf::from("/snapshots/aaaaaaaa1/chk-aaaaaaaa-2")),
-                // Where a running job was restored from is nobody's garbage, in the catalogue or not.
+                // The snapshot that a running job was restored from is never garbage, even if it is not in the
+                // catalogue.
                 savepoint("aaaaaaaa-8"),
                 savepoint("cccccccc-1"),
             ]

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shared_files_go_unless_the_metadata_names_them_or_their_writer_is_under_way() {
+    fn shared_files_are_garbage_unless_referenced_or_their_snapshot_is_in_flight() {
         let root = tempfile::tempdir().unwrap();
         let job = |name: &str| JobId::new(name).unwrap();
         let shared = root.path().join("a/shared");

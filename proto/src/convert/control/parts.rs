@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_that_make_no_message_or_too_large_a_one_are_refused() {
+    fn malformed_or_oversized_multipart_messages_are_rejected() {
         let part = |data: &'static [u8], left| pb::TaskManagerMessage::carry(pb::Part { data: data.into(), left });
         let refused = |part| Begun::default().take(part).unwrap_err().code;
         assert_eq!(refused(part(b"\xff", 0)), Code::InvalidArgument);

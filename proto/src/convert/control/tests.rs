@@ -40,7 +40,7 @@ fn acknowledgement() -> SubtaskSnapshot {
 }
 
 #[test]
-fn what_a_task_manager_says_survives_the_wire() {
+fn task_manager_messages_round_trip() {
     let error = Error::internal("x").with_hint("y");
     let transactions =
         weir_types::transaction::SinkTransaction::decode_all(&"sink".to_owned(), br#"[{"barrier":3,"handle":"h"}]"#)

@@ -370,7 +370,7 @@ mod tests {
         TransactionSpec { id, producer, epoch: Epoch(1), lease_ms: LEASE_MS_MIN }
     }
 
-    /// A ledger of so many transactions, each of a producer of its own, begun one millisecond after the other.
+    /// Returns a ledger of `count` committed transactions from distinct producers, begun one millisecond apart.
     fn committed(count: usize, mark: Option<u64>) -> Ledger {
         let transaction = |number| Transaction {
             number: TransactionNumber(number),
@@ -386,13 +386,13 @@ mod tests {
     }
 
     #[test]
-    fn producers_that_never_come_back_leave_room_for_transactions() {
+    fn positions_of_departed_producers_do_not_block_new_transactions() {
         let new = spec(u64::MAX);
         let mut ledger = committed(TRANSACTIONS_MAX, Some(7));
         ledger.begin(new.clone(), Millis(0)).unwrap();
         let outdated: Vec<_> = ledger.outdated_positions(Millis(0)).map(|known| known.number.0).collect();
         assert_eq!(outdated, (0..(TRANSACTIONS_MAX - POSITIONS_MAX) as u64).collect::<Vec<_>>(), "the oldest ones");
-        // Both are bounded, also while none can be forgotten.
+        // Transactions and positions are both bounded, even when none can be evicted.
         for mut full in [committed(TRANSACTIONS_MAX + POSITIONS_MAX, Some(7)), committed(TRANSACTIONS_MAX, None)] {
             assert_eq!(full.begin(new.clone(), Millis(0)).unwrap_err().code, Code::ResourceExhausted);
         }

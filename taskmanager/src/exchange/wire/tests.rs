@@ -69,7 +69,7 @@ fn a_changelog_batch_keeps_its_ops() {
 }
 
 #[test]
-fn late_rows_bring_along_what_they_are_judged_by() {
+fn late_rows_carry_their_watermark() {
     let ops = ScalarBuffer::from(vec![0_u8, 1, 2, 3]);
     let element = Element::Late { batch: Batch { rows: numbers(4), ops: Some(ops.clone()) }, passed: Watermark(-7) };
     let through = through(&element, &numbers(1).schema());

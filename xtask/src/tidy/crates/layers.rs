@@ -6,10 +6,10 @@
 
 use super::Source;
 
-/// Where such crates have their sources.
+/// The source directories of the crates whose modules are layered.
 const LAYERED: [&str; 1] = ["crates/sql/src/"];
 
-/// The imports against the order of layers.
+/// Returns a problem for each import from a higher layer.
 pub(super) fn upward(sources: &[Source]) -> Vec<String> {
     let mut problems = Vec::new();
     for folder in LAYERED {
@@ -30,7 +30,7 @@ pub(super) fn upward(sources: &[Source]) -> Vec<String> {
     problems
 }
 
-/// The modules of its crate that a source names, tests and comments aside.
+/// Returns the crate's modules that a source file refers to, ignoring tests and comments.
 fn imported(text: &str) -> Vec<&str> {
     let code = text.split("#[cfg(test)]").next().unwrap_or_default();
     let is_part = |c: char| c.is_alphanumeric() || c == '_';
@@ -41,7 +41,7 @@ fn imported(text: &str) -> Vec<&str> {
         if line.trim_start().starts_with("//") {
             continue;
         }
-        // Of several imports in braces, items are looked at too: none is called like a module.
+        // An import list also yields item names. That is harmless, because no item has the name of a module.
         let is_list = rest.starts_with('{');
         let end = if is_list { rest.find(';') } else { rest.find(|c: char| !is_part(c)) };
         found.extend(rest[..end.unwrap_or(rest.len())].split(|c: char| !is_part(c)).filter(|name| !name.is_empty()));
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn imports_go_down_only() {
+    fn modules_import_only_from_lower_layers() {
         let file = |path: &str, text: &str| Source { path: path.to_owned(), text: text.to_owned() };
         let problems = |path: &str, text: &str| {
             let root = file("crates/sql/src/lib.rs", "mod low;\n\n// Above it.\nmod high;\n");

@@ -402,7 +402,7 @@ mod tests {
 
     use super::*;
 
-    /// A file of records of some bytes each, and where its blocks begin.
+    /// Returns a file of `bytes` records, and the offsets of its blocks.
     fn file(codec: Codec) -> (Vec<u8>, Vec<u64>) {
         let container = Container::new(r#""bytes""#.to_owned(), codec);
         let mut out = container.header();
@@ -417,7 +417,7 @@ mod tests {
         (out, starts)
     }
 
-    /// The blocks that are read from a position on, and where they begin.
+    /// Returns the blocks that start at or after `from`, with their offsets.
     fn read(file: &[u8], from: u64) -> Result<Vec<(u64, Vec<u8>)>> {
         let mut blocks = Blocks::open(Cursor::new(file))?;
         blocks.go_to(from)?;
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_from_any_byte_on_whatever_they_are_packed_by() {
+    fn reading_starts_at_any_offset_with_every_codec() {
         for (_, codec) in CODECS {
             let (file, starts) = file(codec);
             for from in (0..file.len() as u64 + 5).step_by(7).chain(starts.clone()) {
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_says_where() {
+    fn errors_report_where_a_file_is_damaged() {
         let (file, starts) = file(Codec::Snappy);
         let message = |file: &[u8]| read(file, 0).unwrap_err().to_string();
         assert!(message(b"{}").contains("the Avro file header"));
@@ -456,7 +456,7 @@ mod tests {
         for place in 0..file.len() {
             let mut file = file.clone();
             file[place] ^= 0x55;
-            // Nothing is read as something else.
+            // Damage after the header never silently changes the decoded data.
             let is_same = read(&file, 0).is_ok_and(|read| read == whole);
             assert!(place < starts[0] as usize || is_same || read(&file, 0).is_err(), "byte {place}");
         }

@@ -214,9 +214,9 @@ mod tests {
     }
 
     #[test]
-    fn a_few_bytes_cannot_say_that_there_is_no_end() {
+    fn a_short_input_cannot_cause_unbounded_decoding() {
         let nulls = Schema::parse(r#"{"type":"array","items":"null"}"#).unwrap();
-        // 2^62 elements that take nothing.
+        // 2^62 elements of zero bytes each.
         let count = [0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 1];
         assert_eq!(
             Input::new(&count).skip(&nulls, nulls.root, 0).unwrap_err().to_string(),

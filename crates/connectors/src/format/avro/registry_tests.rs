@@ -36,7 +36,7 @@ async fn read(decoder: &mut Decoder, records: &[&[u8]]) -> Result<(String, Optio
 
 const OLD: &str =
     r#"{"schema":"{\"type\":\"record\",\"name\":\"R\",\"fields\":[{\"name\":\"id\",\"type\":\"int\"}]}"}"#;
-/// With a type of another subject.
+/// A schema that references a type from another subject.
 const NEW: &str = concat!(
     r#"{"schemaType":"AVRO","references":[{"name":"Name","subject":"names","version":3}],"#,
     r#""schema":"{\"type\":\"record\",\"name\":\"R\",\"fields\":[{\"name\":\"name\",\"type\":\"Name\"},{\"name\":\"id\",\"type\":\"long\"}]}"}"#
@@ -59,7 +59,7 @@ async fn each_schema_is_fetched_once_and_read_by_name() {
 }
 
 #[tokio::test]
-async fn what_names_no_schema_is_malformed() {
+async fn a_record_without_a_known_schema_id_is_malformed() {
     let (url, _) = registry(&[], &[("GET /schemas/ids/7", OLD)]).await;
     let records: [&[u8]; 3] = [&[0, 0, 0, 0, 9, 2], b"{}", &[0, 0, 0, 0, 7, 2]];
     let mut strict = reader("avro-confluent", &url, &[]);
@@ -224,7 +224,7 @@ async fn change_events_have_the_same_meaning_as_in_json() {
 }
 
 #[tokio::test]
-async fn a_registry_that_refuses_fails_the_job() {
+async fn a_registry_authentication_error_fails_the_job() {
     let (url, _) = registry(&["401 Unauthorized"], &[]).await;
     let error = read(&mut reader("avro-confluent", &url, &[]), &[&[0, 0, 0, 0, 7, 2]]).await.unwrap_err();
     assert_eq!(error.code, Code::FailedPrecondition);

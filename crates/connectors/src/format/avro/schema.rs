@@ -366,7 +366,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn types_are_found_by_name_where_they_lie() {
+    fn named_types_resolve_within_their_namespace() {
         let schema = Schema::parse(
             r#"{"type":"record","name":"a.b.Node","fields":[
                 {"name":"value","type":{"type":"enum","name":"Colour","symbols":["RED"]},"aliases":["v"]},
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schema_is_told() {
+    fn invalid_schemas_are_rejected_with_a_reason() {
         for (text, reason) in [
             ("{", "the schema is not valid JSON"),
             ("7", "neither a name nor an object"),

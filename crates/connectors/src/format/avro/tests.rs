@@ -26,7 +26,7 @@ fn map(of: DataType) -> DataType {
     DataType::Map(Arc::new(Field::new("entries", DataType::Struct(entry), false)), false)
 }
 
-/// Columns for what `testdata/formats/make.py` writes, in another order, without some fields and with one more.
+/// Returns columns for the records of `testdata/formats/make.py`: reordered, with some fields omitted and one added.
 fn orders() -> SchemaRef {
     let customer =
         Fields::from(vec![Field::new("vip", DataType::Boolean, true), Field::new("name", DataType::Utf8, true)]);
@@ -63,7 +63,7 @@ fn shown(rows: &RecordBatch) -> String {
     String::from_utf8(out.bytes).unwrap()
 }
 
-/// What a container file says, by way of all of its blocks.
+/// Decodes all blocks of a container file.
 fn read_file(file: &[u8], schema: SchemaRef, given: &[(&str, &str)]) -> Result<Decoded> {
     let mut blocks = container::Blocks::open(Cursor::new(file))?;
     let mut parts = vec![Vec::new()];
@@ -81,7 +81,7 @@ fn read_file(file: &[u8], schema: SchemaRef, given: &[(&str, &str)]) -> Result<D
 }
 
 #[test]
-fn what_fastavro_writes_is_read_by_name_whatever_it_is_packed_by() {
+fn fastavro_files_are_read_by_field_name_with_every_codec() {
     let files = [
         include_bytes!("../../../testdata/formats/orders-null.avro").as_slice(),
         include_bytes!("../../../testdata/formats/orders-deflate.avro"),
@@ -95,7 +95,7 @@ fn what_fastavro_writes_is_read_by_name_whatever_it_is_packed_by() {
 }
 
 #[test]
-fn a_column_of_another_type_is_refused_by_name() {
+fn a_type_mismatch_error_names_the_column() {
     let refused = |field: Field| {
         let file = include_bytes!("../../../testdata/formats/orders-null.avro");
         read_file(file, Arc::new(Columns::new(vec![field])), &[]).err().unwrap().detail.unwrap()
@@ -109,7 +109,7 @@ fn a_column_of_another_type_is_refused_by_name() {
     assert!(missing.starts_with("column later: the record has no such field, and the column is NOT NULL"), "{missing}");
 }
 
-/// The records of some rows.
+/// Encodes rows as Avro records.
 fn written(rows: &RecordBatch, given: &[(&str, &str)]) -> Vec<Vec<u8>> {
     let mut out = Records::default();
     AvroEncoder::new(&options(&[&[AVRO], given].concat()), &rows.schema()).unwrap().encode(rows, &mut out).unwrap();
@@ -142,7 +142,7 @@ fn records_are_written_as_flink_writes_them() {
 }
 
 #[test]
-fn timestamps_are_local_only_where_the_table_says_so() {
+fn timestamps_are_local_only_if_configured() {
     let at = DataType::Timestamp(TimeUnit::Microsecond, None);
     let schema = |given: &[(&str, &str)]| {
         let fields = Fields::from(vec![Field::new("at", at.clone(), false)]);

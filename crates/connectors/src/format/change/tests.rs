@@ -84,7 +84,7 @@ fn changelog(fields: Vec<Field>, given: Options<'_>, records: &[&str]) -> Vec<St
     lines(&decoded.rows, decoded.ops.as_deref())
 }
 
-/// Asserts that the records are accepted with warnings that begin with these texts.
+/// Asserts that the records are accepted with warnings that have the `expected` prefixes.
 #[track_caller]
 fn assert_warnings(fields: Vec<Field>, given: Options<'_>, records: &[&str], expected: &[&str]) {
     let warnings: Vec<_> =

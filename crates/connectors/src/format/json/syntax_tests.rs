@@ -20,7 +20,8 @@ const RECORDS: [&str; 4] = [
     r#"[{"id":1},{"id":2,"name":"b"}]"#,
 ];
 
-/// The characters that damage inserts. The reader's two extensions (control characters, `NaN`) cannot arise from them.
+/// The characters that are inserted to corrupt a record. They cannot form the reader's two extensions (control
+/// characters, `NaN`).
 const DAMAGE: &str = ",:{}[]\"\\ 01-+.eux";
 
 /// Decoders that read all, some and none of the fields, because skipped values take other paths through the scanner.

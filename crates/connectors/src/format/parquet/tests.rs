@@ -33,7 +33,7 @@ fn written(batches: &[RecordBatch], compression: &str) -> Vec<u8> {
     bytes
 }
 
-/// What a table says of a file, as lines of JSON.
+/// Reads a file into `columns`, and returns the rows as JSON lines.
 fn read(bytes: &[u8], columns: &[Field], skip: u64) -> Result<String> {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(bytes).unwrap();
@@ -56,7 +56,7 @@ fn numbers(numbers: std::ops::Range<i32>) -> RecordBatch {
 }
 
 #[test]
-fn reading_goes_on_at_any_row_however_the_file_is_packed() {
+fn reading_resumes_at_any_row_with_every_codec() {
     for compression in ["UNCOMPRESSED", "SNAPPY", "gzip", "ZSTD", "LZ4_RAW"] {
         let file = written(&[numbers(0..3), numbers(3..4), numbers(4..9)], compression);
         for skip in 0..=10 {
@@ -68,7 +68,7 @@ fn reading_goes_on_at_any_row_however_the_file_is_packed() {
 }
 
 #[test]
-fn columns_are_found_by_name_and_take_only_what_they_can_hold() {
+fn columns_match_by_name_and_reject_values_that_do_not_fit() {
     let columns: [(&str, ArrayRef); 4] = [
         ("big", Arc::new(Int64Array::from(vec![Some(1 << 40), None]))),
         ("half", Arc::new(Float64Array::from(vec![0.5, 2.0]))),
@@ -139,7 +139,7 @@ fn a_changed_value_is_noticed_where_its_page_has_a_checksum() {
 }
 
 #[test]
-fn a_damaged_file_is_refused_and_never_taken_for_a_shorter_one() {
+fn a_damaged_file_is_rejected_and_never_silently_truncated() {
     let file = written(&[numbers(0..5)], "UNCOMPRESSED");
     let column = [field("n", DataType::Int32)];
     for length in 0..file.len() {

@@ -49,12 +49,12 @@ fn line() -> DataType {
     row(&[("n", DataType::Int32), ("at", timestamp())])
 }
 
-/// The row of one message, as JSON.
+/// Decodes one message, and returns its row as JSON.
 fn decode(message: &[u8], columns: &[(&str, DataType)], given: &[(&str, &str)]) -> Result<String> {
     Ok(shown(&read(&[message.to_vec()], table(columns), given)?.rows).trim_end().to_owned())
 }
 
-/// The message of one row that is given as JSON.
+/// Encodes one row, given as JSON, as a message.
 fn encode(json: &str, columns: &[(&str, DataType)], given: &[(&str, &str)]) -> Result<Vec<u8>> {
     let mut out = Records::default();
     ProtobufEncoder::new(&options(given), &table(columns))?.encode(&parsed(&table(columns), json), &mut out)?;
@@ -211,7 +211,7 @@ fn floats_enums_and_timestamps_out_of_range_are_rejected() {
     let double = [&[97], 1e300_f64.to_le_bytes().as_slice()].concat();
     let error = decode(&double, &[("ratio", DataType::Float32)], &M).unwrap_err();
     assert!(error.detail.unwrap().starts_with("column ratio: 1e300 is not a valid FLOAT"));
-    // Milliseconds in the field of seconds.
+    // The `seconds` field holds milliseconds.
     let mut time = vec![42, 7, 8];
     wire::push_varint(1_769_853_600_000, &mut time);
     let error = decode(&time, &[("at", timestamp())], &M).unwrap_err();
@@ -402,7 +402,7 @@ fn edition_2024_is_read_and_later_editions_are_rejected_by_name() {
         ("m", map(DataType::Utf8, row(&[("n", DataType::Int32)]))),
         ("inner", row(&[("n", DataType::Int32), ("e", DataType::Utf8)])),
     ];
-    // `inner` comes twice, as a group.
+    // `inner` occurs twice, encoded as a group.
     let message = [16, 1, 26, 4, 18, 2, 8, 3, 35, 8, 2, 36, 35, 16, 1, 36];
     let json = decode(&message, &columns, &[("protobuf.schema", schema), (CLASS, "com.example.M")]).unwrap();
     assert_eq!(json, r#"{"n":null,"e":"ONE","m":{"":{"n":3}},"inner":{"n":2,"e":"ONE"}}"#);

@@ -84,7 +84,7 @@ pub(super) fn read(messages: &[Vec<u8>], schema: SchemaRef, given: &[(&str, &str
 }
 
 #[test]
-fn what_the_python_library_writes_is_read_wherever_the_message_is_defined() {
+fn messages_from_the_python_library_are_read_with_every_schema_source() {
     let proto = testdata("orders.proto");
     let set = testdata("orders.desc");
     let text = std::fs::read_to_string(&proto).unwrap();
@@ -104,7 +104,7 @@ fn what_the_python_library_writes_is_read_wherever_the_message_is_defined() {
 }
 
 #[test]
-fn defaults_take_the_place_of_what_is_missing_if_that_is_wanted() {
+fn missing_fields_get_defaults_if_configured() {
     let file = testdata("orders.proto");
     let given = [("protobuf.schema-file", file.as_str()), (CLASS, "shop.Order"), DEFAULTS];
     let rows = read(&[Vec::new()], orders(), &given).unwrap().rows;
@@ -131,14 +131,14 @@ pub(super) fn written(rows: &RecordBatch, given: &[(&str, &str)]) -> Vec<Vec<u8>
     out.iter().map(<[u8]>::to_vec).collect()
 }
 
-/// Rows out of JSON.
+/// Parses rows from JSON.
 pub(super) fn parsed(schema: &SchemaRef, json: &str) -> RecordBatch {
     let mut decoder = super::super::json::decoder(&options(&[]), Arc::clone(schema)).unwrap();
     decoder.decode(&[json.as_bytes()], |_| String::new()).unwrap().rows
 }
 
 #[test]
-fn nulls_in_lists_are_written_as_the_table_says_and_of_a_oneof_the_last_column() {
+fn nulls_in_lists_are_written_as_configured_and_the_last_oneof_column_wins() {
     let schema: SchemaRef = Arc::new(Schema::new(vec![
         Field::new("l", list(DataType::Utf8), true),
         Field::new("m", map(DataType::Utf8, DataType::Utf8), true),
@@ -158,7 +158,7 @@ fn the_last_value_counts_but_messages_are_merged() {
         Field::new("n", DataType::Int32, true),
         Field::new("inner", DataType::Struct(inner), true),
     ]));
-    // n = 1, inner { n = 2 }, n = 3, inner { s = "x" }, and a group that nobody knows.
+    // n = 1, inner { n = 2 }, n = 3, inner { s = "x" }, and an unknown group.
     let record = vec![8, 1, 42, 2, 8, 2, 8, 3, 42, 3, 18, 1, b'x', 0x83, 1, 8, 9, 0x84, 1];
     let rows = read(&[record], Arc::clone(&schema), &simple(&[])).unwrap().rows;
     assert_eq!(shown(&rows), "{\"n\":3,\"inner\":{\"n\":2,\"s\":\"x\"}}\n");
@@ -169,7 +169,7 @@ fn the_last_value_counts_but_messages_are_merged() {
 }
 
 #[test]
-fn what_does_not_fit_is_told_by_name() {
+fn schema_mismatches_are_reported_by_name() {
     let refused = |field: Field, given: &[(&str, &str)]| {
         let error = read(&[], Arc::new(Schema::new(vec![field])), given).err().unwrap();
         format!("{error}")

@@ -8,11 +8,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 pub(in crate::format) type Asked = Arc<Mutex<Vec<String>>>;
 
-/// The registry's own response for an unknown schema. Among the first answers of [`registry`], it stands for that response.
+/// The registry's response body for an unknown schema. Pass it in `first` to make [`registry`] send that response.
 pub(in crate::format) const MISSING: &str = r#"{"error_code":40403,"message":"Schema not found"}"#;
 
-/// A registry with these answers by what is asked; anything else is not there. The first answers are given once and in order, as those of a
-/// registry that is just coming up.
+/// Starts a mock registry. `answers` maps requests to responses, and any other request gets "not found". The responses
+/// in `first` are sent before those, once each and in order, to imitate a registry that is starting up.
 pub(in crate::format) async fn registry(first: &[&str], answers: &[(&str, &str)]) -> (String, Asked) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -5,7 +5,7 @@ use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, SnapshotTimings, Subt
 
 use super::*;
 
-/// A job that runs and wants a checkpoint every ten seconds, with a TaskManager, a store and storage that answer at once.
+/// A running job with a checkpoint interval of ten seconds. Its TaskManager, store and storage respond immediately.
 struct Running {
     cluster: Cluster,
     job: JobId,
@@ -34,7 +34,7 @@ impl Running {
         })
     }
 
-    /// Lets seconds pass, with a heartbeat in each; in which of them, counted from 1, a snapshot was completed.
+    /// Advances time with one heartbeat per second. Returns the seconds, counted from 1, in which a snapshot completed.
     fn pass(&mut self, seconds: u64) -> Vec<u64> {
         let second = |_: &u64| {
             self.cluster.now += 1_000;
@@ -55,7 +55,7 @@ impl Running {
         (1..=seconds).filter(second).collect()
     }
 
-    /// Tells the leader something, and answers whatever it asks for; how many snapshots were completed.
+    /// Delivers an event to the leader and responds to its requests. Returns the number of completed snapshots.
     fn play(&mut self, event: Event) -> usize {
         let mut events = VecDeque::from([event]);
         let mut completed = 0;
@@ -121,7 +121,7 @@ fn a_job_is_not_idle_while_it_retains_a_checkpoint_whose_pins_hold_more() {
 }
 
 #[test]
-fn a_savepoint_of_an_idle_job_is_taken_at_once_and_a_checkpoint_lets_go_of_it() {
+fn idle_job_takes_a_savepoint_immediately_and_a_checkpoint_releases_it() {
     let mut job = Running::retaining(1);
     job.pass(100);
     let request = checkpoint::Request {

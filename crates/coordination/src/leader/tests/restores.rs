@@ -6,7 +6,8 @@ use weir_types::{Code, Error};
 
 use super::*;
 
-/// A job with the splits `a` and `b` and two savepoints, whose attempt has broken: what the leader wants read for the next one.
+/// Fails the attempt of a job with splits `a` and `b` and two savepoints. Returns the cluster, and the placements and
+/// snapshot that the leader chose for the next attempt.
 fn restarting() -> (Cluster, Vec<Placement>, Option<SnapshotId>) {
     let mut state = State::default();
     let id = reading(&mut state);
@@ -48,7 +49,7 @@ fn part(uid: &str, split_name: &str, offset: u64) -> OperatorSnapshot {
 }
 
 #[test]
-fn an_attempt_goes_on_where_the_newest_snapshot_left_off_with_the_state_that_the_job_has_operators_for() {
+fn attempt_resumes_from_the_newest_snapshot_and_skips_state_of_dropped_operators() {
     let (mut cluster, placements, snapshot) = restarting();
     assert_eq!(snapshot, Some(savepoint(1, 2)));
     let effects = cluster.tell(read(placements, Ok(vec![part("dropped", "x", 3), part("src", "b", 7)])));

@@ -78,7 +78,7 @@ fn a_savepoint_is_completed_when_its_own_and_all_earlier_output_is_confirmed() {
     let first = take(&mut state, 1, Trigger::User, &[1]);
     let first_settlement = pending(&state);
     let quiet = take(&mut state, 2, Trigger::User, &[]);
-    // The subtask has missed the notice of the first savepoint.
+    // The subtask missed the completion notification of the first savepoint.
     let third = take(&mut state, 3, Trigger::User, &[1, 3]);
     assert_eq!(record(&state).output.unconfirmed, transactions(&[1, 3]));
     assert_eq!([&first, &quiet, &third].map(|id| status(&state, id)), ["COMMITTING"; 3]);

@@ -49,7 +49,7 @@ fn writing(state: &mut State, number: u32) {
     state.jobs.get_mut(&job(number)).unwrap().graph = graph_to("test/out");
 }
 
-/// A savepoint, with or without output.
+/// Takes a savepoint, with or without output.
 fn take(state: &mut State, at: u64, of: u32, number: u64, has_output: bool) -> SnapshotId {
     let snapshot = reserve(state, at, of, number, Trigger::User);
     let contents = Contents { bytes: 10, has_output, ..Contents::default() };
@@ -65,7 +65,7 @@ fn damage(state: &mut State, snapshot: &SnapshotId) {
     state.apply(Millis(50), Command::Verified { snapshot, by, findings: 1, damage }).unwrap();
 }
 
-/// What restoring a snapshot into a job that writes `stream` is refused with.
+/// Checks whether a snapshot may be restored into a job that writes `stream`.
 pub(in crate::metadata) fn restored(
     state: &State,
     number: u32,
@@ -98,7 +98,7 @@ pub(in crate::metadata) fn restored(
 }
 
 #[test]
-fn a_job_does_not_fall_back_behind_what_it_has_committed_unless_it_may() {
+fn job_does_not_fall_back_past_committed_output_unless_allowed() {
     let mut state = State::default();
     writing(&mut state, 1);
     let first = take(&mut state, 2, 1, 1, true);
@@ -120,7 +120,7 @@ fn a_job_does_not_fall_back_behind_what_it_has_committed_unless_it_may() {
 }
 
 #[test]
-fn a_snapshot_is_restored_once_into_the_same_sink_and_not_from_behind_its_output() {
+fn restore_that_would_duplicate_committed_output_is_rejected() {
     let mut state = State::default();
     writing(&mut state, 1);
     let first = take(&mut state, 2, 1, 1, true);
@@ -131,7 +131,7 @@ fn a_snapshot_is_restored_once_into_the_same_sink_and_not_from_behind_its_output
     assert_eq!(restored(&state, 2, &first, "test/elsewhere", false), Ok(()), "another sink");
     assert_eq!(restored(&state, 2, &first, "test/out", true), Ok(()), "its user can bear it");
     assert_eq!(restored(&state, 2, &last, "test/out", false), Ok(()));
-    // Somebody else has gone on from there, and has written.
+    // Another job resumes from this snapshot and commits output.
     run(&mut state, 3, "other", Some(last.clone()));
     state.jobs.get_mut(&job(3)).unwrap().graph = graph_to("test/out");
     assert_eq!(restored(&state, 2, &last, "test/out", false), Ok(()), "nothing is committed yet");
@@ -157,7 +157,7 @@ fn a_copy_of_a_snapshot_repeats_output_as_the_snapshot_itself_does() {
     assert_eq!(refused.code, Code::DuplicateOutput);
     assert_eq!(refused.detail, Some(format!("it was written after /copies/{first}")));
     assert_eq!(state.check_repeated(&copy(&state, &last), &places), Ok(()), "the newest output is its own");
-    // Somebody has gone on from one copy, and has written: the next one would write that again from another.
+    // A job resumes from one copy and commits output. Restoring another copy would duplicate that output.
     writing(&mut state, 3);
     state.jobs.get_mut(&job(3)).unwrap().restore = Some(copy(&state, &last));
     take(&mut state, 5, 3, 1, true);
@@ -204,7 +204,7 @@ fn a_stop_ends_when_its_output_is_committed_and_one_without_output_too() {
 }
 
 #[test]
-fn a_rollback_commits_what_was_decided_and_gives_up_what_older_attempts_have_left() {
+fn rollback_commits_decided_output_and_aborts_leftovers_of_older_attempts() {
     let mut state = State::default();
     writing(&mut state, 1);
     take(&mut state, 2, 1, 1, true);
@@ -245,7 +245,7 @@ fn a_snapshot_whose_job_has_ended_before_its_completion_is_aborted_and_reserves_
 }
 
 #[test]
-fn output_is_abandoned_when_nobody_can_go_on_from_it() {
+fn output_is_abandoned_when_no_job_can_resume_it() {
     let mut state = State::default();
     writing(&mut state, 1);
     let is_abandoned = |state: &State| state.is_output_abandoned(&state.jobs[&job(1)]);

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_grows_where_it_lies_unless_somebody_holds_it() {
+    fn list_grows_in_place_unless_shared() {
         for data_type in [DataType::Int64, DataType::Decimal128(20, 1), DataType::Utf8] {
             let of = |slots: &[u32]| {
                 let numbers: Int64Array = slots.iter().map(|slot| (slot % 7 > 0).then_some(i64::from(*slot))).collect();
@@ -163,7 +163,7 @@ mod tests {
                 held = if last == 100 { before } else { held };
             }
             assert_eq!(&held.unwrap(), &of(&Vec::from_iter(0..100)));
-            // A copy has just the room that it needs, and memory that grows doubles.
+            // A copy has no spare capacity, and a growing buffer doubles.
             assert!(BTreeSet::from_iter(places).len() < 30, "{data_type}");
         }
     }

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_list_that_has_grown_is_as_one_that_is_made_anew() {
+    fn incrementally_grown_list_equals_a_rebuilt_one() {
         let mut rows = Rows::new(Form::Word, &[]);
         let data_type = DataType::Int64;
         let values =
@@ -277,7 +277,7 @@ mod tests {
     proptest! {
         #[test]
         fn lists_keep_what_is_left_in_order(
-            // Most values are equal, so that others are far behind the first.
+            // Most values are equal, so that the others occur far from the start of the list.
             steps in prop::collection::vec((prop_oneof![9 => Just(Some(0)), 1 => prop::option::of(0..4)], 0u8..60), 0..200),
         ) {
             let numbers: Vec<Option<i32>> = steps.iter().map(|(number, _)| *number).collect();

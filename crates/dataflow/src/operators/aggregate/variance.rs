@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_without_having_come_spoils_no_later_moments() {
+    fn retraction_before_insert_does_not_corrupt_moments() {
         let mut moments = Moments::default();
         moments.sub(7.0);
         [7.0, 2.0, 4.0].into_iter().for_each(|value| moments.add(value));

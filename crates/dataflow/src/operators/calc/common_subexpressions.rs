@@ -157,7 +157,7 @@ mod tests {
         of(lit(100_i64), Operator::Divide, col("key", &schema()).unwrap())
     }
 
-    /// What is shared, and what the expressions are then; the first of them is the filter.
+    /// Returns the shared subexpressions and the rewritten expressions. The first expression is the filter.
     fn shared(mut exprs: Vec<Expr>) -> (Vec<String>, Vec<String>) {
         let (first, rest) = exprs.split_at_mut(1);
         let mut first: Vec<&mut Expr> = first.iter_mut().collect();
@@ -176,7 +176,8 @@ mod tests {
         assert_eq!(exprs[1], "CASE WHEN $shared0@2 = 1 THEN 1 WHEN $shared0@2 = 2 THEN 2 END");
     }
 
-    /// What is shared of expressions over a text `s` and a ROW `r` of the texts `a` and `b`; the first of them is the filter.
+    /// Returns the shared subexpressions of expressions over a string `s` and a ROW `r` of strings `a` and `b`. The
+    /// first expression is the filter.
     fn shared_of(exprs: &[Logical]) -> Vec<String> {
         let text = |name: &str| Field::new(name, DataType::Utf8, true);
         let input = Arc::new(Schema::new(vec![text("s"), Field::new_struct("r", vec![text("a"), text("b")], true)]));
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_an_or_only_what_cannot_fail_is_computed_for_all_rows() {
+    fn only_infallible_subexpressions_are_hoisted_from_the_right_of_an_or() {
         let lower = call("lower", vec![ident("s")]);
         let repeated = call("repeat", vec![ident("s"), literal(9)]);
         let known = ident("r").is_null();
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_some_rows_need_is_not_computed_for_all() {
+    fn guarded_subexpressions_are_not_computed_for_all_rows() {
         let known = || of(col("key", &schema()).unwrap(), Operator::NotEq, lit(0_i64));
         let guarded = || of(known(), Operator::And, of(divided(), Operator::Gt, lit(1_i64)));
         let (shared, _) = shared(vec![guarded(), guarded(), divided()]);

@@ -74,7 +74,7 @@ fn a_null_predicate_drops_its_row() {
 }
 
 #[test]
-fn expressions_read_their_columns_whatever_else_is_left_out() {
+fn expressions_read_the_right_columns_after_pruning() {
     let later: Arc<dyn PhysicalExpr> =
         Arc::new(BinaryExpr::new(col("ts", &schema()).unwrap(), BinaryOperator::Gt, col("ts", &schema()).unwrap()));
     let output: SchemaRef = Arc::new(Schema::new(vec![Field::new("later", DataType::Boolean, true)]));
@@ -123,7 +123,7 @@ fn a_spec_of_the_job_graph_is_decoded_and_applied() {
     assert_eq!(Calc::from_spec(&missing, &schema(), &schema()).err().unwrap().code, Code::Corrupt);
 }
 
-/// `REPEAT(a text of 1000 bytes, key)` or its length.
+/// Returns a `Calc` that computes `REPEAT(<1000-byte string>, key)`, or its length if `length` is set.
 fn repeated(length: bool) -> Calc {
     let function = |name: &str| weir_functions::registry().function(name).unwrap();
     let count = datafusion::prelude::cast(ident("key"), DataType::Int32);
@@ -163,7 +163,7 @@ fn a_row_that_is_too_wide_by_itself_fails_by_the_name_of_its_expression() {
     assert_eq!((error.code, error.message.as_str()), (Code::InvalidArgument, "could not evaluate REPEAT"));
 }
 
-/// `100 / key` over rows that may be taken back.
+/// Returns a `Calc` that computes `100 / key` over an updating input.
 fn quotients(key: Option<Vec<usize>>, hand: &Arc<std::sync::atomic::AtomicI64>) -> Calc {
     let quotient = binary(lit(100i64), BinaryOperator::Divide, col("key", &schema()).unwrap(), &schema()).unwrap();
     let calc = Calc::new(None, vec![expr(quotient)], sums_schema()).unwrap();
@@ -177,7 +177,7 @@ fn changes(rows: &[(RowOp, i64, i64)]) -> Batch {
 }
 
 #[test]
-fn a_row_that_goes_again_may_be_one_that_nothing_can_be_computed_from() {
+fn an_evaluation_error_is_ignored_if_its_row_is_retracted() {
     use RowOp::{Delete, Insert, UpdateAfter, UpdateBefore};
     let hand = Arc::default();
     let mut calc = quotients(None, &hand);
@@ -193,7 +193,7 @@ fn a_row_that_goes_again_may_be_one_that_nothing_can_be_computed_from() {
 }
 
 #[test]
-fn a_row_that_stays_fails_the_job_if_nothing_can_be_computed_from_it() {
+fn an_evaluation_error_fails_the_job_if_its_row_is_not_retracted() {
     use RowOp::{Insert, UpdateAfter};
     let hand = Arc::default();
     let out = &mut crate::fixtures::Collected::default();
@@ -211,7 +211,7 @@ fn a_row_that_stays_fails_the_job_if_nothing_can_be_computed_from_it() {
 }
 
 #[test]
-fn a_snapshot_waits_for_the_rows_that_may_go_again() {
+fn a_snapshot_waits_for_failed_rows_to_be_retracted() {
     use RowOp::{Delete, Insert};
     let hand = Arc::default();
     let out = &mut crate::fixtures::Collected::default();
@@ -221,7 +221,7 @@ fn a_snapshot_waits_for_the_rows_that_may_go_again() {
     let mut first = calc.settling().unwrap();
     calc.process(changes(&[(Delete, 0, 1), (Insert, 0, 3)]), out).unwrap();
     assert!(first.try_recv().is_err());
-    // The third row has come behind the barrier.
+    // The third row arrived after the barrier.
     calc.process(changes(&[(Delete, 0, 2)]), out).unwrap();
     assert_eq!(first.try_recv(), Ok(()));
     let mut second = calc.settling().unwrap();

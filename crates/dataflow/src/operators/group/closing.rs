@@ -129,7 +129,7 @@ mod tests {
     use crate::operator::Operator;
 
     #[test]
-    fn windows_that_one_subtask_has_closed_take_no_rows_beside_those_of_another() {
+    fn closed_windows_stay_closed_when_the_state_of_subtasks_is_merged() {
         let spec = GroupAggregateSpec {
             keys: vec![0, 1],
             aggregates: Vec::new(),

@@ -11,7 +11,7 @@ use weir_types::key_range::KeyRange;
 use super::GroupAggregate;
 
 #[test]
-fn the_tables_that_restore_plans_expect_are_those_that_are_written() {
+fn written_state_tables_match_the_restore_plan_schemas() {
     use AggregateFunction::{ArrayAgg, Avg, Count, FirstValue, LastValue, Max, Min, StddevSamp, Sum, VarPop, VarSamp};
     let types = [
         DataType::Int64,

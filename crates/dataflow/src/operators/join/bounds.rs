@@ -203,12 +203,12 @@ mod tests {
     }
 
     #[test]
-    fn a_row_stays_as_long_as_a_partner_may_come() {
+    fn a_row_is_kept_while_a_match_can_still_arrive() {
         let schema = schema(TimeUnit::Millisecond);
         let interval = TimeBounds::Interval { times: [0, 0], lower_ms: -5, upper_ms: 20 };
         let bounds = Bounds::new(&interval, [&schema, &schema]).unwrap();
         let times: ArrayRef = Arc::new(TimestampMillisecondArray::from(vec![Some(100), None]));
-        // The right row comes up to 20 ms later, the left one up to 5 ms; one more for what is rounded off.
+        // A matching right row can be up to 20 ms later, and a matching left row up to 5 ms. Rounding adds 1 ms.
         assert_eq!(bounds.ends(0, |_| &times).unwrap().unwrap(), [121, i64::MIN]);
         assert_eq!(bounds.ends(1, |_| &times).unwrap().unwrap(), [106, i64::MIN]);
         assert_eq!(bounds.delay_ms, 22);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_a_long_interval_go_in_steps_and_never_early() {
+    fn rows_of_a_long_interval_expire_in_steps_and_never_early() {
         let schema = schema(TimeUnit::Microsecond);
         let interval = TimeBounds::Interval { times: [0, 0], lower_ms: 0, upper_ms: 6400 };
         let bounds = Bounds::new(&interval, [&schema, &schema]).unwrap();

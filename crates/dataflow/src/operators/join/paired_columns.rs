@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partners_that_repeat_are_listed_once_unless_another_has_pushed_them_out() {
+    fn repeated_matches_are_listed_once_unless_evicted_from_the_cache() {
         let other = 7 + Repeated::REMEMBERED as u32;
         let all = [[3, 7, NONE].repeat(30), vec![other, 7, 3]].concat();
         let Repeated { slots, picks } = Repeated::among(&all).unwrap();

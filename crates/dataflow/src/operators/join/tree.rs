@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_come_in_order_make_no_deep_tree() {
+    fn sorted_inserts_keep_the_tree_shallow() {
         let mut tree = Tree::default();
         for slot in 0..4096 {
             tree.insert(slot, Point::Word(slot.into()), None);
@@ -256,7 +256,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_search_finds_what_a_filter_does(
+        fn a_search_matches_a_linear_scan(
             steps in prop::collection::vec((0u8..20, 0u8..20, any::<u8>(), prop::array::uniform4(0u8..42)), 1..200),
             has_ends: bool,
         ) {
@@ -271,7 +271,7 @@ mod tests {
                     let node = tree.insert(slot, point(start), has_ends.then(|| point(end)));
                     model.push((node, slot, start, if has_ends { end } else { start }));
                 }
-                // Cut 2n is before the value n, and cut 2n + 1 behind it.
+                // Cut 2n is before the value n, and cut 2n + 1 is after it.
                 let points = cuts.map(|cut| point(cut / 2));
                 let cut = |index: usize| Cut::At { point: &points[index], behind: cuts[index] % 2 == 1 };
                 let mut found = Vec::new();

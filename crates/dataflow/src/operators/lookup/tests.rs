@@ -54,7 +54,7 @@ fn joined_schema() -> SchemaRef {
     Arc::new(Schema::new(fields))
 }
 
-/// Key and `v` of what has come out since the last call.
+/// Returns the key and `v` of the rows emitted since the last call.
 fn take(out: &mut Collected) -> Vec<(i64, Option<String>)> {
     let batches = std::mem::take(&mut out.0);
     let pairs = batches.iter().flat_map(|batch| {
@@ -101,7 +101,7 @@ fn text(value: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn rows_meet_what_the_table_has_when_they_come() {
+async fn rows_join_with_the_table_contents_at_arrival() {
     let (mut join, sender) = join(spec(false, &[]), table(&[(Some(1), "a"), (Some(2), "b"), (None, "n")])).await;
     let mut out = Collected::default();
     join.process(batch(&[(2, 0), (3, 0), (1, 0)]), &mut out).unwrap();
@@ -119,7 +119,7 @@ async fn rows_meet_what_the_table_has_when_they_come() {
 }
 
 #[tokio::test]
-async fn rows_under_a_frequent_key_come_out_a_batch_at_a_time() {
+async fn matches_of_a_frequent_key_are_emitted_one_batch_at_a_time() {
     let (mut join, _sender) = join(spec(false, &[]), table(&[(Some(1), "a"), (Some(1), "b"), (Some(1), "c")])).await;
     let mut out = Collected::default();
     let mut progress = join.process_input(0, batch(&[(1, 0), (2, 0), (1, 0), (2, 0)]), &mut out).unwrap();
@@ -158,7 +158,7 @@ async fn a_newer_row_takes_the_place_of_the_one_with_its_primary_key() {
 }
 
 #[test]
-fn a_table_with_more_text_than_a_column_can_hold_is_asked_like_any_other() {
+fn lookups_work_when_strings_exceed_the_capacity_of_one_array() {
     let mut index = Index::new(&spec(false, &[])).unwrap();
     index.offset_max = 4;
     for (key, value) in [(1, "abc"), (2, "d"), (3, "efg"), (4, "hijkl"), (5, ""), (6, "m")] {
@@ -172,7 +172,7 @@ fn a_table_with_more_text_than_a_column_can_hold_is_asked_like_any_other() {
     assert_eq!(values, ["m", "hijkl", "abc", "", "efg", "d"]);
 }
 
-/// Keys far apart, so that they are found by hash, or close to each other.
+/// Generates sparse keys, which are looked up by hash, if `far` is set, and dense keys otherwise.
 fn keys(far: bool) -> impl Strategy<Value = Vec<Option<i64>>> {
     let key = (0_i64..12).prop_map(move |key| if far { key * (i64::MAX / 16) } else { key });
     prop::collection::vec(prop::option::weighted(0.9, key), 0..40)
@@ -191,7 +191,7 @@ proptest! {
     ) {
         let mut spec = spec(outer, if primary { &[1] } else { &[] });
         let mut model: Vec<(Option<i64>, String)> = Vec::new();
-        // By the text of the key, the columns go another way.
+        // String keys take a different code path.
         let column = |keys: Vec<Option<i64>>| -> ArrayRef {
             match texts {
                 true => Arc::new(keys.into_iter().map(|key| key.map(|key| key.to_string())).collect::<StringArray>()),
@@ -203,7 +203,7 @@ proptest! {
         let mut index = Index::new(&spec).unwrap();
         index.offset_max = offset_max;
         for keys in appended {
-            // Few values, so that rows take the place of others if the value is the primary key.
+            // Use few distinct values, so that rows replace each other if the value is the primary key.
             let values: Vec<String> = (0..keys.len()).map(|row| format!("v{}", (row * 7 + keys.len()) % 10)).collect();
             let columns: Vec<ArrayRef> = vec![column(keys.clone()), Arc::new(StringArray::from(values.clone()))];
             index.append(RecordBatch::try_new(Arc::clone(&spec.schema), columns).unwrap()).unwrap();

@@ -450,7 +450,7 @@ mod tests {
                 end = (end + longer).max(start).min(values.len());
                 frames.push(start..end);
             }
-            // A combination that tells the order, and is associative.
+            // The combining function is associative but not commutative, so it detects reordering.
             let texts: Vec<Option<(u64, u32)>> = values.iter().map(|value| value.map(|value| (value.into(), 1))).collect();
             let combine = |(a, _): (u64, u32), (b, digits): (u64, u32)| {
                 (a.wrapping_mul(1_000_003u64.wrapping_pow(digits)).wrapping_add(b), digits)

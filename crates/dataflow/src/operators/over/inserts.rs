@@ -488,7 +488,7 @@ mod tests {
     use super::*;
     use crate::fixtures::{Collected, batch, schema};
 
-    /// Counts the rows of frames in the order of event time.
+    /// Returns an operator that counts the rows of each frame, ordered by event time.
     fn counting(frame: Frame) -> Ordered {
         let count = AggregateSpec { function: AggregateFunction::Count, argument: None, distinct: false, filter: None };
         let order = vec![SortColumn { column: 1, descending: false, nulls_first: true }];
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn however_long_a_frame_is_only_what_comes_to_it_and_leaves_it_is_read() {
+    fn only_rows_that_enter_or_leave_a_frame_are_read() {
         let mut over = counting(Frame::Rows { preceding: Some(500) });
         let mut out = Collected::default();
         let rows: Vec<(i64, i64)> = (1..=1000).map(|time| (7, time)).collect();
@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_leave_a_frame_however_many_come_at_one_instant() {
+    fn rows_leave_a_frame_even_if_many_share_a_timestamp() {
         const ROWS: i64 = 10_000;
         let mut over = counting(Frame::Range { preceding: Some(10) });
         let mut out = Collected::default();

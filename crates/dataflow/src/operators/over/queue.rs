@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_of_texts_are_counted_once_and_given_back() {
+    fn string_bytes_are_counted_once_and_released() {
         let longest = |a: Arc<[u8]>, b: Arc<[u8]>| if b.len() > a.len() { b } else { a };
         let mut queue = Queue::<Arc<[u8]>>::default();
         for length in [3_usize, 100, 1, 2, 50] {
@@ -203,7 +203,7 @@ mod tests {
         }
         assert_eq!(queue.heap_bytes, 156);
         queue.pop(longest);
-        // What is left comes to 100, 50, 50 and 50 bytes from each row on, in two texts.
+        // The suffix aggregates of the remaining rows have 100, 50, 50 and 50 bytes, and share two strings.
         assert_eq!((queue.heap_bytes, queue.total(longest).unwrap().len()), (150, 100));
         queue.pop(longest);
         queue.push(None, longest);

@@ -288,7 +288,7 @@ mod tests {
         value: Option<i64>,
     }
 
-    /// Functions with their arguments, the types of their results, and whether they take each value once.
+    /// The aggregate calls: function, argument column, result type, and whether the call is `DISTINCT`.
     const CALLS: [(AggregateFunction, usize, DataType, bool); 12] = [
         (AggregateFunction::Count, 3, DataType::Int64, false),
         (AggregateFunction::Min, 3, DataType::Int64, false),
@@ -304,7 +304,7 @@ mod tests {
         (AggregateFunction::Sum, 3, DataType::Int64, true),
     ];
 
-    /// A text that sorts as the number does.
+    /// Returns a string that sorts in the same order as the number.
     fn text(value: i64) -> String {
         format!("{:03}", value + 50)
     }
@@ -396,7 +396,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
         #[test]
-        fn frames_of_any_length_give_the_same_results_however_rows_come(
+        fn frame_results_do_not_depend_on_batching(
             rows in prop::collection::vec((0..10i64, 0..3i64, prop::option::weighted(0.9, -50..50i64)), 1..300),
             cuts in prop::collection::vec(1usize..60, 1..20),
             frame in prop_oneof![
@@ -405,7 +405,7 @@ mod tests {
             ],
         ) {
             let mut time = 0;
-            // Most rows are of one key.
+            // Most rows have the same key.
             let rows: Vec<Row> = (0..).zip(rows).map(|(id, (key, later, value))| {
                 time += later;
                 Row { key: key / 8, time, id, value }
@@ -417,7 +417,7 @@ mod tests {
                 let (some, rest) = left.split_at(left.len().min(*cut));
                 let Some(last) = some.last() else { break };
                 over.process(batch(some), &mut out).unwrap();
-                // Others of that time may follow.
+                // More rows with the same timestamp may follow.
                 while over.advance(Watermark(last.time - 1), &mut out).unwrap() == Progress::More {}
                 left = rest;
             }

@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_rows_are_forgotten_in_any_order_and_the_newest_of_the_others_is_taken_first() {
+    fn equal_rows_are_removed_in_any_order_and_the_newest_remaining_is_taken_first() {
         let schema = Arc::new(Schema::new(vec![Field::new("n", DataType::Int64, false)]));
         let plan = RowPlan::new(&[], &[], &schema, true).unwrap();
         let equal: ArrayRef = Arc::new(Int64Array::from(vec![7; 6]));

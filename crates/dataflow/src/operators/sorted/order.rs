@@ -240,7 +240,7 @@ mod tests {
 
     use super::*;
 
-    /// Rows of every form, among them what shares a word with others.
+    /// Returns a column of every value form, including distinct values that map to the same sort word.
     fn columns() -> Vec<ArrayRef> {
         let words = [Some(i64::MIN), Some(i64::MIN + 1), Some(-1), Some(0), Some(i64::MAX - 1), Some(i64::MAX), None];
         let floats = [f64::NEG_INFINITY, -1.5, -0.0, 0.0, f64::MIN_POSITIVE, f64::INFINITY, f64::NAN];
@@ -268,7 +268,7 @@ mod tests {
                 let mut leads = Vec::new();
                 order.leads(&values, 7, &mut leads);
                 let place = |row: usize| {
-                    // Both zeros are one value.
+                    // -0.0 and 0.0 compare equal.
                     let place = if column == 1 && row == 3 { 2 } else { row as i32 };
                     match (array.is_null(row), nulls_first, descending) {
                         (true, true, _) => -100,

@@ -12,7 +12,7 @@ use super::WindowAggregate;
 use super::session::SessionAggregate;
 
 #[test]
-fn the_tables_that_restore_plans_expect_are_those_that_are_written() {
+fn written_state_tables_match_the_restore_plan_schemas() {
     use AggregateFunction::{ArrayAgg, Count, FirstValue, LastValue, Max, Min, Sum};
     let types = [
         DataType::Timestamp(TimeUnit::Millisecond, None),

@@ -184,7 +184,7 @@ mod tests {
             let timeline = Timeline::new(&WindowSpec::Cumulate { size_ms: size, step_ms: step, offset_ms: offset }).unwrap();
             let slice = timeline.slice_of(time);
             prop_assert!(slice <= time && time < slice + timeline.slice_size());
-            // By definition: all windows that hold the row, by trying every start and every length.
+            // Reference result: find all windows that contain the row by trying every start and length.
             let start = (time - size..=time).find(|start| (start - offset).rem_euclid(size) == 0 && time < start + size);
             let start = start.unwrap();
             let ends: Vec<i64> = (1..=steps).map(|length| start + length * step).filter(|end| time < *end).collect();
@@ -203,7 +203,7 @@ mod tests {
             let timeline = Timeline::new(&WindowSpec::Hop { size_ms: size, slide_ms: slide, offset_ms: offset }).unwrap();
             let slice = timeline.slice_of(time);
             prop_assert!(slice <= time && time < slice + timeline.slice_size());
-            // By definition: all windows that hold the row, by trying every start.
+            // Reference result: find all windows that contain the row by trying every start.
             let ends: Vec<i64> = (time - size - slide..=time)
                 .filter(|start| (start - offset).rem_euclid(slide) == 0 && *start <= time && time < start + size)
                 .map(|start| start + size)

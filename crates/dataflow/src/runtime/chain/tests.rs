@@ -15,7 +15,7 @@ use crate::operator::Frozen;
 use crate::runtime::channel::{ChannelReceiver, channel};
 use crate::runtime::exchange::BatchLimits;
 
-/// Emits, at every watermark, one batch per step; sends every row with a negative key to the side.
+/// An operator that emits one batch per step at every watermark, and sends rows with a negative key to the side output.
 struct Stepping {
     steps: usize,
     log: Rc<RefCell<Vec<String>>>,
@@ -105,7 +105,7 @@ impl Fixture {
 }
 
 #[test]
-fn a_watermark_reaches_the_next_operator_behind_what_it_released() {
+fn a_watermark_reaches_the_next_operator_after_the_rows_that_it_fired() {
     let mut fixture = fixture(2, false);
     let now = Instant::now();
     assert_eq!(fixture.chain.advance(Watermark(5), now).unwrap(), Progress::More);
@@ -145,7 +145,7 @@ fn operators_with_a_uid_have_a_part_in_snapshots() {
     assert_eq!(frozen.iter().map(|f| (f.uid.as_str(), f.watermark)).collect::<Vec<_>>(), [("uid-1", Watermark(3))]);
 }
 
-/// Emits rows twice at once, or each of them in a step of its own.
+/// An operator that emits its input twice in one step, or one row per step.
 enum Repeating {
     Twice,
     Slowly(Vec<(i64, i64)>),
@@ -206,7 +206,7 @@ fn an_operator_within_the_chain_emits_in_steps_and_event_time_waits_for_them() {
     assert_eq!(fixture.received(0), ["rows [(1, 0)]", "rows [(2, 0)]", "watermark 5"]);
 }
 
-/// Has so many steps of state to forget before it may take rows.
+/// An operator that needs this many steps to expire old state before it accepts rows.
 struct Aged(usize);
 
 impl Operator for Aged {
@@ -234,7 +234,7 @@ impl Operator for Aged {
 }
 
 #[test]
-fn rows_wait_until_an_operator_has_forgotten_step_by_step_what_is_too_old() {
+fn rows_wait_while_an_operator_expires_state_in_steps() {
     let Fixture { chain: OperatorChain { outputs, .. }, log, receivers, memory } = fixture(0, false);
     let mut aged = Node::new("aged", None, Stage::Operator(Box::new(Aged(3))), &memory);
     aged.link(Output::Main, Link::Edge(0));

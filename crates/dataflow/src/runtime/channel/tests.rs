@@ -45,7 +45,7 @@ fn an_element_larger_than_the_bound_fits_and_the_next_waits() {
     assert!(received(&mut receiver).is_none());
 }
 
-/// Looks for an element when it is woken.
+/// A waker that polls the channel for an element as soon as it is woken.
 struct Eager {
     receiver: Mutex<ChannelReceiver>,
     found: AtomicBool,
@@ -59,13 +59,13 @@ impl Wake for Eager {
 }
 
 #[test]
-fn nobody_receives_an_element_before_its_bytes_are_counted() {
+fn an_element_is_not_received_before_its_bytes_are_counted() {
     let memory = MemoryBudget::new(1);
     let snapshots = SnapshotAccount::new(Arc::clone(&memory), "any");
     snapshots.add(1);
     let (mut sender, receiver) = channel(1 << 20, memory);
     let eager = Arc::new(Eager { receiver: Mutex::new(receiver), found: AtomicBool::new(false) });
-    // Whoever hears of a lack of memory does so while bytes are being counted.
+    // Waiters for memory pressure are woken while the bytes are being accounted.
     let mut crowded = pin!(snapshots.crowded());
     assert!(crowded.as_mut().poll(&mut Context::from_waker(&Arc::clone(&eager).into())).is_pending());
     sender.push(Element::Batch(large())).unwrap();
@@ -74,7 +74,7 @@ fn nobody_receives_an_element_before_its_bytes_are_counted() {
 }
 
 #[tokio::test]
-async fn a_waiting_sender_goes_on_when_the_receiver_has_made_room() {
+async fn a_blocked_sender_resumes_when_the_receiver_frees_capacity() {
     let (mut sender, mut receiver) = channel(1, MemoryBudget::unlimited());
     let sending = tokio::spawn(async move {
         for key in 0..100 {
@@ -131,7 +131,7 @@ fn control_elements_are_bounded_too() {
 }
 
 #[test]
-fn a_sender_that_goes_away_without_an_end_is_an_error_behind_its_rows() {
+fn a_sender_dropped_before_end_of_input_yields_an_error_after_its_rows() {
     let (mut sender, mut receiver) = channel(1 << 20, MemoryBudget::unlimited());
     sender.push(Element::Batch(batch(&[(1, 1)]))).unwrap();
     drop(sender);

@@ -31,7 +31,7 @@ fn small(rows: usize) -> BatchLimits {
     BatchLimits { rows, ..BatchLimits::default() }
 }
 
-/// Milliseconds after an arbitrary moment.
+/// Returns the instant `ms` milliseconds after a fixed origin.
 fn at(ms: u64) -> Instant {
     static START: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
     *START.get_or_init(Instant::now) + Duration::from_millis(ms)
@@ -41,7 +41,7 @@ fn drain(receiver: &mut ChannelReceiver) -> Vec<Element> {
     std::iter::from_fn(|| receiver.recv().now_or_never().and_then(Result::ok)).collect()
 }
 
-/// Elements as text: rows by their keys.
+/// Returns the received elements as strings, with rows shown by their keys.
 fn seen(receiver: &mut ChannelReceiver) -> Vec<String> {
     let name = |element| match element {
         Element::Batch(batch) => {
@@ -152,7 +152,7 @@ fn rows_for_one_channel_end_the_idleness_of_all() {
 }
 
 #[test]
-fn rebalance_goes_round_the_targets() {
+fn rebalance_is_round_robin() {
     let (mut outputs, mut receivers) = outputs(&Exchange::Rebalance, 2, small(2));
     for key in 0..8 {
         outputs.emit(0, batch(&[(key, 0), (key, 0)]), Watermark::MIN, at(0)).unwrap();
@@ -170,7 +170,7 @@ fn without_key_columns_all_rows_go_to_the_first_subtask() {
 }
 
 #[test]
-fn there_is_no_room_while_one_channel_is_full() {
+fn one_full_channel_backpressures_all_outputs() {
     let (full, _full_receiver) = channel(1, MemoryBudget::unlimited());
     let (empty, _empty_receiver) = channel(1, MemoryBudget::unlimited());
     let mut outputs = Outputs::new(small(1));
@@ -192,7 +192,7 @@ fn owner_of(key: i64, parallelism: u32) -> usize {
         .unwrap()
 }
 
-/// What is emitted.
+/// One step of a generated output sequence.
 #[derive(Clone, Debug)]
 enum Emitted {
     Rows(Vec<(i64, u8)>),
@@ -202,8 +202,8 @@ enum Emitted {
 }
 
 proptest! {
-    /// Every row reaches exactly the subtask that owns its key, with its op, in order; no watermark or barrier
-    /// overtakes a row, and every barrier comes behind the latest watermark.
+    /// Every row reaches exactly the subtask that owns its key, in order and with its op. No watermark or barrier
+    /// overtakes a row, and every barrier follows the latest watermark.
     #[test]
     fn rows_reach_their_owner_in_order(
         script in proptest::collection::vec(prop_oneof![

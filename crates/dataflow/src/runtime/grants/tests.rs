@@ -23,10 +23,10 @@ fn end(grants: &SnapshotGrants, number: u64, failure: Option<Error>) {
     grants.end(&job(), Attempt(1), BarrierId(number), &barrier(number).snapshot, failure);
 }
 
-/// Nothing is asked for.
+/// An empty list of requests.
 const NONE: [u64; 0] = [];
 
-/// The totals that are asked for.
+/// Returns the requested byte totals.
 fn requests(grants: &SnapshotGrants, anew: bool) -> Vec<u64> {
     let requests = grants.messages(anew).into_iter().map(|message| match message {
         FromTaskManager::GrantWanted(request) => request.bytes,
@@ -39,7 +39,7 @@ fn stopped(grants: &SnapshotGrants) -> usize {
     grants.messages(false).iter().filter(|message| matches!(message, FromTaskManager::WritersStopped(_))).count()
 }
 
-/// Draws on a thread of its own, and returns once that thread waits.
+/// Calls `draw` on a new thread, and returns once that thread is blocked.
 fn draw_and_wait(writer: &Arc<Writer>, bytes: u64) -> thread::JoinHandle<Result<()>> {
     let before = waiting(&writer.grants);
     let theirs = Arc::clone(writer);
@@ -55,23 +55,23 @@ fn waiting(grants: &SnapshotGrants) -> u64 {
 }
 
 #[test]
-fn whoever_needs_more_asks_for_a_chunk_and_waits_until_it_is_granted() {
+fn a_writer_requests_a_chunk_and_blocks_until_it_is_granted() {
     let grants = SnapshotGrants::new();
     let writer = grants.begin(&subtask(), &barrier(1)).unwrap();
     let one = draw_and_wait(&writer, 7);
     assert_eq!(requests(&grants, false), [CHUNK_BYTES_MIN]);
     assert_eq!(requests(&grants, false), NONE, "it is said once");
     assert_eq!(requests(&grants, true), [CHUNK_BYTES_MIN], "and again in a new session");
-    // More than the first grant, so that it cannot take that away from the one before it.
+    // This draw exceeds the first grant, so it cannot take that grant from the earlier draw.
     let other = draw_and_wait(&writer, CHUNK_BYTES_MIN + 1);
     assert_eq!(requests(&grants, false), [CHUNK_BYTES_MIN + 8], "another's comes on top");
     grant(&grants, 1, CHUNK_BYTES_MIN);
     one.join().unwrap().unwrap();
-    // Of what was granted the other cannot make anything: what is still missing is asked for again, with a larger chunk.
+    // The grant is too small for the second draw, so the shortfall is requested again with a larger chunk.
     assert_eq!(requests(&grants, false), [2 * CHUNK_BYTES_MIN]);
     grant(&grants, 1, 2 * CHUNK_BYTES_MIN);
     other.join().unwrap().unwrap();
-    // An older answer that comes late takes nothing back, and what is left is drawn without asking.
+    // A stale response does not reduce the grant, and the remainder is drawn without a request.
     grant(&grants, 1, CHUNK_BYTES_MIN);
     writer.draw(CHUNK_BYTES_MIN - 8).unwrap();
     assert_eq!(requests(&grants, true), NONE);
@@ -82,7 +82,7 @@ fn whoever_needs_more_asks_for_a_chunk_and_waits_until_it_is_granted() {
 }
 
 #[test]
-fn the_end_of_a_snapshot_wakes_its_writers_and_is_confirmed_when_the_last_has_let_go() {
+fn ending_a_snapshot_wakes_its_writers_and_is_confirmed_when_all_have_stopped() {
     let grants = SnapshotGrants::new();
     let writer = grants.begin(&subtask(), &barrier(2)).unwrap();
     let drawing = draw_and_wait(&writer, 7);
@@ -93,17 +93,17 @@ fn the_end_of_a_snapshot_wakes_its_writers_and_is_confirmed_when_the_last_has_le
     assert_eq!(stopped(&grants), 0, "it may still delete what it wrote");
     drop(writer);
     assert_eq!((stopped(&grants), stopped(&grants)), (1, 0));
-    // A barrier that comes late finds the snapshot over, and so does one before it.
+    // A late barrier is rejected for the ended snapshot and for any earlier one.
     assert_eq!(grants.begin(&subtask(), &barrier(2)).unwrap_err().code, Code::Cancelled);
     assert_eq!(grants.begin(&subtask(), &barrier(1)).unwrap_err().code, Code::Cancelled);
     grants.begin(&subtask(), &barrier(3)).unwrap();
-    // Whoever asks again is told again.
+    // A repeated request is confirmed again.
     end(&grants, 2, Some(Error::new(Code::QuotaExceeded, "no more")));
     assert_eq!(stopped(&grants), 1);
 }
 
 #[test]
-fn a_writer_that_is_given_up_waits_no_longer_and_the_others_go_on() {
+fn an_aborted_writer_stops_waiting_and_other_writers_continue() {
     let grants = SnapshotGrants::new();
     let one = grants.begin(&subtask(), &barrier(1)).unwrap();
     let other = grants.begin(&subtask(), &barrier(1)).unwrap();
@@ -117,7 +117,7 @@ fn a_writer_that_is_given_up_waits_no_longer_and_the_others_go_on() {
 }
 
 #[test]
-fn a_completed_snapshot_is_forgotten_and_so_is_a_job_that_is_gone() {
+fn grants_are_dropped_for_completed_snapshots_and_removed_jobs() {
     let grants = SnapshotGrants::new();
     drop(grants.begin(&subtask(), &barrier(1)).unwrap());
     end(&grants, 1, None);

@@ -7,7 +7,7 @@ use crate::fixtures::{barrier, batch, values};
 use crate::runtime::channel::channel;
 use crate::runtime::memory::MemoryBudget;
 
-/// Feeds elements and prints what the gate lets through.
+/// A fixture that feeds elements to the input gate and formats its output.
 struct Scenario {
     gate: GateState,
     now_us: u64,
@@ -158,7 +158,8 @@ fn event_time_may_depend_on_when_a_subtask_hears_that_an_input_is_idle() {
     assert_eq!(late.feed(1, Element::Idle), NOTHING);
     assert_eq!(late.watermark(1, Watermark(4)), NOTHING);
     assert_eq!(late.watermark(0, Watermark(10)), ["watermark 4"]);
-    // Both have heard the same, as they would have at a barrier: snapshots say by keys what was released.
+    // Both gates received the same elements, as at a barrier, but their watermarks differ. Snapshots therefore record
+    // per key range how far results were emitted.
     assert_eq!((early.gate.watermark(), late.gate.watermark()), (Watermark(10), Watermark(4)));
 }
 
@@ -216,7 +217,7 @@ async fn channels_are_read_in_turn() {
     assert!(gate.next().await.is_err(), "a lost sender is no end");
 }
 
-/// What one channel brings: rows numbered from 0, watermarks, and all barriers in order.
+/// An element of one channel's input, which has rows numbered from 0, watermarks, and all barriers in order.
 #[derive(Clone, Debug)]
 enum Sent {
     Rows,
@@ -236,8 +237,8 @@ fn script() -> impl Strategy<Value = Vec<Sent>> {
 }
 
 proptest! {
-    /// Whatever the interleaving: rows before a barrier on their channel come out before it, rows behind it after it;
-    /// the watermark never falls and never passes the minimum of active inputs; everything comes out once.
+    /// For any interleaving, rows stay on the same side of a barrier as on their channel, and everything is emitted
+    /// once. The watermark never decreases and never exceeds the minimum of the active inputs.
     #[test]
     fn no_row_crosses_an_aligned_barrier(
         scripts in proptest::collection::vec(script(), 1..4),

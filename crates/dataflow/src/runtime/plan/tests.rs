@@ -95,7 +95,7 @@ fn key_ranges_of_a_chain_tile_the_hash_space() {
 }
 
 #[test]
-fn a_deployment_that_does_not_fit_together_is_refused() {
+fn an_inconsistent_deployment_is_rejected() {
     let this = &managers()[0];
     let mut missing = two_managers(2);
     missing.placements.pop();

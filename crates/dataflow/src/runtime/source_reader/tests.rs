@@ -10,7 +10,7 @@ use super::*;
 use crate::fixtures::{at_start, rows, values};
 use crate::warnings::SourceWarnings;
 
-/// A source that never brings anything by itself.
+/// A source that never produces events.
 struct Silent {
     awaits_splits: bool,
 }
@@ -97,7 +97,7 @@ impl Scenario {
         Self::of(Silent { awaits_splits: false }, splits, idle_timeout_ms)
     }
 
-    /// Of a table that may get more splits.
+    /// Creates a scenario for a table that may get more splits.
     fn open(splits: Vec<SplitPosition>) -> Self {
         Self::of(Silent { awaits_splits: true }, splits, None)
     }
@@ -156,7 +156,7 @@ impl Scenario {
         self.seen()
     }
 
-    /// Rows with these event times, then a pause of the source.
+    /// Delivers rows with these event times, after which the source pauses.
     fn rows(&mut self, split: usize, times: &[i64], at_ms: u64) -> Vec<String> {
         self.offsets[split] += times.len() as u64;
         let rows = rows(&times.iter().map(|ts| (0, *ts)).collect::<Vec<_>>());
@@ -169,7 +169,7 @@ impl Scenario {
         seen
     }
 
-    /// A split comes.
+    /// Adds a split to the reader.
     fn add(&mut self, split: &str, are_held: bool) -> Vec<String> {
         let now = self.start;
         let position = at_start(split).joining();
@@ -206,7 +206,7 @@ fn the_watermark_is_the_minimum_over_splits_and_follows_its_rows() {
 }
 
 #[test]
-fn late_rows_come_behind_what_their_split_had_passed() {
+fn late_rows_carry_the_watermark_of_their_split() {
     let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], None);
     reader.rows(1, &[50], 0);
     assert_eq!(
@@ -282,7 +282,7 @@ fn a_split_without_rows_turns_idle_and_back() {
 }
 
 #[test]
-fn a_split_that_wakes_before_its_first_row_says_so() {
+fn a_split_that_becomes_active_before_its_first_row_emits_the_minimum_watermark() {
     let mut reader = Scenario::new(vec![at_start("a")], Some(100));
     assert_eq!(reader.timer(100), ["idle"]);
     assert_eq!(reader.found(backlog(0, false), 110), ["watermark min"], "whoever reads its rows waits for them again");
@@ -303,7 +303,7 @@ fn event_time_at_idleness_does_not_depend_on_which_split_was_the_last() {
 }
 
 #[test]
-fn a_split_with_something_left_to_read_is_not_idle_however_long_it_brings_nothing() {
+fn a_split_with_a_backlog_never_becomes_idle() {
     let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], Some(100));
     assert_eq!(reader.rows(0, &[1200], 0), ["rows [1200]"]);
     assert_eq!(reader.rows(1, &[1100], 0), ["rows [1100]", "watermark 1090"]);
@@ -334,7 +334,7 @@ fn a_split_turns_idle_however_often_the_connection_to_it_is_lost() {
 }
 
 #[test]
-fn time_without_room_downstream_is_no_idleness() {
+fn backpressured_time_does_not_count_towards_the_idle_timeout() {
     let mut reader = Scenario::new(vec![at_start("a")], Some(100));
     reader.reader.resume_after(Duration::from_millis(80));
     assert_eq!(reader.reader.deadline(), Some(reader.at(180)));
@@ -352,7 +352,7 @@ fn a_connector_that_knows_event_time_advances_it_without_rows() {
 }
 
 #[test]
-fn a_split_that_was_not_given_is_an_error() {
+fn an_event_for_an_unassigned_split_is_an_error() {
     let mut reader = Scenario::new(vec![at_start("a")], None);
     let now = reader.at(0);
     let event = ReaderEvent::Event(SourceEvent::SplitFinished { split: 1 });
@@ -360,7 +360,7 @@ fn a_split_that_was_not_given_is_an_error() {
 }
 
 #[test]
-fn a_table_that_may_get_splits_has_no_end_and_event_time_waits_for_what_is_in_new_ones() {
+fn a_table_with_split_discovery_never_ends_and_new_splits_hold_back_the_watermark() {
     let finished = |split| ReaderEvent::Event(SourceEvent::SplitFinished { split });
     let mut reader = Scenario::open(Vec::new());
     assert_eq!(reader.start(), ["idle"]);
@@ -369,7 +369,7 @@ fn a_table_that_may_get_splits_has_no_end_and_event_time_waits_for_what_is_in_ne
     assert_eq!(reader.found(finished(0), 0), ["idle"]);
     assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::End), 0), NOTHING);
     assert!(!reader.reader.is_ended());
-    // Held ones are waited for, are part of every snapshot, and are not read.
+    // Held splits hold back the watermark and are part of every snapshot, but are not read.
     assert_eq!(reader.add("b", true), ["watermark 90"]);
     assert_eq!(reader.reader.positions().len(), 2);
     assert_eq!(reader.add("b", false), NOTHING);
@@ -377,7 +377,7 @@ fn a_table_that_may_get_splits_has_no_end_and_event_time_waits_for_what_is_in_ne
     reader.offsets.truncate(2);
     assert_eq!(reader.add("c", false), NOTHING);
     assert_eq!(reader.rows(1, &[500], 0), ["rows [500]"], "there may be something in the other one");
-    // Nothing is: nobody waits for it, until there is.
+    // An empty new split does not hold back the watermark until it has a backlog.
     assert_eq!(reader.found(backlog(2, true), 0), ["watermark 490"]);
     assert_eq!(reader.found(backlog(2, false), 0), NOTHING);
     assert_eq!(reader.rows(1, &[900], 0), ["rows [900]"]);
@@ -385,7 +385,7 @@ fn a_table_that_may_get_splits_has_no_end_and_event_time_waits_for_what_is_in_ne
 }
 
 #[test]
-fn an_empty_split_that_came_to_others_holds_nothing_up_in_the_next_attempt_either() {
+fn an_empty_discovered_split_does_not_hold_back_the_watermark_after_a_restart() {
     let mut reader = Scenario::open(vec![at_start("a"), at_start("b").joining()]);
     assert_eq!(reader.start(), NOTHING);
     assert_eq!(reader.found(backlog(1, true), 0), NOTHING);
@@ -393,7 +393,7 @@ fn an_empty_split_that_came_to_others_holds_nothing_up_in_the_next_attempt_eithe
 }
 
 #[test]
-fn a_split_is_named_as_silent_while_event_time_waits_for_it_in_vain() {
+fn a_split_is_reported_as_silent_while_it_stalls_the_watermark() {
     let mut reader = Scenario::new(vec![at_start("a"), at_start("b"), at_start("c")], Some(60_000));
     let metrics = SubtaskMetrics::default();
     let silent = |reader: &mut Scenario, at_ms| {

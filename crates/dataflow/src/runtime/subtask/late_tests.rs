@@ -26,7 +26,7 @@ const DELAY_MS: i64 = 3;
 /// Rows of each partition: a key and an event time.
 type Splits = Vec<Vec<(i64, i64)>>;
 
-/// What a sink has, in any order.
+/// The contents of a sink, as a multiset of rows.
 type Table = BTreeMap<Vec<i64>, usize>;
 
 fn number(name: &str) -> Field {
@@ -47,7 +47,7 @@ fn operator(spec: OperatorSpec, fields: Vec<Field>) -> Operator {
     Operator { id, uid, name: "Judge".to_owned(), spec, schema: Arc::new(Schema::new(fields)), parallelism_max: None }
 }
 
-/// `COUNT(*)` per key and window, and late rows beside it.
+/// Returns an operator for `COUNT(*)` per key and window, with a side output for late rows.
 fn windows(window: WindowSpec) -> Operator {
     let spec = WindowAggregateSpec {
         window,
@@ -61,7 +61,7 @@ fn windows(window: WindowSpec) -> Operator {
     operator(OperatorSpec::WindowAggregate(spec), vec![number("key"), number("count"), time("start"), time("end")])
 }
 
-/// How many rows of the key are no later, beside each row.
+/// Returns an OVER operator that counts, for each row, the rows of its key with the same or an earlier time.
 fn over() -> Operator {
     let order = vec![SortColumn { column: 1, descending: false, nulls_first: true }];
     let frame = Frame::Range { preceding: None };
@@ -69,7 +69,7 @@ fn over() -> Operator {
     operator(OperatorSpec::Over(spec), vec![number("key"), time("ts"), number("count")])
 }
 
-/// Pairs of two tables that are less than 10 ms apart.
+/// Returns an interval join of rows that are less than 10 ms apart.
 fn interval_join(kind: JoinKind) -> Operator {
     let input = || JoinInput {
         keys: vec![0],
@@ -92,7 +92,7 @@ fn interval_join(kind: JoinKind) -> Operator {
     operator(OperatorSpec::Join(spec), vec![nullable(number("key")), nullable(time("left")), nullable(time("right"))])
 }
 
-/// A job that reads `splits` of one table or, for a join, of two, in turn.
+/// Returns a job that reads `splits` splits of one table. For a join, the splits alternate between two tables.
 fn job(judge: &Operator, splits: usize, parallelism: u32, positions: Option<&[SplitPosition]>) -> Deployment {
     let joins = matches!(judge.spec, OperatorSpec::Join(_));
     let hash = || Exchange::Hash { keys: vec![0] };
@@ -124,8 +124,8 @@ fn job(judge: &Operator, splits: usize, parallelism: u32, positions: Option<&[Sp
     deployment(graph, 1, &tables[..if joins { 2 } else { 1 }])
 }
 
-/// How a run goes: rows per batch, subtasks, the order in which partitions bring some of their rows, and after how many of these steps
-/// the job breaks off and is restored.
+/// The parameters of a run: rows per batch, parallelism, the steps in which partitions deliver rows, and the number of
+/// steps after which the job is interrupted and restored.
 #[derive(Clone, Debug)]
 struct Way {
     cut: usize,
@@ -212,7 +212,7 @@ async fn acks(job: &mut LocalJob, barrier: Barrier) -> Vec<SubtaskSnapshot> {
     acks
 }
 
-/// Rows as numbers, nulls as the least one.
+/// Converts rows to integers, with `i64::MIN` for NULL.
 fn numbers(rows: &RecordBatch) -> Vec<Vec<i64>> {
     let columns = rows.columns().iter().map(|column| cast(column, &DataType::Int64).unwrap());
     let columns: Vec<_> = columns.collect();
@@ -227,7 +227,7 @@ fn run(judge: &Operator, splits: &Splits, way: &Way) -> BTreeMap<String, Table> 
     LocalSet::new().block_on(&runtime, run_job(judge, splits, way))
 }
 
-/// Every row with what its partition had passed before it.
+/// Returns every row with the watermark that its partition had before that row.
 fn judged(splits: &Splits) -> Vec<(i64, i64, i64)> {
     let judged = |rows: &Vec<(i64, i64)>| {
         let mut passed = i64::MIN;
@@ -241,7 +241,7 @@ fn judged(splits: &Splits) -> Vec<(i64, i64, i64)> {
     splits.iter().flat_map(judged).collect()
 }
 
-/// By definition: the counts of all windows, and the rows that count for none.
+/// Computes the reference result: the counts of all windows, and the rows that are late for all of their windows.
 fn counted(splits: &Splits, windows_of: impl Fn(i64) -> Vec<(i64, i64)>) -> BTreeMap<String, Table> {
     let (mut counts, mut late) = (BTreeMap::<Vec<i64>, i64>::new(), Table::new());
     for (key, ts, passed) in judged(splits) {
@@ -257,7 +257,7 @@ fn counted(splits: &Splits, windows_of: impl Fn(i64) -> Vec<(i64, i64)>) -> BTre
 }
 
 fn rows_of(splits: std::ops::Range<usize>) -> impl Strategy<Value = Splits> {
-    // Time goes on, and some rows come much too late.
+    // Event time advances, and some rows are very late.
     let rows = prop::collection::vec((0..3i64, 0..6i64, prop_oneof![3 => 0..3i64, 1 => 0..30i64]), 0..24);
     let partition = rows.prop_map(|rows| {
         let mut now = 0;
@@ -274,7 +274,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
     #[test]
-    fn windows_judge_rows_by_those_before_them(splits in rows_of(1..4), way in way()) {
+    fn window_lateness_depends_only_on_preceding_rows(splits in rows_of(1..4), way in way()) {
         let windows_by = |size: i64, slide: i64| move |ts: i64| {
             let last = ts.div_euclid(slide) * slide;
             (0..size / slide).map(|back| last - back * slide).map(|start| (start, start + size)).collect::<Vec<_>>()
@@ -293,7 +293,7 @@ proptest! {
     }
 
     #[test]
-    fn frames_of_event_time_judge_rows_by_those_before_them(splits in rows_of(1..4), way in way()) {
+    fn over_lateness_depends_only_on_preceding_rows(splits in rows_of(1..4), way in way()) {
         let in_time: Vec<_> = judged(&splits).into_iter().filter(|(_, ts, passed)| ts > passed).collect();
         let mut expected = Table::new();
         for (key, ts, _) in &in_time {
@@ -303,9 +303,9 @@ proptest! {
         prop_assert_eq!(run(&over(), &splits, &way).remove("out").unwrap_or_default(), expected);
     }
 
-    /// One partition: by definition, row by row. A session is over when event time has come to its end.
+    /// Compares one partition with a row-by-row reference. A session closes when the watermark reaches its end.
     #[test]
-    fn sessions_judge_rows_by_those_before_them(splits in rows_of(1..2), way in way()) {
+    fn session_lateness_depends_only_on_preceding_rows(splits in rows_of(1..2), way in way()) {
         const GAP: i64 = 5;
         let mut open = Vec::<(i64, i64, i64, i64)>::new();
         let mut closed = Table::new();
@@ -335,7 +335,7 @@ proptest! {
     }
 
     #[test]
-    fn joins_in_time_give_the_same_pairs_whenever_rows_come(
+    fn interval_join_results_do_not_depend_on_arrival_timing(
         splits in rows_of(2..4), ways in (way(), way()), left in any::<bool>(),
     ) {
         let join = interval_join(if left { JoinKind::Left } else { JoinKind::Inner });

@@ -76,17 +76,17 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_since_the_checkpoint_that_the_barrier_names() {
+    fn changes_are_relative_to_the_base_checkpoint_of_the_barrier() {
         let mut lineage = Lineage::default();
         assert_eq!(follow(&mut lineage, 1, Some(7)), Since::Start, "another attempt's");
         lineage.written(&chk(1), Arc::new(vec![Runs::default()]));
         assert_eq!(follow(&mut lineage, 2, Some(1)), Since::LastFreeze);
         assert_eq!(lineage.base().len(), 1);
-        // It was aborted, or is a savepoint.
+        // Snapshot 2 was aborted, or is a savepoint.
         assert_eq!(follow(&mut lineage, 3, Some(1)), Since::SameAsLast);
         lineage.written(&chk(2), Arc::default());
         lineage.written(&chk(3), Arc::new(vec![Runs::default(); 2]));
-        // The barrier of 4 did not come here.
+        // Barrier 4 never reached this subtask.
         assert_eq!(follow(&mut lineage, 5, Some(3)), Since::LastFreeze);
         assert_eq!(lineage.base().len(), 2);
         assert_eq!(follow(&mut lineage, 6, None), Since::Start);

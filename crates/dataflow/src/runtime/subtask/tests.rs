@@ -19,7 +19,7 @@ fn run<F: Future>(test: F) -> F::Output {
     LocalSet::new().block_on(&runtime, test)
 }
 
-/// `source → hash by key → sink` over two splits, event time 10 ms behind.
+/// Returns the job `source → hash by key → sink` over two splits, with a watermark delay of 10 ms.
 fn job(parallelism: u32, attempt: u32, splits: Vec<SplitPosition>) -> Deployment {
     let mut graph = graph(
         vec![source(0, "in", Some(10)), sink(1, "out")],
@@ -125,7 +125,7 @@ fn a_bounded_job_ends_only_when_all_of_its_sources_are_drained() {
     });
 }
 
-/// Takes a snapshot after so many rows of each split, loses what came behind it, and goes on from it at another
+/// Takes a snapshot after `before` rows of the two splits, discards the later output, and restores at another
 /// parallelism.
 async fn interrupt_at(before: (u64, u64), behind: u64, cut: usize, parallelism: (u32, u32)) {
     let connectors = connectors(true, cut);
@@ -329,7 +329,7 @@ fn a_drain_whose_savepoint_fails_restarts_the_job() {
 }
 
 #[test]
-fn a_later_barrier_says_that_a_stop_has_failed_whose_outcome_was_not_heard() {
+fn a_later_barrier_implies_that_an_unconfirmed_stop_failed() {
     run(async {
         let connectors = connectors(true, 1);
         let mut job = start(&connectors, &job(2, 1, splits())).await;
@@ -346,7 +346,7 @@ fn a_later_barrier_says_that_a_stop_has_failed_whose_outcome_was_not_heard() {
 }
 
 #[test]
-fn a_drained_source_ends_with_an_error_when_it_hears_of_a_later_snapshot() {
+fn a_drained_source_fails_when_notified_of_a_later_snapshot() {
     run(async {
         let connectors = connectors(false, 1);
         let mut job = start(&connectors, &job(1, 1, splits())).await;

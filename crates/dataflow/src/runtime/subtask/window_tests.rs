@@ -40,7 +40,7 @@ fn counts_schema() -> SchemaRef {
     ]))
 }
 
-/// `COUNT(*)` per key and 10 ms, into `out`; late rows into `late`.
+/// Returns a job that writes `COUNT(*)` per key and 10 ms window to `out`, and late rows to `late`.
 fn job(parallelism: u32, attempt: u32, splits: Vec<SplitPosition>) -> Deployment {
     let count = AggregateSpec { function: AggregateFunction::Count, argument: None, distinct: false, filter: None };
     let window = Operator {
@@ -90,7 +90,7 @@ fn splits() -> Vec<SplitPosition> {
 
 type Counts = BTreeMap<(i64, i64), i64>;
 
-/// What `out` holds: every window of a key at most once.
+/// Returns the counts in `out`, where each window of a key must appear at most once.
 fn counts(connectors: &TestConnectors) -> Counts {
     let mut counts = Counts::new();
     for written in connectors.written().iter().filter(|written| written.table == "out") {
@@ -111,7 +111,7 @@ fn late(connectors: &TestConnectors) -> Vec<(i64, i64)> {
     written.iter().filter(|written| written.table == "late").flat_map(|written| values(&written.batch.rows)).collect()
 }
 
-/// The same by hand: the batch computation over the input less the side output.
+/// Computes the expected counts directly from the input, excluding the rows in the side output.
 fn expected(late: &[(i64, i64)]) -> Counts {
     let mut counts = Counts::new();
     for (key, ts) in (0..2).flat_map(split_rows) {
@@ -138,7 +138,7 @@ async fn acks(job: &mut LocalJob, barrier: Barrier, count: usize) -> Vec<Subtask
     acks
 }
 
-/// The deployment that goes on from a snapshot.
+/// Returns a deployment that restores from a snapshot.
 fn restored(acks: &[SubtaskSnapshot], directory: &str, parallelism: u32) -> Deployment {
     let operators: Vec<_> = acks.iter().flat_map(|ack| ack.operators.clone()).collect();
     let positions = operators.iter().flat_map(|operator| operator.splits.clone()).collect();
@@ -158,7 +158,7 @@ async fn finished(job: LocalJob) {
     }
 }
 
-/// Stops a job by force behind a snapshot with open windows; the deployment that goes on from it.
+/// Kills a job after a snapshot with open windows. Returns a deployment that restores from that snapshot.
 async fn interrupted(connectors: &TestConnectors, directory: &tempfile::TempDir) -> Deployment {
     let mut first = LocalJob::start(&job(1, 1, splits()), connectors, 1 << 20).await.unwrap();
     connectors.release("in", "p-0", 9);
@@ -171,7 +171,7 @@ async fn interrupted(connectors: &TestConnectors, directory: &tempfile::TempDir)
     restored(&acks, &barrier.directory, 1)
 }
 
-/// Stops by force behind a snapshot and goes on from it.
+/// Kills a job after a snapshot and restores it from that snapshot.
 async fn interrupt_at(before: (u64, u64), behind: u64, parallelism: (u32, u32)) {
     let connectors = connectors(true);
     let directory = tempfile::tempdir().unwrap();
@@ -213,7 +213,7 @@ fn late_rows_go_to_the_side_output_and_are_counted() {
     run(async {
         let connectors = connectors(true);
         let mut job = LocalJob::start(&job(2, 1, splits()), &connectors, 1 << 20).await.unwrap();
-        // A barrier makes the watermark pass at once, so that what is late does not hang on timers.
+        // A barrier flushes the watermark, so lateness does not depend on timers.
         let directory = tempfile::tempdir().unwrap();
         connectors.release("in", "p-0", 14);
         connectors.release("in", "p-1", 14);
@@ -260,7 +260,7 @@ fn a_suspended_job_keeps_its_open_windows_for_the_next() {
 }
 
 #[test]
-fn state_is_counted_as_it_is_restored_and_a_byte_too_much_fails_by_the_name_of_its_operator() {
+fn restored_state_over_the_memory_budget_fails_and_names_its_operator() {
     run(async {
         let connectors = connectors(true);
         let directory = tempfile::tempdir().unwrap();
@@ -281,7 +281,7 @@ fn state_is_counted_as_it_is_restored_and_a_byte_too_much_fails_by_the_name_of_i
     });
 }
 
-/// Builds nothing but the subtask of the windows; snapshots would be written on `files`.
+/// Builds only the window subtask. `files` is the runtime for writing snapshots.
 async fn build_windows(deployment: &Deployment, files: &Handle, memory: &Arc<MemoryBudget>) -> Result<Subtask> {
     let plans = plan_subtasks(deployment, &deployment.placements[0].task_manager)?;
     let plan = plans.into_iter().find(|plan| !plan.inputs.is_empty()).expect("the windows have inputs");
@@ -328,13 +328,13 @@ fn a_slot_that_takes_no_state_in_keeps_no_other_from_being_restored() {
     drop(other.expect("it waits for nobody").unwrap());
 
     drop(stuck);
-    // Waits for whoever has read for it.
+    // Wait for the restore's readers to finish.
     drop(slots);
     assert_eq!(memory.used_by_snapshots(), 0, "what was read is gone");
 }
 
-/// Goes on from a snapshot with a split more, which holds event time back (as one does that was idle), and takes another
-/// snapshot before event time has come back.
+/// Restores with an additional split, which holds back the watermark like a previously idle split. Then takes another
+/// snapshot before the watermark has caught up.
 #[test]
 fn a_snapshot_soon_after_a_restore_does_not_open_fired_windows_again() {
     run(async {

@@ -9,7 +9,7 @@ use weir_state::store::LocalDirectory;
 
 use super::*;
 
-/// What was emitted: the op, the key, and the first result.
+/// The op, key and first aggregate of each emitted row.
 #[derive(Default)]
 struct Emitted(Vec<(u8, String, String)>);
 
@@ -67,7 +67,7 @@ fn groups_that_are_not_written_for_their_time_to_live_are_forgotten() {
 }
 
 #[test]
-fn many_groups_go_in_steps() {
+fn many_groups_expire_in_steps() {
     let spec = GroupAggregateSpec { keys: vec![BIG], ..distinct_names(false) };
     let hand = Arc::new(AtomicI64::new(1_000_000));
     let ttl = StateTtl { ttl_ms: Some(800), clock: Clock::Hand(Arc::clone(&hand)) };

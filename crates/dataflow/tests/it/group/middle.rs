@@ -3,7 +3,7 @@
 
 use super::*;
 
-/// With lists, whose order matters too.
+/// Returns a spec that also has order-sensitive aggregates, which keep lists of values.
 fn with_lists(keys: &[usize]) -> GroupAggregateSpec {
     use AggregateFunction::{ArrayAgg, FirstValue, LastValue};
     let mut spec = spec(keys, true, true);
@@ -43,7 +43,7 @@ proptest! {
 }
 
 #[test]
-fn an_update_whose_old_version_is_not_known_brings_the_new_one() {
+fn an_update_of_an_unknown_row_inserts_the_new_version() {
     let spec = with_lists(&[NAME]);
     let mut subtasks = Subtasks::new(spec.clone(), 1);
     let mut folded = Folded::new(&spec);
@@ -56,7 +56,7 @@ fn an_update_whose_old_version_is_not_known_brings_the_new_one() {
 }
 
 #[test]
-fn values_go_with_their_group_even_if_they_were_never_taken_back() {
+fn deleting_a_group_removes_values_that_were_never_retracted() {
     let spec = spec(&[NAME], true, true);
     let mut subtasks = Subtasks::new(spec.clone(), 1);
     let mut folded = Folded::new(&spec);

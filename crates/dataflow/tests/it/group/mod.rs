@@ -107,7 +107,7 @@ fn calls() -> Vec<(AggregateSpec, DataType)> {
         (call(Sum, Some(INT), true, None), DataType::Int32),
         (call(VarPop, Some(INT), false, None), DataType::Int32),
         (call(StddevSamp, Some(INT), true, Some(FLAG)), DataType::Int32),
-        // The last: with it, every row changes its group.
+        // Keep `COUNT(*)` last. It makes every row change the result of its group.
         (call(Count, None, false, None), DataType::Int64),
     ]
 }
@@ -129,15 +129,15 @@ fn output_schema(spec: &GroupAggregateSpec) -> SchemaRef {
     Arc::new(Schema::new(keys.chain(results).collect::<Vec<_>>()))
 }
 
-/// A changelog, folded as it comes; it must hold together.
+/// A collector that applies a changelog to a table and asserts that the changelog is consistent.
 #[derive(Debug)]
 struct Folded {
     keys: usize,
     update_before: bool,
     rows: BTreeMap<Vec<String>, Vec<String>>,
-    /// What was updated and waits for its new version.
+    /// The row retracted by a `-U` whose `+U` has not arrived yet.
     taken: Option<(Vec<String>, Vec<String>)>,
-    /// Keys that this batch has emitted.
+    /// The keys emitted for the current batch.
     emitted: BTreeSet<Vec<String>>,
 }
 
@@ -191,7 +191,7 @@ impl Collector for Folded {
 /// All subtasks of an aggregate.
 struct Subtasks {
     spec: GroupAggregateSpec,
-    /// Combines rows before they get there.
+    /// The local phase, which pre-aggregates rows before they reach the subtasks.
     local: Option<(LocalAggregate, GroupAggregateSpec)>,
     list: Vec<GroupAggregate>,
     snapshots: Snapshots,
@@ -209,7 +209,7 @@ impl Subtasks {
         Self { spec, local: None, list, snapshots: Snapshots::new() }
     }
 
-    /// The same aggregate in two phases.
+    /// Creates the subtasks of the two-phase form of the aggregate.
     fn in_phases(spec: GroupAggregateSpec, p: usize) -> Self {
         let Phases { local, schema, global } =
             OperatorSpec::GroupAggregate(spec.clone()).in_phases(&input_schema()).unwrap();
@@ -251,18 +251,18 @@ impl Subtasks {
         }
     }
 
-    /// Takes an incremental checkpoint, which completes or not.
+    /// Takes an incremental checkpoint, which completes only if `completes` is set.
     fn checkpoint(&mut self, completes: bool) {
         self.snapshots.checkpoint(self.list.iter_mut().map(|operator| operator as &mut dyn Operator), completes);
     }
 
-    /// Goes on with `p` subtasks from a checkpoint or a savepoint.
+    /// Restores `p` subtasks from a checkpoint or a savepoint.
     fn rescale(self, p: usize, incremental: bool) -> Self {
         let next = Self::new(self.spec.clone(), p);
         self.into(next, incremental)
     }
 
-    /// The same, with subtasks that may get their rows in another way.
+    /// Like `rescale`, but restores into `next`, which may have a different number of phases.
     fn into(mut self, mut next: Self, incremental: bool) -> Self {
         let p = next.list.len();
         let store = self.snapshots.store();
@@ -285,7 +285,7 @@ impl Subtasks {
     }
 }
 
-/// What an operator makes of a batch.
+/// Returns an operator's output for one batch.
 fn passed_through(operator: &mut dyn Operator, batch: Batch) -> Batch {
     struct Last(Option<Batch>);
     impl Collector for Last {
@@ -299,7 +299,7 @@ fn passed_through(operator: &mut dyn Operator, batch: Batch) -> Batch {
     out.0.unwrap()
 }
 
-/// Variance or deviation of whole numbers by definition, out of the distances between all of them.
+/// Computes the reference variance or standard deviation of integers from their pairwise differences.
 fn spread(ints: &[i32], sample: bool, root: bool) -> String {
     let count = ints.len() as i128;
     let less = i128::from(sample);
@@ -392,7 +392,7 @@ fn expected(spec: &GroupAggregateSpec, rows: &[Row]) -> BTreeMap<Vec<String>, Ve
 
 #[derive(Clone, Debug)]
 enum Event {
-    /// Rows that come, and for rows that are there a dice that says whether they go: before or after those that come.
+    /// Rows to insert, and random numbers that choose the existing rows to retract before or after the inserts.
     Batch {
         rows: Vec<Row>,
         leaving: Vec<u8>,
@@ -458,7 +458,7 @@ fn check(spec: GroupAggregateSpec, events: &[Event]) {
                 });
                 changes.extend(come);
                 live.extend(rows.iter().cloned());
-                // Some of those that have just come go again within the batch.
+                // Retract some of the new rows within the same batch.
                 for dice in leaving.iter().filter(|dice| retracting && **dice < 32) {
                     if live.is_empty() {
                         break;
@@ -483,12 +483,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
     #[test]
-    fn results_follow_rows_that_come_and_go(events in events(), update_before in any::<bool>()) {
+    fn results_match_the_reference_for_updating_input(events in events(), update_before in any::<bool>()) {
         check(spec(&[NAME, CITY], true, update_before), &events);
     }
 
     #[test]
-    fn results_follow_rows_that_only_come(events in events(), update_before in any::<bool>()) {
+    fn results_match_the_reference_for_append_only_input(events in events(), update_before in any::<bool>()) {
         let mut spec = spec(&[CITY], false, update_before);
         check(spec.clone(), &events);
         spec.aggregates.pop();
@@ -508,7 +508,7 @@ proptest! {
         let changes: Vec<(u8, Row)> = rows.iter().map(|row| (RowOp::Insert as u8, row.clone())).collect();
         changes.chunks(cut).for_each(|batch| subtasks.process(batch, &mut folded));
         prop_assert_eq!(&folded.rows, &expected(&spec, &rows));
-        // Everything goes again, in another order and other batches.
+        // Retract all rows, in a different order and with a different batch size.
         let gone: Vec<(u8, Row)> = rows.iter().rev().map(|row| (RowOp::Delete as u8, row.clone())).collect();
         gone.chunks(cut / 2 + 1).for_each(|batch| subtasks.process(batch, &mut folded));
         prop_assert_eq!(&folded.rows, &BTreeMap::new());
@@ -536,7 +536,7 @@ fn distinct_names(retracting: bool) -> GroupAggregateSpec {
 }
 
 #[test]
-fn without_aggregates_a_key_is_emitted_when_it_comes_and_when_its_last_row_goes() {
+fn distinct_emits_a_key_on_its_first_insert_and_last_retraction() {
     let spec = distinct_names(true);
     let mut subtasks = Subtasks::new(spec.clone(), 1);
     let mut folded = Folded::new(&spec);
@@ -550,7 +550,7 @@ fn without_aggregates_a_key_is_emitted_when_it_comes_and_when_its_last_row_goes(
 }
 
 #[test]
-fn the_first_the_last_and_all_values_are_those_that_are_left() {
+fn first_value_last_value_and_array_agg_exclude_retracted_rows() {
     let call = |function| AggregateSpec { function, argument: Some(INT), distinct: false, filter: None };
     let functions = [AggregateFunction::FirstValue, AggregateFunction::LastValue, AggregateFunction::ArrayAgg];
     let aggregates = functions.map(call).to_vec();
@@ -583,7 +583,7 @@ fn the_first_the_last_and_all_values_are_those_that_are_left() {
 }
 
 #[test]
-fn a_retraction_of_a_group_that_is_not_there_is_passed_over() {
+fn a_retraction_for_an_unknown_group_is_ignored() {
     let spec = spec(&[NAME], true, true);
     let mut subtasks = Subtasks::new(spec.clone(), 1);
     let mut folded = Folded::new(&spec);
@@ -592,7 +592,7 @@ fn a_retraction_of_a_group_that_is_not_there_is_passed_over() {
 }
 
 #[test]
-fn updates_that_the_planner_did_not_announce_are_refused() {
+fn an_aggregate_planned_as_append_only_rejects_updates() {
     let spec = distinct_names(false);
     let mut operator = GroupAggregate::new(&spec, &input_schema(), output_schema(&spec), KeyRange::FULL).unwrap();
     let batch = Batch { rows: batch_of(&[&plain("a", 1)]), ops: Some(ScalarBuffer::from(vec![RowOp::Delete as u8])) };

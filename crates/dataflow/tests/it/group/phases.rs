@@ -37,7 +37,7 @@ proptest! {
 }
 
 #[test]
-fn rows_are_passed_on_after_as_few_of_them_had_equal_keys_but_a_small_batch_says_nothing_of_large_ones() {
+fn ineffective_local_aggregation_is_bypassed_but_small_batches_do_not_decide_for_large_ones() {
     let (mut local, _) = Subtasks::in_phases(distinct_names(false), 1).local.unwrap();
     let mut passed = |names: &[String]| {
         let rows: Vec<Row> = names.iter().map(|name| plain(name, 1)).collect();

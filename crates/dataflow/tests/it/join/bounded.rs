@@ -11,7 +11,7 @@ use weir_types::graph::{JoinKind, TimeBounds};
 
 use super::subtasks::{Folded, Row, Subtasks, spec, text_of};
 
-/// `right.ts` from `lower` to `upper` behind `left.ts`.
+/// Returns the condition that `right.ts` is between `lower` and `upper` ms after `left.ts`.
 fn within(lower: i64, upper: i64) -> Expr {
     let ms = |ms| lit(ScalarValue::DurationMillisecond(Some(ms)));
     ident("right.ts").between(ident("left.ts") + ms(lower), ident("left.ts") + ms(upper))
@@ -51,7 +51,7 @@ fn joined(
 #[derive(Clone, Debug)]
 enum Event {
     Batch(usize, Vec<(i64, i64)>),
-    /// Event time goes on as far as the rows that are still to come allow.
+    /// Advances the watermark as far as possible without making future rows late.
     Watermark,
     Restore(usize, bool),
 }
@@ -65,7 +65,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     prop::collection::vec(event, 1..30)
 }
 
-/// Rows move on in time with every batch; none is late.
+/// Checks a time-bounded join. Timestamps advance with every batch, and no row is late.
 fn check(kind: JoinKind, bounds: TimeBounds, events: &[Event]) {
     let interval = match bounds {
         TimeBounds::Interval { lower_ms, upper_ms, .. } => Some((lower_ms, upper_ms)),
@@ -110,7 +110,7 @@ fn check(kind: JoinKind, bounds: TimeBounds, events: &[Event]) {
     assert_eq!((folded.retractions, subtasks.rows_kept(), subtasks.late_rows()), (0, 0, 0));
 }
 
-/// The last right row of the same key that is no later; of those of one instant, the one that came last.
+/// Returns the latest right row with the same key that is not later than `left`. The last arrival wins ties.
 fn version<'a>(left: &Row, right: &'a [Row]) -> Option<&'a Row> {
     right.iter().filter(|row| row.key == left.key && row.ts <= left.ts).max_by_key(|row| row.ts)
 }
@@ -123,7 +123,7 @@ fn check_versions(kind: JoinKind, events: &[Event]) {
     for (step, event) in (0i64..).zip(events) {
         match event {
             Event::Batch(input, rows) => {
-                // Rows of one instant are told apart by their numbers.
+                // `n` distinguishes rows with equal timestamps.
                 let numbered = rows.iter().zip(0..).map(|((key, ts), n)| Row { n, ..at(*key, step * 10 + ts / 5) });
                 let rows: Vec<Row> = numbered.collect();
                 subtasks.process(*input, &inserts(&rows), &mut folded);
@@ -147,7 +147,7 @@ fn check_versions(kind: JoinKind, events: &[Event]) {
     assert_eq!((folded.retractions, subtasks.rows_kept()), (0, keys.len() as u64), "one version of each key is left");
 }
 
-/// The same where versions end and left rows are taken back.
+/// Like `check_versions`, but versions can be deleted and left rows retracted.
 fn check_changing_versions(kind: JoinKind, events: &[Event]) {
     let bounds = TimeBounds::Version { times: [3, 3] };
     let mut subtasks = Subtasks::new(spec(kind, [true; 2], None, Some(bounds)), 2);
@@ -209,7 +209,7 @@ proptest! {
     }
 
     #[test]
-    fn rows_go_once_those_they_match_are_all_there(events in events(), lower in -50i64..30, span in 0i64..60) {
+    fn rows_are_evicted_once_all_possible_matches_have_arrived(events in events(), lower in -50i64..30, span in 0i64..60) {
         let upper = lower + span;
         let bounds = TimeBounds::Until { times: [3, 3], waits_ms: [Some(upper), None] };
         let spec = spec(JoinKind::Inner, [false; 2], Some(within(lower, upper)), Some(bounds));
@@ -278,7 +278,7 @@ fn nothing_is_kept_of_a_key_whose_version_has_ended() {
 }
 
 #[test]
-fn a_version_stays_though_a_late_one_has_gone_before_it() {
+fn version_is_kept_after_an_earlier_late_version_is_evicted() {
     let bounds = TimeBounds::Version { times: [3, 3] };
     let spec = spec(JoinKind::Inner, [false; 2], None, Some(bounds));
     let mut subtasks = Subtasks::new(spec, 1);
@@ -288,7 +288,7 @@ fn a_version_stays_though_a_late_one_has_gone_before_it() {
     subtasks.process(1, &inserts(&[at(1, 50)]), &mut folded);
     folded.passed = None;
     subtasks.advance(80, &mut folded);
-    // It is kept where the late one was.
+    // This version is stored where the late one was.
     subtasks.process(1, &inserts(&[at(1, 150)]), &mut folded);
     subtasks.advance(100, &mut folded);
     subtasks.process(0, &inserts(&[at(1, 120)]), &mut folded);
@@ -297,7 +297,7 @@ fn a_version_stays_though_a_late_one_has_gone_before_it() {
 }
 
 #[test]
-fn a_late_row_is_taken_back_with_the_version_that_it_was_joined_with() {
+fn late_row_is_retracted_with_the_version_it_was_joined_with() {
     let bounds = TimeBounds::Version { times: [3, 3] };
     let spec = spec(JoinKind::Left, [true, false], None, Some(bounds));
     let mut subtasks = Subtasks::new(spec, 1);
@@ -313,9 +313,10 @@ fn a_late_row_is_taken_back_with_the_version_that_it_was_joined_with() {
 }
 
 #[test]
-fn a_row_is_taken_back_without_a_version_that_came_too_late_for_it() {
+fn retraction_ignores_a_version_that_arrived_too_late_for_the_row() {
     let bounds = TimeBounds::Version { times: [3, 3] };
-    // The version is late in its own partition, or that was idle; the job is restored from a checkpoint, a savepoint, or not at all.
+    // The version is late in its own partition, or the partition was idle. The job is restored from a checkpoint, from
+    // a savepoint, or not at all.
     for (passed, restore) in [(Some(20), Some(true)), (Some(20), Some(false)), (None, None), (None, Some(true))] {
         let spec = spec(JoinKind::Left, [true, false], None, Some(bounds));
         let mut subtasks = Subtasks::new(spec, 1);
@@ -337,7 +338,7 @@ fn a_row_is_taken_back_without_a_version_that_came_too_late_for_it() {
 }
 
 #[test]
-fn a_late_row_that_waits_is_judged_after_a_restore_as_before_it() {
+fn buffered_late_row_joins_the_same_way_after_a_restore() {
     let joined = |restores: bool| {
         let spec = spec(JoinKind::Left, [false; 2], None, Some(TimeBounds::Version { times: [3, 3] }));
         let mut subtasks = Subtasks::new(spec, 1);
@@ -355,7 +356,7 @@ fn a_late_row_that_waits_is_judged_after_a_restore_as_before_it() {
 }
 
 #[test]
-fn a_row_waits_for_its_last_partner_and_no_longer() {
+fn row_is_kept_only_until_its_last_possible_match() {
     let bounds = TimeBounds::Interval { times: [3, 3], lower_ms: 0, upper_ms: 10 };
     let spec = spec(JoinKind::Left, [false; 2], Some(within(0, 10)), Some(bounds));
     let mut subtasks = Subtasks::new(spec, 1);
@@ -366,13 +367,13 @@ fn a_row_waits_for_its_last_partner_and_no_longer() {
     subtasks.advance(111, &mut folded);
     assert_eq!(folded.rows.keys().next(), Some(&[text_of(Some(&at(1, 100))), text_of(None)].concat()));
     assert_eq!(subtasks.rows_kept(), 0);
-    // A row that comes too late to find a partner is emitted at once.
+    // A row that is too late to match is emitted immediately.
     subtasks.process(0, &inserts(&[at(1, 90)]), &mut folded);
     assert_eq!((folded.rows.len(), subtasks.rows_kept()), (2, 0));
 }
 
 #[test]
-fn rows_that_go_fill_batches_however_many_others_there_were_before() {
+fn expiring_rows_fill_batches_regardless_of_earlier_state_size() {
     let spec = spec(JoinKind::Left, [false; 2], None, Some(TimeBounds::Window { ends: [3, 3] }));
     let mut subtasks = Subtasks::new(spec, 1);
     let mut folded = Folded::default();
@@ -396,7 +397,7 @@ fn a_row_that_is_late_for_its_window_is_counted_and_left_out() {
 }
 
 #[test]
-fn windows_that_one_subtask_has_joined_take_no_rows_beside_those_of_another() {
+fn joined_windows_stay_closed_after_merging_subtasks_with_different_watermarks() {
     let rows: Vec<Row> = (0..12).flat_map(|key| [10, 20, 40].map(|end| at(key, end))).collect();
     let run = |restores: bool| {
         let condition = ident("left.ts").eq(ident("right.ts"));
@@ -407,7 +408,7 @@ fn windows_that_one_subtask_has_joined_take_no_rows_beside_those_of_another() {
         subtasks.process(0, &inserts(&rows), &mut folded);
         subtasks.advance_each(&[30, 15], &mut folded);
         if restores {
-            // The second snapshot is taken before event time is the same for all keys.
+            // The second snapshot is taken while keys still have different watermarks.
             subtasks = subtasks.rescale(3, true).rescale(1, false);
         }
         subtasks.process(1, &inserts(&rows), &mut folded);

@@ -15,7 +15,8 @@ use super::subtasks::{Folded, Row, Subtasks, inserts, less, nested_loops, plain,
 
 #[derive(Clone, Debug)]
 enum Event {
-    /// Rows that come to an input, and dice that choose which of those that are there go: before and after those that come.
+    /// Inserts `rows` into an input. The random numbers in `leaving` select rows to retract before and after the
+    /// inserts.
     Batch {
         input: usize,
         rows: Vec<Row>,
@@ -65,7 +66,7 @@ fn check(kind: JoinKind, retracting: [bool; 2], conditional: bool, events: &[Eve
                     changes.push((op, row.clone()));
                     there.push(row.clone());
                 }
-                // Some of those that have just come go again within the batch.
+                // Retract some of the new rows within the same batch.
                 for (_, dice) in leaving().filter(|(_, dice)| **dice < 64) {
                     if there.is_empty() {
                         break;
@@ -135,7 +136,7 @@ fn long_rows_are_joined_in_batches_that_are_no_larger_than_others() {
     for (kind, condition) in
         [(JoinKind::Inner, None), (JoinKind::Inner, Some(differs())), (JoinKind::Full, Some(differs()))]
     {
-        // The long ones are kept when the others come, or the other way round.
+        // The long rows are either already in state or arrive second.
         for long in 0..2 {
             let spec = spec(kind, [false; 2], condition.clone(), None);
             let mut subtasks = Subtasks::new(spec, 1);
@@ -152,7 +153,7 @@ fn long_rows_are_joined_in_batches_that_are_no_larger_than_others() {
 }
 
 #[test]
-fn nulls_match_each_other_where_the_key_says_so() {
+fn nulls_match_on_null_safe_keys() {
     let mut spec = spec(JoinKind::Inner, [false; 2], None, None);
     spec.nulls_equal = vec![true];
     let mut subtasks = Subtasks::new(spec, 3);
@@ -165,7 +166,7 @@ fn nulls_match_each_other_where_the_key_says_so() {
 }
 
 #[test]
-fn filters_over_rows_that_only_come_keep_what_may_still_matter() {
+fn append_only_semi_and_anti_joins_keep_only_needed_rows() {
     let kept = |kind, conditional: bool| {
         let spec = spec(kind, [false; 2], conditional.then(less), None);
         let mut subtasks = Subtasks::new(spec, 1);
@@ -175,10 +176,10 @@ fn filters_over_rows_that_only_come_keep_what_may_still_matter() {
         subtasks.process(1, &inserts([plain(2, 1)].into_iter()), &mut folded);
         subtasks.rows_kept()
     };
-    // Left rows that have matched are gone, and one right row stands for its key.
+    // Matched left rows are dropped, and only one right row is kept per key.
     assert_eq!(kept(JoinKind::Semi, false), 2);
     assert_eq!(kept(JoinKind::Anti, false), 2);
-    // With a condition, every right row counts; (2, 1) has not matched.
+    // With a condition, every right row is kept. So is (2, 1), which has not matched.
     assert_eq!(kept(JoinKind::Semi, true), 5);
 }
 
@@ -203,7 +204,7 @@ fn all_rows_gone_no_state_is_left() {
 fn rows_that_are_not_written_for_their_time_to_live_are_forgotten() {
     let hand = Arc::new(AtomicI64::new(1_000_000));
     let ttl = |ttl_ms| StateTtl { ttl_ms: Some(ttl_ms), clock: Clock::Hand(Arc::clone(&hand)) };
-    // What a row is joined with later, by kind: to count its partners is to write it.
+    // The expected later matches for each kind. Updating a row's match count is a write, which refreshes its TTL.
     for (kind, retracting, partners) in
         [(JoinKind::Inner, [false; 2], 0), (JoinKind::Inner, [true; 2], 0), (JoinKind::Left, [true; 2], 1)]
     {
@@ -224,7 +225,7 @@ fn rows_that_are_not_written_for_their_time_to_live_are_forgotten() {
         let mut subtasks = subtasks.rescale(2, true);
         assert_eq!(process(&mut subtasks, 1, plain(2, 8)), 0, "{kind:?}");
         assert_eq!(process(&mut subtasks, 1, plain(1, 7)), partners, "{kind:?}");
-        // The right rows live longer.
+        // The right rows expire later.
         at(1_900);
         assert_eq!(process(&mut subtasks, 0, plain(1, 3)), 2, "{kind:?}");
         at(10_000);

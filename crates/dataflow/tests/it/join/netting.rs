@@ -11,7 +11,7 @@ use weir_types::graph::{JoinKind, JoinSpec};
 
 use super::subtasks::{Folded, Row, Subtasks, inserts, keyless, less, nested_loops, plain, spec, update};
 
-/// How many rows come and go for these changes.
+/// Processes `rows` and returns the number of changes emitted.
 fn changes(subtasks: &mut Subtasks, folded: &mut Folded, input: usize, rows: &[(RowOp, Row)]) -> usize {
     let before = folded.changes;
     subtasks.process(input, rows, folded);
@@ -19,7 +19,7 @@ fn changes(subtasks: &mut Subtasks, folded: &mut Folded, input: usize, rows: &[(
 }
 
 #[test]
-fn a_row_that_goes_and_comes_again_is_no_change() {
+fn retracting_and_reinserting_a_row_emits_nothing() {
     let rows = [plain(1, 1), plain(2, 2), Row { key: None, ..plain(0, 3) }];
     for (kind, input) in JoinKind::ALL.into_iter().flat_map(|kind| [(kind, 0), (kind, 1)]) {
         let mut subtasks = Subtasks::new(spec(kind, [true; 2], None, None), 1);
@@ -35,7 +35,7 @@ fn a_row_that_goes_and_comes_again_is_no_change() {
 }
 
 #[test]
-fn a_row_whose_partner_is_replaced_is_never_without_one() {
+fn replacing_a_match_never_leaves_a_row_unmatched() {
     for kind in JoinKind::ALL {
         let mut subtasks = Subtasks::new(spec(kind, [true; 2], None, None), 1);
         let mut folded = Folded::default();
@@ -47,7 +47,7 @@ fn a_row_whose_partner_is_replaced_is_never_without_one() {
 }
 
 #[test]
-fn a_row_that_changes_where_only_the_condition_looks_is_emitted_when_it_crosses() {
+fn update_of_a_condition_only_column_emits_when_the_condition_flips() {
     for kind in JoinKind::ALL {
         let output = if kind.is_filter() { vec![0] } else { vec![0, 5] };
         let spec = JoinSpec { output, ..spec(kind, [true; 2], Some(less()), None) };
@@ -65,10 +65,11 @@ fn a_row_that_changes_where_only_the_condition_looks_is_emitted_when_it_crosses(
 }
 
 #[test]
-fn a_value_that_moves_costs_what_the_rows_do_that_cross_it() {
+fn threshold_update_cost_is_proportional_to_the_rows_that_cross_it() {
     const ROWS: i64 = 2_000;
     let above = ident("left.n").gt(ident("right.n"));
-    // By kind: what is given of both rows, and what a row that crosses leads to. A left join says whether it is above.
+    // For each kind: the output columns, and the changes emitted per row that crosses the threshold. A left join's
+    // output shows whether the row is above it.
     for (kind, output, each) in [
         (JoinKind::Inner, vec![0], 1),
         (JoinKind::Semi, vec![0], 1),
@@ -79,7 +80,7 @@ fn a_value_that_moves_costs_what_the_rows_do_that_cross_it() {
         let spec = keyless(JoinSpec { output, ..spec(kind, [true; 2], Some(above.clone()), None) });
         let mut subtasks = Subtasks::new(spec.clone(), 1);
         let mut folded = Folded::default();
-        // Half of them are equal, and no more than the value at any time.
+        // Half of the rows are equal, and never exceed the threshold.
         let rows: Vec<Row> = (0..ROWS).map(|id| plain(id, id.max(ROWS / 2))).collect();
         subtasks.process(0, &inserts(rows.iter().cloned()), &mut folded);
         let mut value = ROWS / 2;
@@ -98,7 +99,7 @@ fn a_value_that_moves_costs_what_the_rows_do_that_cross_it() {
 }
 
 #[test]
-fn a_row_that_comes_again_lives_on_and_one_that_was_forgotten_is_back() {
+fn reinsert_refreshes_the_ttl_or_recreates_an_expired_row() {
     let hand = Arc::new(AtomicI64::new(0));
     let ttl = StateTtl { ttl_ms: Some(800), clock: Clock::Hand(Arc::clone(&hand)) };
     let mut subtasks = Subtasks::with_ttl(spec(JoinKind::Inner, [true; 2], None, None), 1, &[ttl.clone(), ttl]);

@@ -69,7 +69,7 @@ fn row() -> impl Strategy<Value = Row> {
     (key, -9i64..9, text, prop::option::weighted(0.9, 0i64..4)).prop_map(|(key, n, text, ts)| Row { key, n, text, ts })
 }
 
-/// A row that comes; dice that say whether one goes for it, which one, and what it keeps of that one.
+/// A new row, and random numbers that choose whether it replaces a row, which one, and which values it keeps.
 type Change = (Row, u8, u8);
 
 fn apply(changes: &[Change], retracting: bool, there: &mut Vec<Row>) -> Vec<(RowOp, Row)> {
@@ -139,7 +139,7 @@ fn pairs_that_are_compared_grow_with_the_result_and_not_with_the_square_of_the_r
             }
             let found = folded.changes as u64;
             assert!((each * rows as u64 - 4..each * rows as u64).contains(&found), "{found}");
-            // The first rows of either input are compared with the hundred that are there.
+            // The first rows of each input are compared with all 100 stored rows.
             assert!(subtasks.compared_pairs() <= found + 2 * 8 * 100, "{}", subtasks.compared_pairs());
         }
     }
@@ -206,7 +206,7 @@ fn rows_whose_time_is_over_leave_the_index() {
         subtasks.process(1, &inserts((0..10).map(|_| plain(1, -100))), &mut folded);
     }
     hand.store(1_200, Ordering::Relaxed);
-    // These take the slots of the even ones.
+    // These rows reuse the slots of the even rows.
     subtasks.process(0, &inserts((0..100).map(|n| plain(1, 1_000 + n))), &mut folded);
     let compared = subtasks.compared_pairs();
     subtasks.process(1, &update(plain(1, -100), plain(1, 50)), &mut folded);

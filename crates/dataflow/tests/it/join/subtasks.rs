@@ -56,7 +56,7 @@ pub(crate) fn less() -> Expr {
     ident("left.n").lt(ident("right.n"))
 }
 
-/// A join of two such inputs that gives all columns.
+/// Returns a join of two inputs of [`Row`] that outputs all columns.
 pub(crate) fn spec(
     kind: JoinKind,
     retracting: [bool; 2],
@@ -79,7 +79,7 @@ pub(crate) fn spec(
     }
 }
 
-/// The same join without a key, which one subtask runs.
+/// Removes the keys from a join, which must then run in one subtask.
 pub(crate) fn keyless(mut spec: JoinSpec) -> JoinSpec {
     spec.inputs.iter_mut().for_each(|input| input.keys.clear());
     JoinSpec { nulls_equal: Vec::new(), ..spec }
@@ -97,7 +97,7 @@ pub(crate) fn update(old: Row, new: Row) -> [(RowOp, Row); 2] {
     [(RowOp::UpdateBefore, old), (RowOp::UpdateAfter, new)]
 }
 
-/// What the join of these rows is, as SQL defines it.
+/// Computes the expected result with nested loops, as SQL defines it.
 pub(crate) fn nested_loops(
     spec: &JoinSpec,
     matches: impl Fn(&Row, &Row) -> bool,
@@ -135,28 +135,28 @@ fn output_schema(spec: &JoinSpec) -> SchemaRef {
     Arc::new(Schema::new(spec.output.iter().map(field).collect::<Vec<_>>()))
 }
 
-/// A row as text; a missing one is all nulls.
+/// Formats a row as strings. `None` becomes all NULLs.
 pub(crate) fn text_of(row: Option<&Row>) -> Vec<String> {
     let Some(Row { key, n, text, ts }) = row else { return vec!["NULL".to_owned(); 4] };
     let number = |value: &Option<i64>| value.map_or("NULL".to_owned(), |value| value.to_string());
     vec![number(key), n.to_string(), text.clone().unwrap_or_else(|| "NULL".to_owned()), number(ts)]
 }
 
-/// What a join has emitted, folded as it comes: how often each row is there.
+/// The materialised output of a join: the multiplicity of each row.
 #[derive(Debug, Default)]
 pub(crate) struct Folded {
     pub(crate) rows: BTreeMap<Vec<String>, usize>,
     pub(crate) retractions: usize,
-    /// Rows that came or went.
+    /// The number of inserts and retractions.
     pub(crate) changes: usize,
     pub(crate) batches: usize,
     /// Bytes of the largest batch.
     pub(crate) most_bytes: usize,
-    /// Rows may be taken back that came before this.
+    /// Allows retractions of rows emitted before this collector was created.
     pub(crate) unfounded: bool,
-    /// The earliest time in either of these columns, if there are any.
+    /// The earliest value in either timestamp column, if any.
     pub(crate) earliest_ts: Option<i64>,
-    /// What the partition of the next rows had passed before them.
+    /// The watermark of the partition that the next rows come from.
     pub(crate) passed: Option<i64>,
 }
 
@@ -172,7 +172,7 @@ impl Collector for Folded {
         self.changes += batch.len();
         self.most_bytes = self.most_bytes.max(batch.bytes());
         let options = FormatOptions::default().with_null("NULL");
-        // Times as numbers.
+        // Convert timestamps to numbers.
         let columns: Vec<ArrayRef> = batch
             .rows
             .columns()
@@ -209,7 +209,7 @@ impl Collector for Folded {
     }
 }
 
-/// See the module's documentation.
+/// All subtasks of a join.
 pub(crate) struct Subtasks {
     spec: JoinSpec,
     ttls: [StateTtl; 2],
@@ -226,7 +226,7 @@ impl Subtasks {
         Self::with_ttl(spec, p, &Default::default())
     }
 
-    /// The same, whose rows have a time to live.
+    /// Creates `p` subtasks with a state TTL for each input.
     pub(crate) fn with_ttl(spec: JoinSpec, p: usize, ttls: &[StateTtl; 2]) -> Self {
         let input = schema();
         let join = |index| {
@@ -238,7 +238,7 @@ impl Subtasks {
         Self { spec, ttls, list, snapshots: Snapshots::new() }
     }
 
-    /// Gives rows to an input.
+    /// Routes changes by key to one input of the subtasks.
     pub(crate) fn process(&mut self, input: usize, changes: &[(RowOp, Row)], out: &mut Folded) {
         let all = batch_of(&changes.iter().map(|(_, row)| row).collect::<Vec<_>>());
         let mut hashes = Vec::new();
@@ -265,7 +265,7 @@ impl Subtasks {
         self.advance_each(&vec![watermark; self.list.len()], out);
     }
 
-    /// Subtasks may differ in event time where inputs are idle.
+    /// Advances each subtask to its own watermark. Watermarks can differ when inputs are idle.
     pub(crate) fn advance_each(&mut self, watermarks: &[i64], out: &mut Folded) {
         for (join, &watermark) in self.list.iter_mut().zip(watermarks) {
             while join.advance(Watermark(watermark), out).unwrap() == Progress::More {}
@@ -288,7 +288,7 @@ impl Subtasks {
         self.list.iter().map(Operator::state_bytes).sum()
     }
 
-    /// Takes an incremental checkpoint, which completes or not.
+    /// Takes an incremental checkpoint, which fails unless `completes`.
     pub(crate) fn checkpoint(&mut self, completes: bool) {
         self.snapshots.checkpoint(self.list.iter_mut().map(|join| join as &mut dyn Operator), completes);
     }
@@ -303,12 +303,12 @@ impl Subtasks {
         files.collect()
     }
 
-    /// How many rows are kept.
+    /// Returns the number of rows in state.
     pub(crate) fn rows_kept(&mut self) -> u64 {
         self.savepoint().iter().flatten().map(|file| file.rows).sum()
     }
 
-    /// Goes on with `p` subtasks from a checkpoint or a savepoint.
+    /// Restores `p` subtasks from a checkpoint if `incremental`, otherwise from a savepoint.
     pub(crate) fn rescale(mut self, p: usize, incremental: bool) -> Self {
         let parts: Vec<OperatorSnapshot> = if incremental {
             self.checkpoint(true);

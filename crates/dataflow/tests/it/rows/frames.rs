@@ -32,7 +32,7 @@ const CALLS: [Call; 7] = [
     (AggregateFunction::Positional(Positional::PercentRank), None, DataType::Float64),
     (AggregateFunction::Positional(Positional::CumeDist), None, DataType::Float64),
 ];
-/// So many of them take any frame.
+/// The number of leading calls that support any frame.
 const FRAMED: usize = 4;
 
 fn subtasks(calls: &[Call], order: &[SortColumn], frame: Frame) -> (Subtasks, Folded) {
@@ -51,7 +51,7 @@ fn subtasks(calls: &[Call], order: &[SortColumn], frame: Frame) -> (Subtasks, Fo
     (Subtasks::new(make, &[KEY], 2), Folded { update_before: true, upsert_key: Some(vec![ID]), ..Folded::default() })
 }
 
-/// How far one row is behind another, as a frame measures it.
+/// Returns the signed distance from row `from` to row `to`, as a frame measures it.
 fn offset(by_rows: bool, order: &[SortColumn], rows: &[&Row], [from, to]: [usize; 2]) -> i128 {
     let side = compare(order, rows[to], rows[from]) as i128;
     let sort = order[0];
@@ -65,7 +65,7 @@ fn offset(by_rows: bool, order: &[SortColumn], rows: &[&Row], [from, to]: [usize
     }
 }
 
-/// The results of one row among those of its key, which are in order.
+/// Returns the expected results for row `own` among the sorted rows of its key.
 fn results(order: &[SortColumn], frame: Frame, rows: &[&Row], own: usize) -> Vec<String> {
     let Frame::Between { rows: by_rows, start, end } = frame else { panic!("{frame:?}") };
     let is_null = !by_rows && order[0].column == PRICE && rows[own].price.is_none();
@@ -78,7 +78,7 @@ fn results(order: &[SortColumn], frame: Frame, rows: &[&Row], own: usize) -> Vec
     let text = |value: Option<String>| value.unwrap_or_else(|| "NULL".to_owned());
     let before = rows.iter().filter(|other| compare(order, other, rows[own]).is_lt()).count();
     let until = rows.iter().filter(|other| compare(order, other, rows[own]).is_le()).count();
-    // Dealt out in turn, and then put in order.
+    // NTILE buckets: assign them round-robin, then sort.
     let mut parts: Vec<usize> = (0..rows.len()).map(|row| row % 3 + 1).collect();
     parts.sort_unstable();
     vec![
@@ -168,7 +168,7 @@ fn at(time: i64) -> Row {
 }
 
 #[test]
-fn sums_that_are_rounded_are_taken_back_as_they_were_emitted() {
+fn float_aggregates_are_retracted_exactly_as_emitted() {
     let calls = [AggregateFunction::Sum, AggregateFunction::Avg, AggregateFunction::VarPop];
     let calls = calls.map(|function| (function, Some(FLOAT), DataType::Float64));
     let ahead = |end| Frame::Between { rows: true, start: Some(0), end };
@@ -185,10 +185,10 @@ fn sums_that_are_rounded_are_taken_back_as_they_were_emitted() {
 }
 
 #[test]
-fn a_row_that_comes_among_thousands_changes_the_results_that_it_bears_on() {
+fn insert_into_a_large_partition_updates_only_affected_results() {
     let next = (AggregateFunction::Positional(Positional::NthValue(NonZeroU64::MIN)), Some(TEXT), DataType::Utf8);
     let lead = Frame::Between { rows: true, start: Some(1), end: Some(1) };
-    // The row before it gets another value; of the thirds, the last rows of two move on.
+    // LEAD changes for the preceding row. With NTILE(3), two rows at bucket boundaries change buckets.
     for (call, frame, expected) in [
         (next, lead, vec![("1200", "1202"), ("1200", "1201"), ("1201", "1202")]),
         (

@@ -56,7 +56,7 @@ pub(crate) fn input_schema() -> SchemaRef {
     ]))
 }
 
-/// The input's columns and these behind them.
+/// Returns the input schema followed by the `added` columns.
 pub(crate) fn output_schema(added: impl IntoIterator<Item = Field>) -> SchemaRef {
     let input = input_schema();
     let passed = input.fields().iter().map(|field| Field::clone(field));
@@ -76,7 +76,7 @@ pub(crate) fn batch_of(rows: &[&Row]) -> RecordBatch {
     RecordBatch::try_new(input_schema(), columns).unwrap()
 }
 
-/// Rows as the output shows them.
+/// Formats rows as strings.
 pub(crate) fn texts(rows: &RecordBatch) -> Vec<Vec<String>> {
     let options = FormatOptions::default().with_null("NULL");
     let columns: Vec<_> =
@@ -88,7 +88,7 @@ pub(crate) fn text_of(row: &Row) -> Vec<String> {
     texts(&batch_of(&[row])).remove(0)
 }
 
-/// Ids are given when rows come.
+/// Generates a row. Its id is assigned when it is inserted.
 pub(crate) fn row() -> impl Strategy<Value = Row> {
     let price = prop::option::weighted(0.9, prop_oneof![4 => -5i64..5, 1 => any::<i64>()]);
     let text = prop::option::weighted(0.9, prop_oneof!["[ab]{0,2}", "abcdefgh[xy]{0,2}"]);
@@ -97,14 +97,14 @@ pub(crate) fn row() -> impl Strategy<Value = Row> {
     )
 }
 
-/// What an operator emits, folded: by key if its output has one, else as a multiset.
+/// An operator's materialised output: by upsert key if it has one, otherwise as a multiset.
 #[derive(Debug, Default)]
 pub(crate) struct Folded {
     pub(crate) upsert_key: Option<Vec<usize>>,
     pub(crate) update_before: bool,
     pub(crate) rows: BTreeMap<Vec<String>, i64>,
     pub(crate) by_key: BTreeMap<Vec<String>, Vec<String>>,
-    /// Rows of the last call.
+    /// The changes emitted by the last call.
     pub(crate) emitted: Vec<(u8, Vec<String>)>,
 }
 
@@ -200,7 +200,7 @@ impl Subtasks {
         self.advance_each(&vec![watermark; self.list.len()], out);
     }
 
-    /// Subtasks may differ in event time where inputs are idle.
+    /// Advances each subtask to its own watermark. Watermarks can differ when inputs are idle.
     fn advance_each(&mut self, watermarks: &[i64], out: &mut Folded) {
         out.emitted.clear();
         for (operator, &watermark) in self.list.iter_mut().zip(watermarks) {
@@ -212,13 +212,13 @@ impl Subtasks {
         self.list.iter().map(|operator| operator.late_rows()).sum()
     }
 
-    /// Takes an incremental checkpoint, which completes or not.
+    /// Takes an incremental checkpoint, which fails unless `completes`.
     pub(crate) fn checkpoint(&mut self, completes: bool) {
         self.snapshots
             .checkpoint(self.list.iter_mut().map(|operator| operator.as_mut() as &mut dyn Operator), completes);
     }
 
-    /// The tables that have rows, as they are written.
+    /// Returns the written schemas of the non-empty state tables.
     pub(crate) fn schemas(&mut self) -> BTreeMap<String, SchemaRef> {
         let store = self.snapshots.store();
         let files = self.list.iter_mut().enumerate().flat_map(|(index, operator)| {
@@ -230,9 +230,9 @@ impl Subtasks {
         state.map(|state| (state.table, state.rows.schema())).collect()
     }
 
-    /// The rows of a savepoint's tables.
+    /// Takes a savepoint and returns its row count.
     pub(crate) fn rows_kept(&mut self) -> u64 {
-        // Checkpoints begin anew.
+        // Start a new chain of incremental checkpoints.
         self.snapshots = Snapshots::new();
         let store = self.snapshots.store();
         let tables =
@@ -243,7 +243,7 @@ impl Subtasks {
         files.map(|file| file.rows).sum()
     }
 
-    /// Goes on with `p` subtasks from a checkpoint or a savepoint.
+    /// Restores `p` subtasks from a checkpoint if `incremental`, otherwise from a savepoint.
     pub(crate) fn rescale(mut self, p: usize, incremental: bool) -> Self {
         let store = self.snapshots.store();
         let parts: Vec<OperatorSnapshot> = if incremental {
@@ -267,8 +267,7 @@ impl Subtasks {
     }
 }
 
-/// Checks that two subtasks which differ in event time, as they may where inputs are idle, are gone on from as if
-/// nothing had been.
+/// Checks that a restore does not change the results of two subtasks whose watermarks differ, as with idle inputs.
 pub(crate) fn check_idle(subtasks: impl Fn() -> Subtasks) {
     let row = |id: i64| {
         let key = Some(id as i32 % 12);
@@ -282,7 +281,7 @@ pub(crate) fn check_idle(subtasks: impl Fn() -> Subtasks) {
         subtasks.process(&inserts(0..24), &mut folded);
         subtasks.advance_each(&[30, 15], &mut folded);
         if restores {
-            // The second snapshot is taken before event time is the same for all keys.
+            // The second snapshot is taken while keys still have different watermarks.
             subtasks = subtasks.rescale(3, true).rescale(1, false);
         }
         subtasks.process(&inserts(24..48), &mut folded);
@@ -295,7 +294,7 @@ pub(crate) fn check_idle(subtasks: impl Fn() -> Subtasks) {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
-    /// Rows that come, and for rows that are there a dice that says whether they go, or are updated to the first of these.
+    /// New rows, and random numbers that select existing rows to delete or to update to the first new row.
     Batch(Vec<Row>, Vec<u8>),
     Watermark(i64),
     Checkpoint(bool),
@@ -313,7 +312,7 @@ pub(crate) fn events() -> impl Strategy<Value = Vec<Event>> {
     prop::collection::vec(event, 1..30)
 }
 
-/// Rows that are there, and the changes that lead to them.
+/// The current input rows, from which changes are generated.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     pub(crate) rows: Vec<Row>,
@@ -321,7 +320,7 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// The changes of a batch. Without `changing`, rows only come; without `before`, an update comes without what the row was.
+    /// Applies a batch and returns its changes: only inserts unless `changing`, and no `UpdateBefore` unless `before`.
     pub(crate) fn apply(&mut self, rows: &[Row], dice: &[u8], changing: bool, before: bool) -> Vec<(RowOp, Row)> {
         let mut changes = Vec::new();
         for (index, dice) in dice.iter().enumerate().filter(|_| changing) {
@@ -353,7 +352,7 @@ impl Live {
         changes
     }
 
-    /// The rows by key, older ones first.
+    /// Groups the rows by key, oldest first.
     pub(crate) fn by_key(&self) -> BTreeMap<Option<i32>, Vec<&Row>> {
         let mut keys: BTreeMap<Option<i32>, Vec<&Row>> = BTreeMap::new();
         self.rows.iter().for_each(|row| keys.entry(row.key).or_default().push(row));

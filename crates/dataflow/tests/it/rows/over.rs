@@ -37,7 +37,7 @@ fn calls() -> Vec<(AggregateSpec, Field)> {
     ]
 }
 
-/// The aggregates over some rows.
+/// Computes the expected aggregates over `rows`.
 fn aggregate(rows: &[&Row]) -> Vec<String> {
     let text = |value: Option<String>| value.unwrap_or_else(|| "NULL".to_owned());
     let prices = || rows.iter().filter_map(|row| row.price);
@@ -53,7 +53,7 @@ fn aggregate(rows: &[&Row]) -> Vec<String> {
     ]
 }
 
-/// Every row with its results. `rows` are of one key, in order.
+/// Returns each row with its expected results. `rows` are sorted and share one key.
 fn results(spec: &OverSpec, rows: &[&Row]) -> Vec<Vec<String>> {
     let distance = |from: &Row, to: &Row| match spec.order[0].column {
         TIME => from.time.abs_diff(to.time),
@@ -90,7 +90,7 @@ fn expected(spec: &OverSpec, live: &Live) -> BTreeMap<Vec<String>, i64> {
     all
 }
 
-/// Frames move on over the first of the calls, if no others are beside them.
+/// The number of leading calls whose frames slide incrementally, provided that no other call is present.
 const MOVING: usize = 4;
 
 fn spec(order: Vec<SortColumn>, frame: Frame, mode: OverMode) -> OverSpec {
@@ -135,7 +135,7 @@ proptest! {
             match event {
                 Event::Batch(mut rows, _) if !rows.is_empty() => {
                     if matches!(frame, Frame::Rows { .. }) {
-                        // The order of equal rows is the operator's choice: there are none.
+                        // Avoid ties, because their order is unspecified.
                         let taken: BTreeSet<i64> = live.rows.iter().map(|row| row.time).collect();
                         let mut seen = BTreeSet::new();
                         rows.retain(|row| !taken.contains(&row.time) && seen.insert(row.time));
@@ -193,7 +193,7 @@ proptest! {
             match event {
                 Event::Batch(rows, _) if !rows.is_empty() => {
                     subtasks.process(&live.apply(&rows, &[], false, false), &mut folded);
-                    // What was emitted before stays as it was.
+                    // Earlier output is never updated.
                     prop_assert_eq!(&folded.rows, &expected(&spec, &live));
                 }
                 Event::Batch(..) | Event::Watermark(_) => {}
@@ -204,7 +204,7 @@ proptest! {
     }
 
     #[test]
-    fn results_follow_rows_that_come_and_go(
+    fn results_match_the_reference_for_updating_input(
         rows in prop::option::of(prop::option::of(0u64..5)),
         order in orders(),
         input in prop_oneof![
@@ -214,7 +214,7 @@ proptest! {
         events in events(),
     ) {
         let (frame, order) = match rows {
-            // Ids tell all rows apart.
+            // The id breaks all ties.
             Some(preceding) => (Frame::Rows { preceding }, vec![order[0], sort(ID, false)]),
             None => (Frame::Range { preceding: None }, order),
         };
@@ -222,7 +222,7 @@ proptest! {
     }
 
     #[test]
-    fn results_over_a_stretch_of_time_follow_rows_that_come_and_go(reach in 0u64..20, descending in any::<bool>(), events in events()) {
+    fn time_range_frames_reflect_inserts_and_retractions(reach in 0u64..20, descending in any::<bool>(), events in events()) {
         let mode = OverMode::Updates { input: RowChanges::Retracts, update_before: true };
         follow(spec(vec![sort(TIME, descending)], Frame::Range { preceding: Some(reach) }, mode), &events);
     }
@@ -232,7 +232,7 @@ fn follow(spec: OverSpec, events: &[Event]) {
     let OverMode::Updates { input, update_before } = &spec.mode else { panic!("{:?}", spec.mode) };
     let mut subtasks = subtasks(&spec, 2);
     let mut live = Live::default();
-    // Without what rows were, those that take it in know them by their key.
+    // Without `UpdateBefore`, consumers identify rows by key.
     let upsert_key = (!update_before).then(|| vec![ID]);
     let mut folded = Folded { upsert_key, update_before: *update_before, ..Folded::default() };
     for event in events {
@@ -254,7 +254,7 @@ fn follow(spec: OverSpec, events: &[Event]) {
 }
 
 #[test]
-fn the_tables_that_restore_plans_expect_are_those_that_are_written() {
+fn written_state_tables_match_the_restore_plan_schemas() {
     let updates = OverMode::Updates { input: RowChanges::Retracts, update_before: true };
     for (preceding, mode) in [(None, OverMode::EventTime), (Some(3), OverMode::EventTime), (None, updates)] {
         let spec = spec(vec![sort(TIME, false)], Frame::Rows { preceding }, mode);
@@ -274,7 +274,7 @@ fn the_tables_that_restore_plans_expect_are_those_that_are_written() {
     }
 }
 
-/// The greatest batch, and the counts beside all rows.
+/// The size of the largest batch, and the count emitted with each row.
 #[derive(Default)]
 struct Counts(usize, Vec<i64>);
 
@@ -289,7 +289,7 @@ impl Collector for Counts {
 #[test]
 fn very_many_rows_of_a_key_come_in_batches_of_bounded_size() {
     const ROWS: i64 = 20_000;
-    // The first one is alone, then there are two at every instant.
+    // The first timestamp has one row, and every later one has two.
     let time_of = |row: i64| (row + 1) / 2;
     let until = |time: i64| (2 * time + 1).clamp(0, ROWS);
     let of_range = |row: i64| until(time_of(row)) - if time_of(row) < 4 { 0 } else { until(time_of(row) - 4) };
@@ -330,7 +330,7 @@ fn rows_that_the_end_of_input_has_released_do_not_come_again_after_a_restore() {
 }
 
 #[test]
-fn rows_that_one_subtask_has_emitted_are_not_emitted_again_beside_those_of_another() {
+fn rows_are_not_emitted_again_after_merging_subtasks_with_different_watermarks() {
     for preceding in [None, Some(3), Some(20)] {
         for frame in [Frame::Rows { preceding }, Frame::Range { preceding }] {
             let spec = spec(vec![sort(TIME, false)], frame, OverMode::EventTime);
@@ -339,7 +339,7 @@ fn rows_that_one_subtask_has_emitted_are_not_emitted_again_beside_those_of_anoth
     }
 }
 
-/// The number of rows so far that a new row of a key comes with.
+/// Inserts a row for `key` and returns the running count emitted with it.
 fn count(subtasks: &mut Subtasks, live: &mut Live, mode: &OverMode, key: i32) -> String {
     let price = None;
     let text = Some("a".to_owned());
@@ -355,7 +355,7 @@ fn count(subtasks: &mut Subtasks, live: &mut Live, mode: &OverMode, key: i32) ->
 }
 
 #[test]
-fn keys_to_which_no_row_comes_for_their_time_to_live_are_forgotten() {
+fn inactive_keys_expire_after_their_ttl() {
     let hand = Arc::new(AtomicI64::new(1_000_000));
     let ttl = StateTtl { ttl_ms: Some(800), clock: Clock::Hand(Arc::clone(&hand)) };
     let updates = OverMode::Updates { input: RowChanges::Inserts, update_before: true };
@@ -386,7 +386,7 @@ fn keys_to_which_no_row_comes_for_their_time_to_live_are_forgotten() {
 }
 
 #[test]
-fn many_keys_go_in_steps() {
+fn many_keys_expire_incrementally() {
     let hand = Arc::new(AtomicI64::new(1_000_000));
     let ttl = StateTtl { ttl_ms: Some(800), clock: Clock::Hand(Arc::clone(&hand)) };
     let updates = OverMode::Updates { input: RowChanges::Inserts, update_before: true };

@@ -16,16 +16,16 @@ use weir_types::graph::{
 use super::harness::{Event, FLAG, Folded, ID, KEY, Live, PRICE, Row, Subtasks, TIME, events, input_schema, sort};
 use super::plain::{Quantifier, first_match};
 
-/// What a variable asks of a row.
+/// The row condition of a pattern variable.
 #[derive(Clone, Copy, Debug)]
 enum Asks {
     Nothing,
     Flag,
     /// A price below this.
     Below(i64),
-    /// A price below that of the last row of a variable; of the row before, if that is its own.
+    /// The price is below that of the given variable's last row, or of the previous row for a self-reference.
     Falls(usize),
-    /// No more than so many rows of a variable, this one taken in.
+    /// The given variable has at most this many rows, including the current row.
     Few(usize, i64),
 }
 
@@ -39,7 +39,7 @@ fn asks() -> impl Strategy<Value = Asks> {
     ]
 }
 
-/// Variables such that the last one leaves all to others, and something has to match.
+/// Generates a pattern whose last variable is reluctant and that cannot match zero rows.
 fn pattern() -> impl Strategy<Value = Vec<(Quantifier, Asks)>> {
     let quantifier = (0usize..3, 0usize..4, any::<bool>()).prop_map(|(rows_min, more, greedy)| {
         let rows_max = if more == 3 { usize::MAX } else { (rows_min + more).max(1) };
@@ -62,7 +62,7 @@ fn pattern() -> impl Strategy<Value = Vec<(Quantifier, Asks)>> {
     })
 }
 
-/// The same by definition: `rows` are those from the first one of a match on.
+/// Evaluates a row condition by definition. `rows` starts at the first row of the match.
 fn holds(asks: Asks, taker: usize, before: &[usize], rows: &[&Row], row: usize) -> bool {
     let price = rows[row].price;
     match asks {
@@ -112,7 +112,7 @@ fn count() -> AggregateSpec {
     AggregateSpec { function: AggregateFunction::Count, argument: None, distinct: false, filter: None }
 }
 
-/// Gives the key, the first row's id, and how many rows each variable has.
+/// Returns a spec that outputs the key, the first row's id, and the row count of each variable.
 fn spec(pattern: &[(Quantifier, Asks)], skip: SkipTo, within_ms: i64) -> PatternSpec {
     let counts =
         (0..pattern.len()).map(|variable| PatternValue { variable: Some(variable), of: ValueOf::All(count()) });
@@ -135,7 +135,7 @@ fn output(width: usize) -> SchemaRef {
     Arc::new(Schema::new([key, number("first".to_owned())].into_iter().chain(counts).collect::<Vec<_>>()))
 }
 
-/// All matches among the rows of a key, in order.
+/// Returns all matches among the rows of one key, in order.
 fn matches(pattern: &[(Quantifier, Asks)], rows: &[&Row], skip: SkipTo, within_ms: i64) -> Vec<(i64, Vec<usize>)> {
     let quantifiers: Vec<Quantifier> = pattern.iter().map(|(quantifier, _)| *quantifier).collect();
     let mut found = Vec::new();

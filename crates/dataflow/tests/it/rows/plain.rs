@@ -1,6 +1,6 @@
 //! A slow and simple reference implementation of pattern matching, which tries every assignment of rows to variables.
 
-/// How many rows a variable takes, and whether it leaves those that it could take to others.
+/// How many rows a variable matches, and whether it is greedy.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Quantifier {
     pub(crate) rows_min: usize,
@@ -8,11 +8,11 @@ pub(crate) struct Quantifier {
     pub(crate) greedy: bool,
 }
 
-/// Whether a variable could take a row, given how many rows each variable has before it.
+/// Tests whether a variable can match a row, given each variable's row count before that row.
 pub(crate) type Test<'a> = &'a dyn Fn(usize, &[usize], usize) -> bool;
 
-/// How many rows each variable has in the first match of the rows up to `rows`: the shortest, and of these the one that has the most rows for
-/// the first variable, then for the second …
+/// Returns each variable's row count in the first match within `rows` rows. The shortest match wins; ties go to the one
+/// with the most rows for the first variable, then for the second, and so on.
 pub(crate) fn first_match(pattern: &[Quantifier], rows: usize, test: Test<'_>) -> Option<Vec<usize>> {
     (1..=rows).find_map(|length| {
         let mut all = Vec::new();
@@ -21,7 +21,7 @@ pub(crate) fn first_match(pattern: &[Quantifier], rows: usize, test: Test<'_>) -
     })
 }
 
-/// All ways to share out so many rows, in order.
+/// Collects all ways to distribute `left` rows among the variables, in order.
 fn shares(pattern: &[Quantifier], left: usize, counts: &mut Vec<usize>, all: &mut Vec<Vec<usize>>) {
     let Some(quantifier) = pattern.get(counts.len()) else {
         if left == 0 {
@@ -42,14 +42,14 @@ fn is_match(pattern: &[Quantifier], counts: &[usize], test: Test<'_>) -> bool {
     let mut last = None::<usize>;
     for (variable, &count) in counts.iter().enumerate() {
         for _ in 0..count {
-            // Those that were left before, and could have taken the row.
+            // Earlier variables that were exited or skipped, and might have matched the row.
             let mut left = last.unwrap_or(0)..variable;
             if !test(variable, &before, row) || left.any(|other| pattern[other].greedy && test(other, &before, row)) {
                 return false;
             }
             last = Some(variable);
             if row + 1 == counts.iter().sum::<usize>() {
-                // Whether anything more comes is decided with the last row.
+                // The last row determines whether the match continues.
                 let mut behind = variable..pattern.len() - 1;
                 return !behind.any(|other| pattern[other].greedy && test(other, &before, row));
             }

@@ -50,12 +50,12 @@ fn folded(spec: &RankSpec) -> Folded {
     let mut key = spec.keys.clone();
     key.extend((spec.rank_column && !spec.is_single()).then_some(WIDTH));
     let upsert_key = spec.updates_places().then_some(key);
-    // Rows that come and go are never updated.
+    // Without an upsert key, rows are only inserted and deleted.
     let update_before = spec.update_before || upsert_key.is_none();
     Folded { upsert_key, update_before, ..Folded::default() }
 }
 
-/// The ranks of rows, sorted.
+/// Returns the ranks of sorted rows.
 fn ranks(spec: &RankSpec, rows: &[&Row]) -> Vec<u64> {
     let mut ranks: Vec<u64> = Vec::new();
     for index in 0..rows.len() {
@@ -75,7 +75,7 @@ fn ranks(spec: &RankSpec, rows: &[&Row]) -> Vec<u64> {
     ranks
 }
 
-/// Whether the output is a right answer over the rows that are there.
+/// Checks that the output is a valid ranking of the current rows.
 fn check(spec: &RankSpec, rows: BTreeMap<Option<i32>, Vec<&Row>>, found: &BTreeMap<Vec<String>, i64>) {
     let mut left = found.clone();
     for (key, mut rows) in rows {
@@ -84,7 +84,7 @@ fn check(spec: &RankSpec, rows: BTreeMap<Option<i32>, Vec<&Row>>, found: &BTreeM
         let passes = |rank: &u64| *rank >= spec.from && spec.to.is_none_or(|to| *rank <= to);
         let ranked: Vec<(u64, &Row)> =
             ranks(spec, &rows).into_iter().zip(rows.iter().copied()).filter(|(rank, _)| passes(rank)).collect();
-        // Every place is taken by a row that is equal to the one that sorting puts there.
+        // Each rank must hold a row that ties with the one that sorting puts there.
         let mut candidates: Vec<(&Row, Vec<String>)> = rows.iter().copied().zip(texts).collect();
         for (rank, expected) in ranked {
             let with_rank = |text: &[String]| {
@@ -154,12 +154,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
     #[test]
-    fn ranks_follow_rows_that_only_come(spec in specs(), events in events()) {
+    fn ranks_are_correct_for_append_only_input(spec in specs(), events in events()) {
         run(&spec, &events);
     }
 
     #[test]
-    fn ranks_follow_rows_that_are_taken_back(spec in specs(), events in events()) {
+    fn ranks_are_correct_with_retractions(spec in specs(), events in events()) {
         run(&RankSpec { input: RowChanges::Retracts, ..spec }, &events);
     }
 
@@ -224,7 +224,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_kept_of_rows_that_are_all_taken_back(rows in prop::collection::vec(super::harness::row(), 1..60)) {
+    fn state_is_empty_after_all_rows_are_retracted(rows in prop::collection::vec(super::harness::row(), 1..60)) {
         let spec = RankSpec { input: RowChanges::Retracts, ..spec(vec![sort(PRICE, true)], 1, Some(3)) };
         let mut subtasks = subtasks(&spec, 1);
         let mut folded = folded(&spec);
@@ -247,7 +247,7 @@ fn inserts(rows: &[Row]) -> Vec<(RowOp, Row)> {
 }
 
 #[test]
-fn windows_that_one_subtask_has_ranked_take_no_rows_beside_those_of_another() {
+fn ranked_windows_stay_closed_after_merging_subtasks_with_different_watermarks() {
     let spec = spec(vec![sort(PRICE, true)], 1, Some(2));
     let spec = RankSpec { keys: vec![KEY, TIME], window_end: Some(TIME), ..spec };
     check_idle(|| subtasks(&spec, 2));
@@ -268,7 +268,7 @@ fn over_inserts_no_more_rows_are_kept_than_may_pass() {
 }
 
 #[test]
-fn of_rows_of_the_same_instant_the_first_or_the_last_to_come_stays() {
+fn timestamp_ties_keep_the_first_or_last_arrival() {
     for (descending, newest_first, price) in [(false, false, "1"), (true, true, "4")] {
         let spec = RankSpec { newest_first, ..spec(vec![sort(TIME, descending)], 1, Some(1)) };
         let mut subtasks = subtasks(&spec, 1);
@@ -281,13 +281,13 @@ fn of_rows_of_the_same_instant_the_first_or_the_last_to_come_stays() {
 }
 
 #[test]
-fn the_newest_row_passes_and_one_from_before_the_state_began_can_still_be_taken_back() {
+fn newest_row_is_emitted_and_a_row_older_than_the_state_can_be_retracted() {
     let spec = RankSpec { newest_first: true, input: RowChanges::Retracts, ..spec(Vec::new(), 1, Some(1)) };
     let mut first = subtasks(&spec, 1);
     let mut folded = folded(&spec);
     for (changes, left) in [
         (vec![(RowOp::Insert, 1), (RowOp::Insert, 2)], "2"),
-        // An older version goes late.
+        // An older version is retracted late.
         (vec![(RowOp::Delete, 1)], "2"),
         (vec![(RowOp::Insert, 3)], "3"),
         (vec![(RowOp::UpdateBefore, 3)], "2"),
@@ -341,7 +341,7 @@ fn long_lists_are_ranked_as_short_ones() {
 }
 
 #[test]
-fn the_tables_that_restore_plans_expect_are_those_that_are_written() {
+fn written_state_tables_match_the_restore_plan_schemas() {
     for to in [1, 3] {
         let spec = spec(vec![sort(PRICE, true)], 1, Some(to));
         let mut subtasks = subtasks(&spec, 1);
@@ -366,7 +366,7 @@ fn state_that_is_not_written_for_its_time_to_live_is_forgotten_in_snapshots_too(
         let mut live = Live::default();
         let mut process = |subtasks: &mut Subtasks, prices: &[i64]| {
             let rows: Vec<Row> = prices.iter().map(|price| plain(*price, 0)).collect();
-            // What comes is told anew: those that take it in have forgotten as much.
+            // Use a new collector, because downstream state expires as well.
             let mut folded = folded(&spec);
             subtasks.process(&live.apply(&rows, &[], false, false), &mut folded);
             folded.rows.keys().map(|row| row[PRICE].clone()).collect::<Vec<_>>()
@@ -377,7 +377,7 @@ fn state_that_is_not_written_for_its_time_to_live_is_forgotten_in_snapshots_too(
         assert_eq!(process(&mut subtasks, &[7, 7, 7]), if spec.is_single() { vec![] } else { vec!["7".to_owned()] });
         hand.store(start + 950, Ordering::Relaxed);
         let mut subtasks = subtasks.rescale(2, true);
-        // The greater ones are gone, the others are not; over inserts, one of them was kept.
+        // The higher-priced rows have expired, but not the others. With append-only input, only one of those was kept.
         let expected: &[&str] = if spec.input == RowChanges::Inserts { &["5"] } else { &[] };
         assert_eq!(process(&mut subtasks, &[5]), expected, "{spec:?}");
         hand.store(start + 1450, Ordering::Relaxed);

@@ -7,7 +7,7 @@ use weir_state::columns::CLOCK;
 
 use super::*;
 
-/// Counts rows by city in windows of the time that a hand shows.
+/// Creates an operator that counts rows by city in processing-time windows, using the manual clock `hand`.
 fn operator(window: WindowSpec, hand: &Arc<AtomicI64>) -> Box<dyn Operator> {
     let mut spec = spec(window, &[CITY]);
     spec.time_column = None;
@@ -72,7 +72,7 @@ fn windows_that_overlap_do_not_fire_again_after_a_restore() {
         let snapshots = Snapshots::new();
         let store = snapshots.store();
         let tables = first.freeze(Since::Start, &uncounted()).unwrap().tables;
-        // Event time has come to nothing, and does not matter.
+        // Event time has not advanced, and is irrelevant here.
         let part = part(write_tables(tables, &store, "s").unwrap(), first.horizon().unwrap().least_ms());
 
         let mut second = operator(window, &hand);
@@ -84,7 +84,7 @@ fn windows_that_overlap_do_not_fire_again_after_a_restore() {
         assert_eq!(out.ends, [120]);
         assert_eq!(out.rows.last().unwrap()[1], "2");
 
-        // Snapshots of earlier versions have the event time in this place, which says nothing about the clock.
+        // Snapshots of earlier versions store event time here, which is unrelated to processing time.
         let earlier = |field: &Field| {
             let mut field = field.clone();
             field.metadata_mut().remove(CLOCK);
@@ -97,7 +97,7 @@ fn windows_that_overlap_do_not_fire_again_after_a_restore() {
 }
 
 #[test]
-fn windows_that_have_fired_in_one_subtask_do_not_fire_again_beside_rows_of_an_idle_one() {
+fn windows_do_not_fire_again_after_merging_with_an_idle_subtask() {
     let hop = WindowSpec::Hop { size_ms: 20, slide_ms: 10, offset_ms: 0 };
     let hand = Arc::new(AtomicI64::new(103));
     let mut out = Emitted::default();
@@ -105,7 +105,7 @@ fn windows_that_have_fired_in_one_subtask_do_not_fire_again_beside_rows_of_an_id
     let rows = [sample(0, 5), Row { city: 2, ..sample(1, 5) }];
     subtasks[0].process(Batch::inserts(batch_of(&rows[..1])), &mut out).unwrap();
     assert_eq!(subtasks[0].on_clock(110, &mut out).unwrap(), Progress::Done);
-    // The other one gets its first row now.
+    // The second subtask receives its first row.
     hand.store(115, Ordering::Relaxed);
     subtasks[1].process(Batch::inserts(batch_of(&rows[1..])), &mut out).unwrap();
     let snapshots = Snapshots::new();

@@ -6,7 +6,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn at_any_parallelism_every_key_goes_on_from_the_event_time_that_it_had(
+    fn every_key_resumes_from_its_own_watermark_at_any_parallelism(
         window in window(),
         rows in prop::collection::vec(row(), 2..120),
         reached in [-70i64..120, -70i64..120],

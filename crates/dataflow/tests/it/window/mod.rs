@@ -153,7 +153,7 @@ fn output_schema(keys: &[usize]) -> SchemaRef {
     Arc::new(Schema::new(fields))
 }
 
-/// What an operator emits: result rows as text, and the ids of late rows.
+/// An operator's output: result rows as strings, and the ids of late rows.
 #[derive(Debug, Default)]
 struct Emitted {
     rows: Vec<Vec<String>>,
@@ -211,7 +211,7 @@ impl Subtasks {
         Self { spec, batch_rows, list, snapshots: Snapshots::new() }
     }
 
-    /// Takes an incremental checkpoint, which completes or not.
+    /// Takes an incremental checkpoint, which fails unless `completes`.
     fn checkpoint(&mut self, completes: bool) {
         self.snapshots
             .checkpoint(self.list.iter_mut().map(|operator| operator.as_mut() as &mut dyn Operator), completes);
@@ -236,7 +236,7 @@ impl Subtasks {
         self.advance_each(&vec![watermark; self.list.len()], out);
     }
 
-    /// Subtasks may differ in event time where inputs are idle.
+    /// Advances each subtask to its own watermark. Watermarks can differ when inputs are idle.
     fn advance_each(&mut self, watermarks: &[i64], out: &mut Emitted) {
         for (operator, &watermark) in self.list.iter_mut().zip(watermarks) {
             let mut own = Emitted::default();
@@ -251,7 +251,7 @@ impl Subtasks {
         }
     }
 
-    /// Takes a checkpoint and goes on from it with `p` subtasks.
+    /// Takes a checkpoint and restores `p` subtasks from it.
     fn rescale_incrementally(mut self, p: u32) -> Self {
         self.checkpoint(true);
         let parts = self.snapshots.newest(self.list.iter().map(|operator| operator.as_ref()));
@@ -268,7 +268,7 @@ impl Subtasks {
         }
     }
 
-    /// Takes a savepoint and goes on from it with `p` subtasks.
+    /// Takes a savepoint and restores `p` subtasks from it.
     fn rescale(mut self, p: u32) -> Self {
         let store = self.snapshots.store();
         let mut next = Self::new(self.spec.clone(), p, self.batch_rows);
@@ -276,7 +276,7 @@ impl Subtasks {
         for (index, mut operator) in std::mem::take(&mut self.list).into_iter().enumerate() {
             let frozen = operator.freeze(Since::Start, &uncounted()).unwrap();
             let part = part_of(operator.as_ref(), Vec::new());
-            // What the operator does after the barrier must not show in the snapshot.
+            // Changes after the barrier must not appear in the snapshot.
             let late = Row {
                 id: -1,
                 ts: 1_000_000,
@@ -306,9 +306,9 @@ impl Subtasks {
 #[derive(Clone, Debug)]
 enum Event {
     Rows(Vec<Row>),
-    /// Event time goes on by this much.
+    /// Advances the watermark by this amount.
     Watermark(i64),
-    /// An incremental checkpoint, which completes or not.
+    /// An incremental checkpoint, and whether it completes.
     Checkpoint(bool),
     /// A savepoint or an incremental checkpoint, and a restore with this parallelism.
     Restore(u32, bool),
@@ -360,7 +360,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 
 fn window() -> impl Strategy<Value = WindowSpec> {
     let tumble = (1i64..40, -50i64..50).prop_map(|(size_ms, offset_ms)| WindowSpec::Tumble { size_ms, offset_ms });
-    // Of many slices, some are merged in advance.
+    // Include windows with many slices, for which some slices are pre-merged.
     let more = prop_oneof![3 => 0i64..30, 1 => 30i64..300];
     let hop = (1i64..15, more, -50i64..50).prop_map(|(slide_ms, more, offset_ms)| WindowSpec::Hop {
         size_ms: slide_ms + more,
@@ -475,7 +475,7 @@ fn a_growing_window_has_its_rows_in_the_same_order_after_a_restore() {
         let mut out = Emitted::default();
         windows.process(Batch::inserts(batch_of(&[sample(0, 12)])), &mut out).unwrap();
         assert_eq!(windows.advance(Watermark(19), &mut out).unwrap(), Progress::Done);
-        // Two windows of its time have ended, the third has not.
+        // Two of this row's windows have ended, but the third has not.
         windows.process(Batch::inserts(batch_of(&[sample(1, 5)])), &mut out).unwrap();
         if restores {
             let snapshots = Snapshots::new();
@@ -565,7 +565,7 @@ fn state_of_another_query_is_refused() {
     assert_eq!(restored(spec(tumble(30), &[NAME])).unwrap_err().code, Code::FailedPrecondition);
 }
 
-/// Gives an operator back what a subtask has written, as if its columns had been others.
+/// Restores a snapshot part after transforming its columns with `column`.
 fn restore_as(
     operator: &mut dyn Operator,
     store: &LocalDirectory,
@@ -583,7 +583,7 @@ fn restore_as(
 }
 
 #[test]
-fn state_is_matched_by_what_columns_are_and_not_by_their_names() {
+fn state_columns_are_matched_by_id_and_not_by_name() {
     let directory = tempfile::tempdir().unwrap();
     let store = LocalDirectory::new(directory.path());
     let mut subtasks = Subtasks::new(spec(tumble(10), &[NAME]), 1, 10);

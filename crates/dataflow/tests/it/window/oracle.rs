@@ -7,7 +7,7 @@ pub(super) struct Oracle {
     window: WindowSpec,
     keys: Vec<usize>,
     watermark: i64,
-    /// By start, end and key.
+    /// The rows of open windows, by start, end and key.
     pub(super) open: BTreeMap<(i64, i64, Vec<String>), Vec<Row>>,
 }
 
@@ -16,7 +16,7 @@ impl Oracle {
         Self { window, keys: keys.to_vec(), watermark: i64::MIN, open: BTreeMap::new() }
     }
 
-    /// By definition: the windows that hold a row, by trying every start.
+    /// Returns the windows that contain `ts`, by trying every start.
     pub(super) fn windows_of(&self, ts: i64) -> Vec<(i64, i64)> {
         let every = |size: i64, distance: i64, offset: i64| {
             let starts = (ts - size + 1..=ts).filter(move |start| (start - offset) % distance == 0);
@@ -34,7 +34,7 @@ impl Oracle {
         }
     }
 
-    /// Whether the row is late.
+    /// Adds a row and returns whether it is late.
     pub(super) fn add(&mut self, row: &Row) -> bool {
         let key: Vec<String> = self
             .keys
@@ -55,7 +55,7 @@ impl Oracle {
         open.is_empty()
     }
 
-    /// The row's own session joins all open ones of its key that it overlaps or touches.
+    /// Merges the row's session with all open sessions of its key that it overlaps or touches.
     pub(super) fn add_to_session(&mut self, row: &Row, key: Vec<String>) -> bool {
         let (mut start, mut end) = self.windows_of(row.ts)[0];
         let touched = |(other_start, other_end, other): &&(i64, i64, Vec<String>)| {
@@ -76,7 +76,7 @@ impl Oracle {
 
     pub(super) fn advance(&mut self, watermark: i64) -> Vec<Vec<String>> {
         self.watermark = watermark;
-        // At its end, a row may still continue a session.
+        // A row exactly at a session's end can still extend it.
         let last = if matches!(self.window, WindowSpec::Session { .. }) { 0 } else { 1 };
         let due: Vec<_> = self.open.keys().filter(|(_, end, _)| end - last <= watermark).cloned().collect();
         due.into_iter().map(|at| self.result(&at)).collect()
@@ -103,7 +103,7 @@ pub(super) fn decimal_text(unscaled: i128, scale: usize) -> String {
     format!("{}{whole}.{fraction}", if unscaled < 0 { "-" } else { "" })
 }
 
-/// Half away from zero.
+/// Divides, rounding half away from zero.
 pub(super) fn divide_rounded(a: i128, b: i128) -> i128 {
     let doubled = 2 * a.abs() + b;
     (doubled / (2 * b)) * a.signum()
@@ -114,7 +114,7 @@ pub(super) fn float_text(value: f64) -> String {
     ArrayFormatter::try_new(&array, &FormatOptions::default()).unwrap().value(0).to_string()
 }
 
-/// Variance or deviation of whole numbers by definition, out of the distances between all of them.
+/// Computes the variance or standard deviation of integers from their pairwise distances.
 pub(super) fn spread(ints: &[i32], sample: bool, root: bool) -> String {
     let count = ints.len() as i128;
     let less = i128::from(sample);

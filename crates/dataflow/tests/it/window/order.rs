@@ -2,10 +2,10 @@
 
 use super::*;
 
-/// Rows before either of two checkpoints and behind them, and what the window comes to.
+/// A window, the rows before, between and after two checkpoints, and the expected result.
 type Case = (WindowSpec, [Vec<Row>; 3], [&'static str; 3]);
 
-/// A window over several slices, and one of two sessions that a row joins.
+/// Returns two cases: a window of several slices, and two sessions that a row merges.
 fn joined() -> [Case; 2] {
     let hop = WindowSpec::Hop { size_ms: 30, slide_ms: 10, offset_ms: 0 };
     let of_hop = [vec![sample(0, 12)], vec![sample(1, 13)], vec![sample(0, 25), sample(2, 26)]];

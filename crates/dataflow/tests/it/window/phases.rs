@@ -5,7 +5,7 @@ use weir_types::graph::{OperatorSpec, Phases};
 
 use super::*;
 
-/// Both ways to the same windows.
+/// The one-phase and two-phase forms of the same window aggregation.
 struct Ways {
     spec: WindowAggregateSpec,
     output: SchemaRef,
@@ -69,7 +69,7 @@ impl Ways {
         assert_eq!(both[0], both[1]);
     }
 
-    /// Each goes on from what the other has kept.
+    /// Restores each form from the state of the other.
     fn swap(&mut self, watermark: i64) {
         let store = Snapshots::new().store();
         let mut restored = [Self::combined(&self.phases, &self.output), Self::whole(&self.spec, &self.output)];
@@ -109,8 +109,8 @@ proptest! {
 }
 
 #[test]
-fn the_first_of_all_times_has_its_window_in_two_phases_too() {
-    // The slice of a week around it begins earlier.
+fn earliest_timestamp_gets_its_window_in_two_phase_aggregation() {
+    // The week-long slice that contains this row starts before the earliest timestamp.
     let mut ways = Ways::new(WindowSpec::Tumble { size_ms: 604_800_000, offset_ms: 1 }, &[NAME]);
     let row = Row {
         id: 1,

@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_other_rows_hold_does_not_fail_a_cast() {
+    fn values_outside_the_slice_do_not_fail_a_cast() {
         let mut lists = ListBuilder::new(StringBuilder::new());
         for text in ["x", "1", "y"] {
             lists.append_value([Some(text)]);

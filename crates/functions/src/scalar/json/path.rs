@@ -403,7 +403,7 @@ mod tests {
         assert_eq!(Path::parse("$").unwrap().find("{\"a\": 1"), PathResult::Error("the input is not valid JSON"));
     }
 
-    /// Flink takes these paths and lacks the library to follow them.
+    /// Flink accepts these paths, but lacks the library to evaluate them.
     #[test]
     fn filters_ask_for_members_and_for_elements_of_lists() {
         assert_eq!(find("$.a.b[?(@.c)].c"), PathResult::Many(vec!["\"x\"", "\"y\""]));
@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_path_is_refused_with_the_reason() {
+    fn invalid_paths_are_rejected_with_a_reason() {
         for (path, reason) in [
             ("$.", "a name is missing after a dot"),
             ("$[a]", "[a] is not an index, a quoted name or [*]"),

@@ -19,7 +19,7 @@ fn evaluate(function: &str, column: ArrayRef, argument: Expr) -> Vec<Option<i32>
 }
 
 #[test]
-fn a_field_of_a_null_row_is_null_whatever_lies_beneath() {
+fn field_of_a_null_row_is_null_regardless_of_the_child_value() {
     let values: ArrayRef = Arc::new(Int32Array::from(vec![Some(1), Some(2), None, Some(4)]));
     let fields = Fields::from(vec![ArrowField::new("a", DataType::Int32, true)]);
     let nulls = NullBuffer::from(vec![true, false, true, true]);

@@ -312,7 +312,7 @@ mod tests {
 
     use super::*;
 
-    /// What `Matcher.find` of Java 17 finds, or none.
+    /// The expected values are the results of `Matcher.find` in Java 17.
     #[test]
     fn patterns_match_as_in_java() {
         for (pattern, text, expected) in [
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_crate_would_read_otherwise_is_refused() {
+    fn patterns_that_the_regex_crate_interprets_differently_are_rejected() {
         for (pattern, reason) in [
             ("(?U)\\w", Refused::Unknown("the flag U is not supported")),
             ("a**", Refused::Malformed),

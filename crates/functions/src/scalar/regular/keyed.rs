@@ -177,7 +177,7 @@ mod tests {
 
     use super::*;
 
-    /// Patterns that are searches, with how many groups they have.
+    /// Patterns that compile to a `Keyed` search, with their group counts.
     const SEARCHES: [(&str, usize); 9] = [
         ("(&|^)id=([^&]*)", 2),
         ("(^|&)id=([^&]+)", 2),

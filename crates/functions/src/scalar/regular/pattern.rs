@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_java_refuses_too_is_no_pattern() {
+    fn pattern_is_malformed_only_if_java_also_rejects_it() {
         for malformed in ["(a", "a)", "(?=a", "[a", "*a", "a{2", "a{3,2}", "[z-a]", "a\\", "(?<n>a)(?<n>b)"] {
             assert!(pattern(malformed).unwrap().is_none(), "{malformed}");
         }
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_take_no_stack() {
+    fn long_strings_do_not_overflow_the_stack() {
         let text = format!("{}c", "ab".repeat(50_000));
         assert_eq!(Pattern::compile("^(?:a|b)*(?=c)").unwrap().extract(&text, 0), Ok(Some(&text[..100_000])));
     }

@@ -180,7 +180,7 @@ mod tests {
 
     use super::*;
 
-    /// Stores whose structure is not hidden behind a checksum when they are read without a password.
+    /// Key stores that are parsed without a checksum check when they are read without a password.
     const STORES: [&[u8]; 4] = [
         include_bytes!("../../../testdata/client.jks"),
         include_bytes!("../../../testdata/client-unprotected.p12"),

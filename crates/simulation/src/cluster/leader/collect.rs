@@ -12,7 +12,7 @@ use crate::cluster::store::Call;
 use crate::cluster::world::World;
 
 impl Leader {
-    /// Looks for what nobody needs: it is listed first, and judged afterwards by what the log knows.
+    /// Collects garbage. Candidates are listed first, and only then checked against the replicated state.
     pub(super) fn collect(&mut self, world: &mut World) {
         if world.store.down {
             return;

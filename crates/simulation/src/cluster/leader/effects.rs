@@ -75,7 +75,7 @@ impl Leader {
                 world.note(|| format!("a restore is refused: {error}"));
                 world.seen("a restore is refused");
             }
-            // Nobody watches or waits beside those who are answered, and no directories are written to.
+            // The simulation has no watchers other than requesters that get a response, and no output directories.
             Effect::Reach(_)
             | Effect::JobChanged(_)
             | Effect::JobOver(_)
@@ -256,7 +256,7 @@ impl Leader {
         }
     }
 
-    /// The reader groups get the snapshot's positions, and its manifest waits here until its bytes are charged.
+    /// Gives the snapshot's positions to the reader groups, and holds its manifest until its bytes are charged.
     fn draft(&mut self, world: &mut World, record: &JobRecord, entry: &SnapshotEntry, contents: Contents) {
         let job = entry.job.clone();
         let snapshot = entry.id.clone();
@@ -278,7 +278,7 @@ impl Leader {
         let looked = is_ready.clone();
         let at = directory.clone();
         let of = manifest.clone();
-        // What subtasks have written is looked for first.
+        // First check that the files written by the subtasks exist.
         let look: Step = Box::new(move |world: &mut World| {
             let names = world.storage.names(&at);
             let missing = of.files().find(|file| !names.contains(&file.path));
@@ -301,7 +301,7 @@ impl Leader {
         });
     }
 
-    /// Tells the subtasks of a snapshot that it is complete before it is.
+    /// Notifies the subtasks that a snapshot is complete before it actually is.
     fn notify_early(&self, world: &mut World, snapshot: &SnapshotId) {
         let Some(entry) = self.state(world, |state| state.snapshots.get(snapshot).cloned()) else { return };
         let SnapshotEntry { id: snapshot, job, attempt, barrier, .. } = entry;
@@ -312,7 +312,8 @@ impl Leader {
     }
 }
 
-/// The steps that make the sources of an attempt ready: what it begins at is pinned, its group is divided.
+/// Returns the steps that prepare an attempt's sources: pin the start positions and assign the reader group's
+/// partitions.
 fn prepare(
     member: u64,
     record: &JobRecord,
@@ -362,7 +363,7 @@ fn start_groups(
     vec![call(member, start), pin]
 }
 
-/// The reader group and the pins follow a completed snapshot.
+/// Returns the steps that advance the reader group and the pins to a completed snapshot.
 fn keep_positions(member: u64, record: &JobRecord, entry: &SnapshotEntry) -> Vec<Step> {
     let group = record.sources[0].group.clone().unwrap();
     let id = entry.id.clone();
@@ -375,7 +376,7 @@ fn keep_positions(member: u64, record: &JobRecord, entry: &SnapshotEntry) -> Vec
     steps.push(call_found(member, Call::Unpin(group.stream, PinHolder::new(record.id.as_str()).unwrap())));
     if entry.kind == SnapshotKind::Savepoint {
         let release = Call::Release(group.name.clone(), id, record.id.clone());
-        // It goes on whatever comes of it.
+        // Continue even if the release fails.
         steps.push(Box::new(move |world: &mut World| world.call_store(member, release).or(Ok(()))));
     }
     let by = GroupActor::Job { job: record.id.clone(), attempt: entry.attempt };
@@ -387,7 +388,7 @@ fn keep_positions(member: u64, record: &JobRecord, entry: &SnapshotEntry) -> Vec
     steps
 }
 
-/// The manifest of a snapshot.
+/// Builds the manifest of a snapshot.
 fn manifest(record: &JobRecord, entry: &SnapshotEntry, contents: Contents) -> Manifest {
     Manifest {
         cluster: ClusterId::new("sim").unwrap(),
@@ -415,7 +416,7 @@ fn cut(sources: &[SourcePositions]) -> StreamCut {
     cut_of(sources.iter().flat_map(|source| &source.splits))
 }
 
-/// Positions of splits that are not read to their end.
+/// Returns the positions of the unfinished splits.
 fn start_cut<'a>(splits: impl IntoIterator<Item = &'a SplitAssignment>) -> StreamCut {
     cut_of(splits.into_iter().map(|split| &split.position).filter(|position| !position.finished))
 }
@@ -425,7 +426,7 @@ fn cut_of<'a>(splits: impl Iterator<Item = &'a SplitPosition>) -> StreamCut {
     StreamCut(splits.map(position).collect())
 }
 
-/// What an effect is called among the points at which a leader is killed; none: nobody would notice.
+/// Returns the name of the leader's crash point for an effect, or `None` if a crash there would be unobservable.
 pub(super) fn step_of(effect: &Effect) -> Option<&'static str> {
     let step = match effect {
         Effect::Commit(command, _) => match command {
@@ -476,7 +477,7 @@ pub(super) fn step_of(effect: &Effect) -> Option<&'static str> {
     Some(step)
 }
 
-/// The step that carries out a settlement.
+/// Returns the step that commits and aborts output according to `settlement`.
 fn resolve_output(world: &World, member: u64, record: &JobRecord, settlement: Settlement) -> Step {
     let transactions = match world.planted {
         Planted::CommitByListing => Vec::new(),

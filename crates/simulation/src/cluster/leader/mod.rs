@@ -33,21 +33,21 @@ use weir_types::{Code, Error};
 use super::world::{Planted, World};
 pub(super) use steps::Step;
 
-/// How often TaskManagers and leaders send each other signs of life.
+/// The heartbeat interval between TaskManagers and leaders.
 pub(super) const HEARTBEAT_MS: u64 = 80;
-/// After how much silence either side gives up.
+/// The heartbeat timeout on both sides.
 pub(super) const SILENCE_MS: u64 = 400;
-/// How long those who write a failed snapshot have to confirm that they stopped.
+/// The time limit for the writers of a failed snapshot to confirm that they have stopped.
 const WRITERS_TIMEOUT_MS: u64 = 1_500;
-/// How often new splits are looked for.
+/// The split discovery interval.
 const DISCOVERY_MS: u64 = 240;
-/// How often garbage is looked for.
+/// The garbage collection interval.
 const COLLECT_MS: u64 = 1_000;
-/// Where checkpoints and savepoints go.
+/// The root directories of checkpoints and savepoints.
 const CHECKPOINTS: &str = "checkpoints";
 const SAVEPOINTS: &str = "savepoints";
 
-/// Which leader: a later one has another number, on the same member too.
+/// The identity of a leader. Each new leader has a different number, even on the same member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Leadership {
     pub(super) member: u64,
@@ -55,46 +55,46 @@ pub(super) struct Leadership {
     pub(super) number: u64,
 }
 
-/// What follows a commit.
+/// The action to take after a command is committed.
 enum Then {
-    /// Whatever the core says.
+    /// A follow-up that the core specified.
     Core(Decided),
-    /// The cluster is founded: the core takes over.
+    /// The cluster has been initialised, so the core takes over.
     Founded,
     Submitted(JobId),
     Marked(SnapshotId),
 }
 
-/// The answer to a proposal.
+/// The pending result of a proposal.
 type Answer = oneshot::Receiver<weir_replication::Result<bytes::Bytes>>;
 
 pub(super) struct Leader {
     pub(super) leadership: Leadership,
     pub(super) term: Term,
-    /// It was killed, or the log is not its any more: it does nothing from now on.
+    /// Whether this leader was killed or deposed. If so, it takes no further action.
     pub(super) over: bool,
     core: Core,
-    /// What the core has still to be told.
+    /// The events not yet delivered to the core.
     untold: VecDeque<Event>,
     is_telling: bool,
     commits: VecDeque<(Command, Then)>,
-    /// The group of commands under way: answers, as far as they have come, and what follows.
+    /// The batch of commands in flight: each command's receiver, its result if it has arrived, and its follow-up.
     committing: VecDeque<(Answer, Option<weir_replication::Result<bytes::Bytes>>, Then)>,
     /// TaskManagers that have registered and are not lost, with their last session.
     sessions: BTreeMap<TaskManagerId, SessionId>,
     /// Manifests that wait until their bytes are charged.
     drafts: BTreeMap<SnapshotId, Manifest>,
-    /// Jobs whose attempts it has started itself.
+    /// The jobs whose attempts this leader started.
     deployed: BTreeSet<JobId>,
     collect_at: Millis,
-    /// Whether it has taken over.
+    /// Whether this leader has finished taking over.
     pub(super) recovered: bool,
-    /// Work under way.
+    /// The number of tasks in flight.
     working: usize,
 }
 
 impl Leader {
-    /// Begins to lead.
+    /// Creates the leader for `term`.
     pub(super) fn new(world: &mut World, leadership: Leadership, term: Term) -> Self {
         let config = Config {
             heartbeat_interval_ms: HEARTBEAT_MS,
@@ -106,7 +106,7 @@ impl Leader {
                 resource_stabilization_ms: 200,
             },
             writers_timeout_ms: WRITERS_TIMEOUT_MS,
-            // No checkpoint that comes anyway hides one that is missing.
+            // The idle interval is long so that a periodic checkpoint cannot mask a missing one.
             idleness: Idleness { after_ms: 2 * HEARTBEAT_MS, interval_ms: 3_600_000 },
             checkpoint_root: CHECKPOINTS.to_owned(),
             savepoint_root: SAVEPOINTS.to_owned(),
@@ -149,12 +149,12 @@ impl Leader {
         world.clock(self.leadership.member)
     }
 
-    /// Whether it leads, as far as its log knows.
+    /// Returns whether this is still the leader according to its member's Raft status.
     pub(super) fn lasts(&self, status: &Status) -> bool {
         status.serving && self.term == status.term && !self.over
     }
 
-    /// One turn of the loop: what was committed, and what is due.
+    /// Runs one iteration of the leader loop: handles committed commands and expired timers.
     pub(super) fn turn(&mut self, world: &mut World) {
         self.take_commit(world);
         let now = self.now(world);
@@ -173,7 +173,7 @@ impl Leader {
         self.start_commit(world);
     }
 
-    /// Lets the core decide about an event, and does what it says, unless it is killed before.
+    /// Passes an event to the core and executes the resulting effects, unless the leader is killed first.
     pub(super) fn tell(&mut self, world: &mut World, event: Event) {
         self.note(world, &event);
         self.untold.push_back(event);
@@ -196,7 +196,7 @@ impl Leader {
         self.is_telling = false;
     }
 
-    /// Says what happens, and whether it is worth testing.
+    /// Traces an event, and records interesting cases for coverage.
     fn note(&mut self, world: &mut World, event: &Event) {
         match event {
             Event::Registered { registration, session } => {
@@ -213,7 +213,7 @@ impl Leader {
         }
     }
 
-    /// Whether the process is killed right before this; every step is reached, and dies at times.
+    /// Returns whether the process is killed just before `step`. Every step is a crash point that sometimes fires.
     fn dies(&mut self, world: &mut World, step: &'static str) -> bool {
         if !self.over && world.strikes(step) {
             world.kill_member_soon(self.leadership);
@@ -246,7 +246,7 @@ impl Leader {
         }
     }
 
-    /// What follows from the commands of a group, once all of it has been answered.
+    /// Runs the follow-ups of a batch of commands once all of its results have arrived.
     fn take_commit(&mut self, world: &mut World) {
         for (answer, outcome, _) in self.committing.iter_mut().filter(|(_, outcome, _)| outcome.is_none()) {
             *outcome = match answer.try_recv() {
@@ -257,7 +257,7 @@ impl Leader {
         }
         for (_, outcome, then) in std::mem::take(&mut self.committing) {
             let Some(Ok(reply)) = outcome else {
-                // Somebody else leads, or nobody can: what was asked for is for the next one to find.
+                // Leadership is lost. The next leader finds out whether the commands were committed.
                 self.over = true;
                 return;
             };
@@ -293,13 +293,13 @@ impl Leader {
 
     // --- what users ask for ---------------------------------------------------------------------------------------
 
-    /// A user submits a job; again, if it was not heard of.
+    /// Submits a job, or resubmits it if the user got no response.
     pub(super) fn submit(&mut self, world: &World, job: &JobId) {
         let new = world.jobs[job].new_job(&world.store, 0);
         self.commit(Command::CreateJob(Box::new(new)), Then::Submitted(job.clone()));
     }
 
-    /// A user wants a snapshot, or the job stopped with one.
+    /// Handles a user's request for a snapshot, or for a stop with a snapshot.
     pub(super) fn want(&mut self, world: &mut World, job: &JobId, id: RequestId, kind: SnapshotKind, trigger: Trigger) {
         if matches!(trigger, Trigger::Stop(_)) {
             if self.job_state(world, job) != Some(JobState::Running) {
@@ -323,24 +323,24 @@ impl Leader {
         self.tell(world, Event::Step(job.clone(), checkpoint::Event::Requested(request)));
     }
 
-    /// A user wants another parallelism.
+    /// Handles a user's request to rescale a job.
     pub(super) fn rescale(&mut self, world: &mut World, job: &JobId, request: RequestId, to: Parallelism) {
         if self.job_state(world, job).is_some() {
             self.tell(world, Event::Rescale(Rescale { request, job: job.clone(), to, tries_again: false }));
         }
     }
 
-    /// A user wants to know whether a snapshot is whole.
+    /// Handles a user's request to verify a snapshot.
     pub(super) fn verify(&mut self, world: &mut World, snapshot: SnapshotId) {
         self.tell(world, Event::Verify(snapshot));
     }
 
-    /// A user wants a job gone.
+    /// Handles a user's request to cancel a job.
     pub(super) fn cancel(&mut self, world: &mut World, job: &JobId) {
         self.tell(world, Event::Schedule(scheduler::Event::Cancel(job.clone())));
     }
 
-    /// A user wants a snapshot under way given up.
+    /// Handles a user's request to cancel the snapshot in flight.
     pub(super) fn cancel_snapshot(&mut self, world: &mut World, job: &JobId) {
         let Some(snapshots) = self.core.snapshots_of(job) else { return };
         let snapshot = snapshots.in_flight().map(|(reservation, _)| reservation.snapshot.clone());
@@ -350,7 +350,7 @@ impl Leader {
         }
     }
 
-    /// A user wants a snapshot deleted.
+    /// Handles a user's request to delete a snapshot.
     pub(super) fn delete(&mut self, snapshot: SnapshotId, request: RequestId) {
         let request = Some(request);
         let by = Deleter::User("ann".to_owned());
@@ -358,26 +358,26 @@ impl Leader {
         self.commit(command, Then::Marked(snapshot));
     }
 
-    /// The operator sets a limit, or takes all away.
+    /// Sets the cluster quota, or removes it if `limits` is `None`.
     pub(super) fn set_quota(&mut self, limits: Option<QuotaLimits>) {
         let command = Command::SetQuota { request: None, level: QuotaLevel::Cluster, limits };
         self.commit(command, Then::Core(Decided::Nothing));
     }
 
-    /// A job's state as the log knows it.
+    /// Returns a job's state in the replicated metadata.
     pub(super) fn job_state(&self, world: &World, job: &JobId) -> Option<JobState> {
         self.state(world, |state| state.jobs.get(job).map(|job| job.state))
     }
 
     // --- the end --------------------------------------------------------------------------------------------------
 
-    /// Nothing is under way or due beside what happens periodically.
+    /// Returns whether no work is in flight or due, apart from periodic tasks.
     pub(super) fn is_idle(&self) -> bool {
         let commits = self.commits.len() + self.committing.len();
         self.recovered && commits == 0 && self.working == 0 && self.core.unfinished().is_empty()
     }
 
-    /// What is under way, for people.
+    /// Describes the work in flight, for diagnostics.
     pub(super) fn describe(&self) -> String {
         let jobs = self.core.jobs().map(|(job, snapshots)| {
             let in_flight = snapshots.in_flight().map(|(reservation, _)| &reservation.snapshot);
@@ -401,7 +401,7 @@ fn brief(event: &checkpoint::Event) -> String {
     }
 }
 
-/// Whether a bug is planted.
+/// Returns whether this bug is injected.
 fn planted(world: &World, what: Planted) -> bool {
     world.planted == what
 }

@@ -17,7 +17,7 @@ use super::{Leader, Then};
 use crate::cluster::world::World;
 
 impl Leader {
-    /// A user wants a job that is to be restored.
+    /// Handles a user's request to restore a job from a savepoint.
     pub(in crate::cluster) fn restore(&mut self, world: &mut World, job: &JobId) {
         let from = world.jobs[job].restore.as_ref().unwrap().savepoint.to_string();
         let asked = Asked { from: &from, namespace: None, allow_non_restored_state: false };
@@ -44,7 +44,7 @@ impl Leader {
         });
     }
 
-    /// The job as the plan of its restore lets it begin.
+    /// Builds the new job according to its restore plan.
     fn restored(&self, world: &World, job: &JobId, mut restoring: Restoring, manifest: Manifest) -> Result<NewJob> {
         let spec = &world.jobs[job];
         let new = spec.new_job(&world.store, world.now);

@@ -22,7 +22,7 @@ pub(in crate::cluster) type Step = Box<dyn FnOnce(&mut World) -> Result<()>>;
 type End = Box<dyn FnOnce(&mut World, Result<()>)>;
 
 impl Leader {
-    /// Runs steps one after the other, as long as they succeed; `end` makes an event of how they went.
+    /// Runs steps in order until one fails. `end` converts the result to an event.
     pub(super) fn work(
         &mut self,
         world: &mut World,
@@ -32,7 +32,7 @@ impl Leader {
         self.work_and(world, steps, move |leader, world, result| leader.tell(world, end(result)));
     }
 
-    /// As [`Leader::work`], for work that the shell goes on with, if it still leads by then.
+    /// Like [`Leader::work`], but calls `then` with the result if this is still the leader.
     pub(super) fn work_and(
         &mut self,
         world: &mut World,
@@ -50,7 +50,7 @@ impl Leader {
         run(world, leadership, steps.into(), Box::new(end));
     }
 
-    /// As [`Leader::work`], for work nobody waits for.
+    /// Like [`Leader::work`], but ignores the result.
     pub(super) fn spawn(&self, world: &mut World, steps: Vec<Step>) {
         run(world, self.leadership, steps.into(), Box::new(|_, _| {}));
     }
@@ -62,7 +62,7 @@ fn run(world: &mut World, leadership: Leadership, mut steps: VecDeque<Step>, end
         if !world.is_process_alive(leadership) {
             return;
         }
-        // Whoever is deposed drops its work, but for a request that is under way.
+        // A deposed leader drops its work, but a request in flight may still take effect.
         if !world.leads(leadership) && world.random.chance(500) {
             return;
         }
@@ -76,12 +76,12 @@ fn run(world: &mut World, leadership: Leadership, mut steps: VecDeque<Step>, end
     });
 }
 
-/// A call to the store, as a step.
+/// Returns a step that calls the store.
 pub(super) fn call(member: u64, call: Call) -> Step {
     Box::new(move |world: &mut World| world.call_store(member, call))
 }
 
-/// A call whose object may be gone.
+/// Returns a step that calls the store and ignores `NOT_FOUND`.
 pub(super) fn call_found(member: u64, call: Call) -> Step {
     Box::new(move |world: &mut World| match world.call_store(member, call) {
         Err(error) if error.code != Code::NotFound => Err(error),
@@ -89,7 +89,8 @@ pub(super) fn call_found(member: u64, call: Call) -> Step {
     })
 }
 
-/// Makes sure that no manifest of this reservation appears, unless one is there: then what it holds is `found`.
+/// Returns a step that prevents this reservation's manifest from being published. If the manifest already exists, its
+/// contents are stored in `found`.
 pub(super) fn mark(entry: SnapshotEntry, found: &Rc<RefCell<Option<Contents>>>) -> Step {
     let found = found.clone();
     Box::new(move |world: &mut World| {
@@ -114,7 +115,8 @@ pub(super) fn mark(entry: SnapshotEntry, found: &Rc<RefCell<Option<Contents>>>) 
     })
 }
 
-/// Removes a snapshot: first its manifest, then its files. A directory that another snapshot has taken stays as it is.
+/// Returns the steps that delete a snapshot: first its manifest, then its files. A directory that belongs to another
+/// snapshot is left untouched.
 pub(super) fn removal(entry: &SnapshotEntry) -> Vec<Step> {
     let first = entry.directory.clone();
     let second = entry.directory.clone();

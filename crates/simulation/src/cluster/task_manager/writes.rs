@@ -10,7 +10,7 @@ use super::TaskManager;
 use crate::cluster::subtask::{Role, Sink, SnapshotPart, Subtask, Sums};
 use crate::cluster::world::{Planted, World};
 
-/// A file on its way.
+/// An in-flight write of a snapshot file.
 pub(super) struct Write {
     pub(super) barrier: Barrier,
     sums: Sums,
@@ -21,7 +21,7 @@ pub(super) struct Write {
 }
 
 impl TaskManager {
-    /// A barrier has passed a subtask.
+    /// Handles a subtask's snapshot part after a barrier has passed it.
     pub(super) fn frozen(&mut self, world: &mut World, own: SubtaskId, barrier: Barrier, part: SnapshotPart) {
         match part {
             SnapshotPart::Positions(splits) => {
@@ -31,7 +31,7 @@ impl TaskManager {
             SnapshotPart::State { .. } if self.failed.contains(&barrier.snapshot) => {}
             SnapshotPart::State { sums, prepared } => {
                 let mut bytes = serde_json::to_vec(&sums).unwrap();
-                // It grows with what was read, so that what was estimated does not suffice for ever.
+                // Pad the file in proportion to the input, so that it eventually exceeds the size estimate.
                 let read: u64 = sums.values().map(|(count, _)| count).sum();
                 bytes.resize(bytes.len() + 24 * read as usize, b' ');
                 let granted = world.planted == Planted::IgnoredGrant;
@@ -58,7 +58,7 @@ impl TaskManager {
         }
     }
 
-    /// The next step of a file: written, synced, acknowledged.
+    /// Schedules a file's next step: write, sync or acknowledge.
     pub(super) fn proceed(&mut self, world: &mut World, key: (SnapshotId, SubtaskId)) {
         let delay = world.work_delay();
         let manager = self.id.clone();
@@ -141,7 +141,7 @@ impl TaskManager {
         }));
     }
 
-    /// Stops writing a file and deletes what there is of it.
+    /// Aborts a write and deletes the partial file.
     pub(super) fn give_up(&mut self, world: &mut World, key: &(SnapshotId, SubtaskId)) {
         let Some(write) = self.writes.remove(key) else { return };
         if let Some(file) = &write.file {
@@ -153,7 +153,7 @@ impl TaskManager {
         }
     }
 
-    /// A sink that runs, by what it calls itself.
+    /// Finds a running sink by its original id.
     fn sink(&mut self, own: &SubtaskId) -> Option<&mut Sink> {
         let tasks = self.attempts.get_mut(&own.job)?.subtasks.values_mut();
         match tasks.into_iter().find(|task| task.id == *own)? {

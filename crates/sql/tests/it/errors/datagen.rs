@@ -10,7 +10,7 @@ fn refused(columns: &str, options: &str) -> String {
 }
 
 #[test]
-fn options_are_those_of_the_columns() {
+fn field_options_must_match_the_columns() {
     let cases = [
         ("a INT", ", 'fields.b.min' = '1'"),
         ("a INT, r ROW<x INT, y STRING>", ", 'fields.r.z.min' = '1'"),

@@ -2,14 +2,14 @@
 
 use super::refusals;
 
-/// What is said of a query whose result goes to a new table of a format.
+/// Returns the error for a query that writes to a new table in `format`.
 fn refused(format: &str, select: &str) -> String {
     let options = format!("'connector' = 'filesystem', 'path' = '/o', 'format' = '{format}'");
     refusals(&[&format!("CREATE TABLE o WITH ({options}) AS SELECT {select} AS x FROM t;")])
 }
 
 #[test]
-fn what_json_and_csv_cannot_hold_is_refused_when_it_is_planned() {
+fn types_unsupported_by_json_and_csv_are_rejected_at_planning() {
     for (format, select, message) in [
         ("json", "NULL", "a NULL without a type in format 'json' (column x of table o) is not supported"),
         ("csv", "INTERVAL '1' DAY", "INTERVAL DAY TO SECOND in format 'csv'"),

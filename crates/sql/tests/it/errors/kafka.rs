@@ -14,7 +14,7 @@ fn table(columns: &str, options: &str) -> String {
 }
 
 #[test]
-fn options_that_make_no_sense_are_refused_with_what_does() {
+fn invalid_options_are_rejected_with_a_hint() {
     let kafka = "'connector' = 'kafka', 'topic' = 't', 'format' = 'json'";
     for (columns, options, says) in [
         (COLUMNS, format!("{kafka}, 'scan.startup.mod' = 'x'"), "Did you mean 'scan.startup.mode'?"),

@@ -2,7 +2,7 @@
 
 use super::refusals;
 
-/// Clauses of `t MATCH_RECOGNIZE (…)`, as scripts.
+/// Returns the errors for `t MATCH_RECOGNIZE (…)` with each of these clauses.
 fn refused(clauses: &[&str]) -> String {
     let script = |clauses: &&str| format!("INSERT INTO out SELECT x, 'b' FROM t MATCH_RECOGNIZE ({clauses});");
     let scripts: Vec<String> = clauses.iter().map(script).collect();

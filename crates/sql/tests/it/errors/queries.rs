@@ -272,7 +272,7 @@ INSERT INTO out SELECT a, b FROM t FOR UPDATE;
 }
 
 #[test]
-fn hints_behind_tables() {
+fn invalid_table_hints_are_rejected() {
     insta::assert_snapshot!(refusals(&[
         r#"INSERT INTO out SELECT a, b FROM t /*+ OPTIONS('pth' = '/y') */;"#,
         r#"INSERT INTO out SELECT a, b FROM t /*+ OPTIONS('path' = '/y', path) */;"#,

@@ -125,7 +125,7 @@ INSERT INTO out SELECT c.a, d.b FROM (SELECT a, COUNT(*) AS n FROM t GROUP BY a)
 }
 
 #[test]
-fn tables_like_others() {
+fn invalid_create_table_like_is_rejected() {
     insta::assert_snapshot!(refusals(&[
         r#"CREATE TABLE u LIKE missing;"#,
         r#"CREATE TABLE u (c INT) LIKE t (INCLUDING EVERYTHING);"#,

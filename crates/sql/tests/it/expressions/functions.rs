@@ -23,7 +23,7 @@ fn regular_expressions() {
     check("REGEXP(u, s)", "BOOLEAN", ["false", "false", "NULL"]);
     check("s SIMILAR TO '(Hello|Bye), W_rld'", "BOOLEAN", ["true", "false", "NULL"]);
     check("s NOT SIMILAR TO 'Hello'", "BOOLEAN", ["true", "true", "NULL"]);
-    // As in Flink, all but `$` and the backslash is as in Java.
+    // As in Flink, every character except `$` and the backslash has its Java regex meaning.
     for (text, pattern, expected) in [
         ("TEST", ".EST", "true"),
         ("TEST", ".*", "true"),
@@ -50,7 +50,7 @@ fn a_malformed_pattern_in_a_row_matches_nothing() {
 }
 
 #[test]
-fn texts_by_place_and_character() {
+fn string_functions_by_index_and_character() {
     check_constant("ELT(2, 'a', 'b', 'c')", "STRING", "b");
     check("ELT(i, 'a', 'b')", "STRING", ["NULL", "NULL", "NULL"]);
     check("TRANSLATE(s, 'lo,', 'LO')", "STRING", ["HeLLO WörLd", "", "NULL"]);
@@ -197,7 +197,7 @@ fn maps() {
     check_constant("STR_TO_MAP('k1=v1,k2=v2')", "MAP<STRING, STRING>", "{k1: v1, k2: v2}");
     check_constant("STR_TO_MAP('k1:v1;k2: v2', ';', ':')", "MAP<STRING, STRING>", "{k1: v1, k2:  v2}");
     check_constant("STR_TO_MAP('k1=v1,k2')['k2']", "STRING", "NULL");
-    // An entry without a key is none.
+    // An entry with a NULL key is dropped.
     check("MAP[s, 1]", "MAP<STRING, INT>", ["{Hello, Wörld: 1}", "{: 1}", "{}"]);
 }
 
@@ -217,7 +217,7 @@ fn nested_values_are_cast_part_by_part_and_to_text() {
     check("CAST(ARRAY[l] AS ARRAY<STRING>)", "ARRAY<STRING>", ["[123]", "[9223372036854775807]", "[]"]);
     check("CAST(MAP['a', i] AS MAP<STRING, BIGINT>)", "MAP<STRING, BIGINT>", ["{a: 7}", "{a: -7}", "{a: }"]);
     check_failure("CAST(ARRAY['1', s] AS ARRAY<INT>)", "ARRAY<INT>", "'Hello, Wörld' cannot be cast to INT");
-    // One part that does not fit is enough for NULL.
+    // If any element fails to cast, the whole result is NULL.
     check("TRY_CAST(ARRAY['1', s] AS ARRAY<INT>)", "ARRAY<INT>", ["NULL", "NULL", "[1, ]"]);
     assert_eq!(super::run("", "MAP['a', i]", "MAP<STRING, BIGINT>").unwrap(), ["{a: 7}", "{a: -7}", "{a: }"]);
 }
@@ -316,7 +316,7 @@ fn json_that_is_written() {
     check_constant("JSON_QUOTE('a/ö😀')", "STRING", r#""a\/\u00f6\ud83d\ude00""#);
     check("JSON_UNQUOTE(JSON_QUOTE(s))", "STRING", ["Hello, Wörld", "", "NULL"]);
     check_constant("JSON_UNQUOTE('\"a\\\"b\"')", "STRING", "a\"b");
-    // As in Flink, quotes in the middle are text.
+    // As in Flink, inner quotes are literal characters.
     for (text, expected) in [
         (r#""a"b""#, r#"a"b"#),
         (r#""a", "b""#, r#"a", "b"#),

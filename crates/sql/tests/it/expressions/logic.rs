@@ -19,7 +19,7 @@ enum Value {
     Bool(bool),
 }
 
-/// Values of columns by their names; NULL is none.
+/// A row as pairs of column name and value. `None` is NULL.
 type Row = [(&'static str, Option<Value>); 6];
 
 const KINDS: [(&str, [Option<Value>; 3]); 6] = [
@@ -68,7 +68,7 @@ fn batch(rows: &[Row]) -> RecordBatch {
     RecordBatch::try_new(Arc::new(Schema::new(fields.collect::<Vec<_>>())), columns.to_vec()).unwrap()
 }
 
-/// Numbers that look random, the same for one seed.
+/// A seeded pseudo-random number generator.
 struct Draws(u64);
 
 impl Draws {
@@ -78,10 +78,10 @@ impl Draws {
     }
 }
 
-/// What an expression gives for a row.
+/// A function that evaluates an expression for a row.
 type Compute = dyn Fn(&Row) -> Option<Value>;
 
-/// An expression: its text, and what it gives for a row.
+/// An expression's SQL text and its reference implementation.
 struct Term {
     sql: String,
     value: Box<Compute>,
@@ -126,7 +126,7 @@ fn literal(value: Value) -> Term {
     Term::new(sql, move |_| Some(value))
 }
 
-/// A value of the kind of this column: the column itself, a constant, or something that is computed.
+/// Generates an operand of this column's type: the column itself, a constant, or a computed expression.
 fn operand(draws: &mut Draws, column: usize, depth: usize) -> Term {
     let (name, values) = KINDS[column];
     match draws.below(if depth == 0 { 8 } else { 10 }) {
@@ -251,7 +251,7 @@ fn predicate(draws: &mut Draws, depth: usize) -> Term {
     }
 }
 
-/// The calc behind the source, if the query leaves it something to do, and the columns that it reads.
+/// Returns the calc after the source, if the plan has one, and its input schema.
 fn calc(query: &str) -> (Option<CalcSpec>, Arc<Schema>) {
     let script = format!("{TABLE}CREATE TABLE o (x BOOLEAN) WITH ('connector' = 'print');\nINSERT INTO o {query};");
     let graph = plan(&script, &PlanContext::default()).expect(query).graph.unwrap();
@@ -262,7 +262,7 @@ fn calc(query: &str) -> (Option<CalcSpec>, Arc<Schema>) {
     (calc, Arc::clone(&graph.operators[0].schema))
 }
 
-/// What the plan of a query has as its only column, or as its filter.
+/// Evaluates a planned projection or filter expression on `rows`.
 fn planned(spec: &weir_types::graph::ScalarExpr, input: &Arc<Schema>, rows: &RecordBatch) -> BooleanArray {
     let columns = input.fields().iter().map(|field| rows.column_by_name(field.name()).unwrap().clone()).collect();
     let rows = RecordBatch::try_new(Arc::clone(input), columns).unwrap();
@@ -270,9 +270,9 @@ fn planned(spec: &weir_types::graph::ScalarExpr, input: &Arc<Schema>, rows: &Rec
     value.into_array(rows.num_rows()).unwrap().as_boolean().clone()
 }
 
-/// `WEIR_SEED` names another first seed, `WEIR_SEEDS` how many there are.
+/// `WEIR_SEED` sets the first seed, and `WEIR_SEEDS` the number of seeds.
 #[test]
-fn plans_give_for_nulls_what_three_valued_logic_says() {
+fn planned_expressions_follow_three_valued_logic() {
     let setting = |name, default| std::env::var(name).map_or(default, |value| value.parse().unwrap());
     let first: u64 = setting("WEIR_SEED", 1);
     let rows = rows();
@@ -280,7 +280,7 @@ fn plans_give_for_nulls_what_three_valued_logic_says() {
     for seed in first..first + setting("WEIR_SEEDS", 400) {
         let term = predicate(&mut Draws(seed), 3);
         let sql = &term.sql;
-        // A column beside it, so that a constant reads one too.
+        // The filter makes the query read a column even if the expression is constant.
         let (selected, input) = calc(&format!("SELECT {sql} FROM t WHERE k > 0"));
         let found = planned(&selected.unwrap().projection[0], &input, &batch);
         let (filtered, input) = calc(&format!("SELECT f FROM t WHERE {sql}"));

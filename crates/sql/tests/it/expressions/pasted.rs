@@ -10,7 +10,7 @@ fn types_have_the_names_that_other_databases_give_them() {
 }
 
 #[test]
-fn days_are_added_to_dates_as_numbers_and_as_texts() {
+fn days_are_added_to_dates_as_integers_or_interval_strings() {
     check("dt + i", "DATE", ["2020-03-09", "1969-12-24", "NULL"]);
     check("dt - 1", "DATE", ["2020-03-01", "1969-12-30", "NULL"]);
     check("dt + '90 days'::interval", "DATE", ["2020-05-31", "1970-03-31", "NULL"]);

@@ -4,7 +4,7 @@ use super::{check, check_constant, check_failure, check_in};
 
 const BERLIN: &str = "SET 'table.local-time-zone' = 'Europe/Berlin';\n";
 
-/// An instant, in every row.
+/// Returns a constant `TIMESTAMP_LTZ` expression for a UTC time.
 fn instant(utc: &str) -> String {
     format!("CAST('{utc}Z' AS TIMESTAMP_LTZ(3))")
 }
@@ -26,16 +26,16 @@ fn hours_are_counted_from_instant_to_instant_and_days_by_the_calendar() {
     check(&format!("CEIL({first} TO HOUR)"), ltz, "2026-10-25T01:00:00Z");
     check(&format!("FLOOR({second} TO DAY)"), ltz, "2026-10-24T22:00:00Z");
     check(&format!("CEIL({second} TO DAY)"), ltz, "2026-10-25T23:00:00Z");
-    // An hour that no clock shows: from 02:00 on to 03:00.
+    // Clocks skip the hour from 02:00 to 03:00.
     let spring = instant("2026-03-29T00:30:00");
     check(&format!("CEIL({spring} TO HOUR)"), ltz, "2026-03-29T01:00:00Z");
     check(&format!("TIMESTAMPADD(HOUR, 1, {spring})"), ltz, "2026-03-29T01:30:00Z");
-    // A TIMESTAMP beside an instant is what clocks showed.
+    // A TIMESTAMP that is combined with an instant is interpreted as local time.
     check(&format!("TIMESTAMPDIFF(HOUR, TIMESTAMP '2026-10-24 12:00:00', {after})"), "INT", "25");
 }
 
 #[test]
-fn a_cast_keeps_the_digits_of_a_second_that_it_names() {
+fn a_cast_truncates_fractional_seconds_to_the_target_precision() {
     check("CAST(ts AS TIMESTAMP(0))", "TIMESTAMP(3)", ["2020-03-02T13:30:45", "1969-12-31T23:59:59", "NULL"]);
     check("CAST(ts AS TIMESTAMP(1))", "TIMESTAMP(3)", ["2020-03-02T13:30:45.600", "1969-12-31T23:59:59.900", "NULL"]);
     check("CAST(lt AS TIMESTAMP_LTZ(0))", "TIMESTAMP_LTZ(3)", ["2020-03-02T13:30:45Z", "1969-12-31T23:59:59Z", "NULL"]);
@@ -59,7 +59,7 @@ fn a_date_has_the_year_that_is_written() {
 }
 
 #[test]
-fn a_time_that_is_rounded_up_to_midnight_begins_the_day_anew() {
+fn rounding_a_time_up_wraps_at_midnight() {
     check_constant("CEIL(TIME '23:30:00' TO HOUR)", "TIME(3)", "00:00:00");
 }
 

@@ -11,7 +11,7 @@ fn planned(script: &str) -> weir_types::Result<Planned> {
 }
 
 #[test]
-fn the_watermark_is_asked_for_behind_a_join_if_it_is_written_there() {
+fn current_watermark_is_not_pushed_below_a_join() {
     let query = "SELECT a.id FROM e a JOIN e b ON a.id = b.id AND a.ts BETWEEN b.ts AND b.ts + INTERVAL '1' SECOND
         WHERE a.ts > CURRENT_WATERMARK(a.ts)";
     let graph = planned(query).unwrap().graph.unwrap();
@@ -26,7 +26,7 @@ fn the_watermark_is_asked_for_behind_a_join_if_it_is_written_there() {
 }
 
 #[test]
-fn the_watermark_is_refused_where_there_is_none() {
+fn current_watermark_requires_an_event_time_column() {
     for (query, said) in [
         (
             "SELECT CURRENT_WATERMARK(ts + INTERVAL '1' SECOND) FROM e",
@@ -45,7 +45,7 @@ fn the_watermark_is_refused_where_there_is_none() {
 }
 
 #[test]
-fn what_is_taken_without_an_effect_is_remarked_on() {
+fn syntax_accepted_without_effect_produces_a_warning() {
     let table = |items: &str| format!("CREATE TABLE s {items} WITH ('connector' = 'datagen')");
     for (statement, remark) in [
         (
@@ -64,7 +64,7 @@ fn what_is_taken_without_an_effect_is_remarked_on() {
 }
 
 #[test]
-fn texts_are_cut_for_their_columns_but_for_keys() {
+fn strings_are_truncated_to_the_column_length_except_in_keys() {
     let script =
         "CREATE TABLE o (k VARCHAR(2), v VARCHAR(3), PRIMARY KEY (k) NOT ENFORCED) WITH ('connector' = 'print');
         INSERT INTO o SELECT k, k FROM e";

@@ -177,7 +177,7 @@ INSERT INTO out SELECT v + n, k FROM t LEFT JOIN UNNEST(tags) WITH ORDINALITY AS
 }
 
 #[test]
-fn tables_like_others_and_tables_of_queries() {
+fn create_table_like_and_create_table_as_select() {
     insta::assert_snapshot!(explain(r#"CREATE TABLE base (a INT, ts TIMESTAMP(3), twice AS a * 2, WATERMARK FOR ts AS ts - INTERVAL '1' SECOND) WITH ('connector' = 'filesystem', 'path' = '/t', 'format' = 'json');
 CREATE TABLE more (b STRING) WITH ('path' = '/more') LIKE base;
 CREATE TABLE out WITH ('connector' = 'print') LIKE base (EXCLUDING ALL);
@@ -226,7 +226,7 @@ fn the_time_of_a_record_is_shown_by_the_clocks_of_the_session() {
 }
 
 #[test]
-fn options_behind_the_name_of_a_table_count_there_alone() {
+fn an_options_hint_applies_only_to_its_table_reference() {
     let graph = plan(
         r#"CREATE TABLE t (a INT) WITH ('connector' = 'filesystem', 'path' = '/t', 'format' = 'json');
 CREATE TABLE o (a INT) WITH ('connector' = 'filesystem', 'path' = '/o', 'format' = 'json');
@@ -248,7 +248,7 @@ INSERT INTO o SELECT a FROM t;"#,
 }
 
 #[test]
-fn describe_and_show_tell_what_is_declared_so_far() {
+fn describe_and_show_reflect_preceding_statements() {
     let script =
         "CREATE TABLE t (a INT NOT NULL, b DECIMAL(10, 2), ts TIMESTAMP(3), c AS a + 1, PRIMARY KEY (a) NOT ENFORCED,
         WATERMARK FOR ts AS ts) WITH ('connector' = 'datagen');
@@ -277,7 +277,7 @@ t
     assert_eq!((&rows[3], rows.len()), (&described, 9));
 }
 
-/// What the SHOW and DESCRIBE of a script say.
+/// Returns the output of a script's SHOW and DESCRIBE statements.
 fn shown(script: &str) -> String {
     plan(script, &PlanContext::default()).unwrap().shown
 }
@@ -332,7 +332,7 @@ fn a_plan_keeps_the_table_as_it_was_when_the_insert_was_written() {
 }
 
 #[test]
-fn alter_table_refuses_what_does_not_fit() {
+fn alter_table_rejects_invalid_changes() {
     let table = "CREATE TABLE t (a INT, b STRING) WITH ('connector' = 'datagen');";
     for (change, expected) in [
         ("ADD a INT", "column a already exists"),
@@ -401,7 +401,7 @@ fn tables_of_the_database_in_use_are_named_alone() {
 }
 
 #[test]
-fn a_view_can_be_declared_anew() {
+fn a_view_can_be_redefined() {
     let script = "CREATE TABLE t (a INT, b STRING) WITH ('connector' = 'datagen'); CREATE VIEW v AS SELECT a FROM t;
         CREATE OR REPLACE VIEW v AS SELECT b FROM t; SHOW CREATE VIEW v; ALTER VIEW v AS SELECT a, b FROM t;
         ALTER VIEW v RENAME TO w; DESCRIBE w; CREATE FUNCTION f AS 'com.github.nexmark.flink.udf.CountChar';

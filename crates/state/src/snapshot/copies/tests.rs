@@ -16,7 +16,7 @@ use crate::tables::memory::uncounted;
 
 const JOB: &str = "job0";
 
-/// A directory of checkpoints, and copies beside it or on another file system.
+/// A checkpoint directory, and local copies on the same or another file system.
 struct Fixture {
     checkpoints: tempfile::TempDir,
     root: tempfile::TempDir,
@@ -37,7 +37,7 @@ impl Fixture {
         self.checkpoints.path().join(JOB).join(format!("chk-{barrier}")).display().to_string()
     }
 
-    /// Writes the files of a checkpoint, and acknowledges these and `older` ones.
+    /// Writes the files of a checkpoint, and acknowledges them together with the `older` files.
     fn checkpoint(&self, barrier: u64, files: &[&str], older: &[&str]) {
         self.write(barrier, files);
         self.acknowledge(&format!("chk-{barrier}"), barrier, &[files, older].concat());
@@ -78,7 +78,7 @@ impl Fixture {
         self.copies.ended(&JobId::new(JOB).unwrap(), BarrierId(barrier), completed);
     }
 
-    /// What is there of the job, without the lock.
+    /// Lists the job's local copies, excluding the lock file.
     fn kept(&self) -> Vec<String> {
         let job = self.root.path().join("0").join(JOB);
         let directories = fs::read_dir(&job).into_iter().flatten().flatten();
@@ -107,7 +107,7 @@ fn state_is_read_from_copies_and_from_the_snapshot_where_these_are_missing_or_da
         all.checkpoint(1, &["one", "../shared/two"], &[]);
         all.ended(1, true);
         assert_eq!(all.kept(), ["chk-1/one", "shared/two"]);
-        // The copies are all that is left.
+        // Delete the original, so that only the local copy remains.
         fs::remove_file(Path::new(&all.directory(1)).join("one")).unwrap();
         all.read(1, "one").unwrap();
         all.read(1, "../shared/two").unwrap();
@@ -124,7 +124,7 @@ fn state_is_read_from_copies_and_from_the_snapshot_where_these_are_missing_or_da
 }
 
 #[test]
-fn rows_that_were_taken_before_a_copy_turned_out_to_be_damaged_are_not_given_again() {
+fn falling_back_from_a_damaged_copy_does_not_repeat_rows() {
     let all = Fixture::new();
     let rows = 100_000;
     let directory = all.directory(1);
@@ -135,7 +135,7 @@ fn rows_that_were_taken_before_a_copy_turned_out_to_be_damaged_are_not_given_aga
     let copy = all.root.path().join("0").join(JOB).join("chk-1").join(&files[0].path);
     let mut bytes = fs::read(&copy).unwrap();
     bytes[files[0].blocks[2].offset as usize + 100] ^= 1;
-    // It may be another name of the file itself.
+    // The copy may be a hard link to the original, so unlink it first.
     fs::remove_file(&copy).unwrap();
     fs::write(&copy, bytes).unwrap();
     let part = OperatorSnapshot { uid: "u".to_owned(), files, ..OperatorSnapshot::default() };
@@ -162,19 +162,19 @@ fn only_what_the_newest_completed_checkpoint_needs_is_kept() {
     all.checkpoint(4, &["../shared/e"], &["../shared/a"]);
     all.ended(3, true);
     assert_eq!(all.kept(), ["shared/a", "shared/d", "shared/e"]);
-    // A savepoint has no copies, and ends none.
+    // A savepoint neither creates nor evicts local copies.
     all.acknowledge("sp-5", 5, &["f"]);
     all.ended(5, true);
     assert_eq!(all.copies.counts().kept_bytes, 3 * 11);
     assert!(!all.copies.note_running(|job| job == JOB));
-    // What runs here has no state any more.
+    // The local subtasks no longer have state.
     all.checkpoint(6, &[], &[]);
     all.ended(6, true);
     assert_eq!(all.kept(), Vec::<String>::new());
 }
 
 #[test]
-fn processes_share_a_root_and_clear_up_behind_those_that_are_gone() {
+fn processes_share_a_root_and_clean_up_after_dead_ones() {
     let all = Fixture::new();
     all.checkpoint(1, &["one"], &[]);
     let other = LocalCopies::open(all.root.path(), 1).unwrap();
@@ -198,12 +198,12 @@ fn no_copy_is_begun_beyond_the_limit_and_the_snapshot_does_not_suffer() {
 }
 
 #[test]
-fn nobody_waits_for_the_disk_who_only_asks_what_is_kept() {
+fn reading_the_counts_does_not_block_on_disk_io() {
     let all = Fixture::new();
     let place = all.copies.place(&all.directory(1)).unwrap();
     let to = place.directory.join(place.path("one"));
     fs::create_dir_all(to.parent().unwrap()).unwrap();
-    // Whoever opens it to write waits until somebody opens it to read.
+    // Opening a FIFO for writing blocks until it is opened for reading.
     rustix::fs::mknodat(rustix::fs::CWD, &to, rustix::fs::FileType::Fifo, rustix::fs::Mode::RWXU, 0).unwrap();
     let (begins, begun) = std::sync::mpsc::channel();
     let (answered, answer) = std::sync::mpsc::channel();
@@ -213,7 +213,7 @@ fn nobody_waits_for_the_disk_who_only_asks_what_is_kept() {
             all.copies.begin(&place, "one", BarrierId(1), "/nonexistent").is_some()
         });
         let stat = format!("/proc/self/task/{}/stat", begun.recv().unwrap().as_raw_nonzero());
-        // Asleep, it has come to the disk.
+        // Once the thread sleeps, it is blocked on the FIFO.
         while !fs::read_to_string(&stat).unwrap().contains(") S ") {
             std::thread::yield_now();
         }

@@ -9,15 +9,15 @@ fn rows(hashes: impl IntoIterator<Item = u64>) -> Vec<HashedRow> {
     (0_u32..).zip(hashes).map(row).collect()
 }
 
-/// What is handed out, part by part, with the rows in the order of their hashes.
+/// A consumer that collects the sort's output, as parts with rows in hash order.
 #[derive(Default)]
 struct Taken {
-    /// The rows of the stretch in their places.
+    /// The rows of the current stretch, by position.
     stretch: Vec<RowRef>,
     parts: Vec<Vec<HashedRow>>,
-    /// The most that was held.
+    /// The peak number of bytes held.
     most: usize,
-    /// So many parts are taken, and then an error is answered.
+    /// The number of parts to accept before returning an error.
     parts_max: Option<usize>,
 }
 
@@ -64,7 +64,7 @@ fn check(hashes: impl IntoIterator<Item = u64>) -> usize {
     parts.len()
 }
 
-/// What the columns of wide rows hold for each.
+/// The column bytes of each wide row.
 const WIDTH: usize = 300;
 
 fn stretch_rows() -> usize {
@@ -80,7 +80,7 @@ fn rows_come_in_the_order_of_their_hashes_and_parts_are_well_filled() {
     let count = 5 * BLOCK_ROWS as u64;
     let parts = check((0..count).map(spread));
     assert!((5..=6).contains(&parts), "{parts}");
-    // Those of one of many subtasks, from a narrow range.
+    // Hashes from a narrow range, as in one of many subtasks.
     let parts = check((0..count).map(|number| spread(number) >> 12 | 5 << 60));
     assert!((5..=6).contains(&parts), "{parts}");
 }
@@ -101,7 +101,8 @@ fn more_rows_than_are_kept_at_once_are_listed_again_for_each_stretch() {
     assert!((5..=6).contains(&listings.get()), "{} listings", listings.get());
 }
 
-/// How often all rows are listed to sort them, if these keys among others have so many rows each.
+/// Returns the number of passes over the rows that sorting needs, for `others` single-row keys and hot keys with the
+/// row counts in `hot`.
 fn listings(others: usize, hot: &[usize]) -> usize {
     let hot = hot.iter().enumerate().flat_map(|(key, &rows)| std::iter::repeat_n(spread(1 << 40 | key as u64), rows));
     let all = rows((0..others as u64).map(spread).chain(hot));
@@ -123,7 +124,7 @@ fn frequent_keys_take_no_listings_of_their_own() {
     let others = stretch_rows() / 2;
     assert_eq!(listings(others, &[]), 3, "a survey, a count, and the rows");
     assert_eq!(listings(others, &[2 * BLOCK_ROWS, BLOCK_ROWS + 1]), 3);
-    // One that has more rows than are kept at once is listed by itself, and so are those on both sides of it, near and far.
+    // A key with more rows than fit in a stretch needs its own pass, as do the near and far hashes on each side of it.
     assert!(listings(others, &[stretch_rows() + 1]) <= 8);
 }
 
@@ -136,7 +137,7 @@ fn hashes_that_are_alike_or_close_to_one_another_are_sorted_too() {
     let many = 2 * BLOCK_ROWS + 1;
     assert_eq!(check(vec![u64::MAX; many]), 3);
     assert_eq!(check(vec![0; many]), 3);
-    // One hot key among others, and two next to one another.
+    // One hot key among other keys, then two hot keys with adjacent hashes.
     let hot = |number: usize| if number.is_multiple_of(3) { spread(number as u64) } else { 1 << 40 };
     assert!(check((0..3 * many).map(hot)) >= 6);
     assert!(check((0..many as u64).map(|number| (1 << 40) + number % 2)) >= 3);
@@ -144,7 +145,7 @@ fn hashes_that_are_alike_or_close_to_one_another_are_sorted_too() {
 }
 
 #[test]
-fn an_error_ends_it() {
+fn a_consumer_error_stops_the_sort() {
     for hashes in [vec![1; 3 * BLOCK_ROWS], (0..3 * BLOCK_ROWS as u64).map(spread).collect()] {
         let all = rows(hashes);
         let list = |show: Show<'_>| all.chunks(1000).for_each(show);
@@ -163,7 +164,7 @@ proptest! {
 }
 
 #[test]
-fn what_sorting_holds_is_told_before_and_bounded_by_a_part_of_the_table() {
+fn sort_memory_is_reserved_up_front_and_bounded_by_a_fraction_of_the_table() {
     let count = (2 * stretch_rows()) & !4095;
     let list = |show: Show<'_>| {
         for chunk in 0..count / 4096 {
@@ -179,7 +180,7 @@ fn what_sorting_holds_is_told_before_and_bounded_by_a_part_of_the_table() {
 
 #[test]
 fn hashes_that_differ_in_their_lowest_bits_only_are_sorted() {
-    // One far away keeps the others from being told apart by their first bits.
+    // One distant hash prevents the others from being separated by their leading bits.
     let close = |number: u64| if number == 9 { 1 } else { u64::MAX - spread(number) % 8 };
     check((0..BLOCK_ROWS as u64).map(close));
 }

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_user_has_put_in_a_snapshots_place_is_no_directory_of_it() {
+    fn a_file_or_symlink_is_not_treated_as_a_snapshot_directory() {
         let root = tempfile::tempdir().unwrap();
         let path = |name: &str| root.path().join(name).display().to_string();
         fs::create_dir(path("savepoint")).unwrap();

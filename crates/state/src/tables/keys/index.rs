@@ -188,7 +188,7 @@ mod tests {
 
     use super::*;
 
-    /// Hashes whose lower bits are much alike at both ends, so that keys crowd and go round.
+    /// Returns hashes that cluster at both ends of the table, so that keys collide and probing wraps around.
     fn hash(key: u8) -> u64 {
         let crowded = if key.is_multiple_of(2) { 0xffff_fff0 } else { 0 };
         (u64::from(key) << 40) | crowded | u64::from(key % 5)

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_called_as_in_the_query_and_told_apart() {
+    fn column_names_come_from_the_query_and_are_unique() {
         let names = ["a", "$f1", "row_number", "key_hash"];
         let input = Schema::new(names.map(|name| Field::new(name, DataType::Int64, true)).to_vec());
         let fields = RowFields::new(&[1], &input, true);

@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_come_back_as_they_were_packed() {
+    fn packed_rows_round_trip() {
         let columns: Vec<ArrayRef> = vec![
             Arc::new(StringArray::from(vec![Some("ab"), None, Some("")])),
             Arc::new(Int32Array::from(vec![Some(-7), Some(7), None])),

@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn instants_take_what_tells_them_from_the_first() {
+    fn timestamps_are_stored_as_deltas_from_the_first() {
         let instants =
             [Some(1_700_000_000_000), Some(1_700_000_000_001), None, Some(i64::MIN), Some(i64::MAX), Some(0)];
         let columns: [ArrayRef; 2] =

@@ -39,7 +39,7 @@ fn frozen(tables: Vec<FrozenTable>) -> FrozenOperator {
     }
 }
 
-/// Two tables; the second says that its writer has come to it, and waits for leave to go on.
+/// Returns two tables. The second signals when the writer reaches it, then blocks until it is released.
 fn halting() -> (Vec<FrozenTable>, blocking::Receiver<()>, blocking::Sender<()>) {
     let (reached, at_second) = blocking::channel();
     let (go, leave) = blocking::channel();
@@ -54,7 +54,7 @@ fn halting() -> (Vec<FrozenTable>, blocking::Receiver<()>, blocking::Sender<()>)
     (vec![FrozenTable::of_rows("first", row), second], at_second, go)
 }
 
-/// Begins a snapshot, gives it up between its files, sweeps its directory, and lets the writer go on to its end.
+/// Starts a snapshot, aborts it between two files, deletes its directory, and lets the writer finish.
 fn give_up(how: impl FnOnce(Snapshots)) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("chk-1");
@@ -69,14 +69,14 @@ fn give_up(how: impl FnOnce(Snapshots)) {
     std::fs::remove_dir_all(&path).unwrap();
     how(snapshots);
     go.send(()).unwrap();
-    // Waits for what the files thread has begun.
+    // Dropping the runtime waits for file operations in flight.
     drop(files);
     assert!(!path.exists(), "the directory does not come back");
     assert!(reports.try_recv().is_err(), "nobody is told");
 }
 
 #[test]
-fn an_aborted_snapshot_does_not_bring_its_directory_back() {
+fn an_aborted_snapshot_does_not_recreate_its_directory() {
     give_up(|mut snapshots| {
         snapshots.abort(BarrierId(1));
         snapshots.ended().now_or_never().unwrap().unwrap();
@@ -85,7 +85,7 @@ fn an_aborted_snapshot_does_not_bring_its_directory_back() {
 }
 
 #[test]
-fn a_snapshot_of_a_cancelled_subtask_does_not_bring_its_directory_back() {
+fn a_snapshot_of_a_cancelled_subtask_does_not_recreate_its_directory() {
     give_up(drop);
 }
 
@@ -95,7 +95,7 @@ async fn write_first(draft: &Draft) -> Vec<StateFile> {
 }
 
 #[tokio::test]
-async fn files_are_deleted_if_the_snapshot_is_given_up_between_writing_and_acknowledging() {
+async fn files_are_deleted_if_the_snapshot_is_aborted_between_writing_and_acknowledging() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("chk-1");
     let grants = SnapshotGrants::unlimited();
@@ -108,7 +108,7 @@ async fn files_are_deleted_if_the_snapshot_is_given_up_between_writing_and_ackno
     let written = write_first(&deleted).await;
     assert!(path.join(&written[0].path).exists());
     drop(deleted);
-    // Blocking work of the test's own runtime: asked until it is done.
+    // The deletion is a blocking task on the test's runtime, so poll until it finishes.
     while path.exists() {
         tokio::task::yield_now().await;
     }
@@ -132,7 +132,7 @@ async fn an_acknowledged_snapshot_keeps_its_files_and_a_declined_one_has_none() 
     let name = &ack.operators[0].files[0].path;
     assert!(path.join(name).exists());
 
-    // The names are taken: the second refuses, and what the first wrote stays.
+    // The file names already exist, so the second snapshot is declined and the files of the first are kept.
     snapshots.start(&aligned(&path), vec![one()], Vec::new(), Duration::ZERO);
     snapshots.ended().await.unwrap();
     let Some(SubtaskEvent::SnapshotDeclined(declined)) = reports.recv().await else { panic!("it was not declined") };
@@ -165,14 +165,14 @@ fn a_writer_waits_for_a_grant_and_an_abort_deletes_what_it_has_written() {
     grants.end(&subtask().job, Attempt(1), barrier.id, &barrier.snapshot, Some(error));
     snapshots.abort(barrier.id);
     snapshots.ended().now_or_never().unwrap().unwrap();
-    // Waits for what the files thread has begun.
+    // Dropping the runtime waits for file operations in flight.
     drop(files);
     let stopped = grants.messages(false);
     assert!(matches!(stopped.as_slice(), [weir_types::control::FromTaskManager::WritersStopped(_)]), "{stopped:?}");
     assert!(!path.exists());
 }
 
-/// Takes a checkpoint that builds on another; what was reported.
+/// Takes a checkpoint based on an earlier one, and returns the reported result.
 async fn checkpoint(
     snapshots: &mut Snapshots,
     reports: &mut mpsc::Receiver<SubtaskEvent>,
@@ -191,7 +191,7 @@ async fn checkpoint(
     (since, reports.recv().await.unwrap())
 }
 
-/// Keys of a hundred rows, one of which has changed.
+/// Returns the frozen keys of 100 rows, one of which has changed.
 fn keys(since: Since, memory: &Memory) -> weir_state::keys::FrozenKeys {
     use weir_state::values::{Form, Values};
     let numbers: arrow::array::ArrayRef = Arc::new(arrow::array::Int64Array::from_iter_values(0..100));
@@ -231,12 +231,12 @@ async fn an_incremental_checkpoint_names_the_files_of_its_base_and_an_aborted_on
     assert_eq!((since, rows(first)), (Since::Start, vec![(name(1), 100)]));
     let (since, second) = checkpoint(&mut snapshots, &mut reports, root, 2, Some(1)).await;
     assert_eq!((since, rows(second)), (Since::LastFreeze, vec![(name(1), 100), (name(2), 1)]));
-    // It failed elsewhere, and is swept.
+    // Checkpoint 2 failed in another subtask, so its file is deleted.
     std::fs::remove_file(root.join("shared").join(name(2))).unwrap();
     let (since, third) = checkpoint(&mut snapshots, &mut reports, root, 3, Some(1)).await;
     assert_eq!((since, rows(third)), (Since::SameAsLast, vec![(name(1), 100), (name(3), 1)]));
 
-    // One whose subtask is cancelled before anybody has heard of it.
+    // The subtask is cancelled before it acknowledges this checkpoint.
     let grants = SnapshotGrants::unlimited();
     let writer = grants.begin(&subtask(), &barrier(4)).unwrap();
     let barrier = Barrier { directory: root.join("chk-4").to_str().unwrap().to_owned(), ..barrier(4) };
@@ -253,7 +253,7 @@ async fn an_incremental_checkpoint_names_the_files_of_its_base_and_an_aborted_on
     assert_eq!(shared(root), [name(1), name(3)]);
 }
 
-/// A snapshot of a window operator of a TaskManager with so much memory, whose writer waits for a grant.
+/// A fixture with a limited memory budget and a window operator's snapshot, whose writer waits for a grant.
 struct Crowded {
     _directory: tempfile::TempDir,
     files: tokio::runtime::Runtime,
@@ -281,7 +281,7 @@ impl Crowded {
         Self { _directory: directory, files, budget, snapshots, grants, reports, path }
     }
 
-    /// Waits for the end, and checks that the snapshot was declined for want of memory and that nothing of it is left.
+    /// Waits for the snapshot to end, and asserts that it was declined for lack of memory and fully cleaned up.
     fn declined(mut self) {
         self.files.block_on(self.snapshots.ended()).unwrap();
         let Ok(SubtaskEvent::SnapshotDeclined(declined)) = self.reports.try_recv() else {
@@ -291,7 +291,7 @@ impl Crowded {
         assert!(declined.error.message.contains("TumbleWindow(ts)"), "{}", declined.error);
         assert!(self.snapshots.is_empty(), "the subtask goes on");
         drop(self.snapshots);
-        // Its writer has let go when this is reported.
+        // The report confirms that the writer has stopped.
         let barrier = barrier(1);
         self.grants.end(&subtask().job, Attempt(1), barrier.id, &barrier.snapshot, Some(declined.error));
         while self.grants.messages(false).is_empty() {
@@ -309,7 +309,7 @@ fn a_snapshot_that_does_not_fit_into_memory_is_declined_and_the_job_goes_on() {
 }
 
 #[test]
-fn a_snapshot_gives_way_to_state_that_grows_while_it_waits_for_a_grant() {
+fn a_snapshot_waiting_for_a_grant_is_declined_if_state_needs_its_memory() {
     let mut crowded = Crowded::start(10 << 20);
     assert!(crowded.snapshots.ended().now_or_never().is_none(), "it is being written");
     crowded.files.block_on(crowded.grants.changed());
