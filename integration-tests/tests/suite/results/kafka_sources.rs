@@ -192,3 +192,27 @@ async fn a_transaction_that_is_opened_after_its_job_has_ended_is_aborted() {
     topics.nothing_undecided().await;
     assert_eq!(written(&topics).await, [0_u64; 0]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_is_skipped_for_its_malformed_key_raises_a_warning() {
+    let Some(topics) = Topics::start(&[("keyed", 1)]).await else { return };
+    let cluster = Cluster::start(1, 1);
+    let mut producer = Producer::open(&topics.client).await.expect("a producer");
+    let record = NewRecord { topic: "keyed", key: Some(b"{"), value: Some(b"{\"v\": 1}"), ..NewRecord::default() };
+    producer.send(&record).await.expect("a record");
+    producer.flush().await.expect("an acknowledgement");
+    let script = format!(
+        "CREATE TEMPORARY TABLE ins (id BIGINT NOT NULL, v BIGINT) WITH ({}, 'topic' = 'keyed', {EARLIEST},
+             'key.format' = 'json', 'key.fields' = 'id', 'key.json.ignore-parse-errors' = 'true',
+             'value.format' = 'json', 'value.fields-include' = 'EXCEPT_KEY');
+         CREATE TEMPORARY TABLE outs (id BIGINT, v BIGINT) WITH ('connector' = 'blackhole');
+         INSERT INTO outs SELECT id, v FROM ins;",
+        topics.connector()
+    );
+    let job = submit(&cluster, &script, &["-p", "1"]);
+    let expected = [
+        "table ins: records without a value for a NOT NULL key column were skipped",
+        "table ins: values that do not fit their columns were read as NULL",
+    ];
+    job_until(&cluster, &job, "both warnings are shown", |job| warnings(job) == expected).await;
+}
