@@ -60,7 +60,7 @@ impl Newest {
             value: record.value.map(<[u8]>::to_vec),
             headers: record.headers.iter().map(header).collect(),
         };
-        let key_bytes = size_of_val(&key) + key.0.len() + key.1.len();
+        let key_bytes = size_of_val(&key) + key.0.len() + key.1.as_ref().map_or(0, Vec::len);
         self.bytes += key_bytes + waiting.bytes();
         if let Some(replaced) = self.records.insert(key, waiting) {
             self.bytes -= key_bytes + replaced.bytes();
