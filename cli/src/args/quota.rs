@@ -13,8 +13,11 @@ use crate::identity::{NamespaceArgs, ScopeArgs};
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
     /// Set quota limits for the cluster, a namespace, an owner or a job; nothing that exists is stopped or deleted
-    #[command(after_help = examples(&["weir quota set namespace:shop --savepoints 20 --bytes 10GiB", "weir quota set namespace:shop --slots 16 --stream-bytes 500GiB"]))]
-    Set(SetArgs),
+    #[command(after_help = examples(&[
+        "weir quota set namespace:shop --savepoints 20 --bytes 10GiB",
+        "weir quota set namespace:shop --slots 16 --stream-bytes 500GiB",
+    ]))]
+    Set(Box<SetArgs>),
     /// Show the limits and current usage of the cluster, a namespace, an owner or a job
     #[command(after_help = examples(&["weir quota show namespace:shop"]))]
     Show {

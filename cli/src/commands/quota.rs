@@ -19,7 +19,7 @@ const BAR_BLOCKS: u64 = 20;
 /// `weir quota …`.
 pub(crate) async fn run(global: &Global, command: QuotaCommand) -> Result<()> {
     match command {
-        QuotaCommand::Set(args) => set(global, args).await,
+        QuotaCommand::Set(args) => set(global, *args).await,
         QuotaCommand::Show { level, namespace } => {
             show(global, &Identity::load(global)?.level(&namespace, &level)?).await
         }
