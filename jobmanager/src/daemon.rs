@@ -245,7 +245,7 @@ impl LeadershipLoop {
         let mut status = self.node.status();
         let led = tokio::select! {
             biased;
-            led = self.lead(term, leadership.clone()) => led,
+            led = Box::pin(self.lead(term, leadership.clone())) => led,
             () = shutdown.requested() => Ok(()),
             _ = deposed(&mut status, term) => Ok(()),
         };
