@@ -189,7 +189,11 @@ impl Key {
         let may_verify = member
             .get("key_ops")
             .is_none_or(|operations| texts(operations).any(|name| matches!(name, "verify" | "sign")));
-        let key: Self = serde_json::from_value(member).ok()?;
+        let mut key: Self = serde_json::from_value(member).ok()?;
+        // Some issuers pad these numbers or use the standard Base64 alphabet, contrary to RFC 7518.
+        for parameter in [&mut key.n, &mut key.e, &mut key.x, &mut key.y] {
+            *parameter = parameter.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        }
         let is_set = |parameter: &str| bytes(parameter).is_some_and(|bytes| !bytes.is_empty());
         let is_supported = match (key.kty.as_str(), key.crv.as_str()) {
             ("RSA", _) => is_set(&key.n) && is_set(&key.e),

@@ -155,3 +155,9 @@ fn unusable_keys_are_skipped_and_do_not_invalidate_their_set() {
     assert_eq!(parse(&vec![good; KEYS_MAX + 1]).len(), KEYS_MAX);
     assert!(keys(b"{}").is_err());
 }
+
+#[test]
+fn a_key_in_padded_standard_base64_is_usable() {
+    let parsed = keys(br#"{"keys": [{"kty": "RSA", "n": "+/8=", "e": "AQAB"}]}"#).unwrap();
+    assert_eq!(bytes(&parsed[0].n), Some(vec![0xfb, 0xff]));
+}

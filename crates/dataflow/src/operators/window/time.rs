@@ -148,7 +148,8 @@ pub(crate) fn in_unit(time_ms: i64, unit: TimeUnit) -> Result<i64> {
         TimeUnit::Nanosecond => time_ms.checked_mul(1_000_000),
     };
     converted.ok_or_else(|| {
-        Error::new(Code::MalformedRecord, format!("a window bound at {time_ms} ms is out of range for its column"))
+        Error::new(Code::MalformedRecord, "a window bound is out of range for its column")
+            .with_detail(format!("it is {time_ms} ms since the epoch"))
     })
 }
 
@@ -175,6 +176,13 @@ mod tests {
         }
         let error = Timeline::new(&WindowSpec::Cumulate { size_ms: 10, step_ms: 3, offset_ms: 0 }).unwrap_err();
         assert_eq!(error.code, Code::InvalidArgument);
+    }
+
+    #[test]
+    fn only_the_detail_of_an_error_quotes_a_window_bound() {
+        let error = in_unit(10_000_000_000_000, TimeUnit::Nanosecond).unwrap_err();
+        assert_eq!(error.message, "a window bound is out of range for its column");
+        assert_eq!(error.detail.as_deref(), Some("it is 10000000000000 ms since the epoch"));
     }
 
     proptest! {
