@@ -109,6 +109,9 @@ pub struct Planned {
     pub changes: Vec<DeclarationChange>,
     /// The tables for which `changes` stores options, in a definition or in the hint of a view.
     pub stored_tables: Vec<TableUse>,
+    /// The tables whose options the script adds to `session`. The session does not record where `LIKE` found an option,
+    /// so the rights of its author must be checked now.
+    pub session_tables: Vec<TableUse>,
     /// The tables that the job reads and writes.
     pub tables: Vec<TableUse>,
 }
@@ -457,6 +460,7 @@ impl<'a> Planner<'a> {
     fn finish(self, statements: usize, is_temporary: bool) -> Result<Planned> {
         let (session, changes) = self.session_and_changes(is_temporary);
         let stored_tables = self.stored_tables(&changes);
+        let session_tables = self.session_tables(&session);
         let is_query = self.context.client.is_some()
             && self.writes.iter().any(|write| write.table.connector.kind == weir_connector_kinds::client::KIND);
         let (mut jobs, job_count) = self.selected_jobs()?;
@@ -486,6 +490,7 @@ impl<'a> Planner<'a> {
         }
         Ok(Planned {
             stored_tables,
+            session_tables,
             tables: job.as_ref().map(|job| job.tables.clone()).unwrap_or_default(),
             graph: job.map(|job| job.graph),
             jobs: job_count,

@@ -86,8 +86,11 @@ impl Statements {
             let done = pb::StatementDone { session: submission.session, ..pb::StatementDone::default() };
             return Ok(replies(vec![Said::Done(done)]));
         }
-        let planned =
-            self.planner.plan(&submission, &self.authorizer.reach(&call_context, &submission.namespace)).await;
+        let reach = self.authorizer.reach(&call_context, &submission.namespace);
+        let planned = self.planner.plan(&submission, &reach).await.and_then(|planned| {
+            self.node.read(|machine| reach.check_owners(&machine.0, &planned.session_tables))?;
+            Ok(planned)
+        });
         let mut planned = self.authorizer.audit_denial(&call_context, &subject, planned).await?;
         let changes = std::mem::take(&mut planned.changes);
         if !changes.is_empty() {

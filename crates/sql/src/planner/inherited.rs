@@ -312,6 +312,14 @@ impl Planner<'_> {
         stored.flat_map(|written| &written.tables).map(|table| TableUse::of(table)).collect()
     }
 
+    /// See [`super::Planned::session_tables`].
+    pub(super) fn session_tables(&self, session: &Session) -> Vec<TableUse> {
+        let Some(before) = &self.context.session else { return Vec::new() };
+        let added = session.temporary.iter().filter(|declared| !before.temporary.contains(declared));
+        let texts = added.filter_map(|declared| self.text_of(declared));
+        texts.flat_map(|written| &written.tables).map(|table| TableUse::of(table)).collect()
+    }
+
     fn text_of(&self, declared: &Declaration) -> Option<&DeclarationText> {
         if declared.kind.shares_names_with(ObjectKind::Table) { self.catalog.written.get(&declared.name) } else { None }
     }

@@ -13,7 +13,7 @@ use weir_types::connector::{LATE_ROWS_TABLE, Partitions};
 use weir_types::graph::ConnectorSpec;
 
 use super::options::connector;
-use super::{declared, flink_options, metadata, unavailable};
+use super::{declared, flink_options, legacy_options, metadata, unavailable};
 use crate::bind::cast::castable;
 use crate::bind::{Context, Relation, Scope, Value, lengths};
 use crate::error::{invalid, nearest, start};
@@ -56,7 +56,8 @@ fn with_connector(definition: &CreateTable, connector: ConnectorSpec, at: Locati
         unusable: None,
         option_sources: BTreeMap::new(),
     };
-    record_sources(&mut table, &definition.options);
+    // The translation can fail only for an unusable table, which keeps no options.
+    record_sources(&mut table, &legacy_options::modern(&definition.options).unwrap_or_default());
     stored_columns(definition, &mut table)?;
     computed_columns(definition, &mut table, time_zone)?;
     match &definition.watermark {

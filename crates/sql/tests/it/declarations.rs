@@ -33,6 +33,20 @@ fn a_temporary_copy_uses_a_secret_without_containing_it() {
 }
 
 #[test]
+fn a_new_temporary_copy_reports_the_source_of_its_options() {
+    let copy = "CREATE TEMPORARY TABLE u LIKE t";
+    assert_eq!(in_shell(&[TABLE, copy]).session_tables[0].option_sources["topic"], "t");
+    assert!(in_shell(&[TABLE, copy, "DESCRIBE u"]).session_tables.is_empty());
+}
+
+#[test]
+fn the_source_of_a_legacy_option_is_recorded_under_its_current_key() {
+    let table = "CREATE TABLE t (n INT)
+        WITH ('connector.type' = 'filesystem', 'connector.path' = '/data/in', 'format.type' = 'csv')";
+    assert_eq!(in_shell(&[table, "SELECT * FROM t"]).tables[0].option_sources["path"], "t");
+}
+
+#[test]
 fn the_hint_of_a_stored_view_is_applied_and_masked() {
     for rest in ["", " WHERE n > 0"] {
         let view = format!("CREATE VIEW v AS SELECT n FROM t /*+ OPTIONS('{PASSWORD}' = 'other') */{rest}");

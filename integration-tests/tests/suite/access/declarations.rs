@@ -30,10 +30,12 @@ fn a_persistent_table_keeps_its_owner_and_has_no_more_rights() {
 
     site.ok(&ada_in_bank, &sql(table));
     site.ok(&site.admin, &["token", "revoke", &ada_in_bank]);
-    assert_eq!(
-        site.refused(&site.admin, &sql("SELECT * FROM t"), DENIED),
-        format!("t runs with the rights of its owner ada: {needs_role}")
-    );
+    for statement in ["SELECT * FROM t", "CREATE TEMPORARY TABLE c LIKE t"] {
+        assert_eq!(
+            site.refused(&site.admin, &sql(statement), DENIED),
+            format!("t runs with the rights of its owner ada: {needs_role}")
+        );
+    }
 
     site.ok(&site.admin, &sql("ALTER TABLE t SET ('stream' = 'shop/in')"));
     site.ok(&site.admin, &sql("ALTER TABLE t RENAME TO u"));
