@@ -21,7 +21,7 @@ use weir_types::ids::{Parallelism, SubtaskIndex};
 use weir_types::key_range::{KeyRange, subtask_of};
 use weir_types::snapshot::{OperatorSnapshot, StateFile};
 
-use super::snapshots::{Snapshots, part_of, restore};
+use crate::snapshots::{Snapshots, part_of, restore};
 
 /// A row of either input: `key BIGINT, n BIGINT NOT NULL, text STRING, ts TIMESTAMP(3)`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

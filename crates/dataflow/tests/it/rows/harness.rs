@@ -22,7 +22,7 @@ use weir_types::ids::{Parallelism, SubtaskIndex};
 use weir_types::key_range::{KeyRange, subtask_of};
 use weir_types::snapshot::OperatorSnapshot;
 
-use super::snapshots::{Snapshots, part, part_of, restore};
+use crate::snapshots::{Snapshots, part, part_of, restore};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Row {
