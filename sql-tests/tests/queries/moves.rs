@@ -1,4 +1,4 @@
-//! Tests of rows whose key changes, downstream of operators that are keyed by different columns.
+//! Tests updates that move a row to another key, in plans whose operators are keyed by different columns.
 //!
 //! The result must equal a naive computation for any arrival order. Each case is generated from a seed, which a failure
 //! reports.

@@ -331,8 +331,8 @@ pub struct Completion {
     pub nonce: Nonce,
     /// The snapshot's contents. The operators' files are listed only in the manifest.
     pub contents: Contents,
-    /// Whether a job that has failed in the meantime retains as many checkpoints as a running job. False in the entries
-    /// of older releases, which retained none, so that their logs replay unchanged.
+    /// Whether the job keeps its usual number of checkpoints if it failed before this snapshot completed. False in the
+    /// entries of older releases, which retained none, so that their logs replay unchanged.
     pub spares_failed: bool,
 }
 

@@ -89,7 +89,8 @@ impl Grouping {
                     let what = format!("a CUBE of more than {SETS_MAX} grouping sets");
                     return Err(unsupported(place, what, "List the sets that you need: GROUPING SETS (…)."));
                 }
-                // Enumerate the subsets from full to empty as a bitmask whose highest bit is the first part.
+                // Each subset is a bitmask whose highest bit stands for `parts[0]`. Count down from the full set to the
+                // empty set.
                 let chosen = |subset: u32| {
                     let has = |part: &usize| subset >> (parts.len() - 1 - part) & 1 == 1;
                     (0..parts.len()).filter(has).flat_map(|part| parts[part].clone()).collect()

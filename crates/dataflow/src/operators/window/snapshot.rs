@@ -81,7 +81,8 @@ impl WindowAggregate {
             let ends = places(|place| place.0);
             let starts = places(|place| place.1);
             let instants = vec![(self.slice_field.clone(), starts), (first_end_field(), ends)];
-            // Held rows are few, so they are always written in full.
+            // Few rows are late for only some of their windows, so their slices are written in full, even in an
+            // incremental checkpoint.
             tables.extend(freeze_slices(plan, true, (instants, held.values_mut().collect()), Since::Start, memory)?);
         }
         Ok(Frozen::of(tables))

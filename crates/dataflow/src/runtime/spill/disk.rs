@@ -1,7 +1,8 @@
 //! An operator's spilled state, and the background jobs that read and write it.
 //!
 //! The tables are lent to one background job at a time, and the operator waits for that job. A merge runs concurrently
-//! with both the job and the operator. It reads immutable runs, and a later job installs its result.
+//! with both the job and the operator. The merge only reads immutable runs. A later background job replaces them with
+//! the merged run.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -224,8 +224,8 @@ fn operands_in_table(table: &Table, column: usize) -> Option<Operands> {
     }
 }
 
-/// Returns the operands of an expression, given those of the volatile columns it reads, or `None` if it is not
-/// volatile.
+/// Returns the stable columns that `expr` is computed from, or `None` if `expr` is not volatile. `of_column` returns
+/// the same for an input column.
 fn operands_of(expr: &Expr, of_column: &dyn Fn(usize) -> Option<Operands>) -> Option<Operands> {
     let mut is_volatile = expr.is_volatile();
     let mut read = Vec::new();
