@@ -5,7 +5,7 @@
 use tokio::sync::mpsc;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::batch_size::BatchSize;
-use weir_dataflow::calc::Calc;
+use weir_dataflow::calc::{Calc, Rest};
 use weir_dataflow::element::Batch;
 use weir_dataflow::lookup::{Change, Changes, Index, LookupContext};
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
@@ -63,6 +63,8 @@ pub(crate) struct Reader {
     source: Option<Box<dyn Source>>,
     /// The table's computed columns, followed by the join's filter and projection.
     calcs: Vec<Calc>,
+    /// The input that each calc has not processed yet. A batch of wide rows is computed in several parts.
+    pending: Vec<Rest>,
     warnings: SourceWarnings,
 }
 
@@ -85,34 +87,31 @@ impl Reader {
                 name: name.clone(),
             })?),
         };
-        Ok(Self { source, calcs, warnings: warnings.clone() })
+        Ok(Self { source, calcs, pending: Vec::new(), warnings: warnings.clone() })
     }
 
     /// Returns the next batch of rows, or `None` at the end of the input.
     pub(crate) async fn next(&mut self) -> Result<Option<arrow::array::RecordBatch>> {
         let Some(source) = &mut self.source else { return Ok(None) };
         loop {
+            while let Some(stage) = self.pending.len().checked_sub(1) {
+                if self.pending[stage].is_empty() {
+                    self.pending.pop();
+                } else if let Some(batch) = self.calcs[stage].apply_next(&mut self.pending[stage])? {
+                    if stage + 1 == self.calcs.len() {
+                        return Ok(Some(batch.rows));
+                    }
+                    self.pending.push(Rest::new(batch));
+                }
+            }
             let event = source.next().await?;
             if let Some(raised) = source.warnings() {
                 self.warnings.copy_from(raised);
             }
-            let rows = match event {
-                SourceEvent::Rows { rows, .. } => rows,
-                SourceEvent::Backlog { .. } | SourceEvent::SplitFinished { .. } => continue,
+            match event {
+                SourceEvent::Rows { rows, .. } => self.pending.push(Rest::new(Batch::inserts(rows))),
+                SourceEvent::Backlog { .. } | SourceEvent::SplitFinished { .. } => {}
                 SourceEvent::End => return Ok(None),
-            };
-            if rows.num_rows() == 0 {
-                continue;
-            }
-            let mut batch = Some(Batch::inserts(rows));
-            for calc in &self.calcs {
-                batch = match batch {
-                    Some(batch) => calc.apply(batch)?,
-                    None => None,
-                };
-            }
-            if let Some(batch) = batch {
-                return Ok(Some(batch.rows));
             }
         }
     }

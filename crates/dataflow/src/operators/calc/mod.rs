@@ -177,19 +177,20 @@ fn more_than(rows: usize) -> usize {
 }
 
 /// The rows of a batch that have not been evaluated yet.
-pub(crate) struct Rest {
+pub struct Rest {
     batch: Batch,
     /// The number of rows to evaluate at once.
     rows: usize,
 }
 
 impl Rest {
-    pub(crate) fn new(batch: Batch) -> Self {
+    /// Starts at the first row of a batch.
+    pub fn new(batch: Batch) -> Self {
         Self { rows: batch.len(), batch }
     }
 
     /// Returns whether no rows remain.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.batch.is_empty()
     }
 
@@ -268,7 +269,7 @@ impl Calc {
     ///
     /// # Errors
     /// If the evaluation fails for a single row.
-    pub(crate) fn apply_next(&self, rest: &mut Rest) -> Result<Option<Batch>> {
+    pub fn apply_next(&self, rest: &mut Rest) -> Result<Option<Batch>> {
         loop {
             let rows = rest.next();
             let count = rows.len();
