@@ -1,4 +1,4 @@
-//! Converts errors to and from gRPC statuses. The status details carry the whole [`Error`], so no information is lost.
+//! Converts errors to and from gRPC statuses. The status details carry all fields of the [`Error`].
 
 use prost::Message;
 use tonic::{Code as GrpcCode, Status};
@@ -9,6 +9,17 @@ use crate::pb::common::v1 as pb;
 /// The prefix of tonic's message when a connection breaks during a response. Only this prefix distinguishes that case
 /// from a decoding error.
 const BROKEN_STREAM: &str = "h2 protocol error";
+
+/// The maximum size of each of the message, the hint and the facts in a status.
+///
+/// A status is sent in headers, of which a client accepts 16 KiB. Base64 enlarges the fields by a third.
+const FIELD_BYTES_MAX: usize = 2 << 10;
+
+/// The maximum size of an error's detail in a status.
+const DETAIL_BYTES_MAX: usize = 4 << 10;
+
+/// The maximum size of the summary for clients that do not decode the fields. Percent-encoding can triple it.
+const SUMMARY_BYTES_MAX: usize = 400;
 
 impl From<&Error> for pb::Error {
     fn from(error: &Error) -> Self {
@@ -53,10 +64,29 @@ fn grpc_code(code: Code) -> GrpcCode {
     }
 }
 
-/// Returns a gRPC status that carries all fields of `error`.
+/// Returns a gRPC status that carries all fields of `error`. Oversized text is shortened, and oversized facts are omitted.
 pub fn to_status(error: &Error) -> Status {
-    let details = pb::Error::from(error).encode_to_vec();
-    Status::with_details(grpc_code(error.code), error.to_string(), details.into())
+    let pb::Error { code, message, detail, hint, facts_json } = pb::Error::from(error);
+    let details = pb::Error {
+        code,
+        message: shortened(message, FIELD_BYTES_MAX),
+        detail: detail.map(|detail| shortened(detail, DETAIL_BYTES_MAX)),
+        hint: hint.map(|hint| shortened(hint, FIELD_BYTES_MAX)),
+        facts_json: if facts_json.len() <= FIELD_BYTES_MAX { facts_json } else { String::new() },
+    };
+    let summary = shortened(error.to_string(), SUMMARY_BYTES_MAX);
+    Status::with_details(grpc_code(error.code), summary, details.encode_to_vec().into())
+}
+
+/// Shortens `text` to at most `bytes_max` bytes by removing its middle, because the end often states the problem.
+fn shortened(text: String, bytes_max: usize) -> String {
+    if text.len() <= bytes_max {
+        return text;
+    }
+    let half = (bytes_max - '…'.len_utf8()) / 2;
+    let head = &text[..text.floor_char_boundary(half)];
+    let tail = &text[text.ceil_char_boundary(text.len() - half)..];
+    format!("{head}…{tail}")
 }
 
 /// Returns the error that a status carries. A status that Weir did not create is mapped to the closest error code.
@@ -126,5 +156,20 @@ mod tests {
     #[test]
     fn a_foreign_status_becomes_the_nearest_code() {
         assert_eq!(from_status(&Status::unavailable("gone")).code, Code::Unavailable);
+    }
+
+    #[test]
+    fn a_long_error_fits_in_the_headers() {
+        let text = format!("column {} does not exist", "€".repeat(20_000));
+        for (length, has_facts) in [(1_950, true), (20_000, false)] {
+            let facts = Facts::GroupLimit { limit: 1, blockers: vec!["x".repeat(length)] };
+            let error =
+                Error::invalid(text.clone()).with_detail(text.clone()).with_hint(text.clone()).with_facts(facts);
+            let status = to_status(&error);
+            assert!(3 * status.message().len() + 4 * status.details().len().div_ceil(3) < 15 * 1024);
+            let received = from_status(&status);
+            assert_eq!(received.message, format!("column {}…{} does not exist", "€".repeat(338), "€".repeat(335)));
+            assert_eq!((received.code, received.facts.is_some()), (error.code, has_facts));
+        }
     }
 }
