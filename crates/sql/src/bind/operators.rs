@@ -13,6 +13,10 @@ use weir_types::Result;
 use super::context::{Context, Value};
 use crate::error::{invalid, unsupported};
 
+/// The number of operands in a chain of ANDs or ORs that count as one level of nesting. A job evaluates a long chain in
+/// groups, so only the planner recurses over its whole length.
+const OPERANDS_PER_LEVEL: usize = 5;
+
 fn binary(left: Expr, op: Operator, right: Expr) -> Expr {
     Expr::BinaryExpr(BinaryExpr::new(Box::new(left), op, Box::new(right)))
 }
@@ -25,12 +29,7 @@ impl Context<'_> {
             BinaryOperator::Multiply => self.arithmetic(Arithmetic::Multiply, left, right),
             BinaryOperator::Divide => self.arithmetic(Arithmetic::Divide, left, right),
             BinaryOperator::Modulo => self.arithmetic(Arithmetic::Modulo, left, right),
-            BinaryOperator::And | BinaryOperator::Or => {
-                let left = self.condition(left)?;
-                let right = self.condition(right)?;
-                let op = if *op == BinaryOperator::And { Operator::And } else { Operator::Or };
-                Ok(Value::bool(binary(left.expr, op, right.expr), left.nullable || right.nullable))
-            }
+            BinaryOperator::And | BinaryOperator::Or => self.logical_chain(left, op, right),
             BinaryOperator::StringConcat => self.concat(left, right),
             BinaryOperator::Overlaps => self.overlaps(left, right),
             BinaryOperator::Eq
@@ -43,6 +42,29 @@ impl Context<'_> {
                 Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql/functions.md for operators."))
             }
         }
+    }
+
+    /// Binds a chain of ANDs or of ORs. The result stays left-associative, because operator uids depend on its shape.
+    fn logical_chain(self, left: &ast::Expr, op: &BinaryOperator, right: &ast::Expr) -> Result<Value> {
+        let mut first = left;
+        let mut others = vec![right];
+        while let ast::Expr::BinaryOp { left, op: inner, right } = first
+            && inner == op
+        {
+            others.push(right.as_ref());
+            first = left.as_ref();
+        }
+        let bind = |operand: &ast::Expr, following: usize| {
+            let levels = u16::try_from(following / OPERANDS_PER_LEVEL).unwrap_or(u16::MAX);
+            Self { depth: self.depth.saturating_add(levels), ..self }.condition(operand)
+        };
+        let op = if *op == BinaryOperator::And { Operator::And } else { Operator::Or };
+        let mut chain = bind(first, others.len())?;
+        while let Some(operand) = others.pop() {
+            let next = bind(operand, others.len())?;
+            chain = Value::bool(binary(chain.expr, op, next.expr), chain.nullable || next.nullable);
+        }
+        Ok(chain)
     }
 
     pub(super) fn unary(self, op: &UnaryOperator, expr: &ast::Expr) -> Result<Value> {

@@ -44,3 +44,13 @@ fn nested_nullif_compares_floats_as_the_operator_does() {
         assert_eq!(nested("NULLIF(#, SQRT(d))", levels, "SQRT(d)", "DOUBLE"), ["NULL", "NaN", "NULL"]);
     }
 }
+
+#[test]
+fn a_chain_of_ands_or_ors_can_be_longer_than_the_nesting_limit() {
+    for (comparison, joint, expected) in
+        [("=", " OR ", ["true", "false", "NULL"]), ("<", " AND ", ["false", "true", "NULL"])]
+    {
+        let operands: Vec<String> = (0..250).map(|value| format!("i {comparison} {value}")).collect();
+        assert_eq!(nested("#", 0, &operands.join(joint), "BOOLEAN"), expected, "{joint}");
+    }
+}
