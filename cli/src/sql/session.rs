@@ -228,6 +228,9 @@ impl Session {
         self.separate()?;
         match self.format {
             Format::Json => output::print(&format!("{}\n", said(&text, &rows))),
+            Format::Table | Format::Csv if is_definition(&rows) => {
+                output::print_bytes(format!("{}\n", text.trim_end()).as_bytes())
+            }
             Format::Table | Format::Csv => output::print(&format!("{}\n", text.trim_end())),
         }
     }
@@ -286,6 +289,11 @@ fn wants_changes(job: &pb::StatementJob, has_changelog_flag: bool, result_mode: 
 fn said(text: &str, rows: &[String]) -> Value {
     let rows: Vec<Value> = rows.iter().filter_map(|row| serde_json::from_str(row).ok()).collect();
     if rows.is_empty() { json!({ "text": text }) } else { json!({ "rows": rows, "text": text }) }
+}
+
+/// Returns whether `rows` are the result of `SHOW CREATE`, which must reach a pipe or file unchanged to be run again.
+fn is_definition(rows: &[String]) -> bool {
+    matches!(rows, [row] if serde_json::from_str::<Value>(row).is_ok_and(|row| row["result"].is_string()))
 }
 
 fn lost() -> Error {

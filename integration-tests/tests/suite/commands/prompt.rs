@@ -193,14 +193,14 @@ fn declarations_persist_and_script_declarations_shadow_them() {
     let mut cluster = Cluster::start(1, 2);
     ok(cluster.weir(&["sql", "-e", ORDERS, "-e", "CREATE VIEW few AS SELECT id FROM orders WHERE id <= 2"]));
     let secret = "CREATE TABLE s (a INT) WITH ('connector' = 'print', 'print-identifier' = 'x')";
-    ok(cluster.weir(&["sql", "-e", secret, "-e", "ALTER TABLE s SET ('print-identifier' = 'y')"]));
+    ok(cluster.weir(&["sql", "-e", secret, "-e", "ALTER TABLE s SET ('print-identifier' = 'y\x01')"]));
     cluster.kill("jobmanager");
     cluster.restart("jobmanager");
     assert_eq!(ok(cluster.weir(&["sql", "-e", "SHOW TABLES"])), "few\norders\ns\n");
     assert_eq!(ok(cluster.weir(&["sql", "-e", "SHOW VIEWS"])), "few\n");
     let views: Value = serde_json::from_str(&ok(cluster.weir(&["sql", "--json", "-e", "SHOW VIEWS"]))).expect("JSON");
     assert_eq!(views, json!({"text": "few\n", "rows": [{"view name": "few"}]}));
-    assert!(ok(cluster.weir(&["sql", "-e", "SHOW CREATE TABLE s"])).contains("'print-identifier' = 'y'"));
+    assert!(ok(cluster.weir(&["sql", "-e", "SHOW CREATE TABLE s"])).contains("'print-identifier' = 'y\x01'"));
     assert_eq!(ok(cluster.weir(&["sql", "--format", "csv", "-e", "SELECT * FROM few ORDER BY id"])), "id\n1\n2\n");
     let taken = cluster.weir(&["sql", "-e", "CREATE TABLE few (a INT) WITH ('connector' = 'print')"]);
     assert_eq!(taken.code, 3, "{}", taken.stderr);
