@@ -44,7 +44,7 @@ impl fmt::Display for ObjectKind {
 }
 
 /// The definition of a named SQL object.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Declaration {
     /// The object's kind.
     pub kind: ObjectKind,
@@ -55,6 +55,17 @@ pub struct Declaration {
     /// The current database at the time of the declaration. Unqualified table names in the statement are resolved in
     /// it.
     pub database: String,
+}
+
+/// Omits the statement, which can contain secrets.
+impl fmt::Debug for Declaration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Declaration")
+            .field("kind", &self.kind)
+            .field("name", &self.name)
+            .field("database", &self.database)
+            .finish_non_exhaustive()
+    }
 }
 
 /// A change that a statement makes to the declared objects.
@@ -82,4 +93,16 @@ pub struct Session {
     pub database: String,
     /// Temporary tables, views and functions.
     pub temporary: Vec<Declaration>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_output_omits_the_statement() {
+        let table =
+            Declaration { kind: ObjectKind::Table, name: "t".into(), text: "sesame".into(), database: "d".into() };
+        assert_eq!(format!("{table:?}"), r#"Declaration { kind: Table, name: "t", database: "d", .. }"#);
+    }
 }

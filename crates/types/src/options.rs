@@ -4,7 +4,7 @@
 //! [`ConnectorSpec`]. Both use the same parsers, so every accepted value can be read.
 
 use crate::connector::{Format, OptionKind, OptionSpec};
-use crate::connector::{MASK, has_login};
+use crate::connector::{MASK, has_url_credentials};
 use crate::error::{Error, Result};
 use crate::graph::ConnectorSpec;
 use crate::units;
@@ -36,7 +36,7 @@ impl OptionSpec {
 
 /// Returns the error for an option value that could not be parsed. `why` is the parser's error.
 pub fn refused(key: &str, value: &str, why: Error) -> Error {
-    let value = if has_login(value) { MASK } else { value };
+    let value = if has_url_credentials(key, value) { MASK } else { value };
     let error = Error::invalid(format!("option '{key}' does not take the value '{value}'")).with_detail(why.message);
     Error { hint: why.hint, ..error }
 }

@@ -1,11 +1,13 @@
-//! Masks the secret options of a script that is stored for display.
+//! Masks the secret options of a script that is stored for display or quoted in an error.
 //!
 //! Invariant: options are found in the tokens that the parser reads, so every spelling that it accepts is masked. Text that
 //! cannot be tokenized is masked as a whole.
 
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Whitespace};
 use weir_connector_kinds::secrets;
+use weir_types::Error;
 use weir_types::connector::MASK;
+use weir_types::error::Facts;
 
 use super::characters;
 use super::reader::{is_word, string_literal};
@@ -43,7 +45,33 @@ pub fn without_secrets(script: &str) -> String {
 /// Returns the text of a rejected hint for an error message. Its options are unknown, so it is masked as a whole if any
 /// part of it looks like a secret.
 pub(crate) fn shown_hint(text: &str) -> &str {
-    if text.split('\'').any(|part| is_secret(part, part)) { MASK } else { text.trim() }
+    let parts: Vec<&str> = text.split(['\'', '"', '`']).collect();
+    if may_contain_secret(&parts) { MASK } else { text.trim() }
+}
+
+/// Masks the token that a syntax error quotes, if the statement has a secret option at or before that token.
+pub(super) fn masked_syntax_error(script: &str, mut error: Error) -> Error {
+    let Some(&Facts::Position { line, column }) = error.facts.as_deref() else { return error };
+    let at = Location::new(u64::from(line), u64::from(column));
+    let tokens = characters::tokens(script).unwrap_or_default();
+    let Some(index) = tokens.iter().position(|token| token.span.start == at) else { return error };
+    let start = tokens[..index].iter().rposition(|token| token.token == Token::SemiColon).unwrap_or(0);
+    let strings: Vec<&str> = tokens[start..=index].iter().filter_map(|token| string_literal(&token.token)).collect();
+    let found = tokens[index].token.to_string();
+    let is_punctuation = matches!(found.as_str(), "(" | ")" | "," | ";" | "=");
+    if !is_punctuation
+        && may_contain_secret(&strings)
+        && let Some(before) = error.message.strip_suffix(found.as_str())
+    {
+        error.message = format!("{before}{MASK}");
+    }
+    error
+}
+
+/// Returns whether the parts of a malformed option list may contain a secret. Any part can be a key, whose value is one
+/// of the next two parts.
+fn may_contain_secret(parts: &[&str]) -> bool {
+    parts.iter().enumerate().any(|(index, key)| parts[index..].iter().take(3).any(|value| is_secret(key, value)))
 }
 
 /// Returns the locations of the secret values in `'key' = 'value'` and in `SET key = value`.

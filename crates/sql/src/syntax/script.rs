@@ -9,7 +9,7 @@ use super::dialect::FlinkDialect;
 use super::places::Places;
 use super::reader::{Reader, is_word, slice};
 use super::statement::{CreateTable, CreateView, Insert, Statement, StatementKind};
-use super::{characters, match_recognize, table_hints, whole_table};
+use super::{characters, masking, match_recognize, table_hints, whole_table};
 use crate::error::{invalid, unsupported};
 
 /// The maximum number of tokens in a statement, including whitespace. It bounds the depth of a chain of operators.
@@ -26,6 +26,10 @@ pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
     // Convert CR-only line endings, or a line comment would extend to the end of the script.
     let with_breaks = (!script.contains('\n')).then(|| script.replace('\r', "\n"));
     let script = with_breaks.as_deref().unwrap_or(script);
+    parse_statements(script, places).map_err(|error| masking::masked_syntax_error(script, error))
+}
+
+fn parse_statements(script: &str, places: Places) -> Result<Vec<Statement>> {
     let start = Location { line: 1, column: 1 };
     let tokens = whole_table::written_out(match_recognize::rewrite_tokens(characters::tokens(script)?)?);
     let mut length = 0;
@@ -377,6 +381,23 @@ mod tests {
                 expected,
                 "{end:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_syntax_error_does_not_quote_a_secret() {
+        for (options, expected) in [
+            ("'password' 'sesame'", "******"),
+            ("'password' = \"sesame\"", "******"),
+            ("'password' = sesame", "******"),
+            ("'password' = 'a'\n'sesame'", "******"),
+            ("'url' 'u:sesame@host'", "******"),
+            ("'password' =", ")"),
+            ("'topic' 'orders'", "'orders'"),
+        ] {
+            let script = format!("SET 'token' = 'x'; CREATE TABLE t (n INT) WITH ({options})");
+            let Err(error) = parse(&script, Places::default()) else { panic!("{options}") };
+            assert_eq!(error.message.split_once(", found ").unwrap().1, expected, "{options}");
         }
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::validate::Columns;
 use super::{CalcSpec, ScalarExpr};
-use crate::connector::{ConnectorKind, MASK, SECRET, has_login, is_secret_key};
+use crate::connector::{ConnectorKind, MASK, SECRET, has_url_credentials, is_secret_key};
 use crate::error::Result;
 
 /// A connector with its options, as validated against its descriptor.
@@ -31,7 +31,8 @@ impl ConnectorSpec {
                 option.secret || (option.key.ends_with('#') && is_secret_key(key))
             })
         };
-        let shown = |key: &str, value: &str| value.starts_with(SECRET) || !(is_secret(key) || has_login(value));
+        let shown =
+            |key: &str, value: &str| value.starts_with(SECRET) || !(is_secret(key) || has_url_credentials(key, value));
         let options = self.options.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         options.map(|(key, value)| (key, if shown(key, value) { value } else { MASK })).collect()
     }

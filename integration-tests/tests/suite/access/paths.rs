@@ -204,9 +204,9 @@ fn a_secret_that_is_written_into_a_script_is_shown_nowhere() {
         let (status, body) = ask_text(&site, "jobmanager", &format!("GET {route}"), &[&login]);
         assert_eq!((status, body.contains("sesame")), (200, false), "{route}: {body}");
     }
-    // The syntax error shows the misplaced secret only to the script's author.
     let misplaced = site.script(&reading(&table.replace("token' =", "token'")));
-    assert!(site.refused(&ada, &["run", &misplaced], 3).contains(SECRET));
+    let error = site.refused(&ada, &["run", &misplaced], 3);
+    assert!(error.contains("expected =, found ******") && !error.contains(SECRET), "{error}");
     assert!(!site.ok(&site.admin, &["audit"]).contains(SECRET));
     // The job needs the secret, so the replicated log contains it.
     let mut files = site.files_with(SECRET);
