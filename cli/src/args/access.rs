@@ -37,6 +37,7 @@ pub(crate) enum TokenCommand {
         id: String,
     },
     /// Replace the key that signs job tokens, without interrupting running jobs
+    #[command(after_help = examples(&["weir token rotate-job-key"]))]
     RotateJobKey,
 }
 

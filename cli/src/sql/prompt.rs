@@ -39,7 +39,7 @@ const DESCRIBED_MAX: usize = 200;
 pub(super) async fn run(mut session: Session) -> Result<()> {
     let functions = weir_sql::reference::names().collect();
     let mut editor = Editor::open(Names { functions, options: options(), ..Names::default() })?;
-    output::print("Statements end with a semicolon. Type HELP; for help, QUIT; to exit. Tab completes names.\n")?;
+    output::print("Statements end with a semicolon. Tab completes names. Type HELP or QUIT.\n")?;
     editor.set_tables(tables(&session).await);
     loop {
         // Blocking is fine, because nothing else needs to run during input.
