@@ -9,6 +9,21 @@ use weir_types::splits::SPLITS_MAX;
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
+/// The maximum estimated size of a generated row.
+const ROW_BYTES_MAX: u64 = 128 << 20;
+
+/// Checks the estimated maximum size of a generated row.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the row is too large.
+pub fn check_row_bytes(bytes: u64) -> Result<()> {
+    if bytes > ROW_BYTES_MAX {
+        return Err(Error::invalid(format!("a generated row could be larger than {} MiB", ROW_BYTES_MAX >> 20))
+            .with_hint("Generate fewer or shorter values."));
+    }
+    Ok(())
+}
+
 /// Parses the index and count from `split-<index>-of-<count>`.
 pub(crate) fn parse_share(name: &str) -> Option<(u64, u64)> {
     let (index, count) = name.strip_prefix("split-")?.split_once("-of-")?;

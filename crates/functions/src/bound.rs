@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 
-use arrow::array::{Array, AsArray};
+use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::DataType;
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
@@ -64,6 +64,34 @@ pub(crate) fn check(bytes: usize) -> Result<()> {
     Ok(())
 }
 
+/// Fails if copies of the rows of `array`, given as pairs of a row and a count, would exceed [`EVALUATION_BYTES_MAX`].
+/// `total` is the sum of the counts.
+pub(crate) fn check_copies(
+    array: &dyn Array,
+    total: usize,
+    copies: impl Iterator<Item = (usize, usize)>,
+) -> Result<()> {
+    let widest = match array.as_string_opt::<i32>() {
+        Some(texts) => texts.offsets().lengths().max().unwrap_or(0),
+        None => array.data_type().primitive_width().unwrap_or_else(|| value_bytes(array)),
+    };
+    if widest.saturating_mul(total) <= EVALUATION_BYTES_MAX {
+        return Ok(());
+    }
+    let sizes = copies.map(|(row, count)| value_bytes(&array.slice(row, 1)).saturating_mul(count));
+    check(sizes.fold(0, usize::saturating_add))
+}
+
+/// Converts one of the `arguments` arguments of a call to a column. Fails if the additional copies of a constant would
+/// exceed its share of [`EVALUATION_BYTES_MAX`], so it never fails for a single row.
+pub(crate) fn to_column(value: &ColumnarValue, rows: usize, arguments: usize) -> Result<ArrayRef> {
+    if let ColumnarValue::Scalar(scalar) = value {
+        let bytes = scalar.size().saturating_sub(size_of_val(scalar));
+        check(bytes.saturating_mul(rows.saturating_sub(1)).saturating_mul(arguments))?;
+    }
+    value.to_array(rows)
+}
+
 /// Returns the approximate size of an array's values. For a slice, only the rows of the slice count.
 pub fn value_bytes(array: &dyn Array) -> usize {
     let span = |offsets: &[i32]| (offsets[array.len()] - offsets[0]) as usize;
@@ -77,4 +105,20 @@ pub fn value_bytes(array: &dyn Array) -> usize {
         _ => 0,
     };
     variable + array.len() * array.data_type().primitive_width().unwrap_or(size_of::<i32>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_are_measured_before_they_are_made() {
+        let long = "x".repeat(1 << 10);
+        let texts = arrow::array::StringArray::from(vec!["a", long.as_str()]);
+        assert!(check_copies(&texts, 1 << 20, std::iter::once((0, 1 << 20))).is_ok());
+        assert!(check_copies(&texts, 1 << 20, std::iter::once((1, 1 << 20))).is_err());
+        let constant = ColumnarValue::Scalar(datafusion::common::ScalarValue::Utf8(Some(long)));
+        assert_eq!(to_column(&constant, 1, 1 << 20).unwrap().len(), 1);
+        assert!(to_column(&constant, 1 << 20, 1).is_err());
+    }
 }

@@ -244,7 +244,7 @@ impl Arguments<'_> {
     /// If the argument is missing, or a constant cannot be repeated.
     pub fn array(&self, index: usize) -> Result<ArrayRef> {
         match self.values.get(index) {
-            Some(value) => value.to_array(self.rows),
+            Some(value) => crate::bound::to_column(value, self.rows, self.values.len()),
             None => exec_err!("argument {index} is missing"),
         }
     }

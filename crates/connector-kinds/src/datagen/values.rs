@@ -11,6 +11,8 @@ use weir_types::graph::ConnectorSpec;
 use weir_types::options::{parse_boolean, refused as refused_value};
 use weir_types::{Error, Result, units};
 
+use crate::generated::check_row_bytes;
+
 /// The default length of strings and binary values whose type declares none.
 const TEXT_LENGTH: u32 = 100;
 /// The default size of an ARRAY or MAP.
@@ -139,24 +141,28 @@ pub struct Columns<'a> {
     options: &'a BTreeMap<String, String>,
     /// The paths parsed so far, with the settings that each accepts.
     known: BTreeMap<String, Settings>,
+    /// The estimated size of the columns parsed so far.
+    row_bytes: u64,
 }
 
 impl<'a> Columns<'a> {
     /// Creates a parser over all options of a table.
     pub fn new(options: &'a BTreeMap<String, String>) -> Self {
-        Self { options, known: BTreeMap::new() }
+        Self { options, known: BTreeMap::new(), row_bytes: 0 }
     }
 
     /// Parses the value specification of a column.
     ///
     /// # Errors
-    /// Fails if the column's type is unsupported or its options are invalid.
+    /// Fails if the column's type is unsupported, its options are invalid, or it makes the row too large.
     pub fn read(&mut self, column: &Field) -> Read<Values> {
         let values = self.values(column.name().clone(), column, false)?;
         if values.bytes() > VALUE_BYTES_MAX {
             let what = format!("a value of column '{}' would be larger than 64 mb", column.name());
             return refused(None, Error::invalid(what).with_hint("Give it a smaller 'length'."));
         }
+        self.row_bytes += values.bytes();
+        check_row_bytes(self.row_bytes).map_err(Refusal::of_table)?;
         Ok(values)
     }
 
@@ -476,5 +482,14 @@ mod tests {
         for (text, expected) in cases {
             assert_eq!(decimal(text, 2), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn the_size_of_a_row_is_limited() {
+        let names = ["a", "b", "c"];
+        let options = BTreeMap::from(names.map(|name| (key(name, "length"), "60000000".to_owned())));
+        let mut columns = Columns::new(&options);
+        let accepted = names.map(|name| columns.read(&Field::new(name, DataType::Binary, true)).is_ok());
+        assert_eq!(accepted, [true, true, false]);
     }
 }

@@ -65,10 +65,15 @@ impl Expression {
             }
         }
         let expression = Self(parts);
-        if bytes(&expression.0) > VALUE_BYTES_MAX {
+        if expression.bytes() > VALUE_BYTES_MAX {
             return Err(invalid("its values would be larger than 1 mb"));
         }
         Ok(expression)
+    }
+
+    /// Estimates the maximum length of a value in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        bytes(&self.0)
     }
 
     /// Appends the string generated from `seed` to `value`.

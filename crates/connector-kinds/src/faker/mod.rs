@@ -17,7 +17,7 @@ use weir_types::{Error, Result};
 
 pub use self::expression::Expression;
 pub use self::values::{Made, Values};
-use crate::generated::{RowShare, rows_per_second};
+use crate::generated::{RowShare, check_row_bytes, rows_per_second};
 
 /// The source that generates realistic-looking values.
 pub const KIND: ConnectorKind = ConnectorKind::new(&Faker);
@@ -58,9 +58,12 @@ impl Connector for Faker {
 
     fn check(&self, table: &mut Declared<'_>) -> Result<(), Refusal> {
         rows_per_second(table.connector)?;
+        let mut row_bytes = 0;
         for DeclaredColumn { field, .. } in &table.columns {
             let column = Some(field.name().clone());
-            Values::of(table.connector, field).map_err(|refusal| Refusal { column, ..refusal })?;
+            let values = Values::of(table.connector, field).map_err(|refusal| Refusal { column, ..refusal })?;
+            row_bytes += values.made.bytes();
+            check_row_bytes(row_bytes).map_err(Refusal::of_table)?;
         }
         // As in flink-faker, an expression for a computed or missing column is ignored. This is safe because every
         // physical column is known to have its own. Any other option for such a name is probably misspelt.

@@ -41,6 +41,19 @@ pub enum Made {
     Row(Vec<Made>),
 }
 
+impl Made {
+    /// Estimates the maximum memory size of one value.
+    pub fn bytes(&self) -> u64 {
+        match self {
+            Self::Text(expression) => expression.bytes() + 8,
+            Self::Time(_) => 32,
+            Self::Array(element, length) | Self::Multiset(element, length) => element.bytes() * *length as u64,
+            Self::Map(entry, length) => (entry[0].bytes() + entry[1].bytes()) * *length as u64,
+            Self::Row(fields) => fields.iter().map(Self::bytes).sum(),
+        }
+    }
+}
+
 impl Values {
     /// Parses the specification of `column` from the table's options.
     ///
@@ -155,5 +168,16 @@ fn fits(text: &str, data_type: &DataType) -> bool {
             text.parse::<f64>().is_ok() && !text.contains(['e', 'E']) && digits.trim_start_matches('0').len() <= whole
         }
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_size_of_a_collection_counts_every_element() {
+        let element = Made::Text(Expression::parse("ab").unwrap());
+        assert_eq!(Made::Array(Box::new(element), 1_000).bytes(), 10_000);
     }
 }

@@ -13,7 +13,7 @@ use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow_schema::{ArrowError, SchemaRef};
 use async_trait::async_trait;
 use weir_connector_kinds::faker::{Values, rows};
-use weir_connector_kinds::generated::{RowShare, rows_per_second};
+use weir_connector_kinds::generated::{RowShare, check_row_bytes, rows_per_second};
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_types::{Error, Result};
@@ -22,6 +22,9 @@ use self::columns::{Column, Seed};
 use crate::Runtime;
 use crate::random::Draws;
 use crate::shares::{Split, Splits, Step, elapsed_ms};
+
+/// The maximum estimated size of a batch of more than one row.
+const BATCH_BYTES: u64 = 16 << 20;
 
 /// The runtime of the `faker` connector.
 pub(crate) struct Faker;
@@ -39,6 +42,8 @@ struct FakerSource {
     splits: Splits<RowShare>,
     /// The rate in rows per second.
     rate: u64,
+    /// The number of rows that fit into `BATCH_BYTES`.
+    rows_max: u64,
     batch_size: BatchSize,
 }
 
@@ -59,11 +64,15 @@ impl FakerSource {
             let values = Values::of(table, field).map_err(|refusal| *refusal.error)?;
             Ok(Column { values, draws: of_table.named(field.name()) })
         };
+        let columns = spec.scan_schema.fields().iter().map(column).collect::<Result<Vec<Column>>>()?;
+        let row_bytes: u64 = columns.iter().map(|column| column.values.made.bytes()).sum();
+        check_row_bytes(row_bytes)?;
         Ok(Self {
-            columns: spec.scan_schema.fields().iter().map(column).collect::<Result<_>>()?,
+            columns,
             schema: Arc::clone(&spec.scan_schema),
             splits: Splits::new(splits, count, Some(rate), io),
             rate,
+            rows_max: (BATCH_BYTES / row_bytes.max(1)).max(1),
             batch_size,
         })
     }
@@ -71,7 +80,7 @@ impl FakerSource {
     /// Generates the next batch of a split, stopping before position `limit`.
     fn generate(&mut self, index: usize, limit: u64) -> Result<SourceEvent> {
         let Split { share, position, .. } = self.splits.all[index];
-        let next = limit.min(position.saturating_add(self.batch_size.rows() as u64));
+        let next = limit.min(position.saturating_add(self.rows_max.min(self.batch_size.rows() as u64)));
         let since = i64::try_from(share.since.0).unwrap_or(i64::MAX);
         let seed = |number: u64| Seed { number, due_ms: since.saturating_add(elapsed_ms(number, self.rate)) };
         let seeds: Vec<Seed> = (position..next).map(|position| seed(share.row_number(position))).collect();

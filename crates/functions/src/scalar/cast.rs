@@ -22,7 +22,7 @@ use datafusion::logical_expr::ColumnarValue;
 use super::decimal::{self, parse_decimal, rescale};
 use super::temporal::{column, constant_text, function};
 use crate::definition::{Arguments, Definition, Eval, Fails, Nulls, Param, Returns, Signature};
-use crate::{time, types};
+use crate::{bound, time, types};
 use text::{cut_zeros, written};
 
 pub use text::to_text;
@@ -423,17 +423,21 @@ fn cut_time(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 fn fit(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let length = arguments.numbers::<Int32Type>(1)?.get(0).unwrap_or(i32::MAX) as usize;
     let padded = arguments.array(2)?.as_boolean().value(0);
-    Ok(ColumnarValue::Array(fitted(&arguments.array(0)?, length, padded)))
+    Ok(ColumnarValue::Array(fitted(&arguments.array(0)?, length, padded, &mut 0)?))
 }
 
 /// Truncates strings to `length` characters, or binary values to `length` bytes. With `padded`, pads them with spaces
-/// or zeros.
-fn fitted(value: &ArrayRef, length: usize, padded: bool) -> ArrayRef {
+/// or zeros, and first adds their size to `padded_bytes`, the limited total of the function call.
+fn fitted(value: &ArrayRef, length: usize, padded: bool, padded_bytes: &mut usize) -> Result<ArrayRef> {
+    if padded {
+        *padded_bytes = length.saturating_mul(value.len() - value.null_count()).saturating_add(*padded_bytes);
+        bound::check(*padded_bytes)?;
+    }
     if let Some(texts) = value.as_string_opt::<i32>() {
         if !padded && texts.offsets().lengths().all(|bytes| bytes <= length) {
-            return Arc::clone(value);
+            return Ok(Arc::clone(value));
         }
-        return written(value, |row, out| {
+        return Ok(written(value, |row, out| {
             let text = texts.value(row);
             let end = text.char_indices().nth(length).map_or(text.len(), |(at, _)| at);
             out.push_str(&text[..end]);
@@ -441,7 +445,7 @@ fn fitted(value: &ArrayRef, length: usize, padded: bool) -> ArrayRef {
                 let missing = length.saturating_sub(text.chars().count());
                 out.extend(std::iter::repeat_n(' ', missing));
             }
-        });
+        }));
     }
     let bytes = value.as_binary::<i32>();
     let fit = |bytes: &[u8]| {
@@ -451,7 +455,7 @@ fn fitted(value: &ArrayRef, length: usize, padded: bool) -> ArrayRef {
         }
         fitted
     };
-    Arc::new(bytes.iter().map(|bytes| bytes.map(fit)).collect::<BinaryArray>())
+    Ok(Arc::new(bytes.iter().map(|bytes| bytes.map(fit)).collect::<BinaryArray>()))
 }
 
 fn not_null(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
@@ -461,4 +465,22 @@ fn not_null(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         return exec_err!("column {column} is NOT NULL, but a NULL is written to it");
     }
     Ok(arguments.values[0].clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn padding_is_limited_before_it_is_allocated() {
+        let text: ArrayRef = Arc::new(arrow::array::StringArray::from(vec!["a"]));
+        let binary = arrow_cast(&text, &DataType::Binary).unwrap();
+        for value in [text, binary] {
+            assert!(fitted(&value, 2_000_000_000, true, &mut 0).is_err());
+            assert!(fitted(&value, 2_000_000_000, false, &mut 0).is_ok());
+            let mut total = bound::EVALUATION_BYTES_MAX - 3;
+            assert!(fitted(&value, 3, true, &mut total).is_ok());
+            assert!(fitted(&value, 3, true, &mut total).is_err());
+        }
+    }
 }

@@ -12,6 +12,7 @@ use arrow::row::{Row, RowConverter, Rows, SortField};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
+use crate::bound::{self, value_bytes};
 use crate::definition::Arguments;
 
 /// An argument: a column, or one value for all rows.
@@ -128,6 +129,9 @@ impl ListWriter {
         if i32::try_from(self.picks.len()).is_err() {
             return exec_err!("the arrays of one batch have more than 2,147,483,647 elements");
         }
+        // The elements of a constant are copied for every row.
+        let mean_bytes: Vec<usize> = sources.iter().map(|&source| value_bytes(source) / source.len().max(1)).collect();
+        bound::check(self.picks.iter().map(|(source, _)| mean_bytes[*source]).sum())?;
         let elements = interleave(sources, &self.picks)?;
         Ok((OffsetBuffer::from_lengths(self.lengths), elements, NullBuffer::from(self.valid)))
     }

@@ -16,6 +16,7 @@ use super::lists::{Argument, ListWriter, Lists, converter, element_field, elemen
 use super::regular::split_by;
 use super::temporal::function;
 use super::write::TextWriter;
+use crate::bound;
 use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Signature, Text};
 
 const ANY: &[Param] = &[Param::Any];
@@ -253,7 +254,7 @@ fn elements(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let argument = super::temporal::column(arguments, 0)?;
     let counts = argument.as_map_opt().and_then(|map| Some((map, map.values().as_primitive_opt::<Int32Type>()?)));
     let Some((map, counts)) = counts else { return exec_err!("{} is not a multiset", argument.data_type()) };
-    let mut places = Vec::new();
+    let mut places: Vec<u32> = Vec::new();
     let mut lengths = Vec::with_capacity(map.len());
     for (row, bounds) in map.value_offsets().windows(2).enumerate() {
         let first = places.len();
@@ -266,6 +267,8 @@ fn elements(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         }
         lengths.push(places.len() - first);
     }
+    let copies = places.chunk_by(u32::eq).map(|run| (run[0] as usize, run.len()));
+    bound::check_copies(map.keys().as_ref(), places.len(), copies)?;
     let elements = take(map.keys(), &UInt32Array::from(places), None)?;
     let element = element_field(elements.data_type());
     let offsets = OffsetBuffer::from_lengths(lengths);

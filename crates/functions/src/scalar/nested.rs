@@ -11,6 +11,7 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature as UdfSignature, Volatility,
 };
 
+use crate::bound;
 use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Signature};
 
 pub(super) const FUNCTIONS: &[Definition] = &[
@@ -153,6 +154,7 @@ fn map_value(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         (0..map.len()).flat_map(|row| std::iter::repeat_n(row as u32, map.value_length(row) as usize)).collect();
     let first = map.value_offsets().first().map_or(0, |first| *first as usize);
     let keys = map.keys().slice(first, rows.len());
+    bound::check_copies(wanted.as_ref(), rows.len(), map.offsets().lengths().enumerate())?;
     let wanted = take(&wanted, &rows, None)?;
     let equal = arrow::compute::kernels::cmp::eq(&keys, &wanted)?;
     let mut found: Vec<Option<u32>> = vec![None; map.len()];

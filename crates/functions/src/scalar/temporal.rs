@@ -191,10 +191,7 @@ pub(super) fn constant_text<'a>(arguments: &'a Arguments<'_>, index: usize) -> R
 
 /// Returns argument `index` as an array, expanding a constant to the number of rows to compute.
 pub(super) fn column(arguments: &Arguments<'_>, index: usize) -> Result<ArrayRef> {
-    match &arguments.values[index] {
-        ColumnarValue::Array(array) => Ok(Arc::clone(array)),
-        ColumnarValue::Scalar(value) => Ok(value.to_array_of_size(arguments.rows_to_compute())?),
-    }
+    crate::bound::to_column(&arguments.values[index], arguments.rows_to_compute(), arguments.values.len())
 }
 
 /// Converts `Local` values to a column of `data_type`. Fails if a value is out of range.

@@ -8,17 +8,22 @@ use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::DataType;
 use weir_state::key_hash::hash_values;
 use weir_state::keys::{KeyTable, KeyValue};
-use weir_state::values::{Form, Values};
-use weir_types::Result;
+use weir_state::values::{Data, Form, Values};
 use weir_types::graph::AggregateFunction;
+use weir_types::{Error, Result};
 
-use super::accumulator::Accumulator;
+use super::accumulator::{Accumulator, Kind};
 use super::distinct::{Distinct, DistinctValues, Taken};
 use super::plan::{Call, Plan};
 use crate::operators::portion::Room;
 
 /// The total size of strings and lists up to which they cannot make an output batch too large.
 const SMALL_BYTES: usize = 1 << 20;
+
+/// The number of copies of a batch's variable-length arguments that the calls may always store.
+const COPIES_MAX: usize = 4;
+/// The maximum total size of further copies.
+const COPIED_BYTES_MAX: usize = 256 << 20;
 
 /// A batch's columns, converted to the forms that accumulators read.
 pub(crate) struct Input {
@@ -48,13 +53,45 @@ impl Input {
             hash_values(std::slice::from_ref(&values), rows, &mut hashes);
             Ok((values, hashes))
         });
-        Ok(Self {
+        let input = Self {
             hashes,
             keys,
             arguments: arguments.collect::<Result<_>>()?,
             filters: filters.collect(),
             sets: sets.collect::<Result<_>>()?,
-        })
+        };
+        input.check_copies(plan, rows)?;
+        Ok(input)
+    }
+
+    /// Fails if the calls could store so many copies of the batch's values that memory would run out before the size of
+    /// the state is next checked.
+    fn check_copies(&self, plan: &Plan, rows: usize) -> Result<()> {
+        let storing = || {
+            plan.calls.iter().filter(|call| {
+                matches!(call.kind, Kind::Value(Form::Bytes) | Kind::List(Form::Bytes) | Kind::Rows(Form::Bytes))
+            })
+        };
+        let copies_of = |argument: usize| storing().filter(|call| call.argument == Some(argument)).count();
+        if storing().count() <= COPIES_MAX || (0..self.arguments.len()).all(|index| copies_of(index) <= COPIES_MAX) {
+            return Ok(());
+        }
+        let bytes = |values: &Values, filter: Option<usize>| -> usize {
+            let Data::Bytes(texts) = &values.data else { return 0 };
+            let chosen = (0..rows).filter(|&row| !values.is_null(row) && self.passes(filter, row as u32));
+            chosen.map(|row| texts.value(row).len()).sum()
+        };
+        let original: usize = self.arguments.iter().map(|values| bytes(values, None)).sum();
+        let limit = COPIES_MAX * original + COPIED_BYTES_MAX;
+        if storing().count() * original <= limit {
+            return Ok(());
+        }
+        let copies = storing().map(|call| call.argument.map_or(0, |index| bytes(&self.arguments[index], call.filter)));
+        if copies.sum::<usize>() > limit {
+            return Err(Error::invalid("the aggregate functions would store too many copies of large values")
+                .with_hint("Use fewer aggregate functions, or shorter values."));
+        }
+        Ok(())
     }
 
     /// Creates an input that has only keys.
@@ -337,4 +374,33 @@ fn feed(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow::array::{BooleanArray, StringArray};
+    use arrow::datatypes::{Field, Schema};
+    use weir_types::graph::AggregateSpec;
+
+    use super::*;
+
+    #[test]
+    fn copies_are_limited_for_the_rows_that_pass_the_filters() {
+        let text = Field::new("x", DataType::Utf8, true);
+        let input = Schema::new(vec![text.clone(), Field::new("f", DataType::Boolean, false)]);
+        let call =
+            AggregateSpec { function: AggregateFunction::Max, argument: Some(0), distinct: false, filter: Some(1) };
+        let accepts = |count: usize, passes: bool| {
+            let calls = vec![call.clone(); count];
+            let plan = Plan::new(&[], &calls, false, &input, &Schema::new(vec![text.clone(); count])).unwrap();
+            let values: ArrayRef = Arc::new(StringArray::from(vec!["x".repeat(4 << 20)]));
+            let filter: ArrayRef = Arc::new(BooleanArray::from(vec![passes]));
+            Input::new(&plan, &[values, filter], 1).is_ok()
+        };
+        assert!(accepts(68, true));
+        assert!(!accepts(69, true));
+        assert!(accepts(69, false));
+    }
 }

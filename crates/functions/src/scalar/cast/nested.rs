@@ -64,39 +64,48 @@ pub(super) fn fit(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         let (kind, length) = length.split_at_checked(1)?;
         Some((length.parse::<usize>().ok()?, kind == "c"))
     };
-    arguments.finish(fit_within(&value, &mut lengths.split(',').map(read))?)
+    arguments.finish(fit_within(&value, &mut lengths.split(',').map(read), &mut 0)?)
 }
 
 /// Applies one of `lengths` to each nested string or binary column, in depth-first order.
-fn fit_within(value: &ArrayRef, lengths: &mut dyn Iterator<Item = Option<(usize, bool)>>) -> Result<ArrayRef> {
+fn fit_within(
+    value: &ArrayRef,
+    lengths: &mut dyn Iterator<Item = Option<(usize, bool)>>,
+    padded_bytes: &mut usize,
+) -> Result<ArrayRef> {
     Ok(match value.data_type() {
         DataType::Utf8 | DataType::Binary => match lengths.next().flatten() {
-            Some((length, padded)) => fitted(value, length, padded),
+            Some((length, padded)) => fitted(value, length, padded, padded_bytes)?,
             None => Arc::clone(value),
         },
         DataType::Struct(fields) => {
             let row = value.as_struct();
             let mut columns = Vec::with_capacity(fields.len());
             for column in row.columns() {
-                columns.push(fit_within(column, lengths)?);
+                columns.push(fit_within(column, lengths, padded_bytes)?);
             }
             Arc::new(StructArray::try_new(fields.clone(), columns, row.nulls().cloned())?)
         }
         DataType::List(element) => {
             let list = value.as_list::<i32>();
-            let values = fit_within(list.values(), lengths)?;
-            Arc::new(ListArray::try_new(Arc::clone(element), list.offsets().clone(), values, list.nulls().cloned())?)
+            let (offsets, values) = referenced(list.offsets(), list.values().as_ref());
+            let values = fit_within(&values, lengths, padded_bytes)?;
+            Arc::new(ListArray::try_new(Arc::clone(element), offsets, values, list.nulls().cloned())?)
         }
         DataType::Map(field, sorted) => {
             let map = value.as_map();
-            let entries: ArrayRef = Arc::new(map.entries().clone());
-            let entries = fit_within(&entries, lengths)?.as_struct().clone();
-            let offsets = map.offsets().clone();
+            let (offsets, entries) = referenced(map.offsets(), map.entries());
+            let entries = fit_within(&entries, lengths, padded_bytes)?.as_struct().clone();
             let nulls = map.nulls().cloned();
             Arc::new(MapArray::try_new(Arc::clone(field), offsets, entries, nulls, *sorted)?)
         }
         _ => Arc::clone(value),
     })
+}
+
+/// Returns the offsets and elements of a possibly sliced column, without the elements of rows outside the slice.
+fn referenced(offsets: &OffsetBuffer<i32>, elements: &dyn Array) -> (OffsetBuffer<i32>, ArrayRef) {
+    (OffsetBuffer::from_lengths(offsets.lengths()), elements.slice(offsets[0] as usize, offsets.lengths().sum()))
 }
 
 pub(super) fn to_text(value: &ArrayRef) -> Result<ArrayRef> {

@@ -158,6 +158,9 @@ fn outcomes<'t>(
                 value(&made)
             }
             PathResult::Many(parts) => Outcome::Values(parts),
+            PathResult::LimitExceeded => {
+                return exec_err!("the JSON path visits or selects too many values; use a more specific path");
+            }
             // A lax path tolerates missing values and invalid JSON.
             PathResult::Error(_) if path.lax => Outcome::Empty,
             PathResult::Error(reason) => Outcome::Error(reason),

@@ -5,6 +5,7 @@
 //! of the document. `lax` and `strict` (the default, as in Flink) differ in how they treat a missing value.
 
 mod ending;
+mod evaluation;
 mod filter;
 
 use std::fmt;
@@ -14,6 +15,7 @@ use serde_json::value::RawValue;
 
 use super::value::Kind;
 use ending::Ending;
+use evaluation::Evaluation;
 use filter::Filter;
 
 /// A compiled path.
@@ -54,6 +56,8 @@ impl Step {
 pub(super) enum PathResult<'a> {
     /// A failure, for example because the document is invalid JSON or a part of the path is missing.
     Error(&'static str),
+    /// The evaluation exceeded a limit. Neither `lax` nor `ON ERROR` suppresses this.
+    LimitExceeded,
     /// One value.
     One(&'a str),
     /// The matches of a path that can select multiple values.
@@ -103,30 +107,37 @@ impl Path {
         let Ok(document) = serde_json::from_str::<&RawValue>(text) else {
             return PathResult::Error("the input is not valid JSON");
         };
-        self.find_from(document.get(), document.get())
+        self.find_from(document.get(), &Evaluation::new(document.get()))
     }
 
-    /// Evaluates the path relative to `start`, a value within `document`.
-    fn find_from<'a>(&self, start: &'a str, document: &'a str) -> PathResult<'a> {
+    /// Evaluates the path relative to `start`, a value within the document.
+    fn find_from<'a>(&self, start: &'a str, evaluation: &Evaluation<'_>) -> PathResult<'a> {
         let mut found = vec![start];
         let mut definite = true;
         let mut descended = false;
         for step in &self.steps {
             let mut next = Vec::new();
             for value in found {
+                let indexes = if let Step::Elements(indexes) = step { indexes.len() } else { 0 };
+                if !evaluation.visit(value.len() + indexes) {
+                    return PathResult::LimitExceeded;
+                }
                 match (step, Kind::of(value)) {
-                    (Step::Descend, _) => descend(value, DEPTH_MAX, &mut next),
+                    (Step::Descend, _) => descend(value, DEPTH_MAX, evaluation, &mut next),
                     (Step::Filter(_), Kind::Scalar | Kind::Null) if definite => {
                         return PathResult::Error("a filter requires an array or an object");
                     }
                     // After `..`, the elements of a list are already visited individually.
                     (Step::Filter(filter), Kind::List) if !descended => {
                         let elements = Children::of(value, &Step::All).into_iter();
-                        next.extend(elements.filter(|element| filter.passes(element, document)));
+                        next.extend(elements.filter(|element| filter.passes(element, evaluation)));
                     }
-                    (Step::Filter(filter), Kind::Object) if filter.passes(value, document) => next.push(value),
+                    (Step::Filter(filter), Kind::Object) if filter.passes(value, evaluation) => next.push(value),
                     (Step::Filter(_), _) => {}
                     _ => next.extend(Children::of(value, step)),
+                }
+                if !evaluation.allows_matches(next.len()) {
+                    return PathResult::LimitExceeded;
                 }
             }
             definite &= step.is_definite();
@@ -135,6 +146,11 @@ impl Path {
                 return PathResult::Error("the path does not exist");
             }
             (found, descended) = (next, *step == Step::Descend);
+        }
+        let bytes: usize = found.iter().map(|value| value.len()).sum();
+        let passes = if let Some(Ending::Members(names)) = &self.ending { names.len() } else { 1 };
+        if !evaluation.allows_length(bytes) || !evaluation.visit(bytes * passes + self.steps.len()) {
+            return PathResult::LimitExceeded;
         }
         match (&self.ending, found.as_slice()) {
             (None, [only]) if definite => PathResult::One(only),
@@ -152,10 +168,12 @@ const DEPTH_MAX: u8 = 128;
 const FILTERS_DEPTH_MAX: u8 = 16;
 
 /// Appends `value` if it is a list or an object, followed by the lists and objects nested in it.
-fn descend<'a>(value: &'a str, depth: u8, found: &mut Vec<&'a str>) {
-    if let (Kind::List | Kind::Object, Some(depth)) = (Kind::of(value), depth.checked_sub(1)) {
+fn descend<'a>(value: &'a str, depth: u8, evaluation: &Evaluation<'_>, found: &mut Vec<&'a str>) {
+    if let (Kind::List | Kind::Object, Some(depth)) = (Kind::of(value), depth.checked_sub(1))
+        && evaluation.visit(value.len())
+    {
         found.push(value);
-        Children::of(value, &Step::All).into_iter().for_each(|child| descend(child, depth, found));
+        Children::of(value, &Step::All).into_iter().for_each(|child| descend(child, depth, evaluation, found));
     }
 }
 
@@ -428,6 +446,32 @@ mod tests {
             (&format!("${}", "[?(@".repeat(1000) + &")]".repeat(1000)), "filters are nested too deeply"),
         ] {
             assert_eq!(Path::parse(path).unwrap_err(), reason, "{path}");
+        }
+    }
+
+    #[test]
+    fn repeated_matches_are_limited_in_paths_and_in_filters() {
+        let copies = format!("[{}0]", "0,".repeat(2_000));
+        let long = format!("[[\"{}\"]]", "x".repeat(40_000));
+        for (path, text) in [
+            (format!("lax ${copies}{copies}"), "[[1]]"),
+            (format!("${copies}"), long.as_str()),
+            (format!("$[?(!@{copies})]"), long.as_str()),
+        ] {
+            assert_eq!(Path::parse(&path).unwrap().find(text), PathResult::LimitExceeded);
+        }
+        assert_eq!(find("$['c', 'c']"), PathResult::Made(r#"{"c":"z"}"#.to_owned()));
+    }
+
+    #[test]
+    fn filters_and_descents_share_the_work_limit() {
+        for path in ["$..*..*..*", "$[?($..*..*..*)]"] {
+            let evaluation = Evaluation::new("[[[[[[1]]]]]]");
+            assert!(evaluation.visit(1 << 30));
+            assert_eq!(
+                Path::parse(path).unwrap().find_from(evaluation.document, &evaluation),
+                PathResult::LimitExceeded
+            );
         }
     }
 }

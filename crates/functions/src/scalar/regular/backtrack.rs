@@ -10,6 +10,8 @@ use std::ops::Range;
 use datafusion::common::{DataFusionError, exec_datafusion_err};
 use regex_syntax::hir::{Class, ClassUnicode, Hir, HirKind, Look, Repetition};
 
+use crate::budget;
+
 /// The prefix of a marker group, such as `(?P<_7_ahead>`. Java's group names cannot contain an underscore.
 pub(super) const MARK: &str = "(?P<_";
 
@@ -17,6 +19,8 @@ pub(super) const MARK: &str = "(?P<_";
 const STEPS_MAX: u32 = 20_000_000;
 const OPEN_MAX: usize = 1 << 21;
 const INSTRUCTIONS_MAX: usize = 100_000;
+/// The maximum total size of the literals and character classes of a program.
+const OPERAND_BYTES_MAX: usize = 16 << 20;
 
 /// The error returned when a search exceeds one of its limits.
 #[derive(Debug, PartialEq, Eq)]
@@ -63,6 +67,7 @@ pub(super) struct Program {
     /// The name of each group and the first of its two slots. Group 0 is the whole match.
     groups: Vec<(Option<Box<str>>, usize)>,
     slots: usize,
+    operand_bytes: usize,
 }
 
 impl Program {
@@ -72,7 +77,8 @@ impl Program {
     /// Returns the reason if the pattern cannot be compiled.
     pub(super) fn compile(hir: &Hir) -> Result<Self, &'static str> {
         let slots = 2 * (hir.properties().explicit_captures_len() + 1);
-        let mut program = Self { instructions: vec![Instruction::Save(0)], groups: vec![(None, 0)], slots };
+        let mut program =
+            Self { instructions: vec![Instruction::Save(0)], groups: vec![(None, 0)], slots, operand_bytes: 0 };
         program.note_groups(hir);
         program.add(hir)?;
         program.instructions.extend([Instruction::Save(1), Instruction::Match]);
@@ -89,7 +95,14 @@ impl Program {
     }
 
     fn add(&mut self, hir: &Hir) -> Result<(), &'static str> {
-        if self.instructions.len() > INSTRUCTIONS_MAX {
+        let bytes = match hir.kind() {
+            HirKind::Literal(literal) => literal.0.len(),
+            HirKind::Class(Class::Unicode(class)) => size_of_val(class.ranges()),
+            _ => 0,
+        };
+        budget::charge(size_of::<Instruction>() + bytes);
+        self.operand_bytes += bytes;
+        if self.instructions.len() > INSTRUCTIONS_MAX || self.operand_bytes > OPERAND_BYTES_MAX {
             return Err("it is too large");
         }
         match hir.kind() {

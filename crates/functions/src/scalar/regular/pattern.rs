@@ -7,12 +7,13 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use datafusion::common::{Result, exec_err};
-use regex::Regex;
+use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::ErrorKind;
 
 use super::backtrack::{GaveUp, MARK, Program, RegexMatch};
 use super::java::{Refused, translate};
 use super::keyed::Keyed;
+use crate::budget;
 use crate::definition::Text;
 
 /// A compiled regular expression.
@@ -26,12 +27,13 @@ pub(super) enum Pattern {
 impl Pattern {
     /// Compiles a pattern in Java's syntax.
     pub(super) fn compile(java: &str) -> Result<Self> {
+        budget::charge(java.len());
         let compiled = match translate(java) {
             Ok(translated) if translated.contains(MARK) => match regex_syntax::parse(&translated) {
                 Ok(hir) => Program::compile(&hir).map(Self::Backtracking).map_err(str::to_owned),
                 Err(error) => Err(reason(&error)),
             },
-            Ok(translated) => match Regex::new(&translated) {
+            Ok(translated) => match compile_linear(&translated) {
                 Ok(regex) => Ok(Self::Linear(regex, Keyed::of(&translated))),
                 Err(error) => Err(reason(&error)),
             },
@@ -97,6 +99,18 @@ impl Pattern {
         }
         Ok(())
     }
+}
+
+/// Compiles a translated pattern. The `regex` crate does not report the size of the result, so this tries increasing
+/// size limits, and charges each limit that is too small to the planning budget.
+fn compile_linear(translated: &str) -> Result<Regex, regex::Error> {
+    for bytes in [256 << 10, 4 << 20] {
+        match RegexBuilder::new(translated).size_limit(bytes).build() {
+            Err(regex::Error::CompiledTooBig(_)) => budget::charge(bytes),
+            result => return result,
+        }
+    }
+    Regex::new(translated)
 }
 
 /// Extracts the cause from the last line of a `regex` error message.
@@ -222,5 +236,20 @@ mod tests {
     fn long_strings_do_not_overflow_the_stack() {
         let text = format!("{}c", "ab".repeat(50_000));
         assert_eq!(Pattern::compile("^(?:a|b)*(?=c)").unwrap().extract(&text, 0), Ok(Some(&text[..100_000])));
+    }
+
+    #[test]
+    fn compiling_is_charged_to_the_planning_budget_and_can_be_cancelled() {
+        let cancellation = budget::Cancellation::default();
+        let compile = |java: &str| {
+            let limits = budget::Budget { bytes: 1_000, stack_bytes: usize::MAX, cancellation: cancellation.clone() };
+            budget::within(limits, || pattern(java).unwrap().is_some())
+        };
+        assert_eq!(compile(r"\w+@\w+"), Ok(true));
+        assert_eq!(compile(r"\p{L}{150}"), Err(budget::Interruption::TooLarge));
+        assert_eq!(compile(r"(?=a)\p{L}{150}"), Err(budget::Interruption::TooLarge));
+        cancellation.cancel();
+        assert_eq!(compile("cancelled"), Err(budget::Interruption::Cancelled));
+        assert!(pattern("cancelled").unwrap().is_some());
     }
 }

@@ -1,6 +1,8 @@
 //! The optional last part of a JSON path, which computes a value from the matches: a function such as `.length()`, or a
 //! selection of members such as `['a', 'b']`.
 
+use std::collections::HashSet;
+
 use super::{Children, PathResult, Step, place, quoted};
 use crate::scalar::cast::write_double;
 use crate::scalar::json::value::{Json, Kind, write_text};
@@ -31,7 +33,9 @@ pub(super) enum Summary {
 impl Ending {
     /// Parses the rest of a path as an ending. Returns `None` if it is not one.
     pub(super) fn parse(rest: &str) -> Result<Option<Self>, String> {
-        if let Some(names) = names(rest) {
+        if let Some(mut names) = names(rest) {
+            let mut seen = HashSet::new();
+            names.retain(|name| seen.insert(name.clone()));
             return Ok(Some(Self::Members(names)));
         }
         let call = rest.strip_prefix('.').and_then(|call| call.strip_suffix(')')?.split_once('('));

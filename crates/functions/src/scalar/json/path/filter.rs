@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use super::{Path, PathResult, quoted};
+use super::{Evaluation, Path, PathResult, quoted};
 use crate::scalar::json::value::{Json, write_text};
 use crate::scalar::regular::matches_whole;
 
@@ -72,20 +72,23 @@ impl Filter {
         Ok((filter, reader.rest))
     }
 
-    pub(super) fn passes(&self, here: &str, document: &str) -> bool {
+    pub(super) fn passes(&self, here: &str, evaluation: &Evaluation<'_>) -> bool {
+        if !evaluation.visit(0) {
+            return false;
+        }
         match self {
-            Self::Any(filters) => filters.iter().any(|filter| filter.passes(here, document)),
-            Self::All(filters) => filters.iter().all(|filter| filter.passes(here, document)),
-            Self::Not(filter) => !filter.passes(here, document),
-            Self::Exists(operand) => operand.text(here, document).is_some(),
+            Self::Any(filters) => filters.iter().any(|filter| filter.passes(here, evaluation)),
+            Self::All(filters) => filters.iter().all(|filter| filter.passes(here, evaluation)),
+            Self::Not(filter) => !filter.passes(here, evaluation),
+            Self::Exists(operand) => operand.text(here, evaluation).is_some(),
             Self::Compare(left, comparison, right) => {
-                let texts = [left, right].map(|operand| operand.text(here, document));
+                let texts = [left, right].map(|operand| operand.text(here, evaluation));
                 match texts.each_ref().map(|text| Json::parse(text.as_deref()?)) {
                     [Some(left), Some(right)] => comparison.holds(&left, &right),
                     _ => matches!(comparison, Comparison::Unequal | Comparison::NotIn),
                 }
             }
-            Self::Matches(operand, pattern) => match operand.text(here, document).as_deref().and_then(Json::parse) {
+            Self::Matches(operand, pattern) => match operand.text(here, evaluation).as_deref().and_then(Json::parse) {
                 Some(Json::Text(text)) => matches_whole(pattern, &text) == Some(true),
                 Some(Json::Number(text)) => matches_whole(pattern, text) == Some(true),
                 _ => false,
@@ -96,14 +99,16 @@ impl Filter {
 
 impl Operand {
     /// Returns the operand's value as JSON, or `None` if it is missing.
-    fn text<'a>(&'a self, here: &'a str, document: &'a str) -> Option<Cow<'a, str>> {
+    fn text<'a>(&'a self, here: &'a str, evaluation: &Evaluation<'a>) -> Option<Cow<'a, str>> {
         let found = match self {
-            Self::Constant(text) => PathResult::One(text),
-            Self::Here(path) => path.find_from(here, document),
-            Self::Document(path) => path.find_from(document, document),
+            Self::Constant(text) if evaluation.visit(text.len()) => PathResult::One(text),
+            Self::Constant(_) => PathResult::LimitExceeded,
+            Self::Here(path) => path.find_from(here, evaluation),
+            Self::Document(path) => path.find_from(evaluation.document, evaluation),
         };
         match found {
-            PathResult::Error(_) => None,
+            // The enclosing path reports an exceeded limit.
+            PathResult::Error(_) | PathResult::LimitExceeded => None,
             PathResult::One(text) => Some(text.into()),
             PathResult::Many(parts) => (!parts.is_empty()).then(|| format!("[{}]", parts.join(",")).into()),
             PathResult::Made(text) => Some(text.into()),
