@@ -202,7 +202,7 @@ fn splits_text(chains: &[pb::Chain]) -> String {
         text += "… and more; use --json to see all.\n";
     }
     if worst.silent_ms.is_some() {
-        text += "Idle partitions are holding back the watermark. To advance without them: SET \
+        text += "Silent partitions are holding back the watermark. To advance without them: SET \
              'table.exec.source.idle-timeout' = '10 s'.\n";
     }
     text
