@@ -286,7 +286,8 @@ mod tests {
     #[test]
     fn a_signature_of_ecdsa_with_sha_512_is_rejected_in_words() {
         const ECDSA_WITH_SHA_256: [u8; 8] = [42, 134, 72, 206, 61, 4, 3, 2];
-        let certificate = rcgen::generate_simple_self_signed(["node".to_owned()]).unwrap().cert;
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let certificate = rcgen::CertificateParams::new(["node".to_owned()]).unwrap().self_signed(&key).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(certificate.der().clone()).unwrap();
         let mut bytes = certificate.der().to_vec();
