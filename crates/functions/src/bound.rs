@@ -12,7 +12,10 @@ use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
 /// The maximum total size of the function results in one evaluation of an expression, and of the arguments of one call.
-pub(crate) const EVALUATION_BYTES_MAX: usize = 256 << 20;
+const EVALUATION_BYTES_MAX: usize = 256 << 20;
+
+/// The same limit during planning. A constant that needs more is left to the job.
+const PLANNING_BYTES_MAX: usize = 16 << 20;
 
 thread_local! {
     static TEXT_BYTES_MAX: Cell<usize> = const { Cell::new(i32::MAX as usize) };
@@ -38,7 +41,12 @@ pub(crate) fn text_bytes_max() -> usize {
     TEXT_BYTES_MAX.get()
 }
 
-/// Calls a function, and fails if its arguments or the results so far exceed [`EVALUATION_BYTES_MAX`].
+/// Returns the limit on the size of function results for this thread.
+pub(crate) fn evaluation_bytes_max() -> usize {
+    if crate::budget::is_active() { PLANNING_BYTES_MAX } else { EVALUATION_BYTES_MAX }
+}
+
+/// Calls a function, and fails if its arguments or the results so far exceed [`evaluation_bytes_max`].
 pub(crate) fn metered(
     arguments: &[ColumnarValue],
     call: impl FnOnce() -> Result<ColumnarValue>,
@@ -56,15 +64,15 @@ pub(crate) fn metered(
     Ok(result)
 }
 
-/// Fails if `bytes` exceeds [`EVALUATION_BYTES_MAX`].
+/// Fails if `bytes` exceeds [`evaluation_bytes_max`].
 pub(crate) fn check(bytes: usize) -> Result<()> {
-    if bytes > EVALUATION_BYTES_MAX {
-        return exec_err!("its intermediate results need more than {} MiB", EVALUATION_BYTES_MAX >> 20);
+    if bytes > evaluation_bytes_max() {
+        return exec_err!("its intermediate results need more than {} MiB", evaluation_bytes_max() >> 20);
     }
     Ok(())
 }
 
-/// Fails if copies of the rows of `array`, given as pairs of a row and a count, would exceed [`EVALUATION_BYTES_MAX`].
+/// Fails if copies of the rows of `array`, given as pairs of a row and a count, would exceed [`evaluation_bytes_max`].
 /// `total` is the sum of the counts.
 pub(crate) fn check_copies(
     array: &dyn Array,
@@ -83,7 +91,7 @@ pub(crate) fn check_copies(
 }
 
 /// Converts one of the `arguments` arguments of a call to a column. Fails if the additional copies of a constant would
-/// exceed its share of [`EVALUATION_BYTES_MAX`], so it never fails for a single row.
+/// exceed its share of [`evaluation_bytes_max`], so it never fails for a single row.
 pub(crate) fn to_column(value: &ColumnarValue, rows: usize, arguments: usize) -> Result<ArrayRef> {
     if let ColumnarValue::Scalar(scalar) = value {
         let bytes = scalar.size().saturating_sub(size_of_val(scalar));

@@ -92,6 +92,11 @@ pub fn charge_expr(expr: &Expr) {
     spend(shape.bytes, shape.depth);
 }
 
+/// Returns whether this thread is planning a script.
+pub(crate) fn is_active() -> bool {
+    CURRENT.with_borrow(Option::is_some)
+}
+
 fn spend(bytes: usize, depth: usize) {
     CURRENT.with_borrow_mut(|current| {
         let Some((budget, stack_base)) = current else { return };

@@ -28,7 +28,7 @@ use weir_stored::pb::expression::v1 as pb;
 use weir_types::graph::ScalarExpr;
 use weir_types::{Code, Error, Result};
 
-use crate::bound::{EVALUATION_BYTES_MAX, bounded};
+use crate::bound::{bounded, evaluation_bytes_max};
 use crate::operators::runnable;
 use crate::{coalesce, expression, failure, registry};
 
@@ -121,7 +121,7 @@ pub fn evaluate(expr: Expr) -> datafusion::common::Result<ScalarValue> {
     // Evaluation needs a batch with one row, although it reads no column.
     let row = RecordBatch::try_from_iter([("row", Arc::new(NullArray::new(1)) as ArrayRef)])?;
     let physical = physical(expr, &DFSchema::empty())?;
-    match bounded(EVALUATION_BYTES_MAX, || physical.evaluate(&row))? {
+    match bounded(evaluation_bytes_max(), || physical.evaluate(&row))? {
         ColumnarValue::Scalar(value) => Ok(value),
         ColumnarValue::Array(array) => ScalarValue::try_from_array(&array, 0),
     }

@@ -10,7 +10,7 @@ use datafusion::logical_expr::ColumnarValue;
 use super::cast::cast as as_flink;
 use super::temporal::column;
 use super::write::texts;
-use crate::bound::EVALUATION_BYTES_MAX;
+use crate::bound::evaluation_bytes_max;
 use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Signature};
 
 pub(super) const FUNCTIONS: &[Definition] = &[Definition {
@@ -81,7 +81,7 @@ fn write(format: &str, values: &[Values], row: usize, out: &mut String) -> Optio
     let mut next = 0;
     // The writer rejects a longer string.
     while let Some((plain, after)) = rest.split_once('%')
-        && out.len() <= EVALUATION_BYTES_MAX
+        && out.len() <= evaluation_bytes_max()
     {
         out.push_str(plain);
         let (spec, after) = Spec::read(after)?;

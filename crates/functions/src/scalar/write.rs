@@ -7,7 +7,7 @@ use arrow::buffer::{Buffer, OffsetBuffer};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
-use crate::bound::{self, EVALUATION_BYTES_MAX, text_bytes_max};
+use crate::bound::{self, evaluation_bytes_max, text_bytes_max};
 use crate::definition::Arguments;
 use crate::nulls::NullsBuilder;
 
@@ -121,7 +121,7 @@ pub(super) fn flags(arguments: &Arguments<'_>, f: impl Fn(usize) -> Option<bool>
 /// [`TextWriter::finish`], the string is dropped.
 #[inline]
 pub(super) fn push_repeated(out: &mut String, text: &str) {
-    if out.len() <= EVALUATION_BYTES_MAX {
+    if out.len() <= evaluation_bytes_max() {
         out.push_str(text);
     }
 }

@@ -4,12 +4,17 @@
 use std::sync::Arc;
 
 use datafusion::prelude::Expr;
+use weir_functions::shape::Shape;
 use weir_types::Result;
 
 use super::conditions::{is_exact, is_movable};
 use super::{Filtered, Optimizer, left_over};
 use crate::relations::simplify::{conjunction, conjuncts};
 use crate::relations::{Kind, Rel, Role, column, column_index, columns_of, substitute, tables};
+
+/// The maximum sum of the depths of the filters that are pushed through a projection. In a stack of views, each view adds
+/// filters and deepens the earlier ones, so their copies would grow with the cube of the number of views.
+const PUSHED_DEPTHS_MAX: usize = 1_000;
 
 impl Optimizer<'_> {
     pub(super) fn rewritten(&mut self, rel: &Arc<Rel>, filters: &[Expr]) -> Result<Filtered> {
@@ -66,8 +71,10 @@ impl Optimizer<'_> {
         filters: &[Expr],
     ) -> Result<Filtered> {
         let own = predicate.map(conjuncts).unwrap_or_default();
+        let depths: usize = filters.iter().map(|filter| Shape::of(filter).depth).sum();
         // Do not push filters past a volatile predicate, which would then be evaluated for fewer rows.
-        let passes = |index: usize| Some(exprs[index].clone()).filter(|_| !own.iter().any(Expr::is_volatile));
+        let may_pass = depths <= PUSHED_DEPTHS_MAX && !own.iter().any(Expr::is_volatile);
+        let passes = |index: usize| may_pass.then(|| exprs[index].clone());
         let all = [below(&own, |index| Some(column(index))), below(filters, passes)].concat();
         let (below, taken) = self.offered(input, &all.iter().flatten().cloned().collect::<Vec<_>>())?;
         let mut taken = taken.into_iter();

@@ -112,6 +112,7 @@ impl<'a> Optimizer<'a> {
         if !filters.is_empty() && self.shared.contains(&Arc::as_ptr(rel)) && !joins::makes_all_pairs(rel) {
             return Ok((self.offered(rel, &[])?.0, vec![false; filters.len()]));
         }
+        filters.iter().for_each(budget::charge_expr);
         let asked = (Arc::as_ptr(rel), filters.to_vec());
         if let Some((_, done)) = self.done.get(&asked) {
             return Ok(done.clone());

@@ -13,7 +13,7 @@ fn views(count: usize, query: &str) -> String {
 
 #[test]
 fn stacked_views_are_planned() {
-    let views = views(200, "SELECT COALESCE(a + 1, 0) AS a, s FROM #");
+    let views = views(200, "SELECT a + 1 AS a, COALESCE(s, 'x') AS s FROM # WHERE a <> 0");
     let script = format!("{TABLE} {views} SELECT a, COUNT(*) FROM v200 GROUP BY a");
     assert_eq!(plan(&script, &PlanContext::default()).unwrap().jobs, 1);
 }

@@ -145,7 +145,8 @@ fn reading(table: &str) -> String {
 #[test]
 fn a_secret_that_is_written_into_a_script_is_shown_nowhere() {
     const SECRET: &str = "open-sesame";
-    let site = Site::start(&["log.level=debug"]);
+    let site = Site::start(&["log.level=debug", "http.metrics_token_file={files}/metrics.token"]);
+    fs::write(site.file("metrics.token"), &site.admin).expect("a file");
     let ada = site.token("ada", &["developer:shop"]);
     let table = with_secret(&site, SECRET);
     site.ok(&ada, &["stream", "create", "shop/in"]);
