@@ -12,7 +12,7 @@ use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
 /// The maximum total size of the function results in one evaluation of an expression, and of the arguments of one call.
-const EVALUATION_BYTES_MAX: usize = 256 << 20;
+pub(crate) const EVALUATION_BYTES_MAX: usize = 256 << 20;
 
 /// The same limit during planning. A constant that needs more is left to the job.
 const PLANNING_BYTES_MAX: usize = 16 << 20;
@@ -83,7 +83,7 @@ pub(crate) fn check_copies(
         Some(texts) => texts.offsets().lengths().max().unwrap_or(0),
         None => array.data_type().primitive_width().unwrap_or_else(|| value_bytes(array)),
     };
-    if widest.saturating_mul(total) <= EVALUATION_BYTES_MAX {
+    if widest.saturating_mul(total) <= evaluation_bytes_max() {
         return Ok(());
     }
     let sizes = copies.map(|(row, count)| value_bytes(&array.slice(row, 1)).saturating_mul(count));
