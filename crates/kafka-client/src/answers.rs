@@ -3,7 +3,7 @@
 //! Each function decodes one message type in every version that the client requests. Tests check all of them against
 //! the message types of `kafka-protocol`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -48,6 +48,12 @@ pub(crate) struct Metadata {
     pub(crate) brokers: Vec<(i32, String, i32)>,
     pub(crate) controller: i32,
     pub(crate) topics: Vec<TopicMetadata>,
+}
+
+impl Metadata {
+    pub(crate) fn broker_ids(&self) -> BTreeSet<i32> {
+        self.brokers.iter().map(|(id, ..)| *id).collect()
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]

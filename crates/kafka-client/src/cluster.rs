@@ -4,7 +4,7 @@
 //! changes after a failure and at intervals, because a broker that is cut off from the controller returns stale
 //! metadata without an error.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,6 +39,8 @@ const CONTACT_AGE_MAX: Duration = Duration::from_secs(60);
 const LEADERS_AGE_MAX: Duration = Duration::from_secs(10);
 /// The broker id of a bootstrap address. Its connections are not kept.
 const BOOTSTRAP: i32 = -1;
+/// The supported versions of the metadata request.
+const METADATA_VERSIONS: (i16, i16) = (4, 12);
 
 /// The coordinator type, numbered as in `FindCoordinator`.
 #[derive(Clone, Copy, Debug)]
@@ -242,7 +244,28 @@ impl Cluster {
         let request = MetadataRequest::default()
             .with_topics(topics.map(|names| names.iter().map(named).collect()))
             .with_allow_auto_topic_creation(creates);
-        self.ask(broker, (4, 12), &request, answers::metadata).await
+        self.ask(broker, METADATA_VERSIONS, &request, answers::metadata).await
+    }
+
+    /// Returns the bootstrap addresses that no known broker advertises. If there is only one bootstrap address, the known
+    /// brokers were learnt from it, so it is no alternative.
+    pub(crate) fn alternative_bootstrap_addresses(&self) -> Vec<Address> {
+        if self.config.bootstrap.len() < 2 {
+            return Vec::new();
+        }
+        let known = self.known.lock();
+        let is_unlisted = |address: &&Address| known.brokers.values().all(|listed| listed != *address);
+        self.config.bootstrap.iter().filter(is_unlisted).cloned().collect()
+    }
+
+    /// Returns the brokers that the server at `address` lists, without updating the cache.
+    pub(crate) async fn brokers_at(&self, address: &Address) -> Result<BTreeSet<i32>> {
+        let mut connection = self.connector.connect(address).await?;
+        let version = connection.version::<MetadataRequest>(METADATA_VERSIONS)?;
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let answer = connection
+            .call(&request, version, self.config.patience.request, |fields| answers::metadata(fields, version));
+        Ok(answer.await?.broker_ids())
     }
 
     /// Returns the cached leader of a partition.

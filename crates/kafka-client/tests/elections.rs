@@ -3,7 +3,7 @@
 //! Each broker has its own view of the single partition `t-0`, so a test can let them disagree.
 #![expect(clippy::unwrap_used, reason = "helpers under tests/ are tests too, but clippy does not see that")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use kafka_protocol::records::{Compression, Record, RecordBatchEncoder, RecordEnc
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use weir_kafka_client::{Client, Config, LossKind, Position, Reader, TopicPartition};
+use weir_kafka_client::{Client, Config, LossKind, Position, Prepared, Reader, TopicPartition};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -416,4 +416,40 @@ async fn the_view_of_a_minority_of_brokers_is_not_trusted() {
     let client = client_with_timeout(&format!("127.0.0.1:{}", brokers.ports[0]), "2000");
     let error = client.avoid_fenced_brokers().await.unwrap_err();
     assert_eq!(error.code, weir_types::Code::Unavailable);
+}
+
+#[tokio::test]
+async fn a_stale_broker_cannot_confirm_that_a_written_topic_still_exists() {
+    let brokers = Brokers::start(View::initial()).await;
+    let id = brokers.client().describe(&["t"]).await.unwrap()[0].id.unwrap();
+    let topics = BTreeMap::from([("t".to_owned(), id)]);
+    let written = [Prepared { transactional_id: "x".to_owned(), producer_id: 1, epoch: 0, first: None, topics }];
+    assert_eq!(brokers.client().deleted_topics(&written).await.unwrap(), BTreeSet::new());
+    brokers.views.lock()[1].topic_id = 2;
+    let error = brokers.client().deleted_topics(&written).await.unwrap_err();
+    assert_eq!(error.message, "the Kafka brokers disagree about their topics");
+    brokers.views.lock()[1].fenced = Some(0);
+    assert_eq!(brokers.client().deleted_topics(&written).await.unwrap(), BTreeSet::from(["t".to_owned()]));
+}
+
+#[tokio::test]
+async fn topics_are_not_confirmed_until_the_brokers_agree() {
+    let brokers = Brokers::start(View::initial()).await;
+    brokers.views.lock()[1].topic_id = 2;
+    let impatient = client_with_timeout(&format!("127.0.0.1:{}", brokers.ports[0]), "1000");
+    let error = impatient.confirmed_topics(None, &|_| true).await.unwrap_err();
+    assert_eq!(error.message, "the Kafka brokers disagree about their topics");
+    brokers.views.lock()[1].fenced = Some(0);
+    let topics = brokers.client().confirmed_topics(None, &|_| true).await.unwrap();
+    assert_eq!(topics[0].id.unwrap().to_string(), "AgICAgICAgICAgICAgICAg");
+}
+
+#[tokio::test]
+async fn a_broker_that_lists_only_itself_is_checked_against_the_other_bootstrap_addresses() {
+    let brokers = Brokers::start(View { fenced: Some(1), ..View::initial() }).await;
+    brokers.views.lock()[1] = View { fenced: Some(0), ..View::elected(4) };
+    let [first, second] = brokers.ports;
+    let client = client_with_timeout(&format!("127.0.0.1:{first},127.0.0.1:{second}"), "1000");
+    let error = client.confirmed_topics(Some(&["t"]), &|_| true).await.unwrap_err();
+    assert_eq!(error.message, "the Kafka brokers disagree about their members");
 }

@@ -34,14 +34,12 @@ struct Subscribed {
 impl Subscribed {
     async fn of(client: &Client, table: &ConnectorSpec) -> Result<Self> {
         let wanted = Topics::of(table).map_err(|refusal| *refusal.error)?;
-        client.avoid_fenced_brokers().await?;
-        let topics: Vec<Topic> = match &wanted {
-            Topics::Named(names) => client.describe(&names.iter().map(String::as_str).collect::<Vec<_>>()).await?,
-            Topics::Matching(_) => {
-                let is_wanted = wanted.matcher()?;
-                client.topics().await?.into_iter().filter(|topic| is_wanted(&topic.name)).collect()
-            }
+        let names: Option<Vec<&str>> = match &wanted {
+            Topics::Named(names) => Some(names.iter().map(String::as_str).collect()),
+            Topics::Matching(_) => None,
         };
+        let is_wanted = wanted.matcher()?;
+        let topics = client.confirmed_topics(names.as_deref(), &is_wanted).await?;
         Ok(Self {
             partitions: topics.iter().flat_map(Topic::partitions).collect(),
             ids: topics.iter().filter_map(|topic| Some((topic.name.to_string(), topic.id?))).collect(),

@@ -82,6 +82,8 @@ impl Client {
     }
 
     async fn list_once(&self, prefix: &str) -> Result<Vec<OpenTransaction>> {
+        // A deposed coordinator still answers the probes, and may not know the broker that has replaced it.
+        self.try_avoid_fenced_brokers().await?;
         let topic = self.cluster.refresh(Some(&[STATE_TOPIC]), false).await?.into_iter().next();
         let is_missing =
             topic.as_ref().is_some_and(|topic| topic.code == ResponseError::UnknownTopicOrPartition.code());
