@@ -202,8 +202,8 @@ fn write(parts: &[PatternElement], local: Local, day: Day, out: &mut String) {
     }
 }
 
-/// Appends a UTC offset. The letter `Z` gives `+0800`. `X`, `XX` and `XXX` give `+08`, `+0800` and `+08:00`, or `Z` for
-/// UTC.
+/// Appends a UTC offset. The letter `Z` gives `+0800`. One, two or three letters `X` give `+08`, `+0800` and `+08:00`,
+/// or `Z` for UTC.
 fn write_offset(letter: char, count: usize, offset: i64, out: &mut String) {
     if letter == 'X' && offset == 0 {
         out.push('Z');

@@ -260,8 +260,7 @@ fn written_state_tables_match_the_restore_plan_schemas() {
         let spec = spec(vec![sort(TIME, false)], Frame::Rows { preceding }, mode);
         let mut subtasks = subtasks(&spec, 1);
         let mut live = Live::default();
-        let mut folded = Folded::default();
-        folded.update_before = true;
+        let mut folded = Folded { update_before: true, ..Folded::default() };
         let row =
             |time| Row { id: 0, key: None, price: None, text: Some("a".to_owned()), time, float: 0.0, flag: true };
         subtasks.process(&live.apply(&[row(1), row(5)], &[], false, false), &mut folded);
