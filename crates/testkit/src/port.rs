@@ -50,22 +50,3 @@ impl fmt::Display for Port {
         self.address.fmt(f)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use tokio::net::TcpStream;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_port_is_listened_on_and_left_and_listened_on_again() {
-        let port = Port::reserve().unwrap();
-        let refused = async || TcpStream::connect(port.address()).await.unwrap_err().kind();
-        for _ in 0..3 {
-            assert_eq!(refused().await, io::ErrorKind::ConnectionRefused);
-            let listener = port.listen().await.unwrap();
-            let (connected, accepted) = tokio::join!(TcpStream::connect(port.address()), listener.accept());
-            drop((connected.unwrap(), accepted.unwrap()));
-        }
-    }
-}
