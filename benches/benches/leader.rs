@@ -104,6 +104,7 @@ impl Cluster {
             state_bytes: 0,
             spill: Default::default(),
             lag: None,
+            load: None,
             warnings: Vec::new(),
         };
         for _ in 0..seconds {

@@ -1,11 +1,14 @@
 //! JSON representations of client API messages, shared by the CLI's `--json` output and the JobManager's HTTP
 //! responses.
 
+mod diagnosis;
+
 use serde_json::{Value, json};
 use weir_types::Error;
 
 use crate::pb::client::v1 as pb;
 use crate::pb::common::v1 as common;
+pub use diagnosis::diagnosis;
 
 /// Returns a job as JSON.
 pub fn job(job: &pb::JobSummary) -> Value {
@@ -17,6 +20,7 @@ pub fn job(job: &pb::JobSummary) -> Value {
         "parallelism_min": job.parallelism_min, "waiting_for": job.waiting_for, "failure": error(job.failure.as_ref()),
         "healthy": job.checkpoints.as_ref().map(|health| health.cause.is_none()),
         "checkpoint_health": job.checkpoints.as_ref().map(checkpoint_health),
+        "activity": job.activity.as_ref().map(diagnosis::activity),
     })
 }
 
@@ -133,13 +137,15 @@ fn kind(savepoint: bool) -> &'static str {
 
 /// Returns an operator chain and its subtasks as JSON.
 pub fn chain(chain: &pb::Chain) -> Value {
-    let split = |split: &crate::pb::common::v1::SplitProgress| json!({"split": split.split, "lag": split.lag, "watermark_ms": split.watermark_ms, "silent_ms": split.silent_ms});
+    let split = |split: &crate::pb::common::v1::SplitProgress| json!({"split": split.split, "lag": split.lag, "watermark_ms": watermark(split.watermark_ms), "silent_ms": split.silent_ms});
     let subtask = |subtask: &pb::Subtask| {
         let spill = subtask.spill.unwrap_or_default();
         json!({
             "index": subtask.index, "task_manager": subtask.task_manager_id, "state": subtask.state,
             "rows_in": subtask.rows_in, "rows_out": subtask.rows_out, "late_rows": subtask.late_rows,
-            "watermark_ms": subtask.watermark_ms, "state_bytes": subtask.state_bytes, "lag": subtask.lag,
+            "watermark_ms": watermark(subtask.watermark_ms), "state_bytes": subtask.state_bytes, "lag": subtask.lag,
+            "busy_us": subtask.busy_us, "backpressured_us": subtask.backpressured_us,
+            "measurements": subtask.measurements.as_ref().map(diagnosis::measurements),
             "spill": {"disk_bytes": spill.disk_bytes, "lookups": spill.lookups, "misses": spill.misses, "read_bytes": spill.read_bytes},
             "splits": subtask.splits.iter().map(split).collect::<Vec<_>>(),
             "warnings": subtask.warnings.iter().map(|warning| error(Some(warning))).collect::<Vec<_>>(),
@@ -147,4 +153,9 @@ pub fn chain(chain: &pb::Chain) -> Value {
     };
     let subtasks: Vec<Value> = chain.subtasks.iter().map(subtask).collect();
     json!({"id": chain.id, "name": chain.name, "parallelism": chain.parallelism, "subtasks": subtasks})
+}
+
+/// Returns `None` for the value that stands for the absence of a watermark.
+fn watermark(watermark_ms: i64) -> Option<i64> {
+    (watermark_ms != i64::MIN).then_some(watermark_ms)
 }

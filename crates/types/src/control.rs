@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::ids::{
     Attempt, BarrierId, ChainId, ClusterId, JobId, SnapshotId, SubtaskId, SubtaskIndex, TaskManagerId, Term,
 };
+use crate::load::SubtaskLoad;
 use crate::snapshot::{Barrier, SubtaskSnapshot};
 use crate::transaction::SinkTransaction;
 
@@ -133,6 +134,8 @@ pub struct SubtaskProgress {
     pub splits: Vec<SplitProgress>,
     /// For a source, the problems that it reports while it keeps running.
     pub warnings: Vec<Error>,
+    /// How the subtask spends its time. `None` until it runs, and if its TaskManager is of an earlier release.
+    pub load: Option<SubtaskLoad>,
 }
 
 /// The size of a subtask's spilled state and the cost of reading it.

@@ -3,10 +3,11 @@
 //! A missing required field causes `INVALID_ARGUMENT` and is never replaced by a default value.
 
 pub mod parts;
+mod progress;
 
 use weir_types::control::{
     AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Registered, Registration, RetainSubtasks,
-    SnapshotDeclined, SnapshotOutcome, SpillProgress, SplitProgress, SubtaskProgress, SubtaskStatus, TriggerBarrier,
+    SnapshotDeclined, SnapshotOutcome, SubtaskStatus, TriggerBarrier,
 };
 use weir_types::deployment::SubtaskState;
 use weir_types::ids::{
@@ -88,80 +89,6 @@ impl From<&SinkTransaction> for pb::SinkTransaction {
 impl From<pb::SinkTransaction> for SinkTransaction {
     fn from(pb::SinkTransaction { sink, barrier, handle }: pb::SinkTransaction) -> Self {
         Self { sink, transaction: PreparedTransaction { barrier: BarrierId(barrier), handle } }
-    }
-}
-
-impl From<&SubtaskProgress> for pb::SubtaskProgress {
-    fn from(progress: &SubtaskProgress) -> Self {
-        let SubtaskProgress {
-            subtask,
-            rows_in,
-            rows_out,
-            late_rows,
-            watermark_ms,
-            state_bytes,
-            spill,
-            lag,
-            splits,
-            warnings,
-        } = progress;
-        Self {
-            subtask: Some(subtask.into()),
-            rows_in: *rows_in,
-            rows_out: *rows_out,
-            late_rows: *late_rows,
-            watermark_ms: *watermark_ms,
-            state_bytes: *state_bytes,
-            spill: Some((*spill).into()),
-            lag: *lag,
-            splits: splits.iter().map(Into::into).collect(),
-            warnings: warnings.iter().map(Into::into).collect(),
-        }
-    }
-}
-
-impl From<SpillProgress> for crate::pb::common::v1::SpillProgress {
-    fn from(SpillProgress { disk_bytes, lookups, misses, read_bytes }: SpillProgress) -> Self {
-        Self { disk_bytes, lookups, misses, read_bytes }
-    }
-}
-
-impl TryFrom<pb::SubtaskProgress> for SubtaskProgress {
-    type Error = Error;
-
-    fn try_from(progress: pb::SubtaskProgress) -> Result<Self> {
-        let pb::SubtaskProgress {
-            subtask,
-            rows_in,
-            rows_out,
-            late_rows,
-            watermark_ms,
-            state_bytes,
-            spill,
-            lag,
-            splits,
-            warnings,
-        } = progress;
-        let subtask = required("subtask", subtask)?.try_into()?;
-        let splits = splits.into_iter().map(Into::into).collect();
-        let crate::pb::common::v1::SpillProgress { disk_bytes, lookups, misses, read_bytes } =
-            spill.unwrap_or_default();
-        let spill = SpillProgress { disk_bytes, lookups, misses, read_bytes };
-        let warnings = warnings.into_iter().map(Into::into).collect();
-        Ok(Self { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, spill, lag, splits, warnings })
-    }
-}
-
-impl From<&SplitProgress> for crate::pb::common::v1::SplitProgress {
-    fn from(SplitProgress { split, lag, watermark_ms, silent_ms }: &SplitProgress) -> Self {
-        Self { split: split.clone(), lag: *lag, watermark_ms: *watermark_ms, silent_ms: *silent_ms }
-    }
-}
-
-impl From<crate::pb::common::v1::SplitProgress> for SplitProgress {
-    fn from(progress: crate::pb::common::v1::SplitProgress) -> Self {
-        let crate::pb::common::v1::SplitProgress { split, lag, watermark_ms, silent_ms } = progress;
-        Self { split, lag, watermark_ms, silent_ms }
     }
 }
 

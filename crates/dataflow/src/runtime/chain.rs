@@ -11,16 +11,17 @@
 //! them. Rows that reach the operator in the meantime are queued in front of it. The queue holds at most the output of
 //! one step of the upstream operators.
 
+mod counters;
 mod snapshot;
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use tokio::time::Instant;
-use weir_types::control::SpillProgress;
 use weir_types::graph::Output;
 use weir_types::ids::{BarrierId, OperatorUid};
 use weir_types::transaction::SinkTransaction;
@@ -29,8 +30,11 @@ use weir_types::{Error, Result};
 use crate::element::{Batch, Watermark};
 use crate::operator::{Collector, Operator, Progress};
 use crate::runtime::exchange::Outputs;
+use crate::runtime::load::{Activity, LoadMeter};
 use crate::runtime::memory::{MemoryAccount, MemoryBudget, SnapshotAccount};
 use crate::sink::Sink;
+pub use counters::ChainTotals;
+use counters::{CallCounters, NodeCounters};
 pub use snapshot::FrozenOperator;
 
 /// The role of a node in the chain.
@@ -67,6 +71,7 @@ pub struct Node {
     account: MemoryAccount,
     /// The memory account of the node's snapshots.
     snapshots: Arc<SnapshotAccount>,
+    counters: NodeCounters,
 }
 
 impl Node {
@@ -85,6 +90,7 @@ impl Node {
             watermark: Watermark::MIN,
             account,
             snapshots,
+            counters: NodeCounters::default(),
         }
     }
 
@@ -107,7 +113,10 @@ impl Node {
             self.waiting.push_back(rows);
             return Ok(());
         }
-        self.give(rows, flow)
+        let span = flow.call.enter();
+        let result = self.give(rows, flow);
+        flow.call.leave(span, &mut self.counters);
+        result
     }
 
     /// Delivers as many rows as the operator accepts in one call, and queues the rest. Rows also stay queued while
@@ -144,6 +153,7 @@ impl Node {
             parts.rev().for_each(|part| self.waiting.push_front(part));
         }
         self.passed = rows.passed;
+        self.counters.rows_in += rows.batch.len() as u64;
         self.perform(Task::Rows(rows), flow)
     }
 
@@ -166,11 +176,14 @@ impl Node {
                 return node.resume(flow);
             }
         }
-        if self.has_more {
-            return self.perform(Task::More, flow);
-        }
-        let next = self.waiting.pop_front();
-        next.map_or(Ok(()), |rows| self.give(rows, flow))
+        let span = flow.call.enter();
+        let result = if self.has_more {
+            self.perform(Task::More, flow)
+        } else {
+            self.waiting.pop_front().map_or(Ok(()), |rows| self.give(rows, flow))
+        };
+        flow.call.leave(span, &mut self.counters);
+        result
     }
 
     /// Returns `Ready` when neither this node nor a downstream node waits for disk I/O.
@@ -197,6 +210,7 @@ impl Node {
             (Stage::Operator(operator), Task::More) => guarded(|| operator.resume(&mut out)),
             (Stage::Sink(sink), Task::Rows(Arrival { batch, .. })) => {
                 out.flow.rows_out += batch.len() as u64;
+                out.flow.call.rows_out += batch.len() as u64;
                 sink.write(&batch).map(|()| Progress::Done)
             }
             (Stage::Head | Stage::Sink(_), Task::More) => Ok(Progress::Done),
@@ -223,9 +237,11 @@ impl Node {
         }
         if watermark > self.watermark {
             if let Stage::Operator(operator) = &mut self.stage {
+                let span = flow.call.enter();
                 let mut out = Emitter::in_time(&mut self.links, flow);
                 let result = guarded(|| operator.advance(watermark, &mut out));
                 let failed_below = out.failed_below;
+                flow.call.leave(span, &mut self.counters);
                 let progress = result.map_err(|error| if failed_below { error } else { named(&self.name, error) })?;
                 self.account_state()?;
                 if progress == Progress::More {
@@ -345,6 +361,7 @@ struct Flow<'a> {
     outputs: &'a mut Outputs,
     rows_out: u64,
     now: Instant,
+    call: CallCounters,
 }
 
 struct Emitter<'a, 'b> {
@@ -368,6 +385,9 @@ impl Collector for Emitter<'_, '_> {
     fn emit(&mut self, output: Output, batch: Batch) -> Result<()> {
         if batch.is_empty() {
             return Ok(());
+        }
+        if output == Output::Main {
+            self.flow.call.rows_out += batch.len() as u64;
         }
         let passed = self.passed.behind(self.delay_ms);
         for (from, link) in self.links.iter_mut() {
@@ -398,28 +418,18 @@ impl Collector for Emitter<'_, '_> {
     }
 }
 
-/// Metrics summed over the operators of a chain.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ChainTotals {
-    /// Bytes of state.
-    pub state_bytes: u64,
-    /// The number of late rows.
-    pub late_rows: u64,
-    /// The metrics of spilled state.
-    pub spill: SpillProgress,
-}
-
 /// The operators of one subtask and their output exchanges.
 pub struct OperatorChain {
     root: Node,
     outputs: Outputs,
     rows_out: u64,
+    meter: Arc<LoadMeter>,
 }
 
 impl OperatorChain {
     /// Creates a chain from its head node and its output edges.
     pub fn new(root: Node, outputs: Outputs) -> Self {
-        Self { root, outputs, rows_out: 0 }
+        Self { root, outputs, rows_out: 0, meter: Arc::default() }
     }
 
     /// Processes a batch for one input of the head operator. `passed` determines lateness; see [`Collector::passed`].
@@ -477,7 +487,7 @@ impl OperatorChain {
         now: Instant,
         step: impl FnOnce(&mut Node, &mut Flow<'_>) -> Result<Progress>,
     ) -> Result<Progress> {
-        let mut flow = Flow { outputs: &mut self.outputs, rows_out: 0, now };
+        let mut flow = Flow { outputs: &mut self.outputs, rows_out: 0, now, call: CallCounters::default() };
         let result = step(&mut self.root, &mut flow);
         self.rows_out += flow.rows_out;
         let progress = result?;
@@ -489,9 +499,11 @@ impl OperatorChain {
     /// # Errors
     /// If a receiver is gone or a sink has failed.
     pub async fn room(&mut self) -> Result<()> {
-        poll_fn(|cx| self.outputs.poll_room(cx)).await?;
-        poll_fn(|cx| self.root.poll_ready(cx)).await;
-        self.sinks_ready().await
+        poll_fn(|cx| self.meter.wait_if_pending(Activity::OutputWait, self.outputs.poll_room(cx))).await?;
+        poll_fn(|cx| self.meter.wait_if_pending(Activity::StateWait, self.root.poll_ready(cx))).await;
+        let meter = Arc::clone(&self.meter);
+        let mut sinks = pin!(self.sinks_ready());
+        poll_fn(|cx| meter.wait_if_pending(Activity::SinkWait, sinks.as_mut().poll(cx))).await
     }
 
     /// Waits until a sink fails in the background, even if no rows are written, and returns its error. Cancel safe.
@@ -576,21 +588,6 @@ impl OperatorChain {
     /// Returns the number of rows sent to exchanges and sinks.
     pub fn rows_out(&self) -> u64 {
         self.rows_out
-    }
-
-    /// Returns the metrics summed over all operators.
-    pub fn totals(&mut self) -> ChainTotals {
-        let mut totals = ChainTotals::default();
-        let counted = self.root.visit(&mut |Visited { stage, .. }| {
-            if let Stage::Operator(operator) = stage {
-                totals.state_bytes += operator.state_bytes();
-                totals.late_rows += operator.late_rows();
-                totals.spill += operator.spill_progress();
-            }
-            Ok(())
-        });
-        debug_assert!(counted.is_ok(), "counting cannot fail");
-        totals
     }
 }
 

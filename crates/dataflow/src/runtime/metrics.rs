@@ -1,12 +1,13 @@
 //! Counters of one subtask: plain atomics, written by its compute thread, read by heartbeats and metrics pages.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use tokio::time::Instant;
 use weir_types::control::{SpillProgress, SubtaskProgress};
 use weir_types::ids::SubtaskId;
 
+use crate::runtime::load::LoadMeter;
 use crate::runtime::split_metrics::SplitsMetrics;
 use crate::warnings::SourceWarnings;
 
@@ -37,6 +38,8 @@ pub struct SubtaskMetrics {
     pub busy_us: AtomicU64,
     /// Time spent waiting for downstream capacity, in microseconds.
     pub backpressured_us: AtomicU64,
+    /// The time measurements and operator counters for the diagnosis of the job.
+    pub load: Arc<LoadMeter>,
 }
 
 impl Default for SubtaskMetrics {
@@ -54,6 +57,7 @@ impl Default for SubtaskMetrics {
             spill: Default::default(),
             busy_us: AtomicU64::new(0),
             backpressured_us: AtomicU64::new(0),
+            load: Arc::default(),
         }
     }
 }
@@ -84,6 +88,7 @@ impl SubtaskMetrics {
             lag: (lag != u64::MAX && !is_cut_off).then_some(lag),
             splits: self.splits.noteworthy(Instant::now()),
             warnings,
+            load: self.load.report(),
         }
     }
 }

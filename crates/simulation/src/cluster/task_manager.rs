@@ -108,6 +108,7 @@ impl TaskManager {
             state_bytes: 0,
             spill: Default::default(),
             lag: None,
+            load: None,
             splits: Vec::new(),
             warnings: Vec::new(),
         };

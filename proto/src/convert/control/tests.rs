@@ -1,5 +1,9 @@
 //! Tests that all messages between the JobManager and TaskManagers round-trip, and that incomplete ones are rejected.
 
+use weir_types::control::{SplitProgress, SubtaskProgress};
+use weir_types::ids::OperatorId;
+use weir_types::load::{OperatorProgress, SubtaskLoad};
+
 use super::*;
 
 fn subtask() -> SubtaskId {
@@ -68,6 +72,23 @@ fn task_manager_messages_round_trip() {
             lag: Some(6),
             splits: vec![SplitProgress { split: "t-0".into(), lag: Some(6), watermark_ms: -7, silent_ms: Some(8) }],
             warnings: vec![Error::unavailable("no broker answers")],
+            load: Some(SubtaskLoad {
+                started_in: Attempt(1),
+                elapsed_us: 2,
+                busy_us: 3,
+                output_wait_us: 4,
+                state_wait_us: 5,
+                sink_wait_us: 6,
+                operators: vec![OperatorProgress {
+                    id: OperatorId(7),
+                    rows_in: 8,
+                    rows_out: 9,
+                    late_rows: 10,
+                    busy_us: 11,
+                    state_bytes: 12,
+                    disk_bytes: 13,
+                }],
+            }),
         }]),
         FromTaskManager::Status(status),
         FromTaskManager::SnapshotAcked(acknowledgement()),

@@ -47,6 +47,7 @@ impl Running {
                 state_bytes: 0,
                 spill: Default::default(),
                 lag: None,
+                load: None,
                 splits: Vec::new(),
                 warnings: Vec::new(),
             });

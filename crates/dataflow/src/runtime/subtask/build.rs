@@ -157,6 +157,7 @@ impl<'a> Builder<'a> {
                     Node::new(&operator.name, operator.uid.clone(), stage, self.memory)
                 }
             };
+            node.report_as(operator.id);
             let plan = self.plan;
             for (number, edge) in (0u32..).zip(&plan.graph.edges) {
                 if edge.from != operator.id {

@@ -4,7 +4,9 @@
 //! these events: a control message, the end of a snapshot, downstream capacity, input, or a timer. The loop yields
 //! after each step, so that the subtasks of a slot share its thread.
 
+use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -56,6 +58,14 @@ impl Subtask {
     /// # Errors
     /// Any error that fails the job, such as an operator's error or a failed channel.
     pub async fn run(mut self) -> Result<Outcome> {
+        let meter = Arc::clone(&self.metrics.load);
+        meter.start(self.id.attempt);
+        self.chain.report_to(Arc::clone(&meter));
+        let mut task_loop = Box::pin(self.run_loop());
+        poll_fn(|cx| meter.measure(|| task_loop.as_mut().poll(cx))).await
+    }
+
+    async fn run_loop(mut self) -> Result<Outcome> {
         if let Input::Source(reader) = &mut self.input {
             reader.start(&mut self.work);
         }
@@ -97,6 +107,10 @@ impl Subtask {
                         reader.on_found(found, started, &mut self.work)?;
                         reader.add_load(started.elapsed());
                         self.rows_in = reader.rows_read();
+                        if self.work.is_empty() {
+                            // No step follows if the source has filtered out all rows.
+                            self.chain.publish_counters(self.rows_in);
+                        }
                     }
                 }
                 Wake::Timer => self.on_timer(room)?,
@@ -422,6 +436,7 @@ impl Subtask {
     }
 
     fn count_step(&mut self, started: Instant) {
+        self.chain.publish_counters(self.rows_in);
         let totals = self.chain.totals();
         let metrics = &self.metrics;
         metrics.rows_in.store(self.rows_in, Ordering::Relaxed);

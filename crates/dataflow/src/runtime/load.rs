@@ -1,0 +1,124 @@
+//! Measures how a subtask spends its time.
+//!
+//! A subtask is busy while its future is being polled. Between polls, it waits for the resource that was not ready
+//! during the last poll, or else it is idle. A report includes the current activity up to the present, so a subtask
+//! that is blocked indefinitely is reported correctly although it never runs.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_types::ids::Attempt;
+use weir_types::load::{OperatorProgress, SubtaskLoad};
+
+/// What a subtask is doing.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Activity {
+    #[default]
+    Idle,
+    Busy,
+    OutputWait,
+    StateWait,
+    SinkWait,
+}
+
+/// The time measurements and operator counters of one subtask. Its compute thread writes them, and heartbeats read them.
+#[derive(Debug, Default)]
+pub struct LoadMeter(Mutex<MeterState>);
+
+#[derive(Debug, Default)]
+struct MeterState {
+    started_in: Option<Attempt>,
+    /// The current activity and its start.
+    current: Option<(Activity, Instant)>,
+    /// The activity that follows the current poll.
+    next: Activity,
+    /// The duration of the completed activities, indexed by [`Activity`].
+    spent: [Duration; 5],
+    operators: Vec<OperatorProgress>,
+}
+
+impl MeterState {
+    fn enter(&mut self, activity: Activity) {
+        let now = Instant::now();
+        if let Some((previous, since)) = self.current.replace((activity, now)) {
+            self.spent[previous as usize] += now.saturating_duration_since(since);
+        }
+    }
+}
+
+impl LoadMeter {
+    fn state(&self) -> MutexGuard<'_, MeterState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the attempt in which the subtask starts to run.
+    pub(crate) fn start(&self, attempt: Attempt) {
+        self.state().started_in = Some(attempt);
+    }
+
+    /// Measures one poll of the subtask's future.
+    pub(crate) fn measure<T>(&self, poll: impl FnOnce() -> T) -> T {
+        self.state().enter(Activity::Busy);
+        let result = poll();
+        let mut state = self.state();
+        let next = std::mem::take(&mut state.next);
+        state.enter(next);
+        result
+    }
+
+    /// Returns `poll`. If it is pending, the time until the subtask is polled again counts as `wait`.
+    pub(crate) fn wait_if_pending<T>(&self, wait: Activity, poll: Poll<T>) -> Poll<T> {
+        if poll.is_pending() {
+            self.state().next = wait;
+        }
+        poll
+    }
+
+    /// Replaces the counters of the operators with those that `collect` appends.
+    pub(crate) fn set_operators(&self, collect: impl FnOnce(&mut Vec<OperatorProgress>)) {
+        let operators = &mut self.state().operators;
+        operators.clear();
+        collect(operators);
+    }
+
+    /// Returns the measurements up to the present, or `None` if the subtask does not run yet.
+    pub fn report(&self) -> Option<SubtaskLoad> {
+        let state = self.state();
+        let (activity, since) = state.current?;
+        let mut operators = state.operators.clone();
+        let attributed_us: u64 = operators.iter().map(|operator| operator.busy_us).sum();
+        if let Some(head) = operators.first_mut() {
+            head.busy_us += micros(state.spent[Activity::Busy as usize]).saturating_sub(attributed_us);
+        }
+        let mut spent = state.spent;
+        spent[activity as usize] += since.elapsed();
+        let [_, busy_us, output_wait_us, state_wait_us, sink_wait_us] = spent.map(micros);
+        let elapsed_us = micros(spent.iter().sum());
+        let started_in = state.started_in?;
+        Some(SubtaskLoad { started_in, elapsed_us, busy_us, output_wait_us, state_wait_us, sink_wait_us, operators })
+    }
+}
+
+pub(crate) fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_is_reported_before_it_ends() {
+        let meter = LoadMeter::default();
+        assert_eq!(meter.report(), None);
+        meter.start(Attempt(1));
+        for (poll, expected) in [(Poll::Pending, (3_000, 3_000)), (Poll::Ready(()), (6_000, 3_000))] {
+            assert_eq!(meter.measure(|| meter.wait_if_pending(Activity::SinkWait, poll)), poll);
+            tokio::time::advance(Duration::from_millis(3)).await;
+            let load = meter.report().unwrap();
+            assert_eq!((load.elapsed_us, load.sink_wait_us), expected);
+        }
+    }
+}

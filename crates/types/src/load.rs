@@ -1,0 +1,57 @@
+//! The measurements from which the JobManager diagnoses a job: how a subtask spends its time, and the counters of its
+//! operators.
+
+use crate::ids::{Attempt, OperatorId};
+
+/// How a subtask has spent its time since it started. The remainder of `elapsed_us` is time without input, or time in
+/// which other subtasks had the slot's thread.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubtaskLoad {
+    /// The attempt in which the counters started at zero. A subtask keeps it if a later attempt takes the subtask over.
+    pub started_in: Attempt,
+    /// The time since the subtask started, by the TaskManager's monotonic clock.
+    pub elapsed_us: u64,
+    /// The time spent computing.
+    pub busy_us: u64,
+    /// The time spent waiting for downstream subtasks.
+    pub output_wait_us: u64,
+    /// The time spent waiting for state on disk or for a lookup table.
+    pub state_wait_us: u64,
+    /// The time spent waiting for a sink to accept rows.
+    pub sink_wait_us: u64,
+    /// The operators of the chain, starting with its head. Their order is the same in every report.
+    pub operators: Vec<OperatorProgress>,
+}
+
+impl SubtaskLoad {
+    /// Returns the time in which the subtask could not accept input because it had to wait.
+    pub fn backpressured_us(&self) -> u64 {
+        self.output_wait_us.saturating_add(self.state_wait_us).saturating_add(self.sink_wait_us)
+    }
+}
+
+/// The counters of one operator in one subtask.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OperatorProgress {
+    /// The operator.
+    pub id: OperatorId,
+    /// The number of rows received or, for a source, read.
+    pub rows_in: u64,
+    /// The number of rows emitted or, for a sink, written.
+    pub rows_out: u64,
+    /// The number of late rows.
+    pub late_rows: u64,
+    /// The time spent computing, excluding downstream operators. The head of a chain also accounts for reading input.
+    pub busy_us: u64,
+    /// The size of the in-memory state.
+    pub state_bytes: u64,
+    /// The size of the spilled state.
+    pub disk_bytes: u64,
+}
+
+impl OperatorProgress {
+    /// Returns the counters of an operator that has not done anything yet.
+    pub fn new(id: OperatorId) -> Self {
+        Self { id, rows_in: 0, rows_out: 0, late_rows: 0, busy_us: 0, state_bytes: 0, disk_bytes: 0 }
+    }
+}
