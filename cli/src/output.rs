@@ -131,6 +131,11 @@ pub(crate) fn print_json(value: &Value) -> Result<()> {
     print_bytes(format!("{value:#}\n").as_bytes())
 }
 
+/// Prints a view of a resource as JSON.
+pub(crate) fn print_view(view: &impl serde::Serialize) -> Result<()> {
+    print_json(&serde_json::json!(view))
+}
+
 /// Prints warnings to stderr.
 pub(crate) fn warn(warnings: &[String]) {
     for warning in warnings {

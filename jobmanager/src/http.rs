@@ -13,10 +13,12 @@ use serde_json::{Value, json};
 use weir_access::{CallContext, Subject, calls};
 use weir_net::Peer;
 use weir_proto::pb::client::v1 as pb;
-use weir_proto::shapes;
 use weir_service::http::{HttpError, RequestCheck};
 use weir_types::Error;
-use weir_types::quota::QuotaLimits;
+use weir_views::cluster::Overview;
+use weir_views::jobs::{Chain, Job, JobFailure};
+use weir_views::quotas::{QuotaConsumer, limits};
+use weir_views::snapshots::{Explanation, Snapshot};
 
 use crate::access::Authorizer;
 use crate::event::{Event, Request};
@@ -70,30 +72,12 @@ async fn admit(
 async fn overview(State(api): State<Arc<Api>>, Extension(call_context): Extension<CallContext>) -> Reply {
     let status = ask(&api.leader, |to| Event::Request(Request::Status(to))).await?;
     let jobs = api.authorizer.jobs(&call_context, pb::ListJobsRequest::default()).await?.jobs;
-    let mut states = serde_json::Map::new();
-    for job in &jobs {
-        let count = states.entry(job.state().as_str_name()).or_insert(json!(0));
-        *count = json!(count.as_u64().unwrap_or(0) + 1);
-    }
-    let is_unhealthy = |job: &&pb::JobSummary| job.checkpoints.as_ref().is_some_and(|health| health.cause.is_some());
-    let slots: u32 = status.task_managers.iter().map(|task_manager| task_manager.slots).sum();
-    let free: u32 = status.task_managers.iter().map(|task_manager| task_manager.slots_free).sum();
-    Ok(axum::Json(json!({
-        "cluster": status.cluster_id,
-        "version": status.version,
-        "term": status.term,
-        "task_managers": status.task_managers.len(),
-        "slots": slots,
-        "slots_free": free,
-        "jobs": states,
-        "jobs_unhealthy": jobs.iter().filter(is_unhealthy).count(),
-        "security_warning": (!status.security_warning.is_empty()).then_some(status.security_warning),
-    })))
+    Ok(axum::Json(json!(Overview::from((&status, jobs.as_slice())))))
 }
 
 async fn jobs(State(api): State<Arc<Api>>, Extension(call_context): Extension<CallContext>) -> Reply {
     let reply = api.authorizer.jobs(&call_context, pb::ListJobsRequest::default()).await?;
-    Ok(axum::Json(json!({ "jobs": reply.jobs.iter().map(shapes::job).collect::<Vec<_>>() })))
+    Ok(axum::Json(json!({ "jobs": reply.jobs.iter().map(Job::from).collect::<Vec<_>>() })))
 }
 
 async fn job(
@@ -103,16 +87,29 @@ async fn job(
 ) -> Reply {
     let wanted = pb::JobRequest { job, ..Default::default() };
     let detail = api.authorizer.ask(&call_context, wanted, Request::Job).await?;
-    let mut value = detail.summary.as_ref().map(shapes::job).unwrap_or_default();
-    value["chains"] = detail.chains.iter().map(shapes::chain).collect();
+    let mut value = json!(detail.summary.as_ref().map(Job::from));
+    value["chains"] = detail.chains.iter().map(chain_json).collect();
     value["rows_in"] = json!(detail.rows_in);
     value["rows_out"] = json!(detail.rows_out);
     value["late_rows"] = json!(detail.late_rows);
     value["waiting_for"] = json!(detail.waiting_for);
     value["plan"] = json!(detail.plan);
-    value["failures"] = detail.failures.iter().map(shapes::job_failure).collect();
+    value["failures"] = detail.failures.iter().map(|failure| json!(JobFailure::from(failure))).collect();
     value["failures_total"] = json!(detail.failures_total);
     Ok(axum::Json(value))
+}
+
+/// Returns a chain as JSON. These routes write a missing watermark as the minimum integer instead of `null`.
+fn chain_json(chain: &pb::Chain) -> Value {
+    let mut value = json!(Chain::from(chain));
+    for (index, subtask) in chain.subtasks.iter().enumerate() {
+        let view = &mut value["subtasks"][index];
+        view["watermark_ms"] = json!(subtask.watermark_ms);
+        for (index, split) in subtask.splits.iter().enumerate() {
+            view["splits"][index]["watermark_ms"] = json!(split.watermark_ms);
+        }
+    }
+    value
 }
 
 /// The body of a savepoint request. Omitted fields take their defaults.
@@ -150,7 +147,7 @@ async fn savepoint(
         ..Default::default()
     };
     let taken = api.authorizer.ask(&call_context, wanted, Request::Trigger).await?;
-    Ok(axum::Json(shapes::snapshot(&taken)))
+    Ok(axum::Json(json!(Snapshot::from(&taken))))
 }
 
 async fn quotas(State(api): State<Arc<Api>>, Extension(call_context): Extension<CallContext>) -> Reply {
@@ -159,16 +156,6 @@ async fn quotas(State(api): State<Arc<Api>>, Extension(call_context): Extension<
 }
 
 fn quota_json(quota: &pb::Quota) -> Value {
-    let limits = |limits: Option<pb::QuotaLimits>| QuotaLimits::from(limits.unwrap_or_default());
-    let consumer = |consumer: &pb::QuotaConsumer| {
-        json!({
-            "snapshot": consumer.snapshot,
-            "job_name": consumer.job_name,
-            "owner": consumer.owner,
-            "state": consumer.state,
-            "bytes": consumer.bytes,
-        })
-    };
     json!({
         "level": quota.level,
         "limits": limits(quota.limits),
@@ -187,7 +174,7 @@ fn quota_json(quota: &pb::Quota) -> Value {
         "declarations": quota.declarations,
         "partitions": quota.partitions,
         "stream_bytes": quota.stream_bytes,
-        "consumers": quota.consumers.iter().map(consumer).collect::<Vec<_>>(),
+        "consumers": quota.consumers.iter().map(QuotaConsumer::from).collect::<Vec<_>>(),
     })
 }
 
@@ -206,7 +193,7 @@ async fn snapshots(State(api): State<Arc<Api>>, Extension(call_context): Extensi
 
 async fn list(authorizer: &Authorizer, call_context: &CallContext, wanted: pb::ListSnapshotsRequest) -> Reply {
     let reply = authorizer.snapshots(call_context, wanted).await?;
-    Ok(axum::Json(json!({ "snapshots": reply.snapshots.iter().map(shapes::snapshot).collect::<Vec<_>>() })))
+    Ok(axum::Json(json!({ "snapshots": reply.snapshots.iter().map(Snapshot::from).collect::<Vec<_>>() })))
 }
 
 async fn snapshot(
@@ -215,7 +202,7 @@ async fn snapshot(
     Path(snapshot): Path<String>,
 ) -> Reply {
     let snapshot = api.authorizer.ask(&call_context, named(snapshot), Request::Snapshot).await?;
-    Ok(axum::Json(shapes::snapshot(&snapshot)))
+    Ok(axum::Json(json!(Snapshot::from(&snapshot))))
 }
 
 async fn explanation(
@@ -224,42 +211,10 @@ async fn explanation(
     Path(snapshot): Path<String>,
 ) -> Reply {
     let explanation = api.authorizer.ask(&call_context, named(snapshot), Request::Explain).await?;
-    Ok(axum::Json(explanation_json(&explanation)))
+    Ok(axum::Json(json!(Explanation::from(&explanation))))
 }
 
 /// Builds a request that resolves `snapshot` in all namespaces visible to the caller.
 fn named(snapshot: String) -> pb::SnapshotRequest {
     pb::SnapshotRequest { snapshot, ..pb::SnapshotRequest::default() }
-}
-
-fn explanation_json(explanation: &pb::SnapshotExplanation) -> Value {
-    let step = |step: &pb::SnapshotStep| json!({ "name": step.name, "at_us": step.at_us, "took_us": step.took_us });
-    let event = |event: &pb::TimelineEvent| {
-        let fields = event.fields.iter().map(|field| (field.name.clone(), json!(field.value)));
-        json!({
-            "node": event.node,
-            "at_us": event.at_us,
-            "level": event.level,
-            "message": event.message,
-            "fields": fields.collect::<serde_json::Map<_, _>>(),
-        })
-    };
-    let node = |node: &pb::ExplainedNode| {
-        json!({
-            "name": node.name,
-            "address": node.address,
-            "events": node.events,
-            "ahead_us": node.ahead_us,
-            "failure": node.failure.clone().map(Error::from),
-        })
-    };
-    json!({
-        "id": explanation.id,
-        "snapshot": explanation.snapshot.as_ref().map(shapes::snapshot),
-        "summary": explanation.summary,
-        "hints": explanation.hints,
-        "steps": explanation.steps.iter().map(step).collect::<Vec<_>>(),
-        "timeline": explanation.timeline.iter().map(event).collect::<Vec<_>>(),
-        "nodes": explanation.nodes.iter().map(node).collect::<Vec<_>>(),
-    })
 }

@@ -6,7 +6,6 @@ pub mod convert;
 pub mod diagnostics;
 pub mod list;
 pub mod nodes;
-pub mod shapes;
 
 /// Generated code, one module per `.proto` file. The packages nest as `weir.<name>.v1`, so that generated code can refer to
 /// other packages by `super` paths.

@@ -10,6 +10,7 @@ use weir_proto::pb::client::v1::ClusterStatusRequest;
 use weir_service::report;
 use weir_types::access::{AuditRecord, Secret};
 use weir_types::{Code, Error, Result};
+use weir_views::access::{Identity, Token, token_state};
 
 use crate::args::Global;
 use crate::args::access::{AuditArgs, TokenCommand};
@@ -73,9 +74,7 @@ async fn identity(global: &Global) -> Result<pb::Identity> {
 fn show(global: &Global, identity: &pb::Identity) -> Result<()> {
     let pb::Identity { user, login, roles, expires_at_ms } = identity;
     if global.json {
-        return output::print_json(
-            &json!({ "user": user, "login": login, "roles": roles, "expires_at_ms": expires_at_ms }),
-        );
+        return output::print_view(&Identity::from(identity));
     }
     let roles = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };
     let until = expires_at_ms.map(|at| format!(", until {}", time::moment(at))).unwrap_or_default();
@@ -205,26 +204,11 @@ fn warned(reply: pb::TokenReply) -> pb::Token {
 }
 
 fn state(token: &pb::Token) -> &'static str {
-    match (token.revoked_at_ms, token.expires_at_ms) {
-        (Some(_), _) => "revoked",
-        (None, Some(end)) if end <= time::now_ms() => "expired",
-        _ => "good",
-    }
+    token_state(token, time::now_ms())
 }
 
 fn token_json(token: &pb::Token) -> Value {
-    let pb::Token { id, user, roles, note, created_at_ms, created_by, expires_at_ms, revoked_at_ms } = token;
-    json!({
-        "id": id,
-        "user": user,
-        "roles": roles,
-        "state": state(token),
-        "note": note,
-        "created_at_ms": created_at_ms,
-        "created_by": created_by,
-        "expires_at_ms": expires_at_ms,
-        "revoked_at_ms": revoked_at_ms,
-    })
+    json!(Token::from((token, time::now_ms())))
 }
 
 /// Runs `weir audit`. The JSON output has one line per record, like the servers' audit files.

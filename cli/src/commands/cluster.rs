@@ -2,9 +2,10 @@
 
 use serde_json::json;
 use weir_proto::pb::client::v1::{
-    AddMemberRequest, ClusterStatusReply, ClusterStatusRequest, ListMembersRequest, Member, RemoveMemberRequest,
+    AddMemberRequest, ClusterStatusReply, ClusterStatusRequest, ListMembersRequest, RemoveMemberRequest,
 };
 use weir_types::{Error, Result};
+use weir_views::cluster::{Cluster, Member};
 
 use crate::args::{ClusterCommand, Global, MembersCommand};
 use crate::cluster::file::{ClusterFile, Process};
@@ -66,13 +67,7 @@ async fn members(global: &Global, command: MembersCommand) -> Result<()> {
         }
     };
     if global.json {
-        let member = |member: &Member| {
-            json!({
-                "id": member.id, "address": member.address, "votes": member.votes, "leads": member.leads,
-                "active": member.active, "lag": member.lag,
-            })
-        };
-        return output::print_json(&json!(reply.members.iter().map(member).collect::<Vec<_>>()));
+        return output::print_json(&json!(reply.members.iter().map(Member::from).collect::<Vec<_>>()));
     }
     let rows = reply.members.iter().map(|member| {
         let role = match (member.leads, member.votes) {
@@ -151,17 +146,6 @@ fn process_row(process: &Process) -> Vec<String> {
 }
 
 fn status_json(reply: &ClusterStatusReply, local: Option<&ClusterFile>) -> serde_json::Value {
-    let task_managers: Vec<_> = reply
-        .task_managers
-        .iter()
-        .map(|tm| {
-            json!({
-                "id": tm.id, "data_address": tm.data_address, "http_address": tm.http_address, "pid": tm.process_id,
-                "slots": tm.slots, "slots_free": tm.slots_free, "last_heartbeat_ms_ago": tm.last_heartbeat_ms_ago,
-                "other_release": (!tm.other_release.is_empty()).then_some(&tm.other_release),
-            })
-        })
-        .collect();
     let processes: Vec<_> = local
         .iter()
         .flat_map(|file| &file.processes)
@@ -172,9 +156,7 @@ fn status_json(reply: &ClusterStatusReply, local: Option<&ClusterFile>) -> serde
             })
         })
         .collect();
-    json!({
-        "cluster_id": reply.cluster_id, "version": reply.version, "term": reply.term, "store": reply.store_address,
-        "checkpoint_root": reply.checkpoint_root, "task_managers": task_managers, "processes": processes,
-        "security_warning": (!reply.security_warning.is_empty()).then_some(&reply.security_warning),
-    })
+    let mut status = json!(Cluster::from(reply));
+    status["processes"] = json!(processes);
+    status
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Error, Result};
+use weir_views::jobs::{Job, JobDetail};
 
 use crate::args::{Global, JobCommand};
 use crate::commands::show;
@@ -25,7 +26,7 @@ pub(crate) async fn list(global: &Global, running: bool, scheduled: bool, all: b
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.list_jobs(request).await })
             .await?;
     if global.json {
-        return output::print_json(&json!(reply.jobs.iter().map(weir_proto::shapes::job).collect::<Vec<_>>()));
+        return output::print_json(&json!(reply.jobs.iter().map(Job::from).collect::<Vec<_>>()));
     }
     output::print(&show::jobs_table(&reply.jobs))
 }
@@ -39,7 +40,7 @@ pub(crate) async fn job(global: &Global, command: JobCommand) -> Result<()> {
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.describe_job(request).await })
             .await?;
     if global.json {
-        return output::print_json(&show::job_detail_json(&detail));
+        return output::print_view(&JobDetail::from(&detail));
     }
     output::print(&show::job_detail_text(&detail))
 }
@@ -70,7 +71,7 @@ pub(crate) async fn cancel(global: &Global, job: String, namespace: &NamespaceAr
     let unsettled = |wait| format!("the job has ended, but the JobManager is still waiting for {wait}");
     output::warn(&summary.waiting_for.iter().map(unsettled).collect::<Vec<_>>());
     if global.json {
-        return output::print_json(&weir_proto::shapes::job(&summary));
+        return output::print_view(&Job::from(&summary));
     }
     output::print(&format!("Job {} ({}): {}\n", summary.id, summary.name, show::job_state(&summary)))
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::units::TimeSpan;
 use weir_types::Result;
+use weir_views::quotas::Policy;
 
 use crate::args::Global;
 use crate::args::policy::{PolicyCommand, SetArgs};
@@ -48,12 +49,7 @@ async fn set(global: &Global, args: SetArgs) -> Result<()> {
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.set_policy(request).await })
             .await?;
     if global.json {
-        let would_delete: Vec<&str> = policy.would_delete.iter().map(|snapshot| snapshot.id.as_str()).collect();
-        let mut view = policy_json(&policy);
-        if dry_run {
-            view["would_delete"] = json!(would_delete);
-        }
-        return output::print_json(&view);
+        return output::print_view(&if dry_run { Policy::dry_run(&policy) } else { Policy::from(&policy) });
     }
     if dry_run {
         return output::print(&trial_text(&policy.would_delete));
@@ -81,7 +77,7 @@ async fn show(global: &Global, level: String) -> Result<()> {
             .await?;
     let Some(policy) = reply.policies.first() else { return Ok(()) };
     if global.json {
-        return output::print_json(&policy_json(policy));
+        return output::print_view(&Policy::from(policy));
     }
     output::print(&policy_text(policy))
 }
@@ -92,7 +88,7 @@ async fn list(global: &Global, namespace: Option<String>) -> Result<()> {
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.list_policies(request).await })
             .await?;
     if global.json {
-        return output::print_json(&json!(reply.policies.iter().map(policy_json).collect::<Vec<_>>()));
+        return output::print_json(&json!(reply.policies.iter().map(Policy::from).collect::<Vec<_>>()));
     }
     output::print(&policies_table(&reply.policies))
 }
@@ -103,21 +99,9 @@ async fn remove(global: &Global, level: String, owner: String) -> Result<()> {
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.remove_policy(request).await })
             .await?;
     if global.json {
-        return output::print_json(&policy_json(&policy));
+        return output::print_view(&Policy::from(&policy));
     }
     output::print(&format!("policy of {} removed\n", policy.level))
-}
-
-fn policy_json(policy: &pb::Policy) -> Value {
-    let scheduled = policy
-        .scheduled
-        .iter()
-        .map(|job| json!({"job": job.job, "job_name": job.job_name, "last_ms": job.last_ms, "next_ms": job.next_ms}));
-    json!({
-        "level": policy.level, "keep_last": policy.keep_last, "keep_for_ms": policy.keep_for_ms,
-        "keep_labels": policy.keep_labels, "every_ms": policy.every_ms, "cron": policy.cron,
-        "set_at_ms": policy.set_at_ms, "set_by": policy.set_by, "scheduled": scheduled.collect::<Vec<_>>(),
-    })
 }
 
 /// Formats policies as a table. The `next` column is the earliest scheduled savepoint of any job under the policy.

@@ -2,11 +2,12 @@
 
 use std::io::IsTerminal;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::units::TimeSpan;
 use weir_types::Result;
 use weir_types::quota::{QuotaDimension, QuotaLevel, QuotaLimits};
+use weir_views::quotas::{Quota, QuotaUpdate, dimensions, limits, used};
 
 use crate::args::Global;
 use crate::args::quota::{QuotaCommand, SetArgs};
@@ -39,14 +40,10 @@ async fn set(global: &Global, args: SetArgs) -> Result<()> {
     let reply =
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.set_quota(request).await })
             .await?;
-    let quota = reply.quota.unwrap_or_default();
     if global.json {
-        return output::print_json(&json!({
-            "quota": quota_json(&quota),
-            "dry_run": args.dry_run,
-            "exceeded": reply.exceeded.iter().map(excess_json).collect::<Vec<_>>(),
-        }));
+        return output::print_view(&QuotaUpdate::from((&reply, args.dry_run)));
     }
+    let quota = reply.quota.unwrap_or_default();
     let mut text = if args.dry_run { "Nothing was changed. Limits would be:\n" } else { "" }.to_owned();
     text += &limits_table(std::slice::from_ref(&quota), true);
     text += store_note(&quota);
@@ -67,7 +64,7 @@ async fn show(global: &Global, level: &QuotaLevel) -> Result<()> {
             .await?;
     let quota = reply.quotas.into_iter().next().unwrap_or_default();
     if global.json {
-        return output::print_json(&quota_json(&quota));
+        return output::print_view(&Quota::from(&quota));
     }
     let mut text = limits_table(std::slice::from_ref(&quota), true);
     text += store_note(&quota);
@@ -99,7 +96,7 @@ async fn list(global: &Global, namespace: Option<String>) -> Result<()> {
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.list_quotas(request).await })
             .await?;
     if global.json {
-        return output::print_json(&json!(reply.quotas.iter().map(quota_json).collect::<Vec<_>>()));
+        return output::print_json(&json!(reply.quotas.iter().map(Quota::from).collect::<Vec<_>>()));
     }
     output::print(&limits_table(&reply.quotas, false))
 }
@@ -142,12 +139,6 @@ fn limits_table(quotas: &[pb::Quota], all: bool) -> String {
     output::table(&header[..if bars { 7 } else { 6 }], &[2, 3, 4], rows)
 }
 
-/// Returns the dimensions that apply to the quota's level.
-fn dimensions(quota: &pb::Quota) -> impl Iterator<Item = QuotaDimension> {
-    let is_job = matches!(quota.level.parse(), Ok(QuotaLevel::Job { .. }));
-    QuotaDimension::ALL.into_iter().filter(move |dimension| !is_job || dimension.applies_to_jobs())
-}
-
 /// Returns a note if the level has limits on streams but their usage is unknown, and otherwise an empty string.
 fn store_note(quota: &pb::Quota) -> &'static str {
     let limits = limits(quota.limits);
@@ -155,22 +146,6 @@ fn store_note(quota: &pb::Quota) -> &'static str {
         "\nThe stream store did not report its usage. It keeps its previous limits until the JobManager reaches it.\n"
     } else {
         ""
-    }
-}
-
-fn used(quota: &pb::Quota, dimension: QuotaDimension) -> Option<u64> {
-    match dimension {
-        QuotaDimension::Savepoints => Some(quota.savepoints),
-        QuotaDimension::RetainedCheckpoints => Some(quota.retained_checkpoints),
-        QuotaDimension::Bytes => Some(quota.bytes),
-        QuotaDimension::InFlight => Some(quota.in_flight),
-        QuotaDimension::MinimumInterval => quota.since_last_savepoint_ms,
-        QuotaDimension::Age => quota.oldest_savepoint_ms,
-        QuotaDimension::Slots => quota.slots,
-        QuotaDimension::RunningJobs => quota.running_jobs,
-        QuotaDimension::Declarations => quota.declarations,
-        QuotaDimension::Partitions => quota.partitions,
-        QuotaDimension::StreamBytes => quota.stream_bytes,
     }
 }
 
@@ -205,42 +180,9 @@ fn bar(used: Option<u64>, limit: Option<u64>) -> String {
     "█".repeat(full) + &"░".repeat(BAR_BLOCKS as usize - full)
 }
 
-fn limits(limits: Option<pb::QuotaLimits>) -> QuotaLimits {
-    limits.map(Into::into).unwrap_or_default()
-}
-
 fn named(dimension: &str) -> QuotaDimension {
     let found = QuotaDimension::ALL.into_iter().find(|known| known.as_str() == dimension);
     found.unwrap_or(QuotaDimension::Savepoints)
-}
-
-fn excess_json(excess: &pb::QuotaExcess) -> Value {
-    json!({"level": excess.level, "dimension": excess.dimension, "limit": excess.limit, "used": excess.used})
-}
-
-fn quota_json(quota: &pb::Quota) -> Value {
-    let dimensions = dimensions(quota).map(|dimension| {
-        let value = json!({
-            "used": used(quota, dimension),
-            "limit": limits(quota.limits).get(dimension),
-            "set": limits(quota.set).get(dimension).is_some(),
-        });
-        (dimension.as_str().to_owned(), value)
-    });
-    let consumers = quota.consumers.iter().map(|consumer| {
-        json!({
-            "snapshot": consumer.snapshot, "job_name": consumer.job_name, "owner": consumer.owner,
-            "state": consumer.state, "bytes": consumer.bytes,
-        })
-    });
-    json!({
-        "level": quota.level,
-        "dimensions": dimensions.collect::<serde_json::Map<_, _>>(),
-        "shared_bytes": quota.shared_bytes,
-        "checkpoint_reserve": quota.checkpoint_reserve,
-        "queued": quota.queued,
-        "consumers": consumers.collect::<Vec<_>>(),
-    })
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! `weir rescale`: changes the parallelism of a running job.
 
-use serde_json::json;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
+use weir_views::jobs::{Job, Rescaling};
 
 use crate::args::Global;
 use crate::commands::{run, show};
@@ -21,7 +21,7 @@ pub(crate) async fn rescale(
     let pb::RescaleJobReply { job_id, from, to, attempt } = &reply;
     if detached {
         return if global.json {
-            output::print_json(&json!({"id": job_id, "from": from, "to": to, "attempt": attempt}))
+            output::print_view(&Rescaling::from(&reply))
         } else {
             output::print(&format!("Job {job_id}: parallelism {to}, starting with its next attempt\n"))
         };
@@ -42,7 +42,7 @@ pub(crate) async fn rescale(
         return Err(summary.failure.clone().map_or(error, Error::from));
     }
     if global.json {
-        return output::print_json(&weir_proto::shapes::job(summary));
+        return output::print_view(&Job::from(summary));
     }
     let parallelism = summary.parallelism;
     let attempt = summary.attempt;

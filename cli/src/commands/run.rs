@@ -10,6 +10,7 @@ use weir_proto::from_status;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::restore::RestorePlan;
 use weir_types::{Code, Error, Result};
+use weir_views::jobs::{Job, SubmittedJob, source_warnings};
 
 use crate::args::{Global, PlanArgs, RunArgs};
 use crate::commands::{restore_plan, show, snapshots};
@@ -55,7 +56,7 @@ pub(crate) async fn run(global: &Global, args: RunArgs) -> Result<()> {
         }
         if args.detached && is_last {
             return if global.json {
-                output::print_json(&submitted(&job))
+                output::print_view(&SubmittedJob::from(&job))
             } else {
                 output::print(&format!("Job {} ({}) submitted\n", job.job_id, job.name))
             };
@@ -84,10 +85,6 @@ async fn count_jobs(global: &Global, request: &pb::SubmitRequest) -> Result<u32>
     Ok(connect::ask(global, request, explain).await?.jobs.max(1))
 }
 
-fn submitted(job: &pb::SubmitReply) -> Value {
-    json!({"id": job.job_id, "name": job.name, "warnings": job.warnings})
-}
-
 /// Follows a submitted job to its end. Returns `None` if the user interrupts, which leaves the job running.
 async fn attend(global: &Global, job: &pb::SubmitReply) -> Result<Option<pb::JobDetail>> {
     if !global.json {
@@ -97,7 +94,7 @@ async fn attend(global: &Global, job: &pb::SubmitReply) -> Result<Option<pb::Job
         ended = follow(global, &job.job_id, global.json, |_| false) => ended.map(Some),
         _ = tokio::signal::ctrl_c() => {
             if global.json {
-                output::print_json(&submitted(job))?;
+                output::print_view(&SubmittedJob::from(job))?;
             } else {
                 output::print(&format!("\nJob {} keeps running; stop it with `weir stop {}`\n", job.job_id, job.job_id))?;
             }
@@ -109,8 +106,8 @@ async fn attend(global: &Global, job: &pb::SubmitReply) -> Result<Option<pb::Job
 fn report_end(global: &Global, job: &pb::SubmitReply, ended: &pb::JobDetail) -> Result<()> {
     let Some(summary) = &ended.summary else { return Ok(()) };
     if global.json {
-        let of_sources = weir_proto::shapes::source_warnings(ended);
-        let mut ended = weir_proto::shapes::job(summary);
+        let of_sources = source_warnings(ended);
+        let mut ended = json!(Job::from(summary));
         ended["warnings"] = json!([job.warnings.clone(), of_sources].concat());
         output::print_json(&ended)?;
     }
@@ -201,7 +198,7 @@ async fn follow_while_led(
             output::print(&format!("{}\n", state.as_str_name()))?;
         }
         shown = Some(state);
-        let warnings = weir_proto::shapes::source_warnings(&detail);
+        let warnings = source_warnings(&detail);
         // A warning that persists changes its detail with every retry, so only additional ones are printed.
         if warnings.len() > warned.len() && !quiet {
             progress.clear();

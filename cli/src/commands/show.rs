@@ -1,10 +1,8 @@
-//! Formats jobs as tables, text and JSON.
+//! Formats jobs as tables and text.
 
 use std::cmp::Reverse;
 
-use serde_json::{Value, json};
 use weir_proto::pb::client::v1 as pb;
-use weir_proto::shapes;
 use weir_service::escape::one_line;
 use weir_types::Error;
 
@@ -91,19 +89,6 @@ pub(crate) fn jobs_table(jobs: &[pb::JobSummary]) -> String {
     output::table(&["job", "name", "state", "parallelism", "attempt", "submitted", "duration"], &[3, 4, 6], rows)
 }
 
-/// Returns a job's details as JSON.
-pub(crate) fn job_detail_json(job: &pb::JobDetail) -> Value {
-    let chains: Vec<_> = job.chains.iter().map(shapes::chain).collect();
-    let snapshots: Vec<_> = job.recent_snapshots.iter().map(shapes::snapshot).collect();
-    json!({
-        "failures": job.failures.iter().map(shapes::job_failure).collect::<Vec<_>>(),
-        "failures_total": job.failures_total,
-        "fallback": job.fallback.as_ref().map(fallback_json),
-        "job": job.summary.as_ref().map(shapes::job), "chains": chains, "snapshots": snapshots, "plan": job.plan,
-        "rows_in": job.rows_in, "rows_out": job.rows_out, "late_rows": job.late_rows, "waiting_for": job.waiting_for,
-    })
-}
-
 /// Formats the recent failures as a table, followed by the detail and hint of the latest one.
 fn failures_text(job: &pb::JobDetail) -> String {
     let Some(newest) = job.failures.first() else { return String::new() };
@@ -131,12 +116,6 @@ fn failures_text(job: &pb::JobDetail) -> String {
         text += &format!("Hint: {hint}\n");
     }
     text
-}
-
-fn fallback_json(fallback: &pb::Fallback) -> Value {
-    let passed = fallback.passed_over.iter();
-    let passed: Vec<_> = passed.map(|of| json!({"snapshot": of.snapshot, "reason": of.reason})).collect();
-    json!({"at_ms": fallback.at_ms, "attempt": fallback.attempt, "to": fallback.to, "passed_over": passed})
 }
 
 /// The length in characters above which a chain's name is abbreviated in tables.

@@ -28,6 +28,7 @@ mod tls;
 pub use budget::Budgeted;
 pub use connection::Connection;
 pub use dial::{Channel, Credentials, Dial, connect_plain};
+pub use limits::{OriginLimits, OriginPermit};
 pub use listener::Listener;
 pub use name::{NodeName, Whom};
 pub use peer::Peer;

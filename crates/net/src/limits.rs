@@ -12,7 +12,7 @@ use crate::peer::Peer;
 
 /// A counter with a total limit and a per-origin limit. Clones share the counts.
 #[derive(Clone, Debug)]
-pub(crate) struct OriginLimits {
+pub struct OriginLimits {
     total_max: usize,
     origin_max: usize,
     taken: Arc<Mutex<Taken>>,
@@ -40,19 +40,20 @@ impl Origin {
 
 /// Capacity reserved for an origin, which is released on drop.
 #[derive(Debug)]
-pub(crate) struct OriginPermit {
+pub struct OriginPermit {
     origin: Origin,
     count: usize,
     places: OriginLimits,
 }
 
 impl OriginLimits {
-    pub(crate) fn new(total_max: usize, origin_max: usize) -> Self {
+    /// Creates a counter that starts at zero.
+    pub fn new(total_max: usize, origin_max: usize) -> Self {
         Self { total_max, origin_max, taken: Arc::default() }
     }
 
     /// Reserves `count` units for a peer. Returns `None` if that would exceed a limit.
-    pub(crate) fn take(&self, peer: &Peer, count: usize) -> Option<OriginPermit> {
+    pub fn take(&self, peer: &Peer, count: usize) -> Option<OriginPermit> {
         let mut place = OriginPermit { origin: Origin::of(peer), count: 0, places: self.clone() };
         place.grow(count).then_some(place)
     }
@@ -60,7 +61,7 @@ impl OriginLimits {
 
 impl OriginPermit {
     /// Reserves additional units. Returns false if that would exceed a limit.
-    pub(crate) fn grow(&mut self, more: usize) -> bool {
+    pub fn grow(&mut self, more: usize) -> bool {
         let OriginLimits { total_max, origin_max, taken } = &self.places;
         let mut taken = taken.lock();
         let held = taken.by_origin.get(&self.origin).copied().unwrap_or(0) + more;

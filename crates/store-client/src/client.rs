@@ -118,6 +118,15 @@ impl StoreClient {
         self.saying([(CLUSTER_HEADER, cluster.to_string()), (TERM_HEADER, term.0.to_string())])
     }
 
+    /// Returns a client that shares this one's connection and sends the header `authorization` with every call. The
+    /// store then grants only the rights of that token, whichever certificate the connection has.
+    #[must_use]
+    pub fn on_behalf_of(&self, authorization: AsciiMetadataValue) -> Self {
+        let mut client = self.clone();
+        client.authority.0.push(("authorization", authorization));
+        client
+    }
+
     /// Returns a client that adds `more` to the metadata of every call. The last value for a name wins.
     fn saying(&self, more: impl IntoIterator<Item = (&'static str, String)>) -> Result<Self> {
         let mut client = self.clone();

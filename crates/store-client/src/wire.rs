@@ -10,6 +10,9 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 /// The number of recent blocks per producer that a partition tracks for deduplication. With more unacknowledged blocks,
 /// a resent block would not be recognised.
 pub const REMEMBERED_BLOCKS: usize = 16;
+/// The prefix of producers that stand for a single request. A partition limits them separately, so that many requests
+/// cannot displace a long-lived producer.
+pub const REQUEST_PRODUCER_PREFIX: &str = "weir-request-";
 
 /// The metadata key for the cluster whose leader sends a command.
 pub const CLUSTER_HEADER: &str = "weir-cluster";

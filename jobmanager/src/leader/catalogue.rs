@@ -64,19 +64,21 @@ impl Leader {
                 && request.since_ms.is_none_or(|since| entry.triggered_at.0 >= since)
                 && request.until_ms.is_none_or(|until| entry.triggered_at.0 < until)
         };
-        let snapshots = self.state(|state| {
+        self.state(|state| {
             let mut entries: Vec<&SnapshotEntry> =
                 state.snapshots.values().filter(|entry| wanted(state, entry)).collect();
             entries.sort_by_key(|entry| (entry.triggered(), entry.barrier));
             sort(&mut entries, request.order());
+            let total = entries.len();
+            entries.truncate(total.saturating_sub(request.skip as usize));
             let surplus = request.limit.map_or(0, |limit| entries.len().saturating_sub(limit as usize));
             let mut entries = entries.split_off(surplus);
             if request.reverse {
                 entries.reverse();
             }
-            entries.into_iter().map(|entry| self.view(state, entry)).collect()
-        });
-        Ok(pb::ListSnapshotsReply { snapshots })
+            let snapshots = entries.into_iter().map(|entry| self.view(state, entry)).collect();
+            Ok(pb::ListSnapshotsReply { snapshots, total: total as u64 })
+        })
     }
 
     /// Describes one snapshot, including its job's script and the holders that depend on it.

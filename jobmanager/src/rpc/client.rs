@@ -183,6 +183,10 @@ impl Client for Service {
         self.ask(request, Asked::Snapshot).await
     }
 
+    async fn open_snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<pb::Snapshot>, Status> {
+        self.ask(request, Asked::Snapshot).await
+    }
+
     async fn explain_snapshot(
         &self,
         request: Request<pb::SnapshotRequest>,
@@ -367,7 +371,7 @@ fn parts(snapshots: Vec<pb::Snapshot>) -> impl Iterator<Item = pb::ListSnapshots
             bytes += snapshot.encoded_len();
             snapshots.push(snapshot);
         }
-        (!snapshots.is_empty()).then_some(pb::ListSnapshotsReply { snapshots })
+        (!snapshots.is_empty()).then_some(pb::ListSnapshotsReply { snapshots, total: 0 })
     })
 }
 

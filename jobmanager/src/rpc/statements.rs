@@ -315,7 +315,7 @@ impl Query {
         let request = pb::JobRequest { job: self.job.to_string(), ..pb::JobRequest::default() };
         let detail = ask(&self.leader, |answer| Event::Request(Asked::Job(request, answer))).await;
         if let (Said::Done(done), Ok(detail)) = (&mut done, detail) {
-            done.warnings.extend(weir_proto::shapes::source_warnings(&detail));
+            done.warnings.extend(weir_views::jobs::source_warnings(&detail));
         }
         Ok(done)
     }

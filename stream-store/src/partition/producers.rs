@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use weir_store_client::wire::REMEMBERED_BLOCKS;
+use weir_store_client::wire::{REMEMBERED_BLOCKS, REQUEST_PRODUCER_PREFIX};
 use weir_types::error::Facts;
 use weir_types::ids::{Epoch, ProducerId};
 use weir_types::store::ProducerStamp;
@@ -104,16 +104,20 @@ impl Producers {
         self.known.iter()
     }
 
-    /// Evicts the least recently active producers until at most `max` remain.
+    /// Evicts the least recently active producers until at most `max` long-lived ones and `max` single-request ones
+    /// remain.
     pub(crate) fn forget_beyond(&mut self, max: usize) {
-        let surplus = self.known.len().saturating_sub(max);
-        if surplus == 0 {
+        if self.known.len() <= max {
             return;
         }
-        let mut by_age: Vec<_> = self.known.iter().map(|(id, known)| (known.last_append, id.clone())).collect();
-        by_age.sort();
-        for (_, id) in by_age.into_iter().take(surplus) {
-            self.known.remove(&id);
+        let all = self.known.iter().map(|(id, known)| (known.last_append, id.clone()));
+        let (requests, others): (Vec<_>, Vec<_>) =
+            all.partition(|(_, id)| id.as_str().starts_with(REQUEST_PRODUCER_PREFIX));
+        for mut by_age in [requests, others] {
+            by_age.sort();
+            for (_, id) in by_age.iter().rev().skip(max) {
+                self.known.remove(id);
+            }
         }
     }
 }
@@ -129,6 +133,19 @@ mod tests {
     fn append(producers: &mut Producers, stamp: &ProducerStamp, offset: u64) {
         assert_eq!(producers.check(stamp).unwrap(), Verdict::Append);
         producers.record(stamp, Offset(offset), Millis(0));
+    }
+
+    #[test]
+    fn single_request_producers_do_not_evict_other_producers() {
+        let mut producers = Producers::default();
+        for (name, at) in ["p", "weir-request-a", "weir-request-b"].into_iter().zip(0..) {
+            let stamp = ProducerStamp { producer: ProducerId::new(name).unwrap(), ..stamp(0, 0) };
+            producers.record(&stamp, Offset(at), Millis(at));
+        }
+        producers.forget_beyond(1);
+        let mut names: Vec<_> = producers.iter().map(|(id, _)| id.as_str()).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["p", "weir-request-b"]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 30] = [
+const MAY_LINK: [(&str, &[&str]); 31] = [
     ("weir-types", &[]),
     ("weir-durable", &["weir-types"]),
     ("weir-connector-kinds", &["weir-types"]),
@@ -29,6 +29,7 @@ const MAY_LINK: [(&str, &[&str]); 30] = [
     ("weir-sql", &["weir-types", "weir-connector-kinds", "weir-functions"]),
     ("weir-state", &["weir-types", "weir-durable", "weir-functions"]),
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
+    ("weir-views", &["weir-types", "weir-proto", "weir-state"]),
     ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
     ("weir-store-client", &["weir-types", "weir-net", "weir-proto"]),
     ("weir-kafka-client", &["weir-types", "weir-net"]),
@@ -79,6 +80,8 @@ const MAY_LINK: [(&str, &[&str]); 30] = [
             "weir-sql",
             "weir-state",
             "weir-store-client",
+            "weir-inspect",
+            "weir-views",
         ],
     ),
     (
@@ -109,6 +112,7 @@ const MAY_LINK: [(&str, &[&str]); 30] = [
             "weir-functions",
             "weir-sql",
             "weir-inspect",
+            "weir-views",
         ],
     ),
     // The executables of the servers and the CLI.
@@ -155,10 +159,11 @@ const PURE: [&str; 3] = ["weir-types", "weir-connector-kinds", "weir-coordinatio
 
 /// The paths that may use wire types (`pb` of weir-proto): the process boundaries, where messages are sent and
 /// received. All other code uses domain types. Tests are exempt, because they act as the peer.
-const EDGES: [&str; 17] = [
+const EDGES: [&str; 18] = [
     // Clients of a cluster.
     "benches/src/",
     "cli/src/",
+    "crates/views/src/",
     "integration-tests/",
     // The stream store and its client.
     "crates/store-client/src/",
@@ -168,7 +173,7 @@ const EDGES: [&str; 17] = [
     "taskmanager/src/session.rs",
     "taskmanager/src/results.rs",
     // The JobManager's services and their request handlers.
-    "jobmanager/src/http.rs",
+    "jobmanager/src/http/",
     "jobmanager/src/cluster/members.rs",
     "jobmanager/src/rpc/",
     "jobmanager/src/event.rs",

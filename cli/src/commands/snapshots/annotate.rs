@@ -2,6 +2,7 @@
 
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
+use weir_views::snapshots::Snapshot;
 
 use super::view;
 use crate::args::Global;
@@ -52,7 +53,7 @@ async fn annotate(global: &Global, snapshot: Named, request: pb::AnnotateSnapsho
         )
         .await?;
     if global.json {
-        return output::print_json(&weir_proto::shapes::snapshot(&snapshot));
+        return output::print_view(&Snapshot::from(&snapshot));
     }
     output::print(&view::annotations_text(&snapshot))
 }

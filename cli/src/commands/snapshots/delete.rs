@@ -1,9 +1,10 @@
 //! `weir snapshots delete` and `weir savepoint -d`: deleting snapshots.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::report;
 use weir_types::Result;
+use weir_views::snapshots::SnapshotRemoval;
 
 use super::{local_path, view};
 use crate::args::snapshots::DeleteArgs;
@@ -18,7 +19,7 @@ pub(crate) async fn dispose(global: &Global, snapshot: String, force: bool, wait
     let namespace = identity.namespace(&wait.namespace)?;
     let reply = delete_one(global, snapshot, force, owner, namespace).await?;
     if global.json {
-        return output::print_json(&reply_json(&reply));
+        return output::print_view(&SnapshotRemoval::from(&reply));
     }
     let id = reply.snapshot.map(|snapshot| snapshot.id).unwrap_or_default();
     output::print(&format!("savepoint {id} disposed, {} freed\n", output::bytes(reply.bytes_freed)))
@@ -34,7 +35,7 @@ pub(super) async fn delete(global: &Global, args: DeleteArgs) -> Result<()> {
     let mut refusal = None;
     for snapshot in args.snapshots {
         match delete_one(global, snapshot, args.force, owner.clone(), namespace.clone()).await {
-            Ok(reply) if global.json => deleted.push(reply_json(&reply)),
+            Ok(reply) if global.json => deleted.push(SnapshotRemoval::from(&reply)),
             Ok(reply) => {
                 let snapshot = reply.snapshot.unwrap_or_default();
                 let freed = output::bytes(reply.bytes_freed);
@@ -63,9 +64,4 @@ async fn delete_one(
     let request = pb::DeleteSnapshotRequest { request_id, snapshot, force, owner, namespace };
     connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.delete_snapshot(request).await })
         .await
-}
-
-fn reply_json(reply: &pb::DeleteSnapshotReply) -> Value {
-    let snapshot = reply.snapshot.as_ref().map(weir_proto::shapes::snapshot);
-    json!({"snapshot": snapshot, "bytes_freed": reply.bytes_freed})
 }

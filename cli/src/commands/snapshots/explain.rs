@@ -1,8 +1,8 @@
 //! `weir snapshots explain`: prints a summary of a snapshot's outcome, followed by its steps and timeline.
 
-use serde_json::{Map, Value, json};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
+use weir_views::snapshots::Explanation;
 
 use super::view;
 use crate::args::Global;
@@ -19,31 +19,7 @@ pub(super) async fn explain(global: &Global, snapshot: Named) -> Result<()> {
             |mut jobmanager, request| async move { jobmanager.explain_snapshot(request).await },
         )
         .await?;
-    if global.json { output::print_json(&as_json(&reply)) } else { output::print(&as_text(&reply)) }
-}
-
-fn as_json(explanation: &pb::SnapshotExplanation) -> Value {
-    let pb::SnapshotExplanation { id, snapshot, summary, hints, steps, timeline, nodes } = explanation;
-    let step = |step: &pb::SnapshotStep| json!({"name": step.name, "at_us": step.at_us, "took_us": step.took_us});
-    let event = |event: &pb::TimelineEvent| {
-        let fields: Map<_, _> = event.fields.iter().map(|field| (field.name.clone(), json!(field.value))).collect();
-        json!({
-            "node": event.node, "at_us": event.at_us, "level": event.level, "message": event.message,
-            "fields": fields,
-        })
-    };
-    let node = |node: &pb::ExplainedNode| {
-        json!({
-            "name": node.name, "address": node.address, "events": node.events, "ahead_us": node.ahead_us,
-            "failure": node.failure.clone().map(Error::from),
-        })
-    };
-    json!({
-        "id": id, "summary": summary, "hints": hints, "snapshot": snapshot.as_ref().map(weir_proto::shapes::snapshot),
-        "steps": steps.iter().map(step).collect::<Vec<_>>(),
-        "timeline": timeline.iter().map(event).collect::<Vec<_>>(),
-        "nodes": nodes.iter().map(node).collect::<Vec<_>>(),
-    })
+    if global.json { output::print_view(&Explanation::from(&reply)) } else { output::print(&as_text(&reply)) }
 }
 
 fn as_text(explanation: &pb::SnapshotExplanation) -> String {

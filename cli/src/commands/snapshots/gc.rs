@@ -1,9 +1,10 @@
 //! `weir snapshots gc`: removes data that is no longer needed.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::units::TimeSpan;
 use weir_types::{Code, Error, Result};
+use weir_views::snapshots::Garbage;
 
 use crate::args::Global;
 use crate::{connect, output};
@@ -19,7 +20,7 @@ pub(super) async fn gc(global: &Global, dry_run: bool, older_than: Option<TimeSp
         )
         .await?;
     if global.json {
-        output::print_json(&json!(reply.garbage.iter().map(garbage_json).collect::<Vec<_>>()))?;
+        output::print_json(&json!(reply.garbage.iter().map(Garbage::from).collect::<Vec<_>>()))?;
     } else {
         output::print(&text(&reply.garbage, dry_run))?;
     }
@@ -29,13 +30,6 @@ pub(super) async fn gc(global: &Global, dry_run: bool, older_than: Option<TimeSp
             Err(Error::new(Code::Io, format!("{} could not be removed", failed.name)).with_detail(&failed.detail))
         }
     }
-}
-
-fn garbage_json(garbage: &pb::Garbage) -> Value {
-    json!({
-        "kind": garbage.kind, "name": garbage.name, "reason": garbage.reason, "bytes": garbage.bytes,
-        "outcome": garbage.outcome, "detail": garbage.detail,
-    })
 }
 
 fn text(garbage: &[pb::Garbage], dry_run: bool) -> String {

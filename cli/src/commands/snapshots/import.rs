@@ -2,6 +2,7 @@
 
 use weir_proto::pb::client::v1 as pb;
 use weir_types::Result;
+use weir_views::snapshots::Snapshot;
 
 use super::{absolute, labels, take};
 use crate::args::Global;
@@ -30,7 +31,7 @@ pub(super) async fn import(global: &Global, args: ImportArgs) -> Result<()> {
     let imported = connect::ask_once(global, &once, request, import);
     let snapshot = take::watching(watched, once.id.clone(), imported).await?;
     if global.json {
-        return output::print_json(&weir_proto::shapes::snapshot(&snapshot));
+        return output::print_view(&Snapshot::from(&snapshot));
     }
     let origin = snapshot.origin.clone().unwrap_or_default();
     output::print(&format!(

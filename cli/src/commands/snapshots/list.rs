@@ -4,6 +4,7 @@ use serde_json::json;
 use tonic::{Response, Status};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
+use weir_views::snapshots::{DeletedSnapshot, Snapshot};
 
 use super::{labels, view};
 use crate::args::Global;
@@ -25,15 +26,13 @@ pub(super) async fn list(global: &Global, args: ListArgs) -> Result<()> {
             )
             .await?;
         if global.json {
-            return output::print_json(&json!(
-                reply.snapshots.iter().map(weir_proto::shapes::deleted).collect::<Vec<_>>()
-            ));
+            return output::print_json(&json!(reply.snapshots.iter().map(DeletedSnapshot::from).collect::<Vec<_>>()));
         }
         return output::print(&view::deleted_table(&reply.snapshots));
     }
     let snapshots = connect::ask(global, wanted(args, namespace)?, listed).await?;
     if global.json {
-        return output::print_json(&json!(snapshots.iter().map(weir_proto::shapes::snapshot).collect::<Vec<_>>()));
+        return output::print_json(&json!(snapshots.iter().map(Snapshot::from).collect::<Vec<_>>()));
     }
     output::print(&view::snapshots_table(&snapshots))
 }
@@ -81,6 +80,7 @@ fn wanted(args: ListArgs, namespace: Option<String>) -> Result<pb::ListSnapshots
         order: order.into(),
         reverse: args.reverse,
         limit: args.limit,
+        skip: 0,
     })
 }
 
@@ -101,7 +101,7 @@ pub(super) async fn show(global: &Global, snapshot: Named, query: bool) -> Resul
         return output::print_bytes(format!("{}\n", script.trim_end()).as_bytes());
     }
     if global.json {
-        return output::print_json(&weir_proto::shapes::snapshot(&snapshot));
+        return output::print_view(&Snapshot::from(&snapshot));
     }
     output::print(&view::snapshot_text(&snapshot))
 }

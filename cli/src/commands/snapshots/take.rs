@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Error, Result};
+use weir_views::jobs::source_warnings;
+use weir_views::snapshots::Snapshot;
 
 use super::{absolute, labels, view};
 use crate::args::snapshots::AnnotationArgs;
@@ -72,7 +74,7 @@ async fn trigger(
         let progress = watched.describe_request(pb::RequestRef { request_id: once.id.clone() }).await;
         let stored = progress.ok().and_then(|progress| progress.into_inner().snapshot);
         if let Some(stored) = stored.filter(|snapshot| snapshot.state == COMMITTING) {
-            output::print_json(&weir_proto::shapes::snapshot(&stored))?;
+            output::print_view(&Snapshot::from(&stored))?;
         }
     }
     print_taken(global, &taken?)
@@ -109,7 +111,7 @@ pub(crate) async fn stop(
 async fn print_source_warnings(mut jobmanager: JobManager, savepoint: &pb::Snapshot) {
     let request = pb::JobRequest { job: savepoint.job.clone(), ..pb::JobRequest::default() };
     if let Ok(Ok(job)) = tokio::time::timeout(WARNINGS_TIMEOUT, jobmanager.describe_job(request)).await {
-        output::warn(&weir_proto::shapes::source_warnings(job.get_ref()));
+        output::warn(&source_warnings(job.get_ref()));
     }
 }
 
@@ -165,7 +167,7 @@ pub(crate) async fn cancel(global: &Global, snapshot: Named) -> Result<()> {
         )
         .await?;
     if global.json {
-        return output::print_json(&weir_proto::shapes::snapshot(&snapshot));
+        return output::print_view(&Snapshot::from(&snapshot));
     }
     // An import has no id while its source is still being examined.
     let name = if snapshot.id.is_empty() { &snapshot.directory } else { &snapshot.id };
@@ -177,7 +179,7 @@ fn print_taken(global: &Global, snapshot: &pb::Snapshot) -> Result<()> {
         return Err(Error::from(failure.clone()));
     }
     if global.json {
-        return output::print_json(&weir_proto::shapes::snapshot(snapshot));
+        return output::print_view(&Snapshot::from(snapshot));
     }
     for evicted in &snapshot.evicted {
         let name = if evicted.name.is_empty() { String::new() } else { format!(" ({})", evicted.name) };

@@ -16,6 +16,7 @@ use weir_types::ids::PartitionId;
 use weir_types::store::{Durability, PartitionInfo, Pin, PinHold, Retention, StreamInfo, StreamOptions};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Error, Result};
+use weir_views::streams::{Stream, StreamEntry, StreamPin};
 
 use crate::args::{Global, StreamCommand};
 use crate::connect;
@@ -66,11 +67,7 @@ pub(crate) async fn run(global: &Global, command: StreamCommand) -> Result<()> {
 
 fn list(global: &Global, streams: &BTreeMap<StreamName, Result<StreamInfo>>) -> Result<()> {
     if global.json {
-        let stream = |(name, found): (&StreamName, &Result<StreamInfo>)| match found {
-            Ok(info) => json!(info),
-            Err(error) => json!({"name": name, "fault": error}),
-        };
-        return output::print_json(&streams.iter().map(stream).collect());
+        return output::print_view(&streams.iter().map(StreamEntry::from).collect::<Vec<_>>());
     }
     let row = |(name, found): (&StreamName, &Result<StreamInfo>)| {
         let (known, fault) = match found {
@@ -105,7 +102,7 @@ fn partition_faults(partitions: &[PartitionInfo]) -> String {
 
 fn print_stream(global: &Global, info: &StreamInfo) -> Result<()> {
     if global.json {
-        return output::print_json(&json!(info));
+        return output::print_view(&Stream::from(info));
     }
     let row = |partition: &PartitionInfo| {
         let undecided = match partition.stable_end == partition.end {
@@ -155,13 +152,7 @@ async fn unpin(global: &Global, store: &StoreClient, stream: &StreamName, holder
 
 fn print_pins(global: &Global, pins: &[(Pin, PinHold)]) -> Result<()> {
     if global.json {
-        let pin = |(pin, held): &(Pin, PinHold)| {
-            json!({
-                "holder": pin.holder, "cut": pin.cut, "held_records": held.records, "held_bytes": held.bytes,
-                "created_at_ms": pin.created_at_ms, "broken_at_ms": pin.broken_at_ms,
-            })
-        };
-        return output::print_json(&pins.iter().map(pin).collect());
+        return output::print_view(&pins.iter().map(StreamPin::from).collect::<Vec<_>>());
     }
     let rows = pins.iter().map(|(pin, held)| {
         let cut: Vec<_> = pin.cut.0.iter().map(|(partition, offset)| format!("{partition}={offset}")).collect();

@@ -35,12 +35,28 @@ impl RequestCheck {
     /// # Errors
     /// `PERMISSION_DENIED` if the host, origin or content type is not allowed.
     pub fn check(&self, peer: &Peer, method: &Method, headers: &HeaderMap) -> Result<()> {
-        let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
-        let refused = |why: String, hint: &str| Err(Error::new(Code::PermissionDenied, why).with_hint(hint));
         let is_by_kernel = peer.is_local_admin() && !headers.contains_key(AUTHORIZATION);
         if !peer.secured || (method.is_safe() && !is_by_kernel) {
             return Ok(());
         }
+        self.check_headers(method, headers, is_by_kernel)
+    }
+
+    /// Checks a request that gets its rights without a token, whether or not the server is secured. In addition to
+    /// [`RequestCheck::check`], it rejects the links and images of other sites, which carry no `Origin`.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED` if the site, host, origin or content type is not allowed.
+    pub fn check_tokenless(&self, method: &Method, headers: &HeaderMap) -> Result<()> {
+        if headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none") {
+            return Err(Error::new(Code::PermissionDenied, "requests from other sites are not allowed"));
+        }
+        self.check_headers(method, headers, true)
+    }
+
+    fn check_headers(&self, method: &Method, headers: &HeaderMap, is_tokenless: bool) -> Result<()> {
+        let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+        let refused = |why: String, hint: &str| Err(Error::new(Code::PermissionDenied, why).with_hint(hint));
         let host = text(HOST);
         if let Some(host) = host.filter(|host| !self.is_own(host)) {
             return refused(
@@ -58,7 +74,7 @@ impl RequestCheck {
         }
         let kind = text(CONTENT_TYPE).and_then(|kind| kind.split(';').next()).unwrap_or_default();
         // Exempt local scripts, which often send the default content type of `curl -d`, or none.
-        let is_script = is_by_kernel && !headers.contains_key(ORIGIN) && !headers.contains_key("sec-fetch-site");
+        let is_script = is_tokenless && !headers.contains_key(ORIGIN) && !headers.contains_key("sec-fetch-site");
         if method.is_safe() || is_script || kind.trim().eq_ignore_ascii_case("application/json") {
             return Ok(());
         }

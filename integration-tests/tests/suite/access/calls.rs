@@ -65,6 +65,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "ImportSnapshot" => {
             (Developer, message!(client::ImportSnapshotRequest, namespace: "shop", directory: site.file("shop/none")))
         }
+        "OpenSnapshot" => (Developer, message!(client::SnapshotRequest, snapshot: snapshot)),
         "DeleteSnapshot" => (Developer, message!(client::DeleteSnapshotRequest, snapshot: snapshot)),
         "CollectGarbage" => (Admin, message!(client::CollectGarbageRequest, dry_run: true)),
         "SetQuota" | "SetPolicy" | "RemovePolicy" | "AddMember" | "RemoveMember" => (Admin, Vec::new()),

@@ -11,6 +11,7 @@ use weir_inspect::export::{self, Format};
 use weir_inspect::summary::{self, Depth};
 use weir_inspect::{Report, Snapshot, names};
 use weir_types::{Code, Error, Result};
+use weir_views::snapshots::Verification;
 
 use super::named;
 use crate::args::Global;
@@ -127,7 +128,7 @@ pub(super) async fn verify(global: &Global, snapshot: Named) -> Result<()> {
         false => verify_there(global, snapshot).await?,
     };
     if global.json {
-        output::print_json(&report::verification_json(&directory, &report))?;
+        output::print_view(&Verification::from((&report, directory.as_str())))?;
     } else {
         output::print(&report::verification(&report))?;
     }

@@ -1,6 +1,5 @@
-//! Formats snapshot summaries, diffs and verification reports as text and JSON.
+//! Formats snapshot summaries, diffs and verification reports as text.
 
-use serde_json::{Value, json};
 use weir_inspect::Report;
 use weir_inspect::diff::Diff;
 use weir_inspect::summary::{HeavyKey, Summary, TableSummary};
@@ -194,15 +193,4 @@ pub(super) fn verification(report: &Report) -> String {
         text += &format!("\nignored, not part of the snapshot: {}\n", report.foreign.join(", "));
     }
     text
-}
-
-/// Returns the output of `weir snapshots verify` as JSON.
-pub(super) fn verification_json(directory: &str, report: &Report) -> Value {
-    let manifest = &report.manifest;
-    json!({
-        "snapshot": manifest.snapshot, "kind": manifest.kind, "directory": directory,
-        "whole": report.findings() == 0, "files": manifest.totals().files, "files_whole": report.files_whole,
-        "blocks_whole": report.blocks_whole, "rows": report.rows, "bytes_read": report.bytes_read,
-        "damage": report.damage, "damage_unlisted": report.damage_unlisted, "foreign": report.foreign,
-    })
 }

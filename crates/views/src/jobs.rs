@@ -1,0 +1,198 @@
+//! Views of jobs, their subtasks and their failures.
+
+use std::collections::BTreeMap;
+
+use weir_proto::pb::client::v1 as pb;
+use weir_proto::pb::common::v1 as common;
+
+use crate::diagnosis::{JobActivity, JobDiagnosis, Measurements};
+use crate::snapshots::Snapshot;
+use crate::{ErrorInfo, list, optional};
+
+views! {
+    /// The summary of a job.
+    Job(job: &pb::JobSummary) {
+        id: String = job.id.clone(),
+        name: String = job.name.clone(),
+        /// The final states are `FINISHED`, `STOPPED`, `CANCELLED` and `FAILED`.
+        state: String = job.state().as_str_name().to_owned(),
+        parallelism: u32 = job.parallelism,
+        attempt: u32 = job.attempt,
+        submitted_at_ms: u64 = job.submitted_at_ms,
+        /// 0 if the job has not started.
+        started_at_ms: u64 = job.started_at_ms,
+        /// 0 if the job has not ended.
+        ended_at_ms: u64 = job.ended_at_ms,
+        owner: String = job.owner.clone(),
+        namespace: String = job.namespace.clone(),
+        restored_from: String = job.restored_from.clone(),
+        parallelism_wanted: u32 = job.parallelism_wanted,
+        parallelism_min: u32 = job.parallelism_min,
+        /// The reasons why the job is not running.
+        waiting_for: Vec<String> = job.waiting_for.clone(),
+        /// The most recent failure.
+        failure: Option<ErrorInfo> = optional(&job.failure),
+        /// Whether the job's checkpoints complete. Null if the job has ended.
+        healthy: Option<bool> = job.checkpoints.as_ref().map(|health| health.cause.is_none()),
+        checkpoint_health: Option<CheckpointHealth> = optional(&job.checkpoints),
+        activity: Option<JobActivity> = optional(&job.activity),
+    }
+
+    /// Whether the checkpoints of a job complete.
+    CheckpointHealth(health: &pb::CheckpointHealth) {
+        /// `OK`, `FAILING` or `STALLED`.
+        status: String = health.status().as_str_name().to_owned(),
+        cause: Option<ErrorInfo> = optional(&health.cause),
+        consecutive_failures: u32 = health.consecutive_failures,
+        last_completed: Option<String> = health.last_completed.clone(),
+        last_completed_age_ms: Option<u64> = health.last_completed_age_ms,
+    }
+
+    /// A job with its subtasks, and its most recent failures and snapshots.
+    JobDetail(job: &pb::JobDetail) {
+        failures: Vec<JobFailure> = list(&job.failures),
+        failures_total: u32 = job.failures_total,
+        fallback: Option<Fallback> = optional(&job.fallback),
+        job: Option<Job> = optional(&job.summary),
+        chains: Vec<Chain> = list(&job.chains),
+        snapshots: Vec<Snapshot> = list(&job.recent_snapshots),
+        plan: String = job.plan.clone(),
+        rows_in: u64 = job.rows_in,
+        rows_out: u64 = job.rows_out,
+        late_rows: u64 = job.late_rows,
+        waiting_for: Vec<String> = job.waiting_for.clone(),
+        diagnosis: Option<JobDiagnosis> = optional(&job.diagnosis),
+    }
+
+    /// The failure of a job attempt.
+    JobFailure(failure: &pb::JobFailure) {
+        at_ms: u64 = failure.at_ms,
+        attempt: u32 = failure.attempt,
+        chain: Option<u32> = failure.chain,
+        chain_name: String = failure.chain_name.clone(),
+        subtask: Option<u32> = failure.chain.map(|_| failure.index),
+        task_manager: String = failure.task_manager_id.clone(),
+        error: Option<ErrorInfo> = optional(&failure.error),
+        /// `RESTART` or `FAIL`.
+        followed: String = if failure.restart_after_ms.is_some() { "RESTART" } else { "FAIL" }.to_owned(),
+        restart_after_ms: Option<u64> = failure.restart_after_ms,
+    }
+
+    /// An attempt that did not start from the newest snapshot.
+    Fallback(fallback: &pb::Fallback) {
+        at_ms: u64 = fallback.at_ms,
+        attempt: u32 = fallback.attempt,
+        to: String = fallback.to.clone(),
+        passed_over: Vec<SkippedSnapshot> = list(&fallback.passed_over),
+    }
+
+    /// A snapshot that a fallback skipped.
+    SkippedSnapshot(skipped: &pb::PassedOver) {
+        snapshot: String = skipped.snapshot.clone(),
+        reason: String = skipped.reason.clone(),
+    }
+
+    /// An operator chain.
+    Chain(chain: &pb::Chain) {
+        id: u32 = chain.id,
+        name: String = chain.name.clone(),
+        parallelism: u32 = chain.parallelism,
+        subtasks: Vec<Subtask> = list(&chain.subtasks),
+    }
+
+    /// One parallel instance of a chain.
+    Subtask(subtask: &pb::Subtask) {
+        index: u32 = subtask.index,
+        task_manager: String = subtask.task_manager_id.clone(),
+        state: String = subtask.state.clone(),
+        rows_in: u64 = subtask.rows_in,
+        rows_out: u64 = subtask.rows_out,
+        late_rows: u64 = subtask.late_rows,
+        /// Null before the first watermark.
+        watermark_ms: Option<i64> = watermark(subtask.watermark_ms),
+        state_bytes: u64 = subtask.state_bytes,
+        lag: Option<u64> = subtask.lag,
+        busy_us: u64 = subtask.busy_us,
+        backpressured_us: u64 = subtask.backpressured_us,
+        measurements: Option<Measurements> = optional(&subtask.measurements),
+        spill: SpillProgress = subtask.spill.unwrap_or_default().into(),
+        splits: Vec<SplitProgress> = list(&subtask.splits),
+        warnings: Vec<ErrorInfo> = list(&subtask.warnings),
+    }
+
+    /// The size of spilled state, and the disk reads that it causes.
+    SpillProgress(spill: common::SpillProgress) {
+        disk_bytes: u64 = spill.disk_bytes,
+        lookups: u64 = spill.lookups,
+        misses: u64 = spill.misses,
+        read_bytes: u64 = spill.read_bytes,
+    }
+
+    /// A source split that is lagging or silent.
+    SplitProgress(split: &common::SplitProgress) {
+        split: String = split.split.clone(),
+        lag: Option<u64> = split.lag,
+        watermark_ms: Option<i64> = watermark(split.watermark_ms),
+        silent_ms: Option<u64> = split.silent_ms,
+    }
+
+    /// A job that the cluster has accepted.
+    SubmittedJob(job: &pb::SubmitReply) {
+        id: String = job.job_id.clone(),
+        name: String = job.name.clone(),
+        warnings: Vec<String> = job.warnings.clone(),
+    }
+
+    /// A change of a job's parallelism.
+    Rescaling(reply: &pb::RescaleJobReply) {
+        id: String = reply.job_id.clone(),
+        /// 0 if the request is a retry of a completed one.
+        from: u32 = reply.from,
+        to: u32 = reply.to,
+        /// The attempt that ends, unless the parallelism is unchanged.
+        attempt: u32 = reply.attempt,
+    }
+
+    /// The job that a SQL statement started.
+    StatementJob(job: &pb::StatementJob) {
+        id: String = job.job_id.clone(),
+        name: String = job.name.clone(),
+        is_query: bool = job.is_query,
+        /// Whether rows can be updated or retracted later.
+        has_changes: bool = job.has_changes,
+        /// Whether the query runs until its client disconnects.
+        is_endless: bool = job.is_endless,
+        /// The sort order, which the client must apply.
+        order: Vec<SortColumn> = list(&job.order),
+        /// The number of trailing columns that only sort or identify rows.
+        hidden_columns: u32 = job.hidden_columns,
+        /// The columns in which a retraction can differ from the row that it retracts.
+        volatile_columns: Vec<u32> = job.volatile_columns.clone(),
+        /// The number of rows at which the result is complete.
+        limit: Option<u64> = job.limit,
+        warnings: Vec<String> = job.warnings.clone(),
+    }
+
+    /// A sort key of a query's result.
+    SortColumn(sort: &pb::SortColumn) {
+        column: u32 = sort.column,
+        descending: bool = sort.descending,
+        nulls_first: bool = sort.nulls_first,
+    }
+}
+
+/// Returns the distinct warnings that the sources of a job have reported, one sentence for each.
+pub fn source_warnings(job: &pb::JobDetail) -> Vec<String> {
+    let warnings = job.chains.iter().flat_map(|chain| &chain.subtasks).flat_map(|subtask| &subtask.warnings);
+    let by_message: BTreeMap<_, _> = warnings.map(|warning| (&warning.message, warning)).collect();
+    let sentence = |warning: &common::Error| match &warning.detail {
+        Some(detail) => format!("{} ({detail})", warning.message),
+        None => warning.message.clone(),
+    };
+    by_message.into_values().map(sentence).collect()
+}
+
+/// Returns `None` for the value that stands for the absence of a watermark.
+fn watermark(watermark_ms: i64) -> Option<i64> {
+    (watermark_ms != i64::MIN).then_some(watermark_ms)
+}
