@@ -12,8 +12,10 @@ use weir_net::Security;
 use weir_service::http::RequestCheck;
 use weir_service::log::LogConfig;
 use weir_service::units::{ByteSize, TimeSpan};
+use weir_storage::StorageConfig;
+use weir_types::location::Location;
 use weir_types::quota::{QuotaDefaults, QuotaLimits};
-use weir_types::{Error, Result, location};
+use weir_types::{Error, Result};
 
 pub use access::{AccessConfig, OidcConfig};
 
@@ -164,8 +166,8 @@ impl Default for SchedulingConfig {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SnapshotConfig {
-    /// The checkpoint root. Checkpoints are stored in `<dir>/<job>/<snapshot>`, and all TaskManagers must see the
-    /// directory at the same path. Defaults to `checkpoints` in the data directory.
+    /// The checkpoint root. Checkpoints are stored in `<dir>/<job>/<snapshot>`. It is a URL in a bucket, or a directory
+    /// that all TaskManagers see at the same path. Defaults to `checkpoints` in the data directory.
     pub checkpoint_dir: Option<PathBuf>,
     /// The directory for savepoints whose request does not specify one. Defaults to `savepoints` next to the checkpoint
     /// root.
@@ -266,6 +268,8 @@ pub struct Config {
     pub scheduling: SchedulingConfig,
     /// Snapshot directories and timing.
     pub snapshots: SnapshotConfig,
+    /// The endpoints and credentials for snapshots in buckets.
+    pub object_storage: StorageConfig,
     /// The default quotas.
     pub quotas: QuotaConfig,
     /// TLS certificates.
@@ -287,6 +291,7 @@ impl Default for Config {
             heartbeat: HeartbeatConfig::default(),
             scheduling: SchedulingConfig::default(),
             snapshots: SnapshotConfig::default(),
+            object_storage: StorageConfig::default(),
             quotas: QuotaConfig::default(),
             security: Security::default(),
             access: AccessConfig::default(),
@@ -324,7 +329,7 @@ impl weir_service::config::Config for Config {
         }
         if (*join || members.len() > 1) && self.snapshots.checkpoint_dir.is_none() {
             return Err(Error::invalid("several JobManagers need snapshots.checkpoint_dir").with_hint(
-                "Use --checkpoint-root to specify a directory that all JobManagers and TaskManagers can \
+                "Use --checkpoint-root to specify a bucket or directory that all JobManagers and TaskManagers can \
                      access.",
             ));
         }
@@ -342,27 +347,34 @@ impl Config {
         QuotaDefaults { cluster: cluster.into(), namespace: namespace.into(), owner: owner.into(), job: job.into() }
     }
 
-    /// Returns the checkpoint and savepoint roots as absolute paths, so that other processes can use them.
+    /// Returns the checkpoint and savepoint roots as absolute paths or URLs, so that other processes can use them.
     ///
     /// # Errors
-    /// `UNSUPPORTED` for a location that is not a file system directory; `IO` if the working directory no longer
-    /// exists.
+    /// `UNSUPPORTED` for an unknown URL scheme; `IO` if the working directory no longer exists.
     pub fn snapshot_roots(&self) -> Result<(String, String)> {
         let checkpoints = self.snapshots.checkpoint_dir.clone().unwrap_or_else(|| self.data_dir.join("checkpoints"));
         let checkpoints = absolute(&checkpoints)?;
         let savepoints = match &self.snapshots.savepoint_dir {
             Some(savepoints) => absolute(savepoints)?,
-            None => checkpoints.with_file_name("savepoints"),
+            None => match checkpoints.as_local() {
+                Some(path) => path.with_file_name("savepoints").into(),
+                None => checkpoints.parent().map(|parent| parent.join("savepoints")).ok_or_else(|| {
+                    Error::invalid(format!("the checkpoint root {checkpoints} is a whole bucket"))
+                        .with_hint(format!("Use {checkpoints}/checkpoints, or set snapshots.savepoint_dir."))
+                })?,
+            },
         };
-        Ok((checkpoints.display().to_string(), savepoints.display().to_string()))
+        Ok((checkpoints.to_string(), savepoints.to_string()))
     }
 }
 
-/// Converts a path or `file://` URL to an absolute path. A URL must be parsed first, or it would be treated as a
-/// relative path.
-fn absolute(path: &Path) -> Result<PathBuf> {
-    let path = path.to_str().map_or(Ok(path), |text| location::path(text).map(Path::new))?;
-    std::path::absolute(path).map_err(|error| Error::io(format!("could not resolve {}", path.display()), &error))
+/// Parses a configured path or URL, and makes a path absolute.
+fn absolute(path: &Path) -> Result<Location> {
+    let location = path.to_str().map_or_else(|| Ok(path.into()), Location::parse)?;
+    let Some(path) = location.as_local() else { return Ok(location) };
+    std::path::absolute(path)
+        .map(Location::Local)
+        .map_err(|error| Error::io(format!("could not resolve {}", path.display()), &error))
 }
 
 #[cfg(test)]
@@ -429,7 +441,10 @@ mod tests {
         for place in ["/shared/checkpoints", "file:///shared/checkpoints"] {
             assert_eq!(with(place).snapshot_roots().unwrap(), roots);
         }
-        assert_eq!(with("s3://bucket/checkpoints").validate().unwrap_err().code, weir_types::Code::Unsupported);
+        let in_bucket = ("s3://bucket/checkpoints".to_owned(), "s3://bucket/savepoints".to_owned());
+        assert_eq!(with("s3a://bucket/checkpoints/").snapshot_roots().unwrap(), in_bucket);
+        assert_eq!(with("s3://bucket").validate().unwrap_err().code, weir_types::Code::InvalidArgument);
+        assert_eq!(with("hdfs://host/checkpoints").validate().unwrap_err().code, weir_types::Code::Unsupported);
     }
 
     #[test]

@@ -20,6 +20,7 @@ use crate::config::{ClusterConfig, Config};
 use crate::handle::{LeaderNotice, leader_handle};
 use crate::leader::Leader;
 use crate::planning::Planner;
+use crate::snapshots::roots::probe_configured;
 use crate::{http, rpc};
 
 /// The program's name and environment prefix, for configuration and logging.
@@ -57,10 +58,10 @@ pub struct Args {
     /// The stream store's address
     #[arg(long, value_name = "HOST:PORT")]
     pub store: Option<String>,
-    /// Store checkpoints under this directory, which every TaskManager must be able to access
+    /// Store checkpoints under this directory or bucket URL, which every TaskManager must be able to access
     #[arg(long, value_name = "DIR")]
     pub checkpoint_root: Option<PathBuf>,
-    /// Store savepoints under this directory unless a request specifies another
+    /// Store savepoints under this directory or bucket URL unless a request specifies another
     #[arg(long, value_name = "DIR")]
     pub savepoint_root: Option<PathBuf>,
     /// This JobManager's member number in the cluster
@@ -112,7 +113,13 @@ pub fn start(args: &Args) -> Result<()> {
     weir_service::log::init(PROGRAM.name, &config.log)?;
     let secured = config.security.install(&NodeName::JobManager(config.cluster.member).into(), UNSECURED)?;
     weir_service::runtime::allow_many_files();
+    weir_storage::configure(&config.object_storage);
     let ended = runtime.block_on(async {
+        tokio::select! {
+            biased;
+            probed = probe_configured(config.snapshot_roots()?) => probed?,
+            () = shutdown.requested() => return Ok(()),
+        }
         let rpc = Listener::bind("rpc.address", &config.rpc.address, secured.as_ref()).await?;
         let http = Listener::bind("http.address", &config.http.address, secured.as_ref()).await?;
         args.service.announce(&[("rpc", &rpc), ("http", &http)])?;

@@ -15,6 +15,7 @@ use weir_service::units::{ByteSize, TimeSpan};
 use weir_service::{Overrides, Program, ServiceArgs};
 use weir_state::LocalCopies;
 use weir_state::spill::SpillDisk;
+use weir_storage::StorageConfig;
 use weir_types::debloat::DebloatTarget;
 use weir_types::ids::{ClusterId, TaskManagerId};
 use weir_types::{Error, Result};
@@ -58,6 +59,8 @@ pub struct Config {
     pub state: StateConfig,
     /// Copies of checkpoints on this machine.
     pub local_copies: LocalCopiesConfig,
+    /// The endpoints and credentials for snapshots in buckets.
+    pub object_storage: StorageConfig,
     /// The HTTP listener for health and metrics.
     pub http: HttpConfig,
     /// The TLS certificates.
@@ -78,6 +81,7 @@ impl Default for Config {
             exchange: ExchangeConfig::default(),
             state: StateConfig::default(),
             local_copies: LocalCopiesConfig::default(),
+            object_storage: StorageConfig::default(),
             http: HttpConfig::default(),
             security: Security::default(),
             log: LogConfig::default(),

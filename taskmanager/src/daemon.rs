@@ -73,6 +73,7 @@ pub fn start(args: &Args) -> Result<()> {
         config.id = Some(id.clone());
     }
     weir_service::runtime::allow_many_files();
+    weir_storage::configure(&config.object_storage);
     let spill = weir_service::runtime::build("spill", 1)?;
     let result = control.block_on(async {
         let exchange = Listener::bind("exchange.address", &config.exchange.address, secured.as_ref()).await?;

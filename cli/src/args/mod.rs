@@ -309,6 +309,9 @@ pub(crate) struct StartArgs {
     /// Disable TLS and authentication, which gives every user of this machine full access
     #[arg(long)]
     pub unsecured: bool,
+    /// Store checkpoints and savepoints under this directory or bucket URL; default: the previous location, else --dir
+    #[arg(long, value_name = "LOCATION")]
+    pub snapshots: Option<String>,
     /// Whether the cluster stops when this process exits, even if the process is killed.
     #[arg(skip)]
     pub exit_with_parent: bool,

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use weir_net::NodeName;
 use weir_proto::from_status;
 use weir_proto::pb::client::v1::{AddMemberRequest, ClusterStatusReply, ClusterStatusRequest};
+use weir_types::location::Location;
 use weir_types::{Code, Error, Result};
 
 use crate::args::StartArgs;
@@ -18,6 +19,7 @@ use crate::cluster::file::{ClusterFile, Process};
 use crate::cluster::process::{self, Launch, Started};
 use crate::cluster::security::Certificates;
 use crate::cluster::stop;
+use crate::commands::snapshots::absolute;
 use crate::connect;
 
 /// The start-up timeout. Start-up is normally quick, but the machine may be heavily loaded.
@@ -26,6 +28,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 const ASK_INTERVAL: Duration = Duration::from_millis(10);
 /// The maximum number of JobManagers in a local cluster.
 const JOBMANAGERS_MAX: u32 = 5;
+/// The file that records `--snapshots` for later starts.
+const SNAPSHOTS_FILE: &str = "snapshot-location";
 
 /// Starts a cluster in `dir`, or restarts the exited processes of an existing one, and returns once it is ready.
 ///
@@ -54,10 +58,11 @@ pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
             .with_hint("Stop it with `weir cluster stop`, or choose another --dir."));
     }
     let jobmanagers = jobmanagers(&dir, args.jobmanagers)?;
+    let snapshots = snapshot_location(&dir, args.snapshots.as_deref(), left.as_ref())?;
     let deadline = Instant::now() + START_TIMEOUT;
     // Restarted processes use the same security mode as those that are still running.
     let certificates = Certificates::open(&dir, left.as_ref().map_or(!args.unsecured, |left| left.secured))?;
-    let mut cluster = Starting { dir: &dir, args, certificates, jobmanagers, deadline, started: Vec::new() };
+    let mut cluster = Starting { dir: &dir, args, certificates, jobmanagers, snapshots, deadline, started: Vec::new() };
     let is_new = left.is_none();
     let run = async {
         match left {
@@ -79,6 +84,26 @@ pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
         }
     }
     ran
+}
+
+/// Returns the parent of the checkpoint and savepoint roots. It cannot change while a part of the cluster is `running`.
+fn snapshot_location(dir: &Path, wanted: Option<&str>, running: Option<&ClusterFile>) -> Result<Location> {
+    let path = dir.join(SNAPSHOTS_FILE);
+    let previous = match std::fs::read_to_string(&path) {
+        Ok(text) => Location::parse(text.trim_end_matches('\n'))?,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => dir.into(),
+        Err(error) => return Err(Error::io(format!("could not read {}", path.display()), &error)),
+    };
+    let Some(wanted) = wanted else { return Ok(previous) };
+    let wanted = Location::parse(&absolute(Path::new(wanted))?)?;
+    if running.is_some() && wanted != previous {
+        return Err(Error::new(
+            Code::FailedPrecondition,
+            format!("the running processes store snapshots in {previous}"),
+        )
+        .with_hint("Omit --snapshots, or run `weir cluster stop` first."));
+    }
+    Ok(wanted)
 }
 
 /// Returns the number of JobManagers to start. This includes all that exist in `dir`, because fewer may not form a
@@ -138,6 +163,7 @@ struct Starting<'a> {
     args: &'a StartArgs,
     certificates: Option<Certificates>,
     jobmanagers: u32,
+    snapshots: Location,
     deadline: Instant,
     started: Vec<(Process, Started)>,
 }
@@ -147,6 +173,12 @@ impl Starting<'_> {
         let store_arguments = vec!["--data-dir".to_owned(), self.path("store")];
         let (store, _) = self.launch("store", &NodeName::Store, store_arguments, self.port(1), self.port(3)).await?;
         let (jobmanager, http) = self.launch_jobmanagers(&store).await?;
+        // The JobManagers have accepted the location.
+        if self.args.snapshots.is_some() {
+            let path = self.dir.join(SNAPSHOTS_FILE);
+            std::fs::write(&path, format!("{}\n", self.snapshots))
+                .map_err(|error| Error::io(format!("could not write {}", path.display()), &error))?;
+        }
         let launched = self.started.len();
         for number in 1..=self.args.taskmanagers {
             self.spawn_task_manager(number, &jobmanager)?;
@@ -229,8 +261,8 @@ impl Starting<'_> {
         let name = jobmanager_name(number);
         let arguments = [
             ("--data-dir", self.path(&name)),
-            ("--checkpoint-root", self.path("checkpoints")),
-            ("--savepoint-root", self.path("savepoints")),
+            ("--checkpoint-root", self.snapshots.join("checkpoints").to_string()),
+            ("--savepoint-root", self.snapshots.join("savepoints").to_string()),
             ("--store", store.to_owned()),
         ];
         let mut arguments: Vec<String> =
@@ -367,6 +399,7 @@ mod tests {
             slots: 1,
             port: 0,
             unsecured: false,
+            snapshots: None,
             exit_with_parent: true,
         };
         assert_eq!(start(dir.path(), &args).await.unwrap_err().code, Code::AlreadyExists);

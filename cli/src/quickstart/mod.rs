@@ -40,6 +40,7 @@ pub(crate) async fn run(global: &Global, args: QuickstartArgs) -> Result<()> {
         slots: SLOTS,
         port: 0,
         unsecured: false,
+        snapshots: None,
         exit_with_parent: true,
     };
     let begun = std::time::Instant::now();

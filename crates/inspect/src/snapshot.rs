@@ -29,7 +29,7 @@ impl fmt::Debug for Snapshot {
 }
 
 impl Snapshot {
-    /// Opens the snapshot in a directory, given as a path or a `file://` URL.
+    /// Opens the snapshot in a directory, given as a path or a URL.
     ///
     /// # Errors
     /// `NOT_FOUND` if there is no snapshot, `FAILED_PRECONDITION` if it was aborted, and `CORRUPT`, `UNSUPPORTED` or

@@ -484,10 +484,10 @@ fn manifests_of_strangers_cannot_reach_out_of_their_directory() {
 }
 
 #[test]
-fn object_stores_are_refused_by_name() {
-    let error = open_store("s3://bucket/x").err().unwrap();
+fn unknown_schemes_are_rejected_by_name() {
+    let error = open_store("hdfs://host/x").err().unwrap();
     assert_eq!(error.code, Code::Unsupported);
-    assert!(error.message.contains("s3://"));
+    assert!(error.message.contains("hdfs"));
 }
 
 #[test]

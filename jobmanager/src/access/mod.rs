@@ -119,7 +119,15 @@ impl Authorizer {
         act: impl FnOnce(R) -> F,
     ) -> Result<T> {
         let subject = self.admit(call_context, &mut request).await?;
+        let savepoint_directory = request.parts().savepoint_directory();
         let act = Box::pin(act(request));
+        let act = Box::pin(async move {
+            // Probe before the savepoint is reserved, because it could not be cleaned up in an unusable bucket.
+            if let Some(directory) = savepoint_directory {
+                crate::snapshots::storage::probe(&directory).await?;
+            }
+            act.await
+        });
         let mut reply = if call_context.call.is_audited {
             self.audited(call_context, subject, act).await?
         } else {

@@ -83,6 +83,11 @@ impl<'a> Parts<'a> {
         namespace.filter(|namespace| !namespace.is_empty()).map_or(Ok(()), check_namespace)
     }
 
+    /// Returns the directory under which the request takes a savepoint, if it names one.
+    pub(super) fn savepoint_directory(&self) -> Option<String> {
+        if matches!(self.about, About::Job(..)) { self.directory.as_deref().cloned() } else { None }
+    }
+
     /// Returns whether the request might refer to a file system path.
     pub(super) fn names_path(&self) -> bool {
         self.directory.is_some() || matches!(self.about, About::New { from: Some(_), .. })

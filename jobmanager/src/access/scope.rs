@@ -56,7 +56,7 @@ impl AccessScope {
             return Ok(());
         }
         let bounds = self.bounds.clone();
-        let path = PathBuf::from(location::path(directory)?);
+        let path = PathBuf::from(location::Location::parse(directory)?.to_string());
         *directory = blocking(move || bounds.resolve_with_files(&path)).await?.display().to_string();
         Ok(())
     }

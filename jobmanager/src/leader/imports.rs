@@ -11,7 +11,7 @@ use weir_types::ids::{JobId, NAME_BYTES_MAX, RequestId, truncated};
 use weir_types::quota::{check_namespace, check_owner, or_default};
 use weir_types::snapshot::{Annotations, SnapshotKind};
 use weir_types::time::Millis;
-use weir_types::{Code, Error, Result, location};
+use weir_types::{Code, Error, Result};
 
 use super::jobs::request_id;
 use super::{Leader, answer};
@@ -154,7 +154,7 @@ impl Leader {
     /// Cancels the imports of `directory` that are still being validated and therefore have no snapshot id. Returns
     /// whether there were any.
     pub(super) fn cancel_examination(&mut self, directory: &str) -> bool {
-        let directory = location::path(directory).unwrap_or(directory).trim_end_matches('/');
+        let Ok(directory) = import::directory(directory) else { return false };
         let mut found = false;
         for (request, examination) in self.examining.iter().filter(|(_, of)| of.directory == directory) {
             let error = Error::new(Code::Cancelled, format!("the import of {directory} was cancelled"));
@@ -195,7 +195,7 @@ fn check(request: &pb::ImportSnapshotRequest) -> Result<(RequestId, String)> {
     if *timeout_ms == Some(0) {
         return Err(Error::invalid("the timeout must be greater than zero"));
     }
-    let directory = import::directory(directory)?.to_owned();
+    let directory = import::directory(directory)?;
     check_owner(&or_default(owner.clone()))?;
     check_namespace(&or_default(namespace.clone()))?;
     Annotations { name: name.clone(), note: note.clone(), labels: labels.clone(), pinned: *pinned }.check()?;

@@ -398,23 +398,24 @@ impl Leader {
         Ok((job, checkpoint::Request { id, kind, trigger, directory, timeout_ms, owner, annotations, evict }))
     }
 
-    /// Validates a user-supplied savepoint directory and returns it as a path, also if it was given as a URL. It must
+    /// Validates a user-supplied savepoint directory and returns its canonical path or URL. It must
     /// be outside the checkpoint root, where files are deleted automatically.
     fn savepoint_directory(&self, given: &str) -> Result<String> {
-        let directory = location::path(given)?;
-        let path = std::path::Path::new(directory);
-        if !path.is_absolute() {
+        let location = location::Location::parse(given)?;
+        let directory = location.to_string();
+        let path = std::path::Path::new(&directory);
+        if location.is_local() && !path.is_absolute() {
             return Err(Error::invalid(format!("savepoint directory {directory:?} is not absolute")));
         }
         if path.components().any(|part| part == std::path::Component::ParentDir) {
             return Err(Error::invalid(format!("savepoint directory {directory:?} contains `..`"))
                 .with_hint("Specify the path without `..`."));
         }
-        if path.starts_with(&self.checkpoint_root) {
+        if location.starts_with(&self.checkpoint_root.parse()?) {
             return Err(Error::invalid(format!("savepoint directory {directory:?} is inside the checkpoint root"))
                 .with_hint("Specify a directory outside the checkpoint root."));
         }
-        Ok(directory.to_owned())
+        Ok(directory)
     }
 }
 

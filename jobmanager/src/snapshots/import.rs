@@ -13,16 +13,19 @@ use weir_service::failpoint;
 use weir_state::file::EXTENSION;
 use weir_state::manifest::{MANIFEST, Manifest, encoded_bytes, publish_manifest, read_manifest, verify_snapshot};
 use weir_state::open_store;
-use weir_state::store::SnapshotStore;
+use weir_state::store::{SnapshotStore, disk_error};
+use weir_types::location::Location;
 use weir_types::snapshot::{SnapshotKind, StateFile};
 use weir_types::splits::SPLITS_MAX;
-use weir_types::{Code, Error, Result, location};
+use weir_types::{Code, Error, Result};
 
 use crate::snapshots::stoppable::{Stop, Stoppable};
 use crate::snapshots::storage::{self, blocking};
 
 /// The number of bytes that are copied at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
+/// The number of chunks of a remote file that are fetched concurrently.
+const PREFETCH_CHUNKS: usize = 8;
 /// The maximum length of any name in a manifest.
 const NAME_BYTES_MAX: usize = 1_024;
 /// The name of the metadata file of a Flink savepoint.
@@ -37,15 +40,16 @@ pub(crate) struct Examined {
     pub(crate) bytes: u64,
 }
 
-/// Validates a user-supplied savepoint location and returns its directory path.
+/// Validates a user-supplied savepoint location and returns its canonical path or URL.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for an invalid path, or `UNSUPPORTED` for a location that is not a file system directory.
-pub(crate) fn directory(given: &str) -> Result<&str> {
-    let directory = location::path(given)?;
+/// `INVALID_ARGUMENT` for an invalid path, or `UNSUPPORTED` for an unknown URL scheme.
+pub(crate) fn directory(given: &str) -> Result<String> {
+    let location = Location::parse(given)?;
+    let directory = location.to_string();
     let hostile = directory.split('/').any(|part| part == "..") || directory.chars().any(char::is_control);
-    if !hostile && directory.starts_with('/') {
-        return Ok(directory.trim_end_matches('/'));
+    if !hostile && (directory.starts_with('/') || !location.is_local()) {
+        return Ok(directory.trim_end_matches('/').to_owned());
     }
     Err(Error::invalid(format!("{given:?} is not a savepoint's directory"))
         .with_hint("Paths must be absolute, without `..`."))
@@ -151,7 +155,7 @@ pub(crate) async fn copy(entry: SnapshotEntry, origin: Origin, stop: Stop) -> Re
         for file in manifest.files() {
             copy_file(&source, &target, file)?;
         }
-        target.sync()?;
+        target.flush()?;
         failpoint::reach("import.files");
         publish_manifest(&target, &manifest)?;
         failpoint::reach("import.manifest");
@@ -180,9 +184,12 @@ fn copy_file(source: &dyn SnapshotStore, target: &dyn SnapshotStore, file: &Stat
     let mut offset = 0;
     while offset < file.bytes {
         let bytes = (file.bytes - offset).min(CHUNK_BYTES);
+        for start in (offset..file.bytes).step_by(CHUNK_BYTES as usize).take(PREFETCH_CHUNKS) {
+            stored.prefetch(start..start + CHUNK_BYTES);
+        }
         let chunk = stored.read(offset, bytes as usize)?;
         let written = new.write_all(&chunk);
-        written.map_err(|error| Error::io(format!("could not write {}", target.describe(&file.path)), &error))?;
+        written.map_err(|error| disk_error(format!("could not write {}", target.describe(&file.path)), &error))?;
         offset += bytes;
     }
     new.finish()
@@ -322,7 +329,7 @@ mod tests {
         assert_eq!(looked_at(&path).await.unwrap_err().code, Code::NotFound);
         std::fs::write(directory.path().join(FLINK), "").unwrap();
         assert_eq!(looked_at(&path).await.unwrap_err().code, Code::Unsupported);
-        assert_eq!(looked_at("s3://bucket/x").await.unwrap_err().code, Code::Unsupported);
+        assert_eq!(looked_at("hdfs://host/x").await.unwrap_err().code, Code::Unsupported);
         for hostile in ["", "relative", "/a/../b", "/a\nb", ".."] {
             assert_eq!(super::directory(hostile).unwrap_err().code, Code::InvalidArgument, "{hostile:?}");
         }

@@ -65,14 +65,15 @@ fn left(state: &State, configured: [&str; 2]) -> Vec<Left> {
 /// Returns the configured root to which `left` was moved, if any.
 fn new_place(left: &Left, configured: &[String; 2], mark: &str) -> Option<String> {
     let Left { root, snapshots } = left;
-    let is_marked = |root: &str| open_directory(root).is_ok_and(|root| root.is_marked(mark));
-    if is_marked(root) {
+    let is_marked = |root: &str| open_directory(&root.parse()?).is_marked(mark);
+    // A bucket that does not respond may still hold the snapshots.
+    if is_marked(root).unwrap_or(true) {
         return None;
     }
     let holds = |to: &&String| {
         let mut there = snapshots.iter().filter_map(|directory| moved(directory, root, to));
         let is_complete = |directory: String| open_store(&directory).and_then(|found| found.open(MANIFEST)).is_ok();
-        is_marked(to) && there.any(is_complete)
+        is_marked(to).unwrap_or(false) && there.any(is_complete)
     };
     configured.iter().find(holds).cloned()
 }

@@ -150,7 +150,7 @@ pub(crate) fn discarded_position_warnings(source: &SourcePlan) -> Vec<String> {
 }
 
 fn is_one_place(directories: &[String; 2]) -> bool {
-    let [one, other] = directories.each_ref().map(|directory| open_directory(directory).ok()?.place());
+    let [one, other] = directories.each_ref().map(|directory| open_directory(&directory.parse().ok()?).place());
     one.is_some() && one == other
 }
 

@@ -3,17 +3,15 @@
 //! Invariant: a file under a root counts as missing only while the root has its marker. Otherwise an unmounted volume
 //! would look as if all snapshots had been deleted.
 
-use std::path::{Path, PathBuf};
-
 use weir_coordination::metadata::{Command, State};
 use weir_replication::Node;
 use weir_state::open_directory;
-use weir_state::store::SnapshotDirectory;
 use weir_types::ids::ClusterId;
-use weir_types::{Error, Result};
+use weir_types::location::Location;
+use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::{Machine, propose};
-use crate::snapshots::storage::blocking;
+use crate::snapshots::storage::{blocking, probe};
 
 /// The snapshot root directories of a cluster.
 #[derive(Clone, Debug)]
@@ -21,7 +19,7 @@ pub(crate) struct Roots(Vec<Root>);
 
 #[derive(Clone, Debug)]
 struct Root {
-    path: PathBuf,
+    location: Location,
     /// The name of the marker file, which proves that this is the directory that the cluster has used.
     mark: String,
     used: Used,
@@ -52,11 +50,11 @@ impl Roots {
                 (false, true) => Used::ByOlderBuild,
                 (false, false) => Used::Never,
             };
-            Root { path: path.into(), mark: mark.clone(), used }
+            Some(Root { location: path.parse().ok()?, mark: mark.clone(), used })
         };
         let marked = state.roots.iter().map(|path| root(path, true));
         let others = configured.into_iter().filter(|path| !state.roots.contains(*path)).map(|path| root(path, false));
-        Self(marked.chain(others).collect())
+        Self(marked.chain(others).flatten().collect())
     }
 
     /// Runs I/O on a snapshot's directory, and checks before and after that its root is mounted.
@@ -70,7 +68,10 @@ impl Roots {
     ) -> Result<T, E> {
         self.check(directory).await?;
         let done = work.await;
-        self.check(directory).await?;
+        // A bucket cannot be unmounted, so a success needs no second round trip.
+        if done.is_err() || self.above(directory).is_some_and(|root| root.location.is_local()) {
+            self.check(directory).await?;
+        }
         done
     }
 
@@ -82,7 +83,7 @@ impl Roots {
     pub(crate) async fn take_into_use(&self, node: &Node<Machine>, directory: &str) -> Result<()> {
         self.check_usable(directory).await?;
         let Some(root) = self.above(directory).filter(|root| root.used != Used::Marked).cloned() else { return Ok(()) };
-        let command = Command::UseRoot { root: root.path.display().to_string() };
+        let command = Command::UseRoot { root: root.location.to_string() };
         blocking(move || root.mark()).await?;
         propose(node, &command).await??;
         Ok(())
@@ -106,8 +107,28 @@ impl Roots {
 
     /// Returns the innermost root that contains `directory`. This process may lack write access to the outer ones.
     fn above(&self, directory: &str) -> Option<&Root> {
-        let above = self.0.iter().filter(|root| Path::new(directory).starts_with(&root.path));
-        above.max_by_key(|root| root.path.components().count())
+        let directory = Location::parse(directory).ok()?;
+        std::iter::successors(Some(directory), Location::parent)
+            .find_map(|above| self.0.iter().rfind(|root| root.location == above))
+    }
+}
+
+/// Probes the configured roots at start-up. An outage does not prevent the start, because a bucket is also probed before
+/// its first manifest is written.
+///
+/// # Errors
+/// If a bucket does not exist, rejects the credentials, or lacks conditional writes.
+pub(crate) async fn probe_configured((checkpoints, savepoints): (String, String)) -> Result<()> {
+    let probed = async {
+        probe(&checkpoints).await?;
+        probe(&savepoints).await
+    };
+    match probed.await {
+        Err(error) if error.code == Code::Unavailable => {
+            tracing::warn!(%error, "the snapshot storage does not respond: snapshots fail until it does");
+            Ok(())
+        }
+        probed => probed,
     }
 }
 
@@ -118,27 +139,28 @@ pub(crate) fn mark_of(state: &State) -> String {
 
 impl Root {
     fn check(&self) -> Result<()> {
-        let directory = self.open()?;
+        let directory = open_directory(&self.location);
         let holds_snapshots = || directory.directories().is_ok_and(|directories| !directories.is_empty());
         let is_there = match self.used {
             Used::Never => true,
             Used::ByOlderBuild => holds_snapshots(),
-            Used::Marked | Used::Before => directory.is_marked(&self.mark),
+            Used::Marked | Used::Before => directory.is_marked(&self.mark)?,
         };
         if is_there {
             return Ok(());
         }
-        Err(Error::unavailable(format!("the snapshot storage is not mounted at {}", self.path.display()))
+        if !self.location.is_local() {
+            return Err(Error::unavailable(format!("the snapshots of this cluster are not in {}", self.location))
+                .with_detail(format!("{} does not exist", directory.describe(&self.mark)))
+                .with_hint("Check the endpoint. If the snapshots are permanently lost, create that object to confirm the loss."));
+        }
+        Err(Error::unavailable(format!("the snapshot storage is not mounted at {}", self.location))
             .with_detail(format!("{} does not exist", directory.describe(&self.mark)))
             .with_hint("Mount it. If its contents are permanently lost, create that file (empty) to confirm the loss."))
     }
 
     fn mark(&self) -> Result<()> {
-        self.open()?.mark(&self.mark)
-    }
-
-    fn open(&self) -> Result<Box<dyn SnapshotDirectory>> {
-        open_directory(&self.path.to_string_lossy())
+        open_directory(&self.location).mark(&self.mark)
     }
 }
 
@@ -148,7 +170,6 @@ mod tests {
 
     use weir_coordination::checkpoint::Contents;
     use weir_coordination::metadata::{Completion, Import, Origin};
-    use weir_types::Code;
     use weir_types::ids::{BarrierId, JobId, Nonce, Parallelism, SnapshotId};
     use weir_types::snapshot::Annotations;
     use weir_types::time::Millis;
@@ -184,7 +205,7 @@ mod tests {
     #[test]
     fn the_nearest_directory_counts() {
         let roots = Roots::of(&State::default(), ["/data/checkpoints", "/data"]);
-        let above = |directory| roots.above(directory).and_then(|root| root.path.to_str());
+        let above = |directory| roots.above(directory).and_then(|root| root.location.as_local()?.to_str());
         assert_eq!(above("/data/checkpoints/job/chk-1"), Some("/data/checkpoints"));
         assert_eq!(above("/data/savepoint-1"), Some("/data"));
         assert_eq!(above("/elsewhere/savepoint-1"), None);

@@ -4,6 +4,7 @@
 //! Invariant: the initiator of the I/O holds the [`Stopper`], and dropping it also cancels the I/O. No I/O therefore
 //! continues after the leader has stepped down.
 
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use weir_state::store::{Created, NewFile, SnapshotStore, StoredFile};
@@ -81,8 +82,12 @@ impl SnapshotStore for Stoppable {
         self.store.publish(file, bytes)
     }
 
-    fn sync(&self) -> Result<()> {
-        self.store.sync()
+    fn flush(&self) -> Result<()> {
+        self.store.flush()
+    }
+
+    fn prefetch(&self, file: &str, range: Range<u64>) {
+        self.store.prefetch(file, range);
     }
 
     fn open(&self, file: &str) -> Result<Box<dyn StoredFile>> {
@@ -112,6 +117,10 @@ impl StoredFile for StoppableFile {
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>> {
         self.stop.check()?;
         self.file.read(offset, bytes)
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        self.file.prefetch(range);
     }
 }
 

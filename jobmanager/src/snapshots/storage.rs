@@ -2,7 +2,6 @@
 //! the leader's event loop.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use weir_coordination::checkpoint::{Contents, Marked};
 use weir_coordination::leader::Unprepared;
@@ -10,15 +9,17 @@ use weir_coordination::metadata::{JobRecord, RecoveryPoint, SnapshotEntry};
 use weir_proto::convert::graph::encode_graph;
 use weir_service::failpoint;
 use weir_state::manifest::{
-    AbortMarker, AbortOutcome, Manifest, abort_manifest, delete_manifest, delete_snapshot, encoded_bytes,
-    publish_manifest, read_manifest,
+    AbortMarker, AbortOutcome, Manifest, abort_manifest, delete_snapshot_with, encoded_bytes, publish_manifest,
+    read_manifest,
 };
-use weir_state::store::{Kind, SHARED_DIRECTORY};
+use weir_state::store::{Kind, SHARED_DIRECTORY, SnapshotStore, upload_target};
 use weir_state::verify::{Report, first_damage, verify_against};
 use weir_state::{open_directory, open_store};
+use weir_storage::Storage;
 use weir_types::deployment::Placement;
 use weir_types::graph::JobGraph;
 use weir_types::ids::{ChainId, ClusterId, JobId, OperatorUid, SnapshotId, SubtaskIndex};
+use weir_types::location::Location;
 use weir_types::snapshot::{SnapshotKind, StateFile, shared_file_writer};
 use weir_types::{Code, Error, Result};
 
@@ -27,7 +28,7 @@ use crate::cluster::metadata::now;
 /// The maximum number of threads that check a snapshot's files concurrently. On remote storage, each file costs a round
 /// trip.
 const LOOKS_MAX: usize = 16;
-/// The number of files that one thread checks before another thread is worth starting.
+/// The number of local files that one thread checks before another thread is worth starting.
 const FILES_PER_LOOK_MIN: usize = 32;
 
 /// Runs file I/O on the blocking thread pool.
@@ -35,6 +36,18 @@ pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T>
     tokio::task::spawn_blocking(work)
         .await
         .unwrap_or_else(|error| Err(Error::internal("a file operation was interrupted").with_detail(error.to_string())))
+}
+
+/// Checks that snapshots can be written under `directory`, if it is in a bucket.
+///
+/// # Errors
+/// `UNSUPPORTED` if the store lacks conditional writes, or the error of a request.
+pub(crate) async fn probe(directory: &str) -> Result<()> {
+    let location = Location::parse(directory)?;
+    if location.is_local() {
+        return Ok(());
+    }
+    blocking(move || Storage::process().probe(&location)).await
 }
 
 /// Builds the manifest of a snapshot.
@@ -90,7 +103,8 @@ pub(crate) async fn check_written(directory: &str, manifest: &Manifest, placemen
     let written =
         |file: &StateFile| WrittenFile { path: file.path.clone(), bytes: file.bytes, subtask: file.subtask() };
     let new: Vec<WrittenFile> = new.map(written).collect();
-    let each = new.len().div_ceil(LOOKS_MAX).max(FILES_PER_LOOK_MIN);
+    let is_local = Location::parse(directory)?.is_local();
+    let each = new.len().div_ceil(LOOKS_MAX).max(if is_local { FILES_PER_LOOK_MIN } else { 1 });
     let looks = new.chunks(each).map(|files| {
         let directory = directory.to_owned();
         let files = files.to_vec();
@@ -105,7 +119,11 @@ pub(crate) async fn check_written(directory: &str, manifest: &Manifest, placemen
         |Placement { task_manager, data_address, .. }| format!("TaskManager {task_manager} ({data_address})"),
     );
     let message = format!("state that {writer} has written to {directory} is not visible to the JobManager");
-    Err(Error::new(Code::FailedPrecondition, message).with_detail(found).with_hint(
+    let error = Error::new(Code::FailedPrecondition, message).with_detail(found);
+    if !is_local {
+        return Err(error.with_hint("Configure the same object store on all JobManagers and TaskManagers."));
+    }
+    Err(error.with_hint(
         "Checkpoints and savepoints go to storage that the JobManagers and all TaskManagers share, under the same path: \
          mount it there, or choose another directory (`snapshots.checkpoint_dir`, `snapshots.savepoint_dir`).",
     ))
@@ -240,30 +258,29 @@ pub(crate) async fn remove(entry: &SnapshotEntry) -> Result<()> {
     let checkpoint = entry.kind == SnapshotKind::Checkpoint;
     let failed = entry.failure.is_some();
     blocking(move || {
-        if let Some(of_the_job) = Path::new(&directory).parent().filter(|_| checkpoint && failed) {
+        let location = Location::parse(&directory)?;
+        if let Some(of_the_job) = location.parent().filter(|_| checkpoint && failed) {
             // The shared files that a failed checkpoint wrote are unreferenced and will remain so.
-            delete_shared_files(of_the_job, |name| shared_file_writer(name) == Some(snapshot.as_str()))?;
+            delete_shared_files(&of_the_job, |name| shared_file_writer(name) == Some(snapshot.as_str()))?;
         }
         // The user may have replaced the directory, for example with an archive of it, or may have chosen a path at
         // which no directory can exist.
-        let store = open_directory(&directory)?;
-        if store.kind()? != Kind::Directory {
+        let store = open_directory(&location);
+        if location.is_local() && store.kind()? != Kind::Directory {
             tracing::info!(%snapshot, directory, "the snapshot's path is not a directory: leaving it untouched");
             return Ok(());
         }
-        if let Ok(manifest) = read_manifest(store.as_ref())
+        if let Some(manifest) = valid_manifest(store.as_ref())?
             && manifest.nonce != nonce
         {
             tracing::warn!(%snapshot, directory, other = %manifest.snapshot, "directory not removed: it holds another snapshot");
             return Ok(());
         }
-        delete_manifest(store.as_ref())?;
-        failpoint::reach("delete.manifest");
-        if !delete_snapshot(store.as_ref())? {
+        if !delete_snapshot_with(store.as_ref(), || failpoint::reach("delete.manifest"))? {
             tracing::info!(%snapshot, directory, "snapshot directory not removed: it contains other files");
         }
         if checkpoint {
-            remove_if_empty(Path::new(&directory).parent());
+            remove_if_empty(location.parent().as_ref());
         }
         failpoint::reach("delete.files");
         Ok(())
@@ -273,29 +290,44 @@ pub(crate) async fn remove(entry: &SnapshotEntry) -> Result<()> {
 
 /// Deletes the given shared checkpoint files of a job.
 pub(crate) async fn delete_shared(checkpoint_root: &str, job: &JobId, names: Vec<String>) -> Result<()> {
-    let of_the_job = Path::new(checkpoint_root).join(job.as_str());
+    let of_the_job = Location::parse(checkpoint_root)?.join(job.as_str());
     let names: BTreeSet<String> = names.into_iter().collect();
     blocking(move || delete_shared_files(&of_the_job, |name| names.contains(name))).await
 }
 
-/// Deletes the shared files of a job that `named` selects, and the directories that become empty.
-pub(crate) fn delete_shared_files(of_the_job: &Path, named: impl Fn(&str) -> bool) -> Result<()> {
-    let shared = open_store(&of_the_job.join(SHARED_DIRECTORY).to_string_lossy())?;
-    shared.list()?.iter().filter(|name| named(name)).try_for_each(|name| shared.delete(name))?;
-    if shared.delete_directory()? {
+/// Returns the manifest in a directory, or `None` if it has no valid one.
+///
+/// # Errors
+/// `UNAVAILABLE` if a bucket fails, in which case the directory may hold any snapshot.
+pub(crate) fn valid_manifest(store: &dyn SnapshotStore) -> Result<Option<Manifest>> {
+    match read_manifest(store) {
+        Err(error) if error.code == Code::Unavailable => Err(error),
+        read => Ok(read.ok()),
+    }
+}
+
+/// Deletes the shared files of a job that `named` selects, their unfinished uploads, and the directories that become empty.
+pub(crate) fn delete_shared_files(of_the_job: &Location, named: impl Fn(&str) -> bool) -> Result<()> {
+    let shared = open_directory(&of_the_job.join(SHARED_DIRECTORY));
+    let mut names = shared.list()?;
+    names.retain(|name| named(upload_target(name)));
+    shared.delete_all(&names)?;
+    if of_the_job.is_local() && shared.delete_directory()? {
         remove_if_empty(Some(of_the_job));
     }
     Ok(())
 }
 
-/// Removes a job's checkpoint directory if it is empty.
-pub(crate) fn remove_if_empty(of_the_job: Option<&Path>) {
-    let removed = of_the_job.map(|path| open_store(&path.to_string_lossy())?.delete_directory());
-    // Ignore errors: a leftover empty directory is harmless.
-    let _failed = removed.transpose();
+/// Removes a job's checkpoint directory if it is empty. A bucket has no empty directories.
+pub(crate) fn remove_if_empty(of_the_job: Option<&Location>) {
+    if let Some(directory) = of_the_job.filter(|directory| directory.is_local()) {
+        // Ignore errors: a leftover empty directory is harmless.
+        let _failed = open_directory(directory).delete_directory();
+    }
 }
 
 /// Returns whether a snapshot's directory was replaced by a symbolic link. Links among its parents do not count.
 pub(crate) fn is_link(directory: &str) -> bool {
-    open_directory(directory).and_then(|directory| directory.kind()).is_ok_and(|kind| kind == Kind::Link)
+    let Ok(location) = Location::parse(directory) else { return false };
+    location.is_local() && open_directory(&location).kind().is_ok_and(|kind| kind == Kind::Link)
 }

@@ -13,7 +13,8 @@ pub(crate) mod view;
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use weir_types::{Error, Result, location};
+use weir_types::location::Location;
+use weir_types::{Error, Result};
 
 use crate::args::Global;
 use crate::args::snapshots::{SnapshotArgs, SnapshotsCommand};
@@ -71,9 +72,10 @@ pub(crate) fn labels(texts: &[String]) -> Result<BTreeMap<String, String>> {
     texts.iter().map(label).collect()
 }
 
-/// Converts a path or a `file://` URL to an absolute path.
-fn absolute(path: &Path) -> Result<String> {
-    let path = path.to_str().map_or(Ok(path), |text| location::path(text).map(Path::new))?;
+/// Converts a path or a `file://` URL to an absolute path, and a bucket's URL to its canonical form.
+pub(crate) fn absolute(path: &Path) -> Result<String> {
+    let location = path.to_str().map_or_else(|| Ok(path.into()), Location::parse)?;
+    let Some(path) = location.as_local() else { return Ok(location.to_string()) };
     let path = std::path::absolute(path)
         .map_err(|error| Error::io(format!("could not resolve the path {}", path.display()), &error))?;
     let path = without_parents(&path);
@@ -113,6 +115,7 @@ mod tests {
             ("../x", here.parent().unwrap().join("x").to_str().unwrap()),
             ("/nowhere/../x/./savepoint-1/..", "/x"),
             ("/../x", "/x"),
+            ("s3a://bucket/savepoint-1/", "s3://bucket/savepoint-1"),
         ] {
             assert_eq!(local_path(given.to_owned()).unwrap(), sent);
         }
@@ -121,6 +124,6 @@ mod tests {
         std::fs::create_dir_all(root.join("a/b")).unwrap();
         std::os::unix::fs::symlink(root.join("a/b"), root.join("link")).unwrap();
         assert_eq!(without_parents(&root.join("link/../x")), root.join("a/x"));
-        assert_eq!(local_path("s3://x/savepoint-1".to_owned()).unwrap_err().code, Code::Unsupported);
+        assert_eq!(local_path("hdfs://x/savepoint-1".to_owned()).unwrap_err().code, Code::Unsupported);
     }
 }

@@ -137,7 +137,8 @@ impl State {
     fn snapshot_in(&self, rights: &Rights, text: &str) -> Result<&SnapshotEntry> {
         // Older releases stored URLs without converting them to paths.
         let path = |place| location::path(place).unwrap_or(place);
-        let directory = path(text).trim_end_matches('/');
+        let canonical = location::Location::parse(text).map_or_else(|_| text.to_owned(), |parsed| parsed.to_string());
+        let directory = canonical.trim_end_matches('/');
         let found = self
             .snapshots
             .values()

@@ -70,7 +70,7 @@ impl Restoring {
                 (entry.directory.clone(), Some(entry.id.clone()))
             }
             Err(_) if from.starts_with('/') || from.contains("://") => {
-                (location::path(from)?.trim_end_matches('/').to_owned(), None)
+                (location::Location::parse(from)?.to_string().trim_end_matches('/').to_owned(), None)
             }
             Err(error) => {
                 return Err(error.with_hint("Give a snapshot's id, or the absolute path of its directory."));

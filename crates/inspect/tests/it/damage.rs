@@ -166,5 +166,5 @@ fn opening_a_non_snapshot_returns_an_error() {
     assert_eq!(open(directory.path()).unwrap_err().code, Code::NotFound);
     fs::write(directory.path().join("manifest.json"), "{}").unwrap();
     assert_eq!(open(directory.path()).unwrap_err().code, Code::Corrupt);
-    assert_eq!(Snapshot::open("s3://bucket/sp").unwrap_err().code, Code::Unsupported);
+    assert_eq!(Snapshot::open("hdfs://host/sp").unwrap_err().code, Code::Unsupported);
 }

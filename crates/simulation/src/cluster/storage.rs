@@ -144,7 +144,7 @@ impl SnapshotStore for View {
         Ok(Created::New)
     }
 
-    fn sync(&self) -> Result<()> {
+    fn flush(&self) -> Result<()> {
         Ok(())
     }
 

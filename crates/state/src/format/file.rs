@@ -98,7 +98,7 @@ fn write_each(
         let path = format!("{prefix}-{name}{EXTENSION}");
         files.push(write_rows(store, path, &name, &columns, (&rows, all), &memory, wanted)?);
     }
-    if prepared { store.sync() } else { Ok(()) }
+    if prepared { store.flush() } else { Ok(()) }
 }
 
 pub(crate) fn check_wanted(wanted: &dyn Fn() -> bool) -> Result<()> {

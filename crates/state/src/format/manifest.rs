@@ -19,7 +19,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::format::file::EXTENSION;
 use crate::format::outline::{CHUNK_BYTES, CONTENT_BYTES_MAX, Outline, Reader};
-use crate::snapshot::store::{Created, SnapshotStore, StoredFile};
+use crate::snapshot::store::{Created, SnapshotStore, StoredFile, upload_target};
 use crate::snapshot::verify::verify;
 
 /// Name of the manifest in a snapshot's directory.
@@ -32,6 +32,8 @@ pub const ABORT_MARKER_BYTES_MAX: u64 = 512;
 const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 /// The maximum size of a manifest that is parsed in one piece. Its JSON tree takes many times the file's size.
 const WHOLE_BYTES_MAX: u64 = 256 << 10;
+/// The number of bytes of a remote manifest that are requested before its size is known.
+const PREFETCH_BYTES: u64 = 4 << 20;
 
 /// The description of a snapshot's contents. Paths are relative to its directory, which may be copied or moved as a
 /// whole.
@@ -220,9 +222,14 @@ pub fn verify_snapshot(store: &dyn SnapshotStore) -> Result<Manifest> {
 /// # Errors
 /// `IO`.
 pub fn delete_manifest(store: &dyn SnapshotStore) -> Result<()> {
-    if store.list()?.iter().any(|name| name == MANIFEST) {
+    delete_listed_manifest(store, &store.list()?)
+}
+
+/// Deletes the manifest only if it is listed, because a versioned bucket records even the deletion of a missing object.
+fn delete_listed_manifest(store: &dyn SnapshotStore, names: &[String]) -> Result<()> {
+    if names.iter().any(|name| name == MANIFEST) {
         store.delete(MANIFEST)?;
-        store.sync()?;
+        store.flush()?;
     }
     Ok(())
 }
@@ -233,12 +240,20 @@ pub fn delete_manifest(store: &dyn SnapshotStore) -> Result<()> {
 /// # Errors
 /// `IO`.
 pub fn delete_snapshot(store: &dyn SnapshotStore) -> Result<bool> {
-    delete_manifest(store)?;
-    let names = store.list()?;
+    delete_snapshot_with(store, || {})
+}
+
+/// Like [`delete_snapshot`], but calls `after_manifest` between the first two steps.
+///
+/// # Errors
+/// `IO`.
+pub fn delete_snapshot_with(store: &dyn SnapshotStore, after_manifest: impl FnOnce()) -> Result<bool> {
+    let mut names = store.list()?;
+    delete_listed_manifest(store, &names)?;
+    after_manifest();
     let temporary = |name: &str| name.starts_with(&format!(".{MANIFEST}.")) && name.ends_with(".tmp");
-    for name in names.iter().filter(|name| name.ends_with(EXTENSION) || temporary(name)) {
-        store.delete(name)?;
-    }
+    names.retain(|name| upload_target(name).ends_with(EXTENSION) || temporary(name));
+    store.delete_all(&names)?;
     store.delete_directory()
 }
 
@@ -279,6 +294,7 @@ fn encode(content: &Content) -> Result<Vec<u8>> {
 
 fn read_content(store: &dyn SnapshotStore) -> Result<Content> {
     let place = store.describe(MANIFEST);
+    store.prefetch(MANIFEST, 0..PREFETCH_BYTES);
     let stored = store.open(MANIFEST).map_err(|error| match error.code {
         Code::NotFound => Error::not_found(format!("there is no snapshot: {place} does not exist")).with_hint(
             "Specify the snapshot's own directory, which contains manifest.json; a snapshot without that file \
@@ -311,6 +327,7 @@ fn read_large(file: &dyn StoredFile, len: u64, place: &str) -> Result<Content> {
         content: Content,
     }
 
+    file.prefetch(0..len);
     let mut outline = Outline::default();
     for at in (0..len).step_by(CHUNK_BYTES) {
         let chunk = file.read(at, (len - at).min(CHUNK_BYTES as u64) as usize)?;
@@ -321,6 +338,7 @@ fn read_large(file: &dyn StoredFile, len: u64, place: &str) -> Result<Content> {
         false => damaged(place, error.to_string()),
     };
     check_envelope(&serde_json::from_slice(&outline.envelope).map_err(unreadable)?, outline.crc, place)?;
+    file.prefetch(0..len);
     let reader = BufReader::with_capacity(CHUNK_BYTES, Reader { file, at: 0, len });
     serde_json::from_reader(reader).map(|Envelope { content }| content).map_err(unreadable)
 }

@@ -2,18 +2,54 @@
 //! inspection all read through it.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use arrow_ipc::MetadataVersion;
 use arrow_ipc::reader::FileDecoder;
+use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{StateBlock, StateFile};
 use weir_types::{Error, Result};
 
 use crate::format::file::{decode_block, read_block, read_schema};
 use crate::snapshot::store::{SnapshotStore, StoredFile};
 use crate::tables::values::arrow_error;
+
+/// The size up to which a remote file is fetched with one request.
+const WHOLE_FILE_BYTES_MAX: u64 = 1 << 20;
+/// The number of consecutive blocks of a remote file that are fetched concurrently.
+const PREFETCH_BLOCKS: usize = 6;
+
+/// Announces the reads that open `file`, and that of `block`.
+pub(crate) fn prefetch_file(store: &dyn SnapshotStore, file: &StateFile, block: Option<&StateBlock>) {
+    if file.bytes <= WHOLE_FILE_BYTES_MAX {
+        return store.prefetch(&file.path, 0..file.bytes);
+    }
+    let header = file.blocks.first().map(|first| 0..first.offset);
+    let footer = file.blocks.last().map(|last| byte_range(last).end..file.bytes);
+    for range in [header, footer, block.map(byte_range)].into_iter().flatten() {
+        store.prefetch(&file.path, range);
+    }
+}
+
+/// Announces that the files with rows in `range` are about to be opened and read from the start of that range.
+pub(crate) fn prefetch_files<'a>(
+    store: &dyn SnapshotStore,
+    files: impl Iterator<Item = &'a StateFile>,
+    range: KeyRange,
+) {
+    for file in files {
+        if let Some(first) = file.blocks.iter().find(|block| block.hashes.overlaps(range)) {
+            prefetch_file(store, file, Some(first));
+        }
+    }
+}
+
+fn byte_range(block: &StateBlock) -> Range<u64> {
+    block.offset..block.offset.saturating_add(block.bytes)
+}
 
 /// An open state file. No blocks are cached in memory.
 pub struct FileReader {
@@ -41,6 +77,7 @@ impl FileReader {
     /// `NOT_FOUND`, `CORRUPT`, `UNSUPPORTED` for a newer format, `IO`.
     pub fn open(store: &dyn SnapshotStore, file: &StateFile) -> Result<Self> {
         let name = store.describe(&file.path);
+        prefetch_file(store, file, None);
         let stored = store.open(&file.path)?;
         let schema = read_schema(stored.as_ref(), &name, file)?;
         let decoder = FileDecoder::new(Arc::clone(&schema), MetadataVersion::V5);
@@ -70,6 +107,13 @@ impl FileReader {
     /// Returns the offsets and hash ranges of the blocks.
     pub fn blocks(&self) -> &[StateBlock] {
         &self.blocks
+    }
+
+    /// Announces that the blocks from `first` on are about to be read, as far as they overlap `range`.
+    pub(crate) fn prefetch(&self, first: usize, range: KeyRange) {
+        for block in self.blocks.iter().skip(first).take(PREFETCH_BLOCKS).filter(|block| block.hashes.overlaps(range)) {
+            self.stored.prefetch(byte_range(block));
+        }
     }
 
     /// Reads, verifies and decodes a block.

@@ -2,7 +2,7 @@
 //!
 //! The two can then be compared before any state is restored. Columns are matched by id, as in a restore.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, TimeUnit};
 use weir_types::Result;
@@ -16,7 +16,7 @@ use weir_types::snapshot::OperatorSnapshot;
 
 use crate::format::columns::{self, Role, state_field};
 use crate::format::file::HASH_COLUMN;
-use crate::format::reader::FileReader;
+use crate::format::reader::{FileReader, prefetch_file};
 use crate::snapshot::store::SnapshotStore;
 use crate::tables::expiry::WRITTEN;
 use crate::tables::rows::RowFields;
@@ -37,17 +37,21 @@ pub fn held_tables(
     operators: &[OperatorSnapshot],
     describe: &dyn Fn(&DataType) -> String,
 ) -> Result<BTreeMap<OperatorUid, Vec<StateTable>>> {
-    let mut tables: BTreeMap<OperatorUid, Vec<StateTable>> = BTreeMap::new();
+    let mut seen = BTreeSet::new();
+    let mut samples = Vec::new();
     for operator in operators {
         // Skip tombstone files, which have only the key columns.
         for file in operator.files.iter().filter(|file| !file.deletes) {
-            let known = tables.entry(operator.uid.clone()).or_default();
-            if known.iter().any(|table| table.table == file.table) {
-                continue;
+            if seen.insert((&operator.uid, &file.table)) {
+                prefetch_file(store, file, None);
+                samples.push((&operator.uid, file));
             }
-            let reader = FileReader::open(store, file)?;
-            known.push(StateTable { table: file.table.clone(), columns: state_columns(reader.schema(), describe) });
         }
+    }
+    let mut tables: BTreeMap<OperatorUid, Vec<StateTable>> = BTreeMap::new();
+    for (uid, file) in samples {
+        let columns = state_columns(FileReader::open(store, file)?.schema(), describe);
+        tables.entry(uid.clone()).or_default().push(StateTable { table: file.table.clone(), columns });
     }
     Ok(tables)
 }

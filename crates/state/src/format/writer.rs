@@ -96,7 +96,7 @@ impl TableWriter {
         Ok(())
     }
 
-    /// Writes the footer and syncs the file. The directory entry is not synced.
+    /// Writes the footer and ends the file, which is durable after the store has been flushed.
     pub(crate) fn finish(mut self) -> Result<StateFile> {
         let footer = footer(&self.schema, &self.places);
         self.file.write_all(&footer).map_err(|error| write_error(&self.name, &error))?;
@@ -164,7 +164,5 @@ impl Write for Checked {
 }
 
 fn write_error(name: &str, error: &io::Error) -> Error {
-    // Pass an error from the write budget through unchanged, instead of reporting a disk failure.
-    let refused = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
-    refused.cloned().unwrap_or_else(|| disk_error(format!("could not write state file {name}"), error))
+    disk_error(format!("could not write state file {name}"), error)
 }

@@ -4,6 +4,7 @@
 //! bytes, because they were granted and are accounted for when the snapshot ends.
 
 use std::io::{self, Write};
+use std::ops::Range;
 use std::sync::Arc;
 
 use weir_types::Result;
@@ -61,8 +62,12 @@ impl SnapshotStore for Budgeted {
         self.store.publish(file, bytes)
     }
 
-    fn sync(&self) -> Result<()> {
-        self.store.sync()
+    fn flush(&self) -> Result<()> {
+        self.store.flush()
+    }
+
+    fn prefetch(&self, file: &str, range: Range<u64>) {
+        self.store.prefetch(file, range);
     }
 
     fn open(&self, file: &str) -> Result<Box<dyn StoredFile>> {

@@ -16,7 +16,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::footprint::batch_bytes;
 use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, EXTENSION, check_wanted};
-use crate::format::reader::FileReader;
+use crate::format::reader::{FileReader, prefetch_file};
 use crate::format::writer::TableWriter;
 use crate::snapshot::merge::{Source, TableReader};
 use crate::snapshot::runs::Run;
@@ -55,6 +55,9 @@ impl Compaction<'_> {
     fn merge_in_passes(&self, mut runs: Vec<Run>, level: u32, created: &mut Vec<String>) -> Result<Run> {
         let allowance = usize::try_from(self.memory.available() / 2).unwrap_or(usize::MAX).saturating_sub(OUTPUT_BYTES);
         loop {
+            for file in runs.iter().flat_map(Run::files) {
+                prefetch_file(self.store, file, file.blocks.iter().max_by_key(|block| block.bytes));
+            }
             let inputs = runs.iter().map(|run| self.input_bytes(run)).collect::<Result<Vec<_>>>()?;
             let lengths = group_lengths(&inputs, allowance);
             if lengths.len() <= 1 {

@@ -16,6 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -410,8 +411,16 @@ impl SnapshotStore for Beside {
         self.store.publish(file, bytes)
     }
 
-    fn sync(&self) -> Result<()> {
-        self.store.sync()
+    fn flush(&self) -> Result<()> {
+        self.store.flush()
+    }
+
+    fn prefetch(&self, file: &str, range: Range<u64>) {
+        let reads_copy =
+            matches!(self.role, Role::Prefers { .. }) && self.place.directory.join(self.place.path(file)).exists();
+        if !reads_copy {
+            self.store.prefetch(file, range);
+        }
     }
 
     fn open(&self, file: &str) -> Result<Box<dyn StoredFile>> {
@@ -489,6 +498,10 @@ impl StoredFile for Counted {
         let count = if self.is_here { &self.bytes.here } else { &self.bytes.store };
         count.fetch_add(bytes as u64, Ordering::Relaxed);
         self.file.read(offset, bytes)
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        self.file.prefetch(range);
     }
 }
 

@@ -24,7 +24,7 @@ use weir_types::{Code, Error, Result};
 use crate::footprint::Footprint;
 use crate::format::columns::{self, Role};
 use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, corrupt};
-use crate::format::reader::FileReader;
+use crate::format::reader::{FileReader, prefetch_files};
 use crate::snapshot::store::SnapshotStore;
 use crate::tables::values::{BytesArray, Data, Values, arrow_error, bytes_of};
 
@@ -76,6 +76,8 @@ impl TableReader {
         table: &str,
         range: KeyRange,
     ) -> Result<Option<Self>> {
+        let all_files = subtasks.iter().flat_map(|subtask| &subtask.files);
+        prefetch_files(directory, all_files.filter(|file| file.table == table), range);
         let mut cursors: Vec<Cursor> = Vec::new();
         for (part, subtask) in subtasks.iter().enumerate() {
             let files = subtask.files.iter().filter(|file| file.table == table);
@@ -142,6 +144,7 @@ impl TableReader {
         for cursor in &mut self.cursors {
             cursor.block = cursor.file.blocks().partition_point(|block| block.hashes.end() < hash);
             (cursor.range, cursor.loaded) = (KeyRange::new(hash, hash).unwrap_or(cursor.range), None);
+            cursor.file.prefetch(cursor.block, cursor.range);
         }
     }
 
@@ -444,6 +447,7 @@ impl Cursor {
         self.loaded = None;
         let Some((index, &block)) = self.next_block() else { return Ok(false) };
         self.block = index + 1;
+        self.file.prefetch(self.block, self.range);
         let batch = self.file.read(index)?;
         let hashes = batch.column(0).as_primitive::<UInt64Type>().values();
         let ends = (hashes.first().copied(), hashes.last().copied());

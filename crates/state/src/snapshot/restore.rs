@@ -21,6 +21,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::snapshot::OperatorSnapshot;
 
 use crate::footprint::batch_bytes;
+use crate::format::reader::prefetch_files;
 use crate::format::schema::GROUPS;
 use crate::snapshot::copies::LocalCopies;
 use crate::snapshot::horizon::Horizon;
@@ -137,6 +138,7 @@ impl StateReader {
         range: KeyRange,
         memory: &Memory,
     ) -> Result<Self> {
+        prefetch_files(directory, subtasks.iter().flat_map(|subtask| &subtask.files), range);
         let mut names: Vec<&str> = table_names(subtasks).into_iter().collect();
         names.sort_by_key(|name| *name != GROUPS);
         let mut tables = Vec::new();

@@ -174,7 +174,7 @@ impl<'a> Writer<'a> {
         }
         let written = write(&mut self).and_then(|mut all| {
             if !self.written.is_empty() {
-                self.store.sync()?;
+                self.store.flush()?;
             }
             all.retain(|_, runs| !runs.is_empty());
             Ok(Runs(all))

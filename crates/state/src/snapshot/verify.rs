@@ -6,6 +6,7 @@ use arrow::array::AsArray;
 use arrow::datatypes::{DataType, UInt64Type};
 use serde::{Deserialize, Serialize};
 use weir_types::ids::OperatorUid;
+use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{StateBlock, StateFile};
 use weir_types::{Code, Error, Result};
 
@@ -71,12 +72,17 @@ impl Report {
         self.damage.len() as u64 + self.damage_unlisted
     }
 
-    fn add(&mut self, file: &StateFile, error: Error) {
+    /// Records a finding. An outage of the storage is not a finding, and is returned to end the verification.
+    fn add(&mut self, file: &StateFile, error: Error) -> Result<()> {
+        if error.code == Code::Unavailable {
+            return Err(error);
+        }
         if self.damage.len() < LISTED_MAX {
             self.damage.push(Damage { file: file.path.clone(), error });
         } else {
             self.damage_unlisted += 1;
         }
+        Ok(())
     }
 }
 
@@ -91,14 +97,14 @@ pub fn verify(store: &dyn SnapshotStore, progress: &mut dyn FnMut(u64)) -> Resul
 /// Verifies a snapshot against a manifest that has already been read.
 ///
 /// # Errors
-/// `IO` if the directory cannot be listed. Damaged files are listed in the report.
+/// `IO` if the directory cannot be listed, `UNAVAILABLE` if a bucket fails. Damaged files are listed in the report.
 pub fn verify_against(store: &dyn SnapshotStore, manifest: Manifest, progress: &mut dyn FnMut(u64)) -> Result<Report> {
     let foreign = foreign(store, &manifest)?;
     let mut report = Report::new(manifest, foreign);
     let files: Vec<StateFile> = report.manifest.files().cloned().collect();
     for file in &files {
         let before = report.findings();
-        verify_file(store, file, &mut report, progress);
+        verify_file(store, file, &mut report, progress)?;
         report.files_whole += u64::from(report.findings() == before);
     }
     Ok(report)
@@ -110,7 +116,9 @@ pub fn first_damage(store: &dyn SnapshotStore, manifest: Manifest, operator: &Op
     let files: Vec<StateFile> = files.collect();
     let mut report = Report::new(manifest, Vec::new());
     for file in &files {
-        verify_file(store, file, &mut report, &mut |_bytes| {});
+        if let Err(outage) = verify_file(store, file, &mut report, &mut |_bytes| {}) {
+            return Some(outage);
+        }
         if !report.damage.is_empty() {
             return Some(report.damage.swap_remove(0).error);
         }
@@ -123,28 +131,33 @@ fn foreign(store: &dyn SnapshotStore, manifest: &Manifest) -> Result<Vec<String>
     Ok(store.list()?.into_iter().filter(|name| name != MANIFEST && !known.contains(name.as_str())).collect())
 }
 
-fn verify_file(store: &dyn SnapshotStore, file: &StateFile, report: &mut Report, progress: &mut dyn FnMut(u64)) {
+fn verify_file(
+    store: &dyn SnapshotStore,
+    file: &StateFile,
+    report: &mut Report,
+    progress: &mut dyn FnMut(u64),
+) -> Result<()> {
     let reader = match FileReader::open(store, file) {
         Ok(reader) => reader,
         Err(error) => {
             // The header, the footer or the length is wrong. Still check the blocks that can be read.
-            report.add(file, error);
-            verify_blocks_alone(store, file, report, progress);
-            return;
+            report.add(file, error)?;
+            return verify_blocks_alone(store, file, report, progress);
         }
     };
     let rows = file.blocks.iter().fold(0_u64, |rows, block| rows.saturating_add(block.rows));
     if rows != file.rows {
         let detail = format!("the manifest says {} rows, its blocks have {rows}", file.rows);
-        report.add(file, corrupt(&store.describe(&file.path), 0).with_detail(detail));
+        report.add(file, corrupt(&store.describe(&file.path), 0).with_detail(detail))?;
     }
     for (index, block) in file.blocks.iter().enumerate() {
+        reader.prefetch(index + 1, KeyRange::FULL);
         match reader.read(index).and_then(|batch| check_hashes(batch.column(0), &store.describe(&file.path), block)) {
             Ok(()) => {
                 report.blocks_whole += 1;
                 report.rows += block.rows;
             }
-            Err(error) => report.add(file, error),
+            Err(error) => report.add(file, error)?,
         }
         report.bytes_read = report.bytes_read.saturating_add(block.bytes);
         progress(report.bytes_read);
@@ -152,6 +165,7 @@ fn verify_file(store: &dyn SnapshotStore, file: &StateFile, report: &mut Report,
     // Header and footer were read to open the file.
     let blocks = file.blocks.iter().fold(0_u64, |bytes, block| bytes.saturating_add(block.bytes));
     report.bytes_read = report.bytes_read.saturating_add(file.bytes.saturating_sub(blocks));
+    Ok(())
 }
 
 /// Verifies the block checksums of a file whose header, footer or length is invalid.
@@ -160,17 +174,18 @@ fn verify_blocks_alone(
     file: &StateFile,
     report: &mut Report,
     progress: &mut dyn FnMut(u64),
-) {
-    let Ok(stored) = store.open(&file.path) else { return };
+) -> Result<()> {
+    let Ok(stored) = store.open(&file.path) else { return Ok(()) };
     let name = store.describe(&file.path);
     for block in &file.blocks {
         match read_block(stored.as_ref(), &name, block) {
             Ok(_) => report.blocks_whole += 1,
-            Err(error) => report.add(file, error),
+            Err(error) => report.add(file, error)?,
         }
         report.bytes_read = report.bytes_read.saturating_add(block.bytes);
         progress(report.bytes_read);
     }
+    Ok(())
 }
 
 /// Checks that a block's hashes are sorted and within its range, which a restore relies on.

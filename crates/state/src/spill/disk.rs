@@ -29,6 +29,11 @@ impl SpillDisk {
         Arc::new(Self { directory: directory.into(), limit, used: AtomicU64::new(0), written: AtomicU64::new(0) })
     }
 
+    /// Returns a disk in the same directory whose files count only towards `limit`.
+    pub(super) fn with_separate_limit(&self, limit: u64) -> Arc<Self> {
+        Self::new(&self.directory, limit)
+    }
+
     /// Returns the number of bytes currently stored.
     pub fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)

@@ -54,7 +54,7 @@ pub fn write_spilled(
     let mut files = Vec::new();
     let mut to = Destination { store, prefix, wanted, written: &mut files };
     let written = spilled.iter().try_for_each(|spilled| spilled.write(None, &|_| false, &mut to));
-    if let Err(error) = written.and_then(|()| store.sync()) {
+    if let Err(error) = written.and_then(|()| store.flush()) {
         // If this fails too, the files are cleaned up later with the snapshot.
         let _swept_later = delete_files(store, &files);
         return Err(error);

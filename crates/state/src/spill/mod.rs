@@ -8,6 +8,7 @@
 //! Runs are never synced and do not outlive the process. Durability comes from snapshots, which are written from the
 //! runs.
 
+mod cache;
 mod disk;
 mod eviction;
 mod filter;
@@ -21,6 +22,7 @@ mod tests;
 mod timers;
 mod unrestored;
 
+pub use cache::RestoreStores;
 pub use disk::SpillDisk;
 pub use eviction::Evicted;
 pub(crate) use frozen::Destination;

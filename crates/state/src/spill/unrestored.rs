@@ -30,15 +30,20 @@ pub struct StoredTables {
 }
 
 impl StoredTables {
-    /// Reads the schemas of the tables that have rows in `range`. `parts` has one element for each former subtask. Blocks.
+    /// Reads the schemas of the tables that have rows in `range`. `parts` has one element for each former subtask,
+    /// and `store` is the open `directory`. Blocks.
     ///
     /// # Errors
     /// Those of [`TableReader::open`].
-    pub fn open(directory: &str, parts: &[OperatorSnapshot], range: KeyRange) -> Result<Self> {
-        let store = open_store(directory)?;
+    pub fn open(
+        store: &dyn SnapshotStore,
+        directory: &str,
+        parts: &[OperatorSnapshot],
+        range: KeyRange,
+    ) -> Result<Self> {
         let mut schemas = BTreeMap::new();
         for table in table_names(parts) {
-            if let Some(reader) = TableReader::open(store.as_ref(), parts, table, range)? {
+            if let Some(reader) = TableReader::open(store, parts, table, range)? {
                 schemas.insert(table.to_owned(), reader.schema());
             }
         }
@@ -88,7 +93,7 @@ impl UnrestoredKeys {
             files.extend(self.copy_table(File { store, path, table: table.clone(), fields, writer: None }, wanted)?);
             Ok(())
         });
-        if let Err(error) = written.and_then(|()| store.sync()) {
+        if let Err(error) = written.and_then(|()| store.flush()) {
             // If the deletion fails too, the files are cleaned up later with the snapshot.
             let _swept_later = delete_files(store, &files);
             return Err(error);

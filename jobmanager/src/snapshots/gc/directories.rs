@@ -1,16 +1,16 @@
 //! Lists, inspects and removes snapshot directories. All functions do blocking I/O.
 
-use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use weir_coordination::metadata::SnapshotEntry;
 use weir_state::manifest::{delete_snapshot, read_manifest};
 use weir_state::open_directory;
-use weir_state::store::{Kind, SnapshotDirectory, Usage};
+use weir_state::store::{Kind, Usage};
 use weir_types::ids::{ClusterId, JobId, SnapshotId};
+use weir_types::location::Location;
 use weir_types::{Code, Result};
 
-use crate::snapshots::storage::remove_if_empty;
+use crate::snapshots::storage::{remove_if_empty, valid_manifest};
 
 /// The result of inspecting a snapshot directory.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,41 +24,42 @@ pub(super) struct Look {
 }
 
 /// Lists the checkpoint directories `<root>/<job>/<snapshot>`. A missing root is treated as empty.
-pub(super) fn checkpoints_below(root: &Path) -> Vec<(JobId, SnapshotId, PathBuf)> {
+pub(super) fn checkpoints_below(root: &Location) -> Result<Vec<(JobId, SnapshotId, Location)>> {
     let mut found = Vec::new();
-    for (job, path) in directories(root) {
+    for (job, path) in directories(root)? {
         let Ok(job) = JobId::new(job) else { continue };
-        for (checkpoint, path) in directories(&path) {
+        for (checkpoint, path) in directories(&path)? {
             if let Ok(snapshot) = SnapshotId::new(checkpoint) {
                 found.push((job.clone(), snapshot, path));
             }
         }
     }
-    found
+    Ok(found)
 }
 
 /// Lists the savepoint directories `<root>/savepoint-…`.
-pub(super) fn savepoints_below(root: &Path) -> Vec<(SnapshotId, PathBuf)> {
-    let named = |(name, path): (String, PathBuf)| {
+pub(super) fn savepoints_below(root: &Location) -> Result<Vec<(SnapshotId, Location)>> {
+    let named = |(name, path): (String, Location)| {
         let rest = name.strip_prefix("savepoint-")?;
         SnapshotId::new(format!("sp-{rest}")).ok().map(|snapshot| (snapshot, path))
     };
-    directories(root).into_iter().filter_map(named).collect()
+    Ok(directories(root)?.into_iter().filter_map(named).collect())
 }
 
-/// Lists the subdirectories of `path`. An unreadable directory is treated as empty.
-pub(super) fn directories(path: &Path) -> Vec<(String, PathBuf)> {
-    let names = open(path).and_then(|directory| directory.directories()).unwrap_or_default();
-    names.into_iter().map(|name| (name.clone(), path.join(name))).collect()
+/// Lists the subdirectories of `path`.
+pub(super) fn directories(path: &Location) -> Result<Vec<(String, Location)>> {
+    let names = empty_if_unreadable(open_directory(path).directories())?;
+    Ok(names.into_iter().map(|name| (name.clone(), path.join(&name))).collect())
 }
 
 /// Lists the names of the regular files in `path`.
-pub(super) fn files(path: &Path) -> Vec<String> {
-    open(path).and_then(|directory| directory.list()).unwrap_or_default()
+pub(super) fn files(path: &Location) -> Result<Vec<String>> {
+    empty_if_unreadable(open_directory(path).list())
 }
 
-fn open(path: &Path) -> Result<Box<dyn SnapshotDirectory>> {
-    open_directory(&path.to_string_lossy())
+/// Treats an unreadable directory as empty, but reports the outage of a bucket.
+fn empty_if_unreadable(listed: Result<Vec<String>>) -> Result<Vec<String>> {
+    listed.or_else(|error| if error.code == Code::Unavailable { Err(error) } else { Ok(Vec::new()) })
 }
 
 /// Inspects a directory that is named after `snapshot`. `known` means that the name alone proves that it belongs to
@@ -66,14 +67,15 @@ fn open(path: &Path) -> Result<Box<dyn SnapshotDirectory>> {
 ///
 /// # Errors
 /// `NOT_FOUND` if the directory no longer exists, or `IO`.
-pub(super) fn look(cluster: &ClusterId, snapshot: &SnapshotId, known: bool, path: &Path) -> Result<Look> {
-    let directory = open(path)?;
+pub(super) fn look(cluster: &ClusterId, snapshot: &SnapshotId, known: bool, path: &Location) -> Result<Look> {
+    let directory = open_directory(path);
     let Usage { bytes, changed } = directory.usage()?;
     let foreign = match read_manifest(directory.as_ref()) {
         Ok(manifest) if manifest.cluster != *cluster => Some(format!("cluster {} wrote it", manifest.cluster)),
         Ok(manifest) if manifest.snapshot != *snapshot => Some(format!("it is a copy of {}", manifest.snapshot)),
         Ok(_) => None,
         Err(error) if error.code == Code::Corrupt || error.code == Code::Unsupported => Some(error.to_string()),
+        Err(error) if error.code == Code::Unavailable => return Err(error),
         Err(_) if known => None,
         Err(_) => Some("it has no manifest, and its name matches no job id of this cluster".to_owned()),
     };
@@ -83,10 +85,10 @@ pub(super) fn look(cluster: &ClusterId, snapshot: &SnapshotId, known: bool, path
 
 /// Removes a snapshot's files and directory. For a checkpoint, also removes the job's directory if it is then empty.
 /// Returns `false` if the snapshot's directory remains because it contains unrelated files.
-pub(super) fn remove(path: &Path, checkpoint: bool) -> Result<bool> {
-    let gone = delete_snapshot(open(path)?.as_ref())?;
+pub(super) fn remove(path: &Location, checkpoint: bool) -> Result<bool> {
+    let gone = delete_snapshot(open_directory(path).as_ref())?;
     if checkpoint {
-        remove_if_empty(path.parent());
+        remove_if_empty(path.parent().as_ref());
     }
     Ok(gone)
 }
@@ -94,9 +96,9 @@ pub(super) fn remove(path: &Path, checkpoint: bool) -> Result<bool> {
 /// Returns whether a failed savepoint has left a directory. A directory with a valid manifest belongs to another
 /// snapshot and does not count.
 pub(super) fn has_remains(entry: &SnapshotEntry) -> Result<bool> {
-    let directory = open_directory(&entry.directory)?;
+    let directory = open_directory(&entry.directory.parse()?);
     let is_there = directory.kind().is_ok_and(|kind| kind == Kind::Directory);
-    Ok(is_there && read_manifest(directory.as_ref()).is_err())
+    Ok(is_there && valid_manifest(directory.as_ref())?.is_none())
 }
 
 #[cfg(test)]
@@ -117,10 +119,10 @@ mod tests {
         std::fs::create_dir_all(root.path().join("job/chk-job-1")).unwrap();
         std::fs::write(root.path().join("job/file"), "").unwrap();
         assert_eq!(
-            checkpoints_below(root.path()),
-            [(job("job"), snapshot("chk-job-1"), root.path().join("job/chk-job-1"))]
+            checkpoints_below(&root.path().into()).unwrap(),
+            [(job("job"), snapshot("chk-job-1"), root.path().join("job/chk-job-1").into())]
         );
-        assert_eq!(checkpoints_below(&root.path().join("nothing")), []);
+        assert_eq!(checkpoints_below(&root.path().join("nothing").into()).unwrap(), []);
     }
 
     #[test]
@@ -130,7 +132,10 @@ mod tests {
         std::fs::create_dir(root.path().join("savepoint-job-7")).unwrap();
         std::fs::create_dir(root.path().join("mine")).unwrap();
         std::os::unix::fs::symlink(elsewhere.path(), root.path().join("savepoint-job-8")).unwrap();
-        assert_eq!(savepoints_below(root.path()), [(snapshot("sp-job-7"), root.path().join("savepoint-job-7"))]);
+        assert_eq!(
+            savepoints_below(&root.path().into()).unwrap(),
+            [(snapshot("sp-job-7"), root.path().join("savepoint-job-7").into())]
+        );
     }
 
     #[test]
@@ -138,11 +143,11 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         std::fs::write(root.path().join("a.arrow"), "12345").unwrap();
         let cluster = ClusterId::new("c").unwrap();
-        let known = look(&cluster, &snapshot("sp-job-7"), true, root.path()).unwrap();
+        let known = look(&cluster, &snapshot("sp-job-7"), true, &root.path().into()).unwrap();
         assert_eq!((known.bytes, known.foreign), (5, None));
-        let unknown = look(&cluster, &snapshot("sp-job-7"), false, root.path()).unwrap();
+        let unknown = look(&cluster, &snapshot("sp-job-7"), false, &root.path().into()).unwrap();
         assert!(unknown.foreign.is_some());
-        let gone = look(&cluster, &snapshot("sp-job-7"), true, &root.path().join("gone")).unwrap_err();
+        let gone = look(&cluster, &snapshot("sp-job-7"), true, &root.path().join("gone").into()).unwrap_err();
         assert_eq!(gone.code, Code::NotFound);
     }
 }

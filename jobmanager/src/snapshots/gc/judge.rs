@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::{Path, PathBuf};
 
 use weir_coordination::checkpoint::short;
 use weir_coordination::metadata::{SnapshotEntry, State};
 use weir_state::store::SHARED_DIRECTORY;
 use weir_types::group::{CheckpointOwner, GroupCheckpointState, GroupInfo};
 use weir_types::ids::{GroupName, JobId, PinHolder, SnapshotId};
+use weir_types::location::Location;
 use weir_types::snapshot::{SnapshotKind, SnapshotState};
 use weir_types::stream::StreamName;
 
@@ -20,9 +20,9 @@ pub(super) struct Inventory {
     pub(super) groups: Vec<GroupInfo>,
     pub(super) pins: Vec<(StreamName, PinHolder)>,
     /// Directories of checkpoints: `<root>/<job>/<snapshot>`.
-    pub(super) checkpoints: Vec<(JobId, SnapshotId, PathBuf)>,
+    pub(super) checkpoints: Vec<(JobId, SnapshotId, Location)>,
     /// The directories under the savepoint root that are named like savepoints.
-    pub(super) savepoints: Vec<(SnapshotId, PathBuf)>,
+    pub(super) savepoints: Vec<(SnapshotId, Location)>,
     /// Directories of jobs: `<root>/<job>`.
     pub(super) jobs: Vec<JobDirectory>,
 }
@@ -37,7 +37,7 @@ pub(super) struct References {
     /// The completed savepoints in `kept`. Pins retain their cuts, so they need no reader group checkpoint.
     pub(super) savepoints: BTreeSet<SnapshotId>,
     /// The directories of the `kept` snapshots, and those from which running jobs were restored.
-    pub(super) directories: BTreeSet<PathBuf>,
+    pub(super) directories: BTreeSet<Location>,
     pub(super) failed_savepoints: Vec<SnapshotEntry>,
     pub(super) shared: KnownShared,
 }
@@ -49,16 +49,16 @@ pub(super) enum Garbage {
     GroupCheckpoint(GroupName, JobId, SnapshotId, GroupCheckpointState),
     Pin(StreamName, PinHolder),
     /// A checkpoint's directory.
-    Checkpoint(SnapshotId, PathBuf),
+    Checkpoint(SnapshotId, Location),
     /// A savepoint's directory. Users copy and move savepoints, so it must be inspected to tell whether it is the
     /// original.
-    Savepoint(SnapshotId, PathBuf),
+    Savepoint(SnapshotId, Location),
     /// The remains of a failed savepoint, in whichever directory the user chose.
     Failed(Box<SnapshotEntry>),
     /// A shared file that no checkpoint references, given by the job's directory and the file name.
-    Shared(PathBuf, String),
+    Shared(Location, String),
     /// The empty checkpoint directory of an ended job.
-    Empty(PathBuf),
+    Empty(Location),
 }
 
 impl References {
@@ -74,7 +74,11 @@ impl References {
             jobs: state.jobs.values().map(|job| (job.id.clone(), job.state.is_terminal())).collect(),
             kept: kept().map(|entry| entry.id.clone()).collect(),
             savepoints: savepoints.map(|entry| entry.id.clone()).collect(),
-            directories: kept().map(|entry| &entry.directory).chain(restored).map(PathBuf::from).collect(),
+            directories: kept()
+                .map(|entry| &entry.directory)
+                .chain(restored)
+                .filter_map(|directory| directory.parse().ok())
+                .collect(),
             failed_savepoints: entries()
                 .filter(|entry| failed(entry) && entry.kind == SnapshotKind::Savepoint)
                 .cloned()
@@ -125,10 +129,10 @@ impl Garbage {
     }
 
     /// Returns the path if the resource is a snapshot's directory.
-    pub(super) fn directory(&self) -> Option<PathBuf> {
+    pub(super) fn directory(&self) -> Option<Location> {
         match self {
             Garbage::Checkpoint(_, path) | Garbage::Savepoint(_, path) => Some(path.clone()),
-            Garbage::Failed(entry) => Some(PathBuf::from(&entry.directory)),
+            Garbage::Failed(entry) => entry.directory.parse().ok(),
             _ => None,
         }
     }
@@ -140,10 +144,10 @@ impl fmt::Display for Garbage {
             Garbage::Group(group, _) => write!(f, "{group}"),
             Garbage::GroupCheckpoint(group, _, snapshot, _) => write!(f, "{group}/{snapshot}"),
             Garbage::Pin(stream, holder) => write!(f, "{stream}: {holder}"),
-            Garbage::Checkpoint(_, path) | Garbage::Savepoint(_, path) => write!(f, "{}", path.display()),
+            Garbage::Checkpoint(_, path) | Garbage::Savepoint(_, path) => write!(f, "{path}"),
             Garbage::Failed(entry) => f.write_str(&entry.directory),
-            Garbage::Shared(path, name) => write!(f, "{}", path.join(SHARED_DIRECTORY).join(name).display()),
-            Garbage::Empty(path) => write!(f, "{}", path.display()),
+            Garbage::Shared(path, name) => write!(f, "{}", path.join(SHARED_DIRECTORY).join(name)),
+            Garbage::Empty(path) => write!(f, "{path}"),
         }
     }
 }
@@ -181,15 +185,17 @@ pub(super) fn garbage(found: &Inventory, known: &References) -> Vec<Garbage> {
             garbage.push(Garbage::Checkpoint(snapshot.clone(), path.clone()));
         }
     }
-    let failed: BTreeSet<PathBuf> =
-        known.failed_savepoints.iter().map(|entry| PathBuf::from(&entry.directory)).collect();
+    let failed: BTreeSet<Location> =
+        known.failed_savepoints.iter().filter_map(|entry| entry.directory.parse().ok()).collect();
     for (snapshot, path) in &found.savepoints {
         if unused(snapshot, path) && !failed.contains(path) {
             garbage.push(Garbage::Savepoint(snapshot.clone(), path.clone()));
         }
     }
-    let failed =
-        known.failed_savepoints.iter().filter(|entry| !known.directories.contains(Path::new(&entry.directory)));
+    let failed = known
+        .failed_savepoints
+        .iter()
+        .filter(|entry| Location::parse(&entry.directory).is_ok_and(|path| !known.directories.contains(&path)));
     garbage.extend(failed.cloned().map(|entry| Garbage::Failed(Box::new(entry))));
     garbage.extend(strays(&found.jobs, &known.shared, &known.jobs));
     garbage
@@ -201,6 +207,10 @@ mod tests {
     use weir_types::stream::StreamCut;
 
     use super::*;
+
+    fn local(path: impl Into<std::path::PathBuf>) -> Location {
+        Location::Local(path.into())
+    }
 
     fn job(name: &str) -> JobId {
         JobId::new(name).unwrap()
@@ -243,7 +253,7 @@ mod tests {
             jobs: BTreeMap::from([(job("aaaaaaaa1"), false), (job("bbbbbbbb1"), true)]),
             kept: ["chk-aaaaaaaa-3", "sp-aaaaaaaa-4", "sp-aaaaaaaa-5", "sp-bbbbbbbb-2"].map(snapshot).into(),
             savepoints: ["sp-aaaaaaaa-4", "sp-bbbbbbbb-2"].map(snapshot).into(),
-            directories: [PathBuf::from("/savepoints/savepoint-aaaaaaaa-9")].into(),
+            directories: [local("/savepoints/savepoint-aaaaaaaa-9")].into(),
             failed_savepoints: Vec::new(),
             shared: KnownShared::default(),
         }
@@ -286,7 +296,7 @@ mod tests {
     fn pins_and_directories_are_garbage_unless_catalogued_or_foreign() {
         let stream: StreamName = "s/t".parse().unwrap();
         let pin = |holder: &str| (stream.clone(), PinHolder::new(holder).unwrap());
-        let directory = |of: &str, id: &str| (job(of), snapshot(id), PathBuf::from(format!("/snapshots/{of}/{id}")));
+        let directory = |of: &str, id: &str| (job(of), snapshot(id), local(format!("/snapshots/{of}/{id}")));
         let found = Inventory {
             pins: [
                 "aaaaaaaa1",
@@ -307,12 +317,12 @@ mod tests {
                 directory("cccccccc1", "chk-cccccccc-1"),
             ],
             savepoints: ["aaaaaaaa-9", "aaaaaaaa-8", "cccccccc-1", "bbbbbbbb-2"]
-                .map(|rest| (snapshot(&format!("sp-{rest}")), PathBuf::from(format!("/savepoints/savepoint-{rest}"))))
+                .map(|rest| (snapshot(&format!("sp-{rest}")), local(format!("/savepoints/savepoint-{rest}"))))
                 .into(),
             ..Inventory::default()
         };
         let savepoint = |rest: &str| {
-            Garbage::Savepoint(snapshot(&format!("sp-{rest}")), PathBuf::from(format!("/savepoints/savepoint-{rest}")))
+            Garbage::Savepoint(snapshot(&format!("sp-{rest}")), local(format!("/savepoints/savepoint-{rest}")))
         };
         assert_eq!(
             garbage(&found, &known()),
@@ -320,7 +330,7 @@ mod tests {
                 Garbage::Pin(stream.clone(), PinHolder::new("bbbbbbbb1").unwrap()),
                 Garbage::Pin(stream.clone(), PinHolder::new("chk-aaaaaaaa-2").unwrap()),
                 Garbage::Pin(stream.clone(), PinHolder::new("chk-bbbbbbbb-1").unwrap()),
-                Garbage::Checkpoint(snapshot("chk-aaaaaaaa-2"), PathBuf::from("/snapshots/aaaaaaaa1/chk-aaaaaaaa-2")),
+                Garbage::Checkpoint(snapshot("chk-aaaaaaaa-2"), local("/snapshots/aaaaaaaa1/chk-aaaaaaaa-2")),
                 // The snapshot that a running job was restored from is never garbage, even if it is not in the
                 // catalogue.
                 savepoint("aaaaaaaa-8"),

@@ -10,7 +10,6 @@ mod judge;
 mod shared_files;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,10 +17,12 @@ use tokio::sync::Notify;
 use weir_proto::pb::client::v1 as pb;
 use weir_replication::Node;
 use weir_service::Shutdown;
+use weir_state::store::upload_target;
 use weir_store_client::StoreClient;
 use weir_types::backoff::Backoff;
 use weir_types::group::GroupCheckpointState;
 use weir_types::ids::ClusterId;
+use weir_types::location::{Location, is_object_url};
 use weir_types::stream::StreamName;
 use weir_types::{Code, Error, Result};
 
@@ -33,6 +34,8 @@ use judge::{Garbage, Inventory, References};
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The delay between a notification and the collection, which lets the regular cleanup finish first.
 const SETTLE: Duration = Duration::from_millis(500);
+/// The same delay if checkpoints are in a bucket, where each listing is a billed request.
+const SETTLE_IN_BUCKET: Duration = Duration::from_secs(10);
 /// The default time for which a directory must be unmodified before a user-requested collection removes it.
 const OLDER_THAN: Duration = Duration::from_secs(600);
 
@@ -53,6 +56,7 @@ pub(crate) struct Collector {
 impl Collector {
     /// Runs until `shutdown` is requested.
     pub(crate) async fn run(self, shutdown: Shutdown) {
+        let delay = if is_object_url(&self.checkpoint_root) { SETTLE_IN_BUCKET } else { SETTLE };
         let mut backoff = Backoff::default();
         loop {
             let pause = match self.collect().await {
@@ -70,7 +74,7 @@ impl Collector {
             };
             let asked = async {
                 self.garbage.notified().await;
-                tokio::time::sleep(SETTLE).await;
+                tokio::time::sleep(delay).await;
             };
             tokio::select! {
                 () = shutdown.requested() => return,
@@ -186,10 +190,10 @@ impl Collector {
     }
 
     async fn found(&self) -> Result<Inventory> {
-        let roots = (PathBuf::from(&self.checkpoint_root), PathBuf::from(&self.savepoint_root));
+        let roots = (Location::parse(&self.checkpoint_root)?, Location::parse(&self.savepoint_root)?);
         let (jobs, checkpoints, savepoints) = storage::blocking(move || {
-            let jobs = shared_files::job_directories(&roots.0);
-            Ok((jobs, directories::checkpoints_below(&roots.0), directories::savepoints_below(&roots.1)))
+            let jobs = shared_files::job_directories(&roots.0)?;
+            Ok((jobs, directories::checkpoints_below(&roots.0)?, directories::savepoints_below(&roots.1)?))
         })
         .await?;
         let streams: BTreeSet<StreamName> = self.node.read(|machine| {
@@ -228,7 +232,10 @@ impl Collector {
             Garbage::Shared(of_the_job, name) => {
                 let of_the_job = of_the_job.clone();
                 let stray = name.clone();
-                storage::blocking(move || storage::delete_shared_files(&of_the_job, |name| name == stray)).await?;
+                storage::blocking(move || {
+                    storage::delete_shared_files(&of_the_job, |name| name == upload_target(&stray))
+                })
+                .await?;
             }
             Garbage::Empty(of_the_job) => {
                 let of_the_job = of_the_job.clone();
@@ -237,7 +244,7 @@ impl Collector {
             Garbage::Failed(entry) => {
                 let entry = entry.clone();
                 return storage::blocking(move || {
-                    Ok(directories::has_remains(&entry)? && directories::remove(entry.directory.as_ref(), false)?)
+                    Ok(directories::has_remains(&entry)? && directories::remove(&entry.directory.parse()?, false)?)
                 })
                 .await;
             }
@@ -245,7 +252,7 @@ impl Collector {
         Ok(true)
     }
 
-    async fn sweep(&self, path: PathBuf, checkpoint: bool) -> Result<bool> {
+    async fn sweep(&self, path: Location, checkpoint: bool) -> Result<bool> {
         storage::blocking(move || directories::remove(&path, checkpoint)).await
     }
 }

@@ -2,11 +2,12 @@
 //! listing does I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
 
 use weir_coordination::metadata::State;
-use weir_state::store::SHARED_DIRECTORY;
+use weir_state::store::{SHARED_DIRECTORY, upload_target};
+use weir_types::Result;
 use weir_types::ids::{JobId, SnapshotId};
+use weir_types::location::Location;
 use weir_types::snapshot::{SnapshotState, shared_file_writer};
 
 use super::directories::{directories, files};
@@ -16,10 +17,10 @@ use super::judge::Garbage;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct JobDirectory {
     pub(super) job: JobId,
-    pub(super) path: PathBuf,
+    pub(super) path: Location,
     /// The files that checkpoints share.
     pub(super) shared: Vec<String>,
-    /// Whether the directory contains nothing except the directory of shared files.
+    /// Whether the directory is local and contains nothing except the directory of shared files.
     pub(super) bare: bool,
 }
 
@@ -50,14 +51,16 @@ impl KnownShared {
 }
 
 /// Lists the job directories `<root>/<job>`. A missing root is treated as empty.
-pub(super) fn job_directories(root: &Path) -> Vec<JobDirectory> {
+pub(super) fn job_directories(root: &Location) -> Result<Vec<JobDirectory>> {
     let mut found = Vec::new();
-    for (job, path) in directories(root) {
+    for (job, path) in directories(root)? {
         let Ok(job) = JobId::new(job) else { continue };
-        let bare = files(&path).is_empty() && directories(&path).iter().all(|(name, _)| name == SHARED_DIRECTORY);
-        found.push(JobDirectory { job, shared: files(&path.join(SHARED_DIRECTORY)), path, bare });
+        let bare = path.is_local()
+            && files(&path)?.is_empty()
+            && directories(&path)?.iter().all(|(name, _)| name == SHARED_DIRECTORY);
+        found.push(JobDirectory { job, shared: files(&path.join(SHARED_DIRECTORY))?, path, bare });
     }
-    found
+    Ok(found)
 }
 
 /// Returns the garbage in the job directories. `jobs` maps each job to whether it has ended.
@@ -65,7 +68,7 @@ pub(super) fn strays(found: &[JobDirectory], known: &KnownShared, jobs: &BTreeMa
     let mut garbage = Vec::new();
     for JobDirectory { job, path, shared, bare } in found {
         let Some(ended) = jobs.get(job) else { continue };
-        let strays = shared.iter().filter(|name| !known.is_named(job, name));
+        let strays = shared.iter().filter(|name| !known.is_named(job, upload_target(name)));
         garbage.extend(strays.map(|name| Garbage::Shared(path.clone(), name.clone())));
         if *ended && *bare && shared.is_empty() {
             garbage.push(Garbage::Empty(path.clone()));
@@ -84,7 +87,15 @@ mod tests {
         let job = |name: &str| JobId::new(name).unwrap();
         let shared = root.path().join("a/shared");
         std::fs::create_dir_all(&shared).unwrap();
-        for name in ["chk-a-1+kept", "chk-a-1+stray", "chk-a-2+new", "chk-a-0+late", "notes.txt"] {
+        for name in [
+            "chk-a-1+kept",
+            "chk-a-1+stray",
+            "chk-a-2+new",
+            "chk-a-0+late",
+            "notes.txt",
+            ".chk-a-2+big.upload",
+            ".chk-a-0+big.upload",
+        ] {
             std::fs::write(shared.join(name), "").unwrap();
         }
         for empty in ["b/shared", "c/shared", "d"] {
@@ -98,10 +109,13 @@ mod tests {
             in_flight: [SnapshotId::new("chk-a-2").unwrap()].into(),
         };
         let jobs = [("a", false), ("b", true), ("c", true), ("d", true)].map(|(name, ended)| (job(name), ended)).into();
-        let stray = |name: &str| Garbage::Shared(root.path().join("a"), name.to_owned());
-        let mut found = strays(&job_directories(root.path()), &known, &jobs);
+        let stray = |name: &str| Garbage::Shared(root.path().join("a").into(), name.to_owned());
+        let mut found = strays(&job_directories(&root.path().into()).unwrap(), &known, &jobs);
         found.sort_by_key(ToString::to_string);
-        let empty = |name: &str| Garbage::Empty(root.path().join(name));
-        assert_eq!(found, [stray("chk-a-0+late"), stray("chk-a-1+stray"), empty("b"), empty("d")]);
+        let empty = |name: &str| Garbage::Empty(root.path().join(name).into());
+        assert_eq!(
+            found,
+            [stray(".chk-a-0+big.upload"), stray("chk-a-0+late"), stray("chk-a-1+stray"), empty("b"), empty("d")]
+        );
     }
 }

@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::info;
 use weir_state::memory::Memory;
-use weir_state::spill::{StoredTables, UnrestoredKeys};
-use weir_state::{RestoredRows, StateReader, open_store};
+use weir_state::spill::{RestoreStores, SpillDisk, StoredTables, UnrestoredKeys};
+use weir_state::{RestoredRows, StateReader};
 use weir_types::error::Facts;
 use weir_types::ids::OperatorUid;
 use weir_types::key_range::KeyRange;
@@ -61,10 +61,12 @@ impl StoredState {
         blocks.filter(|block| block.hashes.overlaps(self.range)).fold(0, |rows, block| rows.saturating_add(block.rows))
     }
 
-    fn open(&self, memory: &Memory) -> Result<(StateReader, StateReader, StoredTables)> {
-        let store = open_store(&self.directory)?;
-        let reader = || StateReader::open(store.as_ref(), &self.parts, self.range, memory);
-        Ok((reader()?, reader()?, StoredTables::open(&self.directory, &self.parts, self.range)?))
+    fn open(&self, disk: &SpillDisk, memory: &Memory) -> Result<(StateReader, StateReader, StoredTables)> {
+        let stores = RestoreStores::open(&self.directory.parse()?, disk);
+        // The lookup reader opens the files first, which puts their headers into the cache.
+        let lookup = StateReader::open(stores.lookup.as_ref(), &self.parts, self.range, memory)?;
+        let scan = StateReader::open(stores.scan.as_ref(), &self.parts, self.range, memory)?;
+        Ok((scan, lookup, StoredTables::open(stores.scan.as_ref(), &self.directory, &self.parts, self.range)?))
     }
 }
 
@@ -146,7 +148,8 @@ impl Restoring {
         let started = Instant::now();
         let stored = Arc::new(stored);
         let shared = Arc::clone(&stored);
-        let opening = space.start(move || shared.open(&memory).map_err(|error| shared.blame(error)));
+        let disk = Arc::clone(&space.disk);
+        let opening = space.start(move || shared.open(&disk, &memory).map_err(|error| shared.blame(error)));
         let (scan, reader, tables) = opening.join().await?;
         let mut restoring = Self {
             space: Arc::clone(space),

@@ -8,9 +8,12 @@ use std::io;
 use std::time::SystemTime;
 
 use rustix::io::Errno;
-use weir_types::{Error, Result, location};
+use weir_storage::Storage;
+use weir_types::location::Location;
+use weir_types::{Error, Result};
 
-use super::{LocalDirectory, SnapshotStore, disk_error, ensure, io_error, sync_directory};
+use super::local::{ensure, io_error, sync_directory};
+use super::{BucketDirectory, LocalDirectory, SnapshotStore, disk_error};
 
 /// The type of the file system entry at a directory's path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +62,10 @@ pub trait SnapshotDirectory: SnapshotStore {
     fn place(&self) -> Option<String>;
 
     /// Returns whether the directory contains the marker file `mark`.
-    fn is_marked(&self, mark: &str) -> bool;
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if a bucket does not respond.
+    fn is_marked(&self, mark: &str) -> Result<bool>;
 
     /// Durably creates the marker file `mark`, and the directory if necessary.
     ///
@@ -68,12 +74,12 @@ pub trait SnapshotDirectory: SnapshotStore {
     fn mark(&self, mark: &str) -> Result<()>;
 }
 
-/// Opens the directory at `location`, which is a path or a `file://` URL.
-///
-/// # Errors
-/// `UNSUPPORTED` for other URL schemes.
-pub fn open_directory(location: &str) -> Result<Box<dyn SnapshotDirectory>> {
-    Ok(Box::new(LocalDirectory::new(location::path(location)?)))
+/// Opens the directory at `location`, with the credentials of this process. Performs no I/O.
+pub fn open_directory(location: &Location) -> Box<dyn SnapshotDirectory> {
+    match location.as_local() {
+        Some(path) => Box::new(LocalDirectory::new(path)),
+        None => Box::new(BucketDirectory::new(Storage::process(), location.clone())),
+    }
 }
 
 impl SnapshotDirectory for LocalDirectory {
@@ -122,8 +128,8 @@ impl SnapshotDirectory for LocalDirectory {
         fs::canonicalize(&self.path).ok().map(|path| path.display().to_string())
     }
 
-    fn is_marked(&self, mark: &str) -> bool {
-        self.path.join(mark).exists()
+    fn is_marked(&self, mark: &str) -> Result<bool> {
+        Ok(self.path.join(mark).exists())
     }
 
     fn mark(&self, mark: &str) -> Result<()> {
@@ -157,7 +163,7 @@ mod tests {
         symlink(path("savepoint"), path("link")).unwrap();
         symlink(path("ring"), path("ring")).unwrap();
         let long = "x".repeat(300);
-        let kind = |name: &str| open_directory(&path(name)).unwrap().kind().unwrap();
+        let kind = |name: &str| open_directory(&path(name).parse().unwrap()).kind().unwrap();
         let found = ["savepoint", "archive", "link", "ring"].map(kind);
         assert_eq!(found, [Kind::Directory, Kind::Other, Kind::Link, Kind::Link]);
         for name in ["none", "archive/savepoint", "ring/savepoint", &long, &format!("{long}/savepoint"), "\0"] {
@@ -169,7 +175,7 @@ mod tests {
     fn a_link_leads_to_the_place_itself_and_a_copy_is_another_one() {
         let root = tempfile::tempdir().unwrap();
         let path = |name: &str| root.path().join(name).display().to_string();
-        let place = |location: &str| open_directory(location).unwrap().place();
+        let place = |location: &str| open_directory(&location.parse().unwrap()).place();
         fs::create_dir(path("savepoint")).unwrap();
         fs::create_dir(path("copy")).unwrap();
         symlink(path("savepoint"), path("link")).unwrap();
@@ -185,14 +191,14 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let elsewhere = tempfile::tempdir().unwrap();
         let directory = LocalDirectory::new(root.path().join("root"));
-        assert_eq!((directory.directories().unwrap(), directory.is_marked(".mine")), (vec![], false));
+        assert_eq!((directory.directories().unwrap(), directory.is_marked(".mine").unwrap()), (vec![], false));
         directory.mark(".mine").unwrap();
         fs::create_dir(root.path().join("root/b")).unwrap();
         fs::create_dir(root.path().join("root/a")).unwrap();
         fs::write(root.path().join("root/file"), "12345").unwrap();
         symlink(elsewhere.path(), root.path().join("root/link")).unwrap();
         assert_eq!(directory.directories().unwrap(), ["a", "b"]);
-        assert!(directory.is_marked(".mine") && !directory.is_marked(".other"));
+        assert!(directory.is_marked(".mine").unwrap() && !directory.is_marked(".other").unwrap());
         assert!(directory.usage().unwrap().bytes >= 5);
     }
 }
