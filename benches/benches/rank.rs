@@ -111,6 +111,7 @@ fn rank(criterion: &mut Criterion) {
         window_end: None,
         input: RowChanges::Inserts,
         update_before: false,
+        at_end: false,
     };
     let top = RankSpec {
         keys: vec![AUCTION],

@@ -29,6 +29,9 @@ pub(crate) struct SqlArgs {
     /// Set a job option, overriding SET; may be repeated
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
+    /// Run on a temporary local cluster, which is deleted with its tables and streams when the session ends
+    #[arg(long)]
+    pub temporary: bool,
     #[command(flatten)]
     pub owner: OwnerArgs,
     #[command(flatten)]

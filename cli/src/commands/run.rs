@@ -13,6 +13,7 @@ use weir_types::{Code, Error, Result};
 use weir_views::jobs::{Job, SubmittedJob, source_warnings};
 
 use crate::args::{Global, PlanArgs, RunArgs};
+use crate::cluster::file::ClusterFile;
 use crate::commands::{restore_plan, show, snapshots};
 use crate::connect::{self, JobManager, Once};
 use crate::identity::Identity;
@@ -272,6 +273,7 @@ fn request(global: &Global, path: &Path, plan: &PlanArgs) -> Result<pb::SubmitRe
     let sql = read_script(path)?;
     let stem = path.file_stem().and_then(|stem| stem.to_str()).filter(|stem| *stem != "-");
     let mut options = settings(&plan.set)?;
+    add_working_directory(global, &mut options);
     if let Some(parallelism) = plan.parallelism {
         options.insert("parallelism.default".to_owned(), parallelism.to_string());
     }
@@ -290,6 +292,16 @@ fn request(global: &Global, path: &Path, plan: &PlanArgs) -> Result<pb::SubmitRe
         namespace: identity.namespace(&plan.namespace)?.unwrap_or_default(),
         ..pb::SubmitRequest::default()
     })
+}
+
+/// Makes `FROM 'file'` relative to the current directory, if the command addresses the local cluster.
+pub(crate) fn add_working_directory(global: &Global, options: &mut BTreeMap<String, String>) {
+    if let Ok(Some(local)) = ClusterFile::read(&global.dir)
+        && global.jobmanager.as_ref().is_none_or(|address| *address == local.jobmanager)
+        && let Ok(directory) = std::env::current_dir()
+    {
+        options.entry(weir_sql::WORKING_DIRECTORY.to_owned()).or_insert_with(|| directory.display().to_string());
+    }
 }
 
 /// Parses the `--set KEY=VALUE` arguments.

@@ -8,6 +8,7 @@ mod rows;
 mod session;
 mod statements;
 mod table;
+mod temporary;
 
 use std::io::IsTerminal;
 use std::path::Path;
@@ -16,17 +17,32 @@ use weir_types::Result;
 
 use crate::args::Global;
 use crate::args::sql::{Format, SqlArgs};
-use crate::commands::run::{read_script, settings};
+use crate::commands::run::{DML_SYNC, add_working_directory, read_script, settings};
 use crate::identity::Identity;
 use session::{Next, Session};
+use temporary::TemporaryCluster;
 
 /// `weir sql`.
 pub(crate) async fn run(global: &Global, args: SqlArgs) -> Result<()> {
-    let SqlArgs { execute, file, format, changelog, limit, parallelism, set, owner, namespace } = args;
+    if !args.temporary && !temporary::offer(global).await? {
+        return run_session(global, args).await;
+    }
+    let cluster = TemporaryCluster::start(args.parallelism.unwrap_or(1)).await?;
+    let options = cluster.options(global);
+    let result = tokio::select! {
+        result = run_session(&options, SqlArgs { temporary: true, ..args }) => result,
+        error = temporary::terminated() => Err(error),
+    };
+    result.and(cluster.stop().await)
+}
+
+async fn run_session(global: &Global, args: SqlArgs) -> Result<()> {
+    let SqlArgs { execute, file, format, changelog, limit, parallelism, set, temporary, owner, namespace } = args;
     let identity = Identity::load(global)?;
     let mut options = settings(&set)?;
     options.extend(parallelism.map(|parallelism| ("parallelism.default".to_owned(), parallelism.to_string())));
-    let session = Session {
+    add_working_directory(global, &mut options);
+    let mut session = Session {
         global: global.clone(),
         options,
         owner: identity.owner(&owner)?,
@@ -39,6 +55,10 @@ pub(crate) async fn run(global: &Global, args: SqlArgs) -> Result<()> {
         has_shown: false,
         rows: None,
     };
+    if temporary {
+        // Otherwise the end of the session would abort its last INSERT.
+        session.said.settings.insert(DML_SYNC.to_owned(), "true".to_owned());
+    }
     let scripts = match (file, execute.is_empty()) {
         (Some(file), _) => vec![read_script(&file)?],
         (None, false) => execute,

@@ -16,6 +16,15 @@ pub const TIMESTAMP_UNIT: &str = "json.timestamp-unit";
 pub const TIME_UNIT: &str = "json.time-unit";
 /// The option that gives the unit of numbers in DATE columns.
 pub const DATE_UNIT: &str = "json.date-unit";
+/// The option that rejects CSV values which would lose information, and headers that differ from the table.
+pub const CSV_STRICT: &str = "csv.strict";
+/// The option that rejects JSON values which would lose information, and fields that the table lacks.
+pub const JSON_STRICT: &str = "json.strict";
+/// The option for files in which line breaks do not separate the JSON objects.
+pub const JSON_MULTI_LINE: &str = "json.multi-line";
+/// The internal option in which the planner lists all columns of a strict JSON table, including those that the query
+/// does not read. It is a JSON object with a member for each column, whose value lists the fields of a ROW likewise.
+pub const DECLARED_FIELDS: &str = "$declared-fields";
 
 const ON_ERROR: &str =
     "read invalid values as NULL, and count and skip malformed records, instead of failing the job; default false";
@@ -81,6 +90,16 @@ pub static JSON: Format = Format::new(
                 OptionKind::Boolean,
                 "source: every column must be in every record; default false",
             ),
+            OptionSpec::optional(
+                JSON_STRICT,
+                OptionKind::Boolean,
+                "source: reject unknown fields, and times and integers that their column would round; default false",
+            ),
+            OptionSpec::optional(
+                JSON_MULTI_LINE,
+                OptionKind::Boolean,
+                "file source: objects may span lines or be the elements of one large array; default false",
+            ),
             NUMBERS_COUNT,
             TIME_NUMBERS,
             DATE_NUMBERS,
@@ -100,6 +119,12 @@ pub static CSV: Format = Format {
         "csv",
         &[
             OptionSpec::optional("csv.field-delimiter", OptionKind::Text, "one character; default ','"),
+            OptionSpec::optional(
+                CSV_STRICT,
+                OptionKind::Boolean,
+                "source: reject a header with other names, and times and integers that their column would round; \
+                 default false",
+            ),
             OptionSpec::optional(
                 "csv.quote-character",
                 OptionKind::Text,

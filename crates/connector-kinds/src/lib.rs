@@ -4,8 +4,10 @@
 //!
 //! This file lists all connectors. `CONTRIBUTING.md` explains how to add one.
 
+pub mod file_schema;
 pub mod formats;
 pub mod generated;
+pub mod overwrite;
 pub mod secrets;
 
 pub mod blackhole;

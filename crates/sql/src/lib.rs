@@ -49,7 +49,8 @@ mod show;
 mod planner;
 
 pub use optimize::Joins;
-pub use planner::{PlanContext, Planned, Presentation, TableUse, plan};
-pub use settings::LEGACY_TYPES;
+pub use planner::{PlanContext, PlanStep, Planned, Presentation, TableUse, plan, plan_step};
 pub use settings::names as setting_names;
+pub use settings::{LEGACY_TYPES, WORKING_DIRECTORY};
 pub use syntax::masking::without_secrets;
+pub use tables::inferred::FileSchemas;

@@ -1,6 +1,8 @@
 //! Plans a script statement by statement. Declarations populate the catalog, and the INSERTs become one job.
 
+mod batch;
 mod declare;
+mod describe;
 mod inherited;
 mod jobs;
 mod limits;
@@ -8,19 +10,20 @@ mod presentation;
 mod table_use;
 mod warnings;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Ident, Query, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_functions::budget::{self, Cancellation};
-use weir_types::Result;
 use weir_types::declared::{Declaration, DeclarationChange, Session};
 use weir_types::graph::{ConnectorSpec, JobGraph, SinkSpec, TableRows};
 use weir_types::ids::OperatorUid;
 use weir_types::restore::ClaimMode;
+use weir_types::{Code, Error, Result};
 
 use crate::bind::cast::Assignment;
 use crate::bind::{Context, Scope, Value, malformed_pattern};
@@ -33,15 +36,13 @@ use crate::syntax::table_hints::all_taken;
 use crate::syntax::{
     Insert, Show, Shown, Statement, StatementKind, create_function, legacy, script, table_like, temporary,
 };
+use crate::tables::inferred::{FileSchemas, SchemaRequest};
 use crate::tables::{Catalog, Entry};
 use crate::{explain, show};
 use inherited::{DeclaredStatements, Inherited};
 use jobs::{Boundary, Job};
 pub use presentation::Presentation;
 pub use table_use::TableUse;
-
-/// The approximate memory of one JSON row of a `SHOW` statement, without its strings.
-const SHOWN_ROW_BYTES: usize = 1024;
 
 /// The inputs to planning other than the script.
 #[derive(Clone, Debug, Default)]
@@ -67,6 +68,8 @@ pub struct PlanContext {
     /// The zero-based index of the job to plan if the script has [several](Planned::jobs). With `None`, all are
     /// explained.
     pub job_index: Option<usize>,
+    /// The schemas that [`plan_step`] has requested so far.
+    pub file_schemas: FileSchemas,
     /// The flag with which another thread cancels planning.
     pub cancellation: Cancellation,
 }
@@ -114,6 +117,17 @@ pub struct Planned {
     pub session_tables: Vec<TableUse>,
     /// The tables that the job reads and writes.
     pub tables: Vec<TableUse>,
+    /// The [`PlanContext::file_schemas`] with which the script was planned.
+    pub file_schemas: FileSchemas,
+}
+
+/// The result of one attempt to plan a script that may need the schemas of files.
+#[derive(Debug)]
+pub enum PlanStep {
+    /// The script has been planned.
+    Done(Box<Planned>),
+    /// The caller must infer the schema of this table, add it to [`PlanContext::file_schemas`], and try again.
+    NeedsSchema(TableUse),
 }
 
 /// A bound INSERT.
@@ -123,6 +137,8 @@ struct Write {
     rel: Arc<Rel>,
     /// The location of the table name in the script.
     at: Location,
+    /// Whether batch mode was set for the statement.
+    is_batch: bool,
 }
 
 /// Plans a script.
@@ -131,20 +147,50 @@ struct Write {
 /// `INVALID_SQL`, `INVALID_ARGUMENT` or `UNSUPPORTED`, with the location of the cause in the script as
 /// [`weir_types::error::Facts::Position`]. `CANCELLED` after [`PlanContext::cancellation`] was triggered.
 pub fn plan(script: &str, context: &PlanContext) -> Result<Planned> {
-    limits::run(&context.cancellation, || plan_here(script, context))
+    match plan_step(script, context)? {
+        PlanStep::Done(planned) => Ok(*planned),
+        PlanStep::NeedsSchema(_) => Err(Error::new(Code::Unsupported, "the schema of files cannot be inferred here")
+            .with_hint(
+                "Declare a table with its columns. SHOW CREATE TABLE 'path' in `weir sql` prints the statement.",
+            )),
+    }
 }
 
-fn plan_here(script: &str, context: &PlanContext) -> Result<Planned> {
+/// Plans a script, or requests the first schema of files that `context` lacks.
+///
+/// # Errors
+/// See [`plan`].
+pub fn plan_step(script: &str, context: &PlanContext) -> Result<PlanStep> {
+    limits::run(&context.cancellation, || {
+        let request = Rc::default();
+        let planned = plan_here(script, context, &request);
+        match request.get().cloned() {
+            Some(SchemaRequest { connector, option_sources }) => {
+                Ok(PlanStep::NeedsSchema(TableUse { connector, option_sources }))
+            }
+            None => Ok(PlanStep::Done(Box::new(planned?))),
+        }
+    })
+}
+
+fn plan_here(script: &str, context: &PlanContext, request: &Rc<OnceCell<SchemaRequest>>) -> Result<Planned> {
     let named = Inherited::named_in(script, context);
     let is_all = named.is_all;
-    match plan_after(script, context, named) {
+    match plan_after(script, context, named, request) {
         // Retry with all declarations, because the script may mean one that it does not name exactly.
-        Err(_) if !is_all => plan_after(script, context, Inherited::all(script, context)),
+        Err(_) if !is_all && request.get().is_none() => {
+            plan_after(script, context, Inherited::all(script, context), request)
+        }
         planned => planned,
     }
 }
 
-fn plan_after(script: &str, context: &PlanContext, mut inherited: Inherited<'_>) -> Result<Planned> {
+fn plan_after(
+    script: &str,
+    context: &PlanContext,
+    mut inherited: Inherited<'_>,
+    request: &Rc<OnceCell<SchemaRequest>>,
+) -> Result<Planned> {
     let places = inherited.places();
     let database = places.current().to_owned();
     let own = script::parse(script, places)?;
@@ -161,6 +207,8 @@ fn plan_after(script: &str, context: &PlanContext, mut inherited: Inherited<'_>)
     let built_upon = table_like::built_upon(&statements);
     let own = statements.split_off(before);
     let mut planner = Planner { built_upon, ..Planner::new(context)? };
+    planner.catalog.inference.schemas.clone_from(&context.file_schemas);
+    planner.catalog.inference.request = Rc::clone(request);
     planner.inherit(&inherited, statements);
     inherited.remarks.into_iter().for_each(|remark| planner.catalog.remark(remark));
     for Statement { location, mut kind, hints } in own {
@@ -223,6 +271,7 @@ impl<'a> Planner<'a> {
 
     fn statement(&mut self, statement: &StatementKind, at: Location) -> Result<()> {
         budget::check();
+        self.catalog.inference.working_directory.clone_from(&self.settings.working_directory);
         match statement {
             StatementKind::CreateTable(definition) => {
                 self.create_table(definition, at)?;
@@ -277,46 +326,6 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
-    fn show(&mut self, show: &Show) -> Result<()> {
-        let answer = self.answer(show)?;
-        budget::charge(2 * answer.text.len() + answer.rows.len() * SHOWN_ROW_BYTES);
-        self.shown.text.push_str(&answer.text);
-        self.shown.rows.extend(answer.rows);
-        Ok(())
-    }
-
-    /// Returns the result of a `SHOW` statement.
-    fn answer(&self, show: &Show) -> Result<show::Answer> {
-        let Show { what, like } = show;
-        let unknown =
-            |name: &Ident| Binder::new(&self.catalog, self.time_zone()).no_table(&name.value, name.span.start);
-        Ok(match what {
-            Shown::Names(column, names) => show::names(column, names.iter().map(String::as_str), like),
-            Shown::Tables { database, with_tables } => {
-                show::tables(&self.catalog, (database.as_str(), *with_tables), like)
-            }
-            Shown::Columns(name) => {
-                let found = self.catalog.find(name)?.ok_or_else(|| unknown(name))?;
-                show::columns(&name.value, &found, like)
-            }
-            Shown::Definition(name) => {
-                // `written` also holds the definitions of dropped tables and views.
-                let written = self.catalog.written.get(&name.value);
-                let written = written.filter(|_| self.catalog.entries.contains_key(&name.value));
-                let text = written.map(|written| written.shown.clone()).ok_or_else(|| unknown(name))?;
-                show::Answer { rows: vec![serde_json::json!({ "result": text })], text }
-            }
-            Shown::Function(name) => show::function(name)?,
-            Shown::Functions { with_builtin } => {
-                let builtin =
-                    if *with_builtin { crate::reference::names().map(str::to_lowercase).collect() } else { Vec::new() };
-                let mut names: Vec<&str> = self.catalog.functions.keys().chain(&builtin).map(String::as_str).collect();
-                names.sort_unstable();
-                show::names("function name", names, like)
-            }
-        })
-    }
-
     fn effective(&self) -> Result<Settings> {
         Settings::of(self.context.defaults.iter().chain(&self.set).chain(&self.context.overrides))
     }
@@ -352,8 +361,10 @@ impl<'a> Planner<'a> {
     fn insert(&self, insert: &Insert) -> Result<Write> {
         let at = insert.table.span.start;
         let mut table = self.written_table(&insert.table)?;
-        let binder = Binder::new(&self.catalog, self.time_zone());
-        let query = binder.query(&insert.query, insert.location)?;
+        if insert.overwrites {
+            self.mark_overwritten(&mut table, insert.location)?;
+        }
+        let query = self.written_query(&insert.query, insert.location)?;
         let indices = table.writable();
         let writable: Vec<&Column> = indices.iter().map(|index| &table.columns[*index]).collect();
         let targets = targets(insert, &writable)?;
@@ -408,14 +419,14 @@ impl<'a> Planner<'a> {
             connector.options.insert(SinkSpec::DROPPED_NULLS.to_owned(), dropped_nulls.join("\n"));
         }
         let rel = Arc::new(Rel { kind: Kind::Calc { input: query, predicate: None, exprs }, columns });
-        Ok(Write { table, rel, at })
+        Ok(Write { table, rel, at, is_batch: self.settings.is_batch })
     }
 
     /// Plans a standalone query as an INSERT into an implicit result table.
     fn result(&self, query: &Query, at: Location) -> Result<Write> {
-        let rel = self.as_shown(Binder::new(&self.catalog, self.time_zone()).query(query, at)?, at)?;
+        let rel = self.as_shown(self.written_query(query, at)?, at)?;
         let table = Arc::new(explain::result_table(&rel.columns, at));
-        Ok(Write { table, rel, at })
+        Ok(Write { table, rel, at, is_batch: self.settings.is_batch })
     }
 
     /// Plans a query whose rows go to a client. The client sorts them unless the job sorts them by event time.
@@ -426,7 +437,7 @@ impl<'a> Planner<'a> {
         self.presentation = presentation;
         let mut table = explain::result_table(&rel.columns, at);
         table.connector = weir_connector_kinds::to_client(self.context.client.as_deref().unwrap_or_default());
-        Ok(Write { table: Arc::new(table), rel, at })
+        Ok(Write { table: Arc::new(table), rel, at, is_batch: self.settings.is_batch })
     }
 
     /// Plans a query whose rows the TaskManagers print. From the second query on, rows are prefixed with their table's
@@ -459,7 +470,7 @@ impl<'a> Planner<'a> {
 
     fn finish(self, statements: usize, is_temporary: bool) -> Result<Planned> {
         let (session, changes) = self.session_and_changes(is_temporary);
-        let stored_tables = self.stored_tables(&changes);
+        let stored_tables = self.stored_tables(&changes)?;
         let session_tables = self.session_tables(&session);
         let is_query = self.context.client.is_some()
             && self.writes.iter().any(|write| write.table.connector.kind == weir_connector_kinds::client::KIND);
@@ -491,6 +502,7 @@ impl<'a> Planner<'a> {
         Ok(Planned {
             stored_tables,
             session_tables,
+            file_schemas: self.context.file_schemas.clone(),
             tables: job.as_ref().map(|job| job.tables.clone()).unwrap_or_default(),
             graph: job.map(|job| job.graph),
             jobs: job_count,

@@ -36,6 +36,10 @@ pub(crate) struct Settings {
     pub(crate) plans_anew: bool,
     /// See [`DML_SYNC`].
     pub(crate) is_dml_sync: bool,
+    /// Whether statements run in batch mode, which emits only final results.
+    pub(crate) is_batch: bool,
+    /// See [`WORKING_DIRECTORY`].
+    pub(crate) working_directory: Option<String>,
     restart: restart::Restart,
 }
 
@@ -45,6 +49,9 @@ const DML_SYNC: &str = "table.dml-sync";
 /// The option that restores the behaviour of earlier releases: some decimals are narrower, and writes are not
 /// truncated.
 pub const LEGACY_TYPES: &str = "table.legacy-types";
+
+/// The option for the directory against which `FROM 'file'` resolves a relative path.
+pub const WORKING_DIRECTORY: &str = "sql-client.working-directory";
 
 /// A string option: its key, a description of valid values, and a setter that returns `None` for an invalid value.
 type TextKey = (&'static str, &'static str, fn(&mut Settings, &str) -> Option<()>);
@@ -114,11 +121,14 @@ const TEXTS: &[TextKey] = &[
     }),
     ("execution.state-recovery.claim-mode", CLAIM_MODES, claim_mode),
     ("execution.savepoint-restore-mode", CLAIM_MODES, claim_mode),
-    (
-        "execution.runtime-mode",
-        "'streaming': a job over bounded tables finishes with the same results as in batch mode",
-        |_, value| value.eq_ignore_ascii_case("streaming").then_some(()),
-    ),
+    ("execution.runtime-mode", "'streaming' or 'batch'", |settings, value| {
+        settings.is_batch = value.eq_ignore_ascii_case("batch");
+        is_one_of(value, &["streaming", "batch"])
+    }),
+    (WORKING_DIRECTORY, "a directory", |settings, value| {
+        settings.working_directory = Some(value.to_owned());
+        (!value.is_empty()).then_some(())
+    }),
     ("sql-client.execution.result-mode", "a string", |_, _| Some(())),
     ("table.exec.sink.not-null-enforcer", "'ERROR' or 'DROP'", |settings, value| {
         settings.drops_nulls = value.eq_ignore_ascii_case("DROP");

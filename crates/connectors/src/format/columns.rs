@@ -14,7 +14,7 @@ use weir_functions::types;
 
 use super::json_text::Cursor;
 use super::times::Units;
-use super::{Columns, DecodeError, scalars, times};
+use super::{Columns, DecodeError, scalars, strict, times};
 
 const DOUBTFUL_DATE: &str = "a number in a DATE column gives a date before 1900 or after 2100, so it may not count days; set \
     'json.date-unit' to 'd', 's', 'ms', 'us' or 'ns'";
@@ -38,6 +38,8 @@ pub(super) struct Column {
     nulls: NullsBuilder,
     pub(super) values: Values,
     written: ValueEncoding,
+    /// Whether values that would lose information are rejected. See [`strict`].
+    pub(super) is_strict: bool,
     /// The cached minute of the last parsed timestamp.
     minute: times::Minute,
 }
@@ -101,6 +103,7 @@ impl Column {
             nulls: NullsBuilder::default(),
             values,
             written: ValueEncoding::Counting(Units::default()),
+            is_strict: false,
             minute: times::Minute::default(),
         }
     }
@@ -162,6 +165,9 @@ impl Column {
     }
 
     fn push_parsed(&mut self, text: &str) -> bool {
+        if self.is_strict && strict::loses_information(text, self.field.data_type()) {
+            return false;
+        }
         let fits = match (&mut self.values, self.field.data_type()) {
             (Values::Integers(values, count), _) => push(values, count.of_text(text, &mut self.minute)),
             (Values::Floats(values), of) => push(values, scalars::float(text, *of == DataType::Float32)),
@@ -211,6 +217,9 @@ impl Column {
         let fits = match &mut self.values {
             Values::Integers(values, count) => {
                 let units = if let ValueEncoding::Counting(units) = self.written { units } else { Units::default() };
+                if self.is_strict && !matches!(count, Count::Ones(_)) && units == Units::default() {
+                    return false;
+                }
                 push(values, count.of_number(number, units))
             }
             Values::Booleans(_) | Values::Bytes(..) => return false,
@@ -324,7 +333,8 @@ impl Column {
         let shown: String = value.chars().take(100).collect();
         let cut = if shown.len() < value.len() { "…" } else { "" };
         let what = format!("{shown}{cut} is not a valid {}", types::name(self.field.data_type()));
-        DecodeError::of(what).within(self.name())
+        let error = DecodeError::of(what).within(self.name());
+        if self.is_strict { error.with_hint(strict::HINT) } else { error }
     }
 
     /// Returns whether the column holds dates or times.

@@ -9,6 +9,7 @@ mod tests;
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow_schema::{DataType, SchemaRef};
+use weir_connector_kinds::formats::CSV_STRICT;
 use weir_dataflow::element::RowOp;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
@@ -47,6 +48,8 @@ pub(crate) struct CsvOptions {
     allow_trailing_delimiter: bool,
     /// The first line names the columns and is not a record.
     ignore_first_line: bool,
+    /// See [`CSV_STRICT`].
+    is_strict: bool,
 }
 
 impl CsvOptions {
@@ -82,12 +85,17 @@ impl CsvOptions {
             allow_quoted_nulls: Ambiguity::QuotedNull.is_enabled(spec)?,
             allow_trailing_delimiter: Ambiguity::TrailingDelimiter.is_enabled(spec)?,
             ignore_first_line: spec.boolean("csv.ignore-first-line", false)?,
+            is_strict: spec.boolean(CSV_STRICT, false)?,
         })
     }
 
     /// Returns the header check, if files start with a header.
     pub(crate) fn header(&self) -> Option<HeaderCheck> {
-        self.ignore_first_line.then_some(HeaderCheck { marks: self.marks, ignore_empty_rows: self.ignore_empty_rows })
+        self.ignore_first_line.then_some(HeaderCheck {
+            marks: self.marks,
+            ignore_empty_rows: self.ignore_empty_rows,
+            is_strict: self.is_strict,
+        })
     }
 
     /// Determines whether a field represents NULL. Only strings and arrays can be empty, and spaces are significant
@@ -156,7 +164,11 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, options: &CsvOpti
     let has_plain_integers = !meant.any(|byte| byte.is_ascii_digit() || byte == b'-');
     let warnings = PendingWarnings::new(spec);
     let lines = Lines { options: options.clone(), has_plain_integers, warnings, unescaped: String::new() };
-    Decoder::new(spec, Some(IGNORE_ERRORS), schema, Box::new(lines))
+    let mut decoder = Decoder::new(spec, Some(IGNORE_ERRORS), schema, Box::new(lines))?;
+    if options.is_strict {
+        decoder.make_strict(&serde_json::Value::Null);
+    }
+    Ok(decoder)
 }
 
 /// The reader of CSV records.

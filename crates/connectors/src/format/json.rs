@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
 use arrow_schema::{DataType, SchemaRef};
-use weir_connector_kinds::formats::{DATE_UNIT, TIME_UNIT, TIMESTAMP_UNIT};
+use weir_connector_kinds::formats::{DATE_UNIT, DECLARED_FIELDS, JSON_STRICT, TIME_UNIT, TIMESTAMP_UNIT};
 use weir_dataflow::element::RowOp;
 use weir_types::Result;
 use weir_types::connector::DELETED_COLUMN;
@@ -57,6 +57,10 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder
     let objects = Objects { is_complete: spec.needs_all_fields()?, ..Objects::default() };
     let mut decoder = Decoder::new(spec, Some(IGNORE_ERRORS), schema, Box::new(objects))?;
     decoder.expect(numbers(spec));
+    if spec.boolean(JSON_STRICT, false)? {
+        let declared = spec.text(DECLARED_FIELDS).and_then(|fields| serde_json::from_str(fields).ok());
+        decoder.make_strict(&declared.unwrap_or_default());
+    }
     Ok(decoder)
 }
 
@@ -86,8 +90,10 @@ impl Read for Objects {
                 return Ok(());
             }
             if matches!(text.trim(), "[" | "{") {
-                return Err(DecodeError::of("the object continues on the next line")
-                    .with_hint("Write one object per line, for example with `jq -c`, or `jq -c '.[]'` for an array."));
+                return Err(DecodeError::of("the object continues on the next line").with_hint(
+                    "For files, set 'json.multi-line' = 'true'. Otherwise write one object per line, for example \
+                     with `jq -c`, or `jq -c '.[]'` for an array.",
+                ));
             }
         }
         let mut cursor = Cursor::new(text);

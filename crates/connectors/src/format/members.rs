@@ -1,12 +1,12 @@
 //! The column builders of a row, and the matching of JSON object members to them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use arrow::array::ArrayRef;
 use arrow_schema::{ArrowError, Fields};
 
 use super::json_text::{Cursor, Expected};
-use super::{Column, DecodeError};
+use super::{Column, DecodeError, strict};
 
 /// The maximum column count for a linear search by name. Wider rows use a hash map.
 const SEARCHED_MAX: usize = 16;
@@ -18,6 +18,8 @@ const MEMBER_BYTES_MAX: usize = 128;
 /// The columns of a row.
 pub(super) struct Columns {
     pub(super) all: Vec<Column>,
+    /// All names that the table declares for this row, if other members are rejected.
+    pub(super) declared: Option<HashSet<String>>,
     /// The index of each column by name. Empty if a linear search is used.
     places: HashMap<String, usize>,
     /// The prefix of each member of the previous object, from the end of the preceding value through the colon. The
@@ -38,7 +40,7 @@ impl Columns {
     pub(super) fn new(fields: &Fields) -> Self {
         let places = fields.iter().enumerate().map(|(place, field)| (field.name().clone(), place));
         let places = if fields.len() > SEARCHED_MAX { places.collect() } else { HashMap::new() };
-        Self { all: fields.iter().map(Column::new).collect(), places, members: Vec::new() }
+        Self { all: fields.iter().map(Column::new).collect(), declared: None, places, members: Vec::new() }
     }
 
     /// Decodes members on the fast path, starting at member index `before`, while they match the cached layout and have
@@ -107,6 +109,10 @@ impl Columns {
     ) -> Result<Option<Member>, DecodeError> {
         let Some(name) = cursor.name(unescaped)? else { return Ok(None) };
         let member = self.place(name).map_or(Member::Unknown, Member::Column);
+        if member == Member::Unknown && self.declared.as_ref().is_some_and(|declared| !declared.contains(name)) {
+            let hint = format!("{} To ignore unknown fields, set 'json.strict' = 'false'.", strict::HINT);
+            return Err(DecodeError::of(format!("the table does not declare the field '{name:.100}'")).with_hint(hint));
+        }
         let written = cursor.since(start);
         // A prefix is cached only at its own index, because the first member has no leading comma and the others must
         // have one.

@@ -23,6 +23,7 @@ mod raw;
 mod registry;
 pub(crate) mod rows;
 mod scalars;
+mod strict;
 #[cfg(test)]
 mod tests;
 mod times;

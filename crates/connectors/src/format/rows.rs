@@ -252,6 +252,11 @@ impl Decoder {
         Self::with_envelope(spec, ignore_option, schema, format, |_| false)
     }
 
+    /// See [`super::strict::enable`].
+    pub(super) fn make_strict(&mut self, declared: &serde_json::Value) {
+        super::strict::enable(&mut self.rows.columns, declared);
+    }
+
     /// Like [`Decoder::new`], for a format that fills some columns from the envelope around its rows.
     ///
     /// # Errors

@@ -154,6 +154,7 @@ fn wide_rows_whose_ranks_all_change_leave_some_at_a_time() {
         window_end: None,
         input: RowChanges::Retracts,
         update_before: true,
+        at_end: false,
     };
     let output = schema(vec![Field::new("rank", DataType::Int64, false)]);
     let mut rank = rank::build(&spec, &schema(Vec::new()), output, KeyRange::FULL, &StateTtl::default()).unwrap();

@@ -10,6 +10,9 @@ pub(crate) fn rank_line(rank: &RankSpec, input: Option<&SchemaRef>) -> String {
     if rank.is_deduplicate() {
         return format!("Deduplicate{by}");
     }
+    if rank.is_buffer() {
+        return format!("FinalRows{by}");
+    }
     let function = match rank.function {
         RankFunction::RowNumber => "ROW_NUMBER",
         RankFunction::Rank => "RANK",
@@ -31,7 +34,8 @@ pub(crate) fn rank_details(rank: &RankSpec, input: Option<&SchemaRef>) -> Vec<St
         (true, false) => "as rows come".to_owned(),
     };
     let window = rank.window_end.map(|_| "emitted when the window has ended".to_owned());
-    std::iter::once(format!("order: {order}")).chain(window).collect()
+    let end = rank.at_end.then(|| "emitted when the input has ended".to_owned());
+    std::iter::once(format!("order: {order}")).chain(window).chain(end).collect()
 }
 
 pub(crate) fn over_details(over: &OverSpec, input: Option<&SchemaRef>) -> Vec<String> {

@@ -33,11 +33,12 @@ pub(super) fn placed_by(nodes: &[Node], index: usize) -> Option<Vec<usize>> {
     }
 }
 
-/// Returns whether a node's output is totally ordered by event time.
+/// Returns whether a node's output is totally ordered, by event time or by the ORDER BY of a batch job.
 pub(super) fn is_sorted(nodes: &[Node], index: usize) -> bool {
     budget::check();
     match (&nodes[index].kind, nodes[index].inputs.as_slice()) {
         (NodeKind::Over(over), _) => over.keys.is_empty() && over.mode == OverMode::EventTime,
+        (NodeKind::Rank(rank), _) => rank.at_end && rank.keys.is_empty(),
         (NodeKind::Calc { .. }, [Input { from, output: Output::Main, .. }]) => is_sorted(nodes, *from),
         _ => false,
     }

@@ -5,7 +5,7 @@ mod formats;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::Column as DfColumn;
 use datafusion::prelude::Expr;
-use weir_connector_kinds::formats::PRIMARY_KEY;
+use weir_connector_kinds::formats::{DECLARED_FIELDS, JSON_STRICT, PRIMARY_KEY};
 use weir_functions::encode_expr;
 use weir_functions::shape::Shape;
 use weir_types::Result;
@@ -66,6 +66,9 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
             connector.options.insert(KEY_FIELDS.to_owned(), names.join(";"));
         }
     }
+    if connector.boolean(JSON_STRICT, false)? {
+        connector.options.insert(DECLARED_FIELDS.to_owned(), formats::declared_fields(table));
+    }
     let split_filter = scan.split_filter.map(|filter| encode(&filter, &scan_schema)).transpose()?;
     let calc = scan.exprs.map(|exprs| calc_spec(None, &exprs, &scan_schema)).transpose()?;
     let watermark = match scan.watermark {
@@ -112,7 +115,13 @@ pub(super) fn group_spec(group: &GroupNode) -> OperatorSpec {
 }
 
 pub(super) fn rank_name(rank: &RankSpec, input: &SchemaRef) -> String {
-    let what = if rank.is_deduplicate() { "Deduplicate" } else { "Rank" };
+    let what = if rank.is_deduplicate() {
+        "Deduplicate"
+    } else if rank.is_buffer() {
+        "FinalRows"
+    } else {
+        "Rank"
+    };
     keyed_name(what, &rank.keys, input)
 }
 

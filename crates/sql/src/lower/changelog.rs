@@ -8,6 +8,7 @@
 //! The second pass runs from the sinks to the sources. It determines whether any consumer needs update-before rows; if
 //! none does, the node does not emit them. If one consumer needs them, all consumers of that node receive them.
 
+mod final_rows;
 mod identity;
 mod keys;
 mod volatile;
@@ -23,6 +24,7 @@ use crate::relations::columns_of;
 use keys::StandsFor;
 use volatile::VolatileColumns;
 
+pub(super) use final_rows::with_final_rows;
 pub(super) use identity::add_identity_columns;
 
 /// The changelog properties of a node's output.
@@ -305,6 +307,7 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
             let origin = (updates || deletes).then_some(index);
             Produced { updates, deletes, upsert_key, in_order: true, origin }
         }
+        NodeKind::Rank(rank) if rank.at_end => Produced::default(),
         NodeKind::Rank(rank) => {
             let input_changes = if input.is_inserts() { RowChanges::Inserts } else { RowChanges::Retracts };
             let window_end = rank.window_end.filter(|_| input.is_inserts());
@@ -349,7 +352,13 @@ fn refuse(nodes: &[Node], input: &Produced, sink: &SinkNode) -> Result<()> {
         name(nodes, origin)
     );
     let hint = "Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole.";
-    Err(invalid(sink.at, message).with_hint(hint))
+    let error = invalid(sink.at, message).with_hint(hint);
+    let is_stream =
+        |node: &Node| matches!(&node.kind, NodeKind::Source(table) if !table.kind().is_bounded(&table.connector));
+    if nodes.iter().any(is_stream) {
+        return Err(error);
+    }
+    Err(error.with_hint(format!("{hint} To write only the final result, SET 'execution.runtime-mode' = 'batch'.")))
 }
 
 /// Returns whether the upsert key consists of exactly the columns in `key`.

@@ -40,6 +40,12 @@ pub(crate) use pattern::{ConditionNode, PatternNode, VariableNode};
 pub(crate) use uid::uid_prefix;
 
 impl<'a> Lowering<'a> {
+    /// Sets whether the job runs in batch mode, in which its sinks receive only final rows.
+    pub(crate) fn with_batch_mode(mut self, is_batch: bool) -> Self {
+        self.uids.is_batch = is_batch;
+        self
+    }
+
     /// Lowers `INSERT INTO table`. `rel` must have the table's columns.
     pub(crate) fn insert(&mut self, table: &Arc<Table>, rel: &Arc<Rel>, at: Location) -> Result<()> {
         self.uids.lead_to(table);
@@ -61,6 +67,9 @@ impl<'a> Lowering<'a> {
     pub(crate) fn finish(mut self, as_they_come: bool) -> Result<(Vec<Node>, Vec<OperatorUid>)> {
         let mut nodes = self.nodes;
         prune::prune(&mut nodes);
+        if self.uids.is_batch {
+            nodes = changelog::with_final_rows(nodes, &mut self.uids)?;
+        }
         if !as_they_come {
             newest::put_in_order(&mut nodes, &mut self.uids, self.catalog.as_written)?;
         }

@@ -31,6 +31,7 @@ pub(super) fn put_in_order(nodes: &mut Vec<Node>, uids: &mut Uids, as_written: b
             window_end: None,
             input: RowChanges::Retracts,
             update_before: false,
+            at_end: false,
         };
         let uid = Some(uids.of_newest(&sink.table));
         let columns = [nodes[index].columns.as_slice(), &hidden].concat();

@@ -99,6 +99,7 @@ impl Lowering<'_> {
             window_end,
             input: RowChanges::Inserts,
             update_before: false,
+            at_end: false,
         };
         self.stateful(rel, input, &pre, NodeKind::Rank(spec), columns)
     }

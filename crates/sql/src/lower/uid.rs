@@ -39,6 +39,9 @@ pub(crate) struct Uids {
     by_order: Vec<OperatorUid>,
     /// Replacements for the uids of sources, sinks and the operators that order a sink's changes.
     aliases: BTreeMap<OperatorUid, OperatorUid>,
+    /// Whether the job runs in batch mode. Its uids then differ from those of a streaming job, whose state lacks the
+    /// rows that it has already emitted.
+    pub(super) is_batch: bool,
 }
 
 impl Lowering<'_> {
@@ -70,6 +73,11 @@ impl Uids {
     /// Assigns the uid of the operator that materializes rows by primary key before a sink.
     pub(crate) fn of_newest(&mut self, table: &Table) -> OperatorUid {
         self.of_table("newest", table)
+    }
+
+    /// Assigns the uid of the buffer that holds the rows of the operator `owner` in batch mode.
+    pub(crate) fn of_buffer(&mut self, owner: &str) -> OperatorUid {
+        self.numbered(format!("final rows|{owner}"))
     }
 
     fn of_table(&mut self, role: &str, table: &Table) -> OperatorUid {
@@ -116,6 +124,7 @@ impl Uids {
     /// Hashes a form to a uid. Repeated forms are numbered in script order.
     fn numbered(&mut self, form: String) -> OperatorUid {
         let ordinal = self.given.entry(form.clone()).or_default();
+        let form = if self.is_batch { format!("{form}|batch") } else { form };
         let uid = if *ordinal == 0 { hash(&form) } else { hash(&format!("{form}#{ordinal}")) };
         *ordinal += 1;
         uid

@@ -20,8 +20,10 @@ use crate::syntax::data_type::SqlType;
 use crate::syntax::masking::without_secrets;
 use crate::syntax::places::{Places, prefix};
 use crate::syntax::temporary::swap;
-use crate::syntax::{Alter, ColumnDefinition, ColumnKind, CreateTable, CreateView, Insert, alter_table, table_like};
-use crate::tables::{DeclarationText, Entry, create, flink_options, options};
+use crate::syntax::{
+    Alter, ColumnDefinition, ColumnKind, CreateTable, CreateView, Insert, alter_table, script, table_like,
+};
+use crate::tables::{DeclarationText, Entry, create, flink_options, inferred, options};
 
 impl Planner<'_> {
     /// Plans `CREATE TABLE`.
@@ -31,8 +33,28 @@ impl Planner<'_> {
         }
         match &definition.query {
             Some(query) => self.create_table_as(definition, query, at),
-            None => self.declare(&table_like::resolved(definition, &self.catalog.definitions)?, at),
+            None => {
+                let definition = table_like::resolved(definition, &self.catalog.definitions)?;
+                self.declare(&self.with_file_columns(definition, at)?, at)
+            }
         }
+    }
+
+    /// Infers the physical columns of a file table that declares none, unless the table is valid without them.
+    fn with_file_columns(&self, definition: CreateTable, at: Location) -> Result<CreateTable> {
+        if !inferred::lacks_file_columns(&definition) || create::create(&definition, at, self.time_zone()).is_ok() {
+            return Ok(definition);
+        }
+        let definition = self.catalog.with_inferred_columns(&definition)?;
+        // A session stores the definition as a statement, which must be within the parser's limits.
+        if self.context.session.is_some()
+            && let Err(error) = script::parse(&show::definition(&definition, |_, _| MASK.to_owned()), Places::default())
+        {
+            return Err(invalid(at, "the inferred definition of the table cannot be stored")
+                .with_detail(error.message)
+                .with_hint("Declare the columns that you need, or read the files with FROM 'path'."));
+        }
+        Ok(definition)
     }
 
     fn declare(&mut self, definition: &CreateTable, at: Location) -> Result<()> {
@@ -177,7 +199,7 @@ impl Planner<'_> {
     /// Plans `CREATE TABLE … AS SELECT …`: declares a table with the listed and the selected columns, and inserts into
     /// it.
     fn create_table_as(&mut self, definition: &CreateTable, query: &Query, at: Location) -> Result<()> {
-        let rel = Binder::new(&self.catalog, self.time_zone()).query(query, at)?;
+        let rel = self.written_query(query, at)?;
         let rel = self.as_shown(rel, at)?;
         let names = told_apart(&rel.columns);
         let columns = columns_as_selected(definition, &rel.columns, &names)?;
@@ -187,7 +209,15 @@ impl Planner<'_> {
         let query = Box::new(query.clone());
         let partition = Vec::new();
         let columns = names;
-        let write = self.insert(&Insert { location: at, table, partition, columns, query, statement_set: None })?;
+        let write = self.insert(&Insert {
+            location: at,
+            table,
+            overwrites: false,
+            partition,
+            columns,
+            query,
+            statement_set: None,
+        })?;
         self.add_write(write, None);
         Ok(())
     }

@@ -10,7 +10,7 @@ use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_types::access::Secret;
 use weir_types::declared::{Declaration, DeclarationChange, ObjectKind, Session};
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use super::{PlanContext, Planner, TableUse};
 use crate::error::invalid;
@@ -304,12 +304,20 @@ impl Planner<'_> {
     }
 
     /// See [`super::Planned::stored_tables`].
-    pub(super) fn stored_tables(&self, changes: &[DeclarationChange]) -> Vec<TableUse> {
+    pub(super) fn stored_tables(&self, changes: &[DeclarationChange]) -> Result<Vec<TableUse>> {
         let stored = changes.iter().filter_map(|change| match change {
             DeclarationChange::Create(new) | DeclarationChange::Replace(new) => self.text_of(new),
             DeclarationChange::Drop { .. } => None,
         });
-        stored.flat_map(|written| &written.tables).map(|table| TableUse::of(table)).collect()
+        let tables: Vec<_> = stored.flat_map(|written| &written.tables).collect();
+        // The meaning of such a view would depend on each reader's directory and on the current contents of the files.
+        if tables.iter().any(|table| self.catalog.inference.is_file_table(table)) {
+            return Err(Error::new(Code::Unsupported, "a persistent view cannot read a path directly").with_hint(
+                "Write CREATE TEMPORARY VIEW, or store the schema first: CREATE TABLE t WITH ('connector' = \
+                 'filesystem', 'path' = '…').",
+            ));
+        }
+        Ok(tables.into_iter().map(|table| TableUse::of(table)).collect())
     }
 
     /// See [`super::Planned::session_tables`].

@@ -11,9 +11,10 @@ use weir_types::graph::{JobGraph, JobOptions, Operator};
 use weir_types::ids::{NAME_BYTES_MAX, Parallelism, check_length, truncated};
 use weir_types::{Error, Result};
 
-use super::{Planner, TableUse, Write, warnings};
+use super::{Planner, TableUse, Write, batch, warnings};
 use crate::lower::{Lowering, Node, NodeKind, changelog};
 use crate::optimize::Optimizer;
+use crate::query::with_rows_for_empty_inputs;
 use crate::relations::Rel;
 use crate::settings::Settings;
 use crate::tables::flink_options::common_idle_timeout_ms;
@@ -109,13 +110,17 @@ impl Planner<'_> {
     }
 
     pub(super) fn job(&self, writes: &[Write], settings: &Settings) -> Result<Job> {
-        let written: Vec<&Arc<Rel>> = writes.iter().map(|write| &write.rel).collect();
+        let is_batch = batch::is_batch_job(writes)?;
+        let queries: Vec<Arc<Rel>> = writes.iter().map(|write| Arc::clone(&write.rel)).collect();
+        let queries = if is_batch { with_rows_for_empty_inputs(&queries) } else { queries };
+        let written: Vec<&Arc<Rel>> = queries.iter().collect();
         let mut optimizer =
             Optimizer::new(&self.catalog, (&self.context.joins, &self.context.sizes), !settings.keeps_order, &written);
         let rels = written.into_iter().map(|rel| optimizer.optimized(rel)).collect::<Result<Vec<_>>>()?;
         self.weighed.borrow_mut().extend(optimizer.weighed());
-        let mut lowering =
-            Lowering::new(&self.catalog, &settings.options.local_time_zone).with_uid_aliases(&self.context.uid_aliases);
+        let mut lowering = Lowering::new(&self.catalog, &settings.options.local_time_zone)
+            .with_uid_aliases(&self.context.uid_aliases)
+            .with_batch_mode(is_batch);
         for (write, rel) in writes.iter().zip(&rels) {
             lowering.insert(&write.table, rel, write.at)?;
         }
@@ -131,6 +136,10 @@ impl Planner<'_> {
         let read =
             nodes.iter().filter_map(|node| if let NodeKind::Source(table) = &node.kind { Some(table) } else { None });
         options.source_idle_timeout_ms = common_idle_timeout_ms(read, options.source_idle_timeout_ms)?;
+        if is_batch {
+            batch::check_tables(&nodes)?;
+            batch::adjust_options(&mut options, writes);
+        }
         for warning in changelog::infer(&mut nodes)? {
             self.catalog.remark(warning);
         }
@@ -143,7 +152,10 @@ impl Planner<'_> {
         let (volatile_columns, identity_columns) = nodes.iter().find_map(of_client).unwrap_or_default();
         changelog::assign_state_ttls(&mut nodes, &options);
         let tables = nodes.iter().filter_map(TableUse::of_node).collect();
-        let graph = graph::build(nodes, name, options)?;
+        let mut graph = graph::build(nodes, name, options)?;
+        if is_batch {
+            batch::remove_watermarks(&mut graph);
+        }
         // By default, use one phase at parallelism 1, where pre-aggregation would only add work.
         let two_phases = settings.two_phases.unwrap_or(graph.options.parallelism > Parallelism::ONE);
         let graph = if two_phases { graph::phases::in_two_phases(&graph)? } else { graph };

@@ -15,7 +15,7 @@ use crate::error::{invalid, nearest, refuse_if, start, unsupported};
 use crate::relations::join::join;
 use crate::relations::outer::OuterRow;
 use crate::relations::{Column, Kind, Rel, column};
-use crate::tables::{Catalog, Entry};
+use crate::tables::{Catalog, Entry, inferred};
 
 /// Binds queries against the catalog.
 #[derive(Clone)]
@@ -98,7 +98,18 @@ impl<'a> Binder<'a> {
                 }
                 Ok(rows)
             }
-            None => Err(self.no_table(&ident.value, at)),
+            None => match self.catalog.file_table(names, at, self.time_zone)? {
+                Some(file) => Ok(file.rows),
+                None => Err(self.no_table(&ident.value, at)),
+            },
+        }
+    }
+
+    /// Returns the name that qualifies the columns of a table without an alias: `trips` for `'data/trips.csv'`.
+    pub(super) fn default_alias(&self, name: &Ident) -> String {
+        match self.catalog.path_of(name) {
+            Some(path) if !self.catalog.entries.contains_key(path) => inferred::table_name(path).to_owned(),
+            _ => name.value.clone(),
         }
     }
 

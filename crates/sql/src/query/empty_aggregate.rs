@@ -41,6 +41,12 @@ impl Binder<'_> {
     }
 }
 
+/// Returns the queries of a batch job, in which every aggregate without keys has a row even if its input is empty.
+pub(crate) fn with_rows_for_empty_inputs(queries: &[Arc<Rel>]) -> Vec<Arc<Rel>> {
+    let mut marking = Marking { skipped: None, done: HashMap::new() };
+    queries.iter().map(|query| marking.of(query)).collect()
+}
+
 /// Returns the keyless aggregate at the top of `rel`, ignoring filters and projections.
 fn top_aggregate(rel: &Rel) -> Option<&Rel> {
     match &rel.kind {

@@ -57,6 +57,16 @@ impl SortedRel {
         Ok(Self { rel, ..self })
     }
 
+    /// Returns the selected columns in the requested order, for a batch job.
+    pub(crate) fn sorted_at_end(self, at: Location) -> Arc<Rel> {
+        if self.order.is_empty() {
+            return self.selected();
+        }
+        let ranking =
+            Ranking { function: RankFunction::RowNumber, keys: Vec::new(), order: self.order, from: 1, to: None };
+        Arc::new(ranked(self.rel, ranking, at)).pick(0..self.width)
+    }
+
     /// Returns the relation with only the selected columns.
     pub(super) fn selected(self) -> Arc<Rel> {
         if self.width == self.rel.columns.len() { self.rel } else { self.rel.pick(0..self.width) }

@@ -168,7 +168,10 @@ impl Binder<'_> {
                 let what = format!("FOR SYSTEM_TIME AS OF on the view {}", ident.value);
                 return Err(unsupported(at, what, "Use a table instead."));
             }
-            None => return Err(self.no_table(&ident.value, at)),
+            None => match self.catalog.file_table(&names, at, self.time_zone)? {
+                Some(file) => file.table,
+                None => return Err(self.no_table(&ident.value, at)),
+            },
         };
         // Fail if the table cannot be read.
         self.named(&names, at)?;

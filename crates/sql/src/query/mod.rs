@@ -49,6 +49,7 @@ use projection::refuse_exotic;
 use scalar::{Scalars, with_scalars};
 
 pub(crate) use binder::{Binder, with_names};
+pub(crate) use empty_aggregate::with_rows_for_empty_inputs;
 pub(crate) use limit::SortedRel;
 
 impl<'a> Binder<'a> {
@@ -262,7 +263,10 @@ impl<'a> Binder<'a> {
                 match alias {
                     Some(alias) => aliased(rel, alias),
                     None if args.is_some() => Ok(Source::named(rel, None)),
-                    None => Ok(Source::named(rel, name.0.last().and_then(|part| Some(part.as_ident()?.value.clone())))),
+                    None => Ok(Source::named(
+                        rel,
+                        name.0.last().and_then(|part| Some(self.default_alias(part.as_ident()?))),
+                    )),
                 }
             }
             TableFactor::Derived { lateral, subquery, alias, sample } => {

@@ -31,7 +31,7 @@ pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
 
 fn parse_statements(script: &str, places: Places) -> Result<Vec<Statement>> {
     let start = Location { line: 1, column: 1 };
-    let tokens = whole_table::written_out(match_recognize::rewrite_tokens(characters::tokens(script)?)?);
+    let mut tokens = whole_table::written_out(match_recognize::rewrite_tokens(characters::tokens(script)?)?);
     let mut length = 0;
     for token in &tokens {
         length = if token.token == Token::SemiColon { 0 } else { length + 1 };
@@ -44,6 +44,7 @@ fn parse_statements(script: &str, places: Places) -> Result<Vec<Statement>> {
         }
     }
     let hints = table_hints::behind_names(&tokens)?;
+    table_hints::quote_hinted_paths(&mut tokens, &hints);
     let parser = Parser::new(&FlinkDialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(tokens);
     let mut reader = Reader { parser, script, last: start, places };
     let mut statements = Vec::new();
@@ -154,7 +155,7 @@ impl Reader<'_> {
                 return self.describe_function();
             }
             self.word("EXTENDED");
-            return Ok(StatementKind::Describe(self.table_name()?));
+            return Ok(StatementKind::Describe(self.table_name_or_path()?));
         }
         let known = [
             "ANALYZE", "ADD", "REMOVE", "LOAD", "UNLOAD", "DELETE", "UPDATE", "TRUNCATE", "CALL", "STOP", "MERGE",
@@ -301,11 +302,10 @@ impl Reader<'_> {
     fn insert(&mut self) -> Result<Insert> {
         let location = self.here();
         self.expect_word("INSERT")?;
-        let here = self.here();
-        if self.peek_word("OVERWRITE") {
-            return Err(unsupported(here, "INSERT OVERWRITE", "Write INSERT INTO."));
+        let overwrites = self.word("OVERWRITE");
+        if !overwrites {
+            self.expect_word("INTO")?;
         }
-        self.expect_word("INTO")?;
         self.word("TABLE");
         let table = self.table_name()?;
         let partition = if self.word("PARTITION") { self.partition()? } else { Vec::new() };
@@ -313,7 +313,7 @@ impl Reader<'_> {
             && !["SELECT", "WITH", "VALUES"].iter().any(|word| is_word(self.parser.peek_nth_token_ref(1), word))
             && self.parser.peek_nth_token_ref(1).token != Token::LParen;
         let columns = if is_list { self.identifiers()? } else { Vec::new() };
-        Ok(Insert { location, table, partition, columns, query: self.query()?, statement_set: None })
+        Ok(Insert { location, table, overwrites, partition, columns, query: self.query()?, statement_set: None })
     }
 
     /// Parses the `(column = value, …)` list after `PARTITION`.

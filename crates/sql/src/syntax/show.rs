@@ -22,9 +22,9 @@ impl Reader<'_> {
             if !self.word("IN") {
                 self.expect_word("FROM")?;
             }
-            Shown::Columns(self.table_name()?)
+            Shown::Columns(self.table_name_or_path()?)
         } else if self.words(&["CREATE", "TABLE"]) || self.words(&["CREATE", "VIEW"]) {
-            Shown::Definition(self.table_name()?)
+            Shown::Definition(self.table_name_or_path()?)
         } else if self.word("DATABASES") {
             let named = if self.word("FROM") || self.word("IN") { Some(self.identifier()?) } else { None };
             let catalog = named.as_ref().map_or(Ok(self.places.catalog()), |named| self.places.known_catalog(named))?;

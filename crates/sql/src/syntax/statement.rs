@@ -130,7 +130,7 @@ pub(crate) struct CreateTable {
 
 impl CreateTable {
     /// Creates an empty definition with this name.
-    pub(super) fn named(name: Ident, end: Location) -> Self {
+    pub(crate) fn named(name: Ident, end: Location) -> Self {
         Self {
             name,
             if_not_exists: false,
@@ -286,6 +286,8 @@ pub(crate) struct CreateView {
 pub(crate) struct Insert {
     pub(crate) location: Location,
     pub(crate) table: Ident,
+    /// Whether this is `INSERT OVERWRITE`.
+    pub(crate) overwrites: bool,
     /// `PARTITION (column = value)`
     pub(crate) partition: Vec<(Ident, Expr)>,
     pub(crate) columns: Vec<Ident>,
@@ -339,10 +341,17 @@ pub(crate) struct TableHint {
     pub(crate) options: Vec<(TableOption, Secret)>,
     /// The start of the token that precedes the hint.
     pub(super) behind: Location,
+    /// The value of that token if it is a string, as in `FROM 'file'`.
+    pub(super) path: Option<String>,
     pub(super) taken: Cell<bool>,
 }
 
 impl TableHint {
+    /// Returns the path if the hint follows this occurrence of a name, and the name is written as a string.
+    pub(crate) fn path_of(&self, name: &Ident) -> Option<&str> {
+        if self.behind == name.span.start { self.path.as_deref() } else { None }
+    }
+
     /// Returns whether the hint follows this occurrence of a table name, and if so marks it as used.
     pub(crate) fn taken_by(&self, name: &Ident) -> bool {
         let found = self.behind == name.span.start;

@@ -34,9 +34,22 @@ pub(crate) fn behind_names(tokens: &[TokenWithSpan]) -> Result<Vec<TableHint>> {
         let Some(text) = text.filter(|_| !before.is_some_and(|word| is_word(word, "SELECT"))) else { continue };
         let at = token.span.start;
         let behind = before.map_or(at, |word| word.span.start);
-        hints.push(TableHint { at, options: options(text, at)?, behind, taken: Cell::new(false) });
+        let path = before.and_then(|before| string_literal(&before.token)).map(str::to_owned);
+        hints.push(TableHint { at, options: options(text, at)?, behind, path, taken: Cell::new(false) });
     }
     Ok(hints)
+}
+
+/// Turns each string that precedes a hint into a quoted identifier. sqlparser accepts a string as a table name, but
+/// discards its location, by which the hint is matched.
+pub(super) fn quote_hinted_paths(tokens: &mut [TokenWithSpan], hints: &[TableHint]) {
+    for token in tokens {
+        if let Token::SingleQuotedString(path) = &token.token
+            && hints.binary_search_by_key(&token.span.start, |hint| hint.behind).is_ok()
+        {
+            token.token = Token::make_word(path, Some('`'));
+        }
+    }
 }
 
 /// Parses `OPTIONS('key' = 'value', …)`.

@@ -19,6 +19,15 @@ impl Reader<'_> {
         self.places.table(&names, here)
     }
 
+    /// Parses a table name, or a path in single quotes.
+    pub(super) fn table_name_or_path(&mut self) -> Result<Ident> {
+        let span = self.parser.peek_token_ref().span;
+        match self.optional_text() {
+            Some(path) => Ok(Ident::with_quote_and_span('\'', span, path)),
+            None => self.table_name(),
+        }
+    }
+
     /// Parses dot-separated identifiers.
     fn names(&mut self) -> Result<Vec<Ident>> {
         let mut names = vec![self.identifier()?];

@@ -9,6 +9,7 @@ use weir_types::access::Secret;
 use weir_types::declared::ObjectKind;
 use weir_types::{Error, Result};
 
+use super::inferred::InferenceState;
 use super::{create, upsert};
 use crate::error::invalid;
 use crate::relations::depth::RelDepths;
@@ -84,6 +85,8 @@ pub(crate) struct Catalog {
     pub(crate) as_written: bool,
     /// The depths of the views and common table expressions that queries have read.
     pub(crate) depths: RefCell<RelDepths>,
+    /// The schemas of files, and the tables that `FROM 'file'` has created.
+    pub(crate) inference: InferenceState,
     /// The counter for `number`.
     numbers: Cell<usize>,
     /// The shared single-row table. See [`crate::query::values`].

@@ -4,6 +4,7 @@ mod catalog;
 pub(crate) mod create;
 mod declared;
 pub(crate) mod flink_options;
+pub(crate) mod inferred;
 mod legacy_options;
 pub(crate) mod metadata;
 pub(crate) mod options;

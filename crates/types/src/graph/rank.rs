@@ -76,6 +76,9 @@ pub struct RankSpec {
     pub input: RowChanges,
     /// Whether an update emits the old row (`-U`) before the new row.
     pub update_before: bool,
+    /// Whether all rows are held until the input ends, and are then emitted once, in the order of their ranks.
+    #[serde(default)]
+    pub at_end: bool,
 }
 
 impl RankSpec {
@@ -103,10 +106,15 @@ impl RankSpec {
         self.is_single() || (self.rank_column && self.function == RankFunction::RowNumber)
     }
 
+    /// Returns whether the operator only holds and sorts rows until the end of the input, without using their ranks.
+    pub fn is_buffer(&self) -> bool {
+        self.at_end && self.from == 1 && !self.rank_column
+    }
+
     /// Returns whether an emitted row's rank never changes.
     pub fn is_final(&self) -> bool {
         let by_arrival = self.order.is_empty() && !self.newest_first && self.function == RankFunction::RowNumber;
-        self.window_end.is_some() || (by_arrival && self.input == RowChanges::Inserts)
+        self.at_end || self.window_end.is_some() || (by_arrival && self.input == RowChanges::Inserts)
     }
 
     pub(super) fn validate(&self, columns: &Columns) -> Result<()> {
@@ -120,6 +128,9 @@ impl RankSpec {
         }
         if self.newest_first && !self.is_single() {
             return Err(Error::invalid("ties can be ordered newest first only if a single row per key is kept"));
+        }
+        if self.at_end && (self.to.is_some() || self.window_end.is_some()) {
+            return Err(Error::invalid("a rank that waits for the end of its input cannot have a limit or a window"));
         }
         let window = self.window_end.is_none_or(|end| self.keys.contains(&end) && self.input == RowChanges::Inserts);
         if window {

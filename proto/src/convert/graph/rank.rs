@@ -50,8 +50,19 @@ impl TryFrom<pb::RowChanges> for RowChanges {
 
 impl From<&RankSpec> for pb::Rank {
     fn from(spec: &RankSpec) -> Self {
-        let RankSpec { function, keys, order, newest_first, from, to, rank_column, window_end, input, update_before } =
-            spec;
+        let RankSpec {
+            function,
+            keys,
+            order,
+            newest_first,
+            from,
+            to,
+            rank_column,
+            window_end,
+            input,
+            update_before,
+            at_end,
+        } = spec;
         let function = match function {
             RankFunction::RowNumber => pb::rank::Function::RowNumber,
             RankFunction::Rank => pb::rank::Function::Rank,
@@ -68,6 +79,7 @@ impl From<&RankSpec> for pb::Rank {
             window_end: window_end.map(column),
             input: Some(input.into()),
             update_before: *update_before,
+            at_end: *at_end,
         }
     }
 }
@@ -76,8 +88,19 @@ impl TryFrom<pb::Rank> for RankSpec {
     type Error = Error;
 
     fn try_from(spec: pb::Rank) -> Result<Self> {
-        let pb::Rank { function, keys, order, newest_first, from, to, rank_column, window_end, input, update_before } =
-            spec;
+        let pb::Rank {
+            function,
+            keys,
+            order,
+            newest_first,
+            from,
+            to,
+            rank_column,
+            window_end,
+            input,
+            update_before,
+            at_end,
+        } = spec;
         let function = match pb::rank::Function::try_from(function) {
             Ok(pb::rank::Function::RowNumber) => RankFunction::RowNumber,
             Ok(pb::rank::Function::Rank) => RankFunction::Rank,
@@ -95,6 +118,7 @@ impl TryFrom<pb::Rank> for RankSpec {
             window_end: window_end.map(|column| column as usize),
             input: required(input, "a rank's input")?.try_into()?,
             update_before,
+            at_end,
         })
     }
 }

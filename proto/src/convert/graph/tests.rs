@@ -195,6 +195,7 @@ fn ranks_and_aggregates_over_rows_survive_the_wire() {
             window_end: Some(2),
             input: input.clone(),
             update_before: true,
+            at_end: false,
         };
         assert_eq!(RankSpec::try_from(pb::Rank::from(&spec)).unwrap(), spec);
     }

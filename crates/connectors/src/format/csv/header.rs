@@ -1,6 +1,7 @@
 //! Checks the header line of a CSV file. Columns are matched by position, so the names are used only to detect
 //! mistakes.
 
+use weir_connector_kinds::file_schema::csv_column_names;
 use weir_types::{Code, Error, Result};
 
 use super::super::csv_fields::Marks;
@@ -16,6 +17,8 @@ const MISPLACED_COLUMN: &str = "the header of a CSV file names a column of the t
 pub(crate) struct HeaderCheck {
     pub(super) marks: Marks,
     pub(super) ignore_empty_rows: bool,
+    /// Whether the header must have the names of the columns.
+    pub(super) is_strict: bool,
 }
 
 impl HeaderCheck {
@@ -31,12 +34,16 @@ impl HeaderCheck {
     /// Compares a header with the table's column names. Returns a warning for a likely mismatch.
     ///
     /// # Errors
-    /// `MALFORMED_RECORD` if the header has two of the columns in the opposite order.
+    /// `MALFORMED_RECORD` if the header has two of the columns in the opposite order, or if the check is strict and
+    /// any name differs.
     pub(crate) fn check(self, header: &[u8], columns: &[String]) -> Result<Option<&'static str>> {
         if self.is_empty_row(header) {
             return Ok(Some(EMPTY_HEADER));
         }
         let Some(names) = self.names(header) else { return Ok(None) };
+        if self.is_strict {
+            return check_equal(&csv_column_names(&names), columns).map(|()| None);
+        }
         // For each column that the header names: its position in the table and in the file.
         let position = |(index, column): (usize, &String)| {
             let column = column.to_lowercase();
@@ -60,5 +67,19 @@ impl HeaderCheck {
             Ok(())
         });
         parsed.is_ok().then_some(names)
+    }
+}
+
+/// Checks that the lower-cased names of a header are those of the columns.
+fn check_equal(names: &[String], columns: &[String]) -> Result<()> {
+    match names.iter().zip(columns).find(|(name, column)| **name != column.to_lowercase()) {
+        Some((name, column)) => {
+            Err(Error::new(Code::MalformedRecord, "the header differs from the columns of the table")
+                .with_detail(format!("It has {name:.100} in place of {column}."))
+                .with_hint(
+                    "Read such files separately, or set 'csv.strict' = 'false' to match columns by position only.",
+                ))
+        }
+        None => Ok(()),
     }
 }

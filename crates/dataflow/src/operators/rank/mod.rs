@@ -9,7 +9,9 @@
 //! - If the operator selects the newest row of each key, regardless of arrival order, it also forwards retractions for
 //!   unknown keys. The state of such a key has expired, or was started later than the state downstream.
 //! - If the result has one row per key and the input is append-only, [`deduplicate::Deduplicate`] is used instead.
+//! - In batch mode, [`at_end::FinalRows`] holds rows until the input ends.
 
+mod at_end;
 mod deduplicate;
 mod emit;
 mod inserts;
@@ -28,6 +30,7 @@ use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{Changing, FRESH, Input, RowPlan, Sorted, Touched};
 use crate::operators::ttl::StateTtl;
+use at_end::FinalRows;
 pub use deduplicate::Deduplicate;
 use emit::Emitted;
 use ranks::{Ranked, Ranks};
@@ -90,6 +93,9 @@ pub fn build(
     let wanted: &[DataType] = if spec.rank_column { &[DataType::Int64] } else { &[] };
     if !same || passed.len() < input.fields().len() || !rank.eq(wanted) {
         return Err(Error::invalid("a rank must output its input columns, optionally followed by the rank"));
+    }
+    if spec.at_end {
+        return Ok(Box::new(FinalRows::new(spec, input, output, range)?));
     }
     if spec.is_deduplicate() {
         return Ok(Box::new(Deduplicate::new(spec, input, output, range, ttl)?));

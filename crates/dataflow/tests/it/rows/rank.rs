@@ -43,6 +43,7 @@ fn spec(order: Vec<SortColumn>, from: u64, to: Option<u64>) -> RankSpec {
         window_end: None,
         input: RowChanges::Inserts,
         update_before: true,
+        at_end: false,
     }
 }
 

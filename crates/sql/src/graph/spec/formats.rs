@@ -2,6 +2,7 @@
 //! fail at run time, after every restart.
 
 use arrow::datatypes::DataType;
+use serde_json::Value;
 use weir_functions::types;
 use weir_types::Result;
 use weir_types::connector::KEY_FIELDS;
@@ -40,6 +41,27 @@ pub(super) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
         }
     }
     Ok(())
+}
+
+/// Returns the value of [`weir_connector_kinds::formats::DECLARED_FIELDS`] for a table.
+pub(super) fn declared_fields(table: &Table) -> String {
+    let columns = table.columns.iter().map(|column| (column.name.clone(), nested_fields(&column.data_type)));
+    Value::Object(columns.collect()).to_string()
+}
+
+/// Returns the fields of a ROW, or of the ROWs in an ARRAY or MAP.
+fn nested_fields(data_type: &DataType) -> Value {
+    match data_type {
+        DataType::Struct(fields) => {
+            Value::Object(fields.iter().map(|field| (field.name().clone(), nested_fields(field.data_type()))).collect())
+        }
+        DataType::List(element) => nested_fields(element.data_type()),
+        DataType::Map(entries, _) => match entries.data_type() {
+            DataType::Struct(parts) => parts.last().map_or(Value::Null, |values| nested_fields(values.data_type())),
+            _ => Value::Null,
+        },
+        _ => Value::Null,
+    }
 }
 
 /// Rejects a table that lacks an option which its format requires.

@@ -1,0 +1,62 @@
+//! The checks of `csv.strict` and `json.strict`, which reject input that a column could hold only in part.
+//!
+//! An inferred schema sets these options, because the records after its sample may need other types or more columns.
+
+use arrow_schema::DataType;
+use serde_json::Value;
+use weir_functions::time::per_second;
+
+use super::columns::Values;
+use super::{Column, Columns};
+
+/// The hint for input that a strict table rejects.
+pub(super) const HINT: &str = "If the schema was inferred, its sample had no such record. SHOW CREATE TABLE prints the \
+    definition: correct its columns, and declare the table with it.";
+
+/// The length of `yyyy-MM-dd`.
+const DATE_BYTES: usize = 10;
+/// A DOUBLE holds every integer with this many digits.
+const DOUBLE_DIGITS: usize = 15;
+
+/// Makes the columns strict. `declared` lists their fields as in [`weir_connector_kinds::formats::DECLARED_FIELDS`], or
+/// is null if the format has no named fields.
+pub(super) fn enable(columns: &mut Columns, declared: &Value) {
+    columns.declared = declared.as_object().map(|fields| fields.keys().cloned().collect());
+    for column in &mut columns.all {
+        let nested = &declared[column.name()];
+        enable_column(column, nested);
+    }
+}
+
+fn enable_column(column: &mut Column, declared: &Value) {
+    column.is_strict = true;
+    match &mut column.values {
+        Values::Rows(fields) => enable(fields, declared),
+        Values::Lists(elements, _) => enable_column(elements, declared),
+        Values::Maps(entries, _) => enable_column(&mut entries[1], declared),
+        _ => {}
+    }
+}
+
+/// Returns whether parsing `text` as `data_type` would discard a time of day, a time zone or digits.
+pub(super) fn loses_information(text: &str, data_type: &DataType) -> bool {
+    let text = text.trim_ascii();
+    match data_type {
+        DataType::Date32 => text.len() > DATE_BYTES,
+        DataType::Time32(unit) | DataType::Time64(unit) => has_finer_digits(text, per_second(*unit)),
+        DataType::Timestamp(unit, zone) => {
+            let time = text.get(DATE_BYTES..).unwrap_or_default();
+            has_finer_digits(time, per_second(*unit)) || (zone.is_none() && time.contains(['+', '-', 'Z', 'z']))
+        }
+        DataType::Float64 if text.len() > DOUBLE_DIGITS => {
+            text.parse::<i128>().is_ok_and(|integer| integer as f64 as i128 != integer)
+        }
+        _ => false,
+    }
+}
+
+/// Returns whether a time has a fraction of a second that is not a multiple of its column's unit.
+fn has_finer_digits(time: &str, units_per_second: i64) -> bool {
+    let Some((_, fraction)) = time.split_once(['.', ',']) else { return false };
+    fraction.bytes().take_while(u8::is_ascii_digit).skip(units_per_second.ilog10() as usize).any(|digit| digit != b'0')
+}

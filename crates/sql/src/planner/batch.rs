@@ -1,0 +1,106 @@
+//! The rules of batch mode: bounded input, results that do not depend on timing, ORDER BY and `INSERT OVERWRITE`.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use sqlparser::ast::Query;
+use sqlparser::tokenizer::Location;
+use weir_connector_kinds::filesystem;
+use weir_connector_kinds::overwrite::OVERWRITE;
+use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, OperatorSpec};
+use weir_types::{Code, Error, Result};
+
+use super::{Planner, TableUse, Write};
+use crate::error::{invalid, unsupported};
+use crate::lower::{Node, NodeKind};
+use crate::query::Binder;
+use crate::relations::{Rel, Table};
+
+impl Planner<'_> {
+    /// Binds a query whose rows go to a table. In batch mode, they are written in the order of its ORDER BY.
+    pub(super) fn written_query(&self, query: &Query, at: Location) -> Result<Arc<Rel>> {
+        let binder = Binder::new(&self.catalog, self.time_zone());
+        if self.settings.is_batch {
+            Ok(binder.within().sorted_query(query, at)?.sorted_at_end(at))
+        } else {
+            binder.query(query, at)
+        }
+    }
+
+    /// Marks a table as the target of `INSERT OVERWRITE`.
+    pub(super) fn mark_overwritten(&self, table: &mut Arc<Table>, at: Location) -> Result<()> {
+        if !self.settings.is_batch {
+            let hint = "SET 'execution.runtime-mode' = 'batch' first, or write INSERT INTO.";
+            return Err(unsupported(at, "INSERT OVERWRITE in streaming mode", hint));
+        }
+        if table.kind() != filesystem::KIND {
+            let what = format!("INSERT OVERWRITE with connector '{}'", table.kind());
+            return Err(unsupported(at, what, "Write INSERT INTO. Only files can be overwritten."));
+        }
+        Arc::make_mut(table).connector.options.insert(OVERWRITE.to_owned(), "true".to_owned());
+        Ok(())
+    }
+}
+
+/// Returns whether the statements of a job run in batch mode. They must all have the same mode.
+pub(super) fn is_batch_job(writes: &[Write]) -> Result<bool> {
+    let is_batch = writes.first().is_some_and(|write| write.is_batch);
+    match writes.iter().find(|write| write.is_batch != is_batch) {
+        Some(other) => Err(invalid(other.at, "one job cannot run statements in both batch mode and streaming mode")
+            .with_hint("Set 'execution.runtime-mode' before the first INSERT, or SET 'table.dml-sync' = 'true'.")),
+        None => Ok(is_batch),
+    }
+}
+
+/// Checks that every source is bounded, and that no other part of the job uses a directory that is overwritten.
+pub(super) fn check_tables(nodes: &[Node]) -> Result<()> {
+    for node in nodes {
+        match &node.kind {
+            NodeKind::Source(table) if !table.kind().is_bounded(&table.connector) => {
+                let what = format!("table {} is unbounded, so it cannot be read in batch mode", table.name);
+                return Err(Error::new(Code::InvalidSql, what).with_hint(
+                    "Give it an end, for example with 'scan.bounded.mode' or 'number-of-rows', or SET \
+                     'execution.runtime-mode' = 'streaming'.",
+                ));
+            }
+            NodeKind::Sink(sink) if sink.table.connector.options.contains_key(OVERWRITE) => {
+                let mut others = nodes.iter().filter(|other| !std::ptr::eq(*other, node)).filter_map(TableUse::of_node);
+                if others.any(|other| is_within(&other.connector, &sink.table.connector)) {
+                    let what =
+                        format!("the job overwrites table {}, but also reads or writes its files", sink.table.name);
+                    return Err(invalid(sink.at, what).with_hint(
+                        "Write to another directory, or run the statements in turn with SET 'table.dml-sync' = 'true'.",
+                    ));
+                }
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the path of `table` is the path of `outer` or is below it.
+fn is_within(table: &ConnectorSpec, outer: &ConnectorSpec) -> bool {
+    let paths = filesystem::path(table).ok().zip(filesystem::path(outer).ok());
+    paths.is_some_and(|(path, outer)| Path::new(path).starts_with(outer))
+}
+
+/// Disables state TTL and idle sources, which would make the result depend on the speed of the job. A job that
+/// overwrites a table also takes no periodic checkpoints, because they would publish new files beside the old ones.
+pub(super) fn adjust_options(options: &mut JobOptions, writes: &[Write]) {
+    if writes.iter().any(|write| write.table.connector.options.contains_key(OVERWRITE)) {
+        options.checkpoint_interval_ms = None;
+    }
+    options.state_ttl_ms = 0;
+    options.state_ttls.clear();
+    options.source_idle_timeout_ms = 0;
+}
+
+/// Makes event time advance only at the end of the input, so that no row is late.
+pub(super) fn remove_watermarks(graph: &mut JobGraph) {
+    for operator in &mut graph.operators {
+        if let OperatorSpec::Source(source) = &mut operator.spec {
+            source.watermark = None;
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Tables whose columns are inferred from files: `FROM 'file'`, and `CREATE TABLE` without physical columns.
+//!
+//! The planner reads no files. If it lacks a schema, it records a request and fails. The caller infers the schema and
+//! plans the script again.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use sqlparser::ast::Ident;
+use sqlparser::tokenizer::{Location, Span};
+use weir_connector_kinds::file_schema::FileSchema;
+use weir_connector_kinds::filesystem;
+use weir_functions::budget;
+use weir_types::Result;
+use weir_types::access::Secret;
+use weir_types::graph::ConnectorSpec;
+
+use super::catalog::Catalog;
+use super::{create, options};
+use crate::error::{invalid, placed};
+use crate::relations::{Kind, Rel, Table};
+use crate::syntax::data_type::parse_type;
+use crate::syntax::{ColumnDefinition, ColumnKind, CreateTable, TableOption};
+
+/// The outcome of schema inference for each table that the planner has requested.
+pub type FileSchemas = Vec<(ConnectorSpec, Result<Arc<FileSchema>>)>;
+
+/// A table whose schema the planner needs.
+#[derive(Clone, Debug)]
+pub(crate) struct SchemaRequest {
+    pub(crate) connector: ConnectorSpec,
+    /// See [`crate::TableUse::option_sources`].
+    pub(crate) option_sources: BTreeMap<String, String>,
+}
+
+/// The inputs and outputs of schema inference during one pass over a script.
+#[derive(Debug, Default)]
+pub(crate) struct InferenceState {
+    pub(crate) schemas: FileSchemas,
+    /// The first table that `schemas` lacks. It is shared with the caller, because the pass fails.
+    pub(crate) request: Rc<OnceCell<SchemaRequest>>,
+    /// See [`crate::WORKING_DIRECTORY`].
+    pub(crate) working_directory: Option<String>,
+    tables: RefCell<Vec<FileTable>>,
+}
+
+impl InferenceState {
+    /// Returns whether `table` was created by `FROM 'file'`.
+    pub(crate) fn is_file_table(&self, table: &Arc<Table>) -> bool {
+        self.tables.borrow().iter().any(|file| Arc::ptr_eq(&file.table, table))
+    }
+}
+
+/// The implicit table of a path in a statement.
+#[derive(Clone, Debug)]
+pub(crate) struct FileTable {
+    pub(crate) definition: CreateTable,
+    pub(crate) table: Arc<Table>,
+    pub(crate) rows: Arc<Rel>,
+}
+
+/// Returns whether a definition describes files, but none of the columns in them.
+pub(crate) fn lacks_file_columns(definition: &CreateTable) -> bool {
+    let is_filesystem = |(option, value): &(TableOption, Secret)| {
+        option.key == "connector" && value.reveal() == filesystem::KIND.as_str()
+    };
+    definition.options.iter().any(is_filesystem)
+        && !definition.columns.iter().any(|column| matches!(column.kind, ColumnKind::Physical(_)))
+}
+
+impl Catalog {
+    /// Returns the value of a name that is written as a string.
+    pub(crate) fn path_of<'a>(&'a self, name: &'a Ident) -> Option<&'a str> {
+        if name.quote_style == Some('\'') {
+            Some(&name.value)
+        } else {
+            self.hints.iter().find_map(|hint| hint.path_of(name))
+        }
+    }
+
+    /// Returns the table for a name that is written as a string, or `None` for any other name.
+    pub(crate) fn file_table(&self, names: &[Ident], at: Location, time_zone: &str) -> Result<Option<FileTable>> {
+        let [name] = names else { return Ok(None) };
+        let Some(path) = self.path_of(name) else { return Ok(None) };
+        if path.trim().is_empty() {
+            return Err(
+                invalid(at, "the path is empty").with_hint("Write the path of a file or directory: FROM 'trips.csv'.")
+            );
+        }
+        let mut definition = CreateTable::named(Ident::with_span(Span::new(at, at), table_name(path)), at);
+        let path = resolve(path, self.inference.working_directory.as_deref());
+        definition.options = vec![option("connector", filesystem::KIND.as_str(), at), option("path", &path, at)];
+        if let Some(hint) = self.hints.iter().find(|hint| hint.taken_by(name)) {
+            definition.options.extend_from_slice(&hint.options);
+        }
+        let definition = self.with_inferred_columns(&definition)?;
+        let table = Arc::new(create::create(&definition, at, time_zone)?);
+        let mut tables = self.inference.tables.borrow_mut();
+        // Several uses of one path share a source.
+        let index = tables.iter().position(|known| known.table.connector == table.connector).unwrap_or(tables.len());
+        if index == tables.len() {
+            let rows = Arc::new(Rel { kind: Kind::Scan(Arc::clone(&table)), columns: table.columns.clone() });
+            tables.push(FileTable { definition, table, rows });
+        }
+        self.hinted_in_view.borrow_mut().push(Arc::clone(&tables[index].table));
+        Ok(Some(tables[index].clone()))
+    }
+
+    /// Adds the columns, partitions and options of its files to a definition.
+    pub(crate) fn with_inferred_columns(&self, definition: &CreateTable) -> Result<CreateTable> {
+        let span = definition.name.span;
+        let request = schema_request(definition)?;
+        let Some((_, schema)) = self.inference.schemas.iter().find(|(table, _)| *table == request.connector) else {
+            self.inference.request.get_or_init(|| request);
+            return Err(invalid(span.start, "the schema of the files is not known"));
+        };
+        let schema = schema.clone().map_err(|error| placed(span.start, error))?;
+        for warning in &schema.warnings {
+            self.remark(format!("table {}: {warning}", definition.name.value));
+        }
+        let mut definition = definition.clone();
+        if definition.partitioned_by.is_empty() {
+            definition.partitioned_by =
+                schema.partition_columns.iter().map(|(name, _)| Ident::with_span(span, name)).collect();
+        }
+        let is_listed =
+            |(name, _): &&(String, String)| definition.partitioned_by.iter().any(|listed| listed.value == *name);
+        let mut columns = Vec::new();
+        for (name, sql_type) in schema.columns.iter().chain(schema.partition_columns.iter().filter(is_listed)) {
+            budget::charge(size_of::<ColumnDefinition>() + name.len() + sql_type.len());
+            let kind = ColumnKind::Physical(parse_type(sql_type, span.start)?);
+            columns.push(ColumnDefinition { name: Ident::with_span(span, name), kind, written: sql_type.clone() });
+        }
+        definition.columns.splice(..0, columns);
+        definition.options.extend(schema.options.iter().map(|(key, value)| option(key, value, span.start)));
+        Ok(definition)
+    }
+}
+
+/// Validates the options of a definition, which may omit the format.
+fn schema_request(definition: &CreateTable) -> Result<SchemaRequest> {
+    let mut given = definition.options.clone();
+    let has_format = given.iter().any(|(option, _)| option.key == "format");
+    if !has_format {
+        // The options of a format are valid only together with that format.
+        let implied =
+            given.iter().find_map(|(option, _)| filesystem::KIND.descriptor().format(option.key.split_once('.')?.0));
+        given.push(option("format", implied.map_or("json", |format| format.name), definition.end));
+    }
+    let mut connector = options::connector(&given, definition.end)?;
+    connector.kind.check_usable(&connector).map_err(|refusal| placed(definition.end, *refusal.error))?;
+    if !has_format {
+        connector.options.remove("format");
+    }
+    let option_sources = given.into_iter().filter_map(|(option, _)| Some((option.key, option.source?))).collect();
+    Ok(SchemaRequest { connector, option_sources })
+}
+
+fn option(key: &str, value: &str, at: Location) -> (TableOption, Secret) {
+    (TableOption { key: key.to_owned(), location: at, value_location: at, source: None }, Secret::new(value))
+}
+
+/// Resolves a relative path against `directory`. URLs and absolute paths are unchanged.
+fn resolve(path: &str, directory: Option<&str>) -> String {
+    match directory {
+        Some(directory) if !path.contains(":/") => {
+            Path::new(directory).join(path.trim_start_matches("./")).display().to_string()
+        }
+        _ => path.to_owned(),
+    }
+}
+
+/// Returns the last name in a path that is not a pattern, without its extensions.
+pub(crate) fn table_name(path: &str) -> &str {
+    let mut stems = path.rsplit('/').filter_map(|name| name.split('.').next());
+    stems.find(|stem| !stem.is_empty() && !stem.contains(['*', '?', '[', '{', ':', '@'])).unwrap_or("files")
+}
