@@ -246,15 +246,16 @@ pub(crate) async fn new_job(
         let restoring = restore::identified(restoring, &held, node).await?;
         let restoring = judged(node, store, restoring, (&request, &reach), &planned, &graph).await?;
         planned.warnings.extend(restore::output_warnings(store, &restoring, &held, &graph, node).await);
-        let planned = restore::planned(store, &restoring, held, &graph, sources).await?;
-        planned.plan.check()?;
-        for state in &planned.plan.dropped {
-            let snapshot = &planned.plan.snapshot.id;
+        let restored = restore::planned(store, &restoring, held, &graph, sources).await?;
+        restored.plan.check()?;
+        for state in &restored.plan.dropped {
+            let snapshot = &restored.plan.snapshot.id;
             let uid = &state.uid;
             tracing::warn!(%snapshot, uid, rows = state.rows, "dropping state that matches no operator");
         }
-        source_warnings.extend(planned.plan.sources.iter().flat_map(restore::discarded_position_warnings));
-        sources = planned.sources;
+        source_warnings.extend(restored.plan.sources.iter().flat_map(restore::discarded_position_warnings));
+        sources = restored.sources;
+        planned.warnings.extend(restored.plan.warnings);
         restore = Some(restoring.record);
     }
     for warning in &source_warnings {

@@ -15,6 +15,9 @@ pub(crate) fn text(plan: &RestorePlan) -> String {
         text.push('\n');
         text.push_str(&section);
     }
+    for warning in &plan.warnings {
+        let _ = writeln!(text, "\nWarning: {warning}.");
+    }
     let verdict = match plan.refusals.len() {
         0 => "The restore would be accepted.",
         _ => "The restore would be rejected.",
@@ -84,6 +87,9 @@ fn changes(plan: &RestorePlan) -> Option<String> {
             for change in &table.changes {
                 let what = match change {
                     ColumnChange::Renamed { from, to } => format!("{from} was renamed to {to}"),
+                    ColumnChange::Replaced { from, to } => {
+                        format!("{from} was replaced by another expression, named {to}")
+                    }
                     ColumnChange::Retyped { column, from, to } => format!("{column} changed from {from} to {to}"),
                     ColumnChange::Removed { column } => format!("{column} is no longer kept"),
                     ColumnChange::Added { column } => format!("{column} is not in the snapshot"),

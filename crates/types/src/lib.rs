@@ -20,6 +20,7 @@ pub mod group;
 pub mod ids;
 pub mod job;
 pub mod key_range;
+pub mod lineage;
 pub mod load;
 pub mod location;
 pub mod options;

@@ -79,6 +79,9 @@ pub struct RestorePlan {
     pub quota: Vec<QuotaNeed>,
     /// The reasons for rejecting the restore. Empty if it would be accepted.
     pub refusals: Vec<Error>,
+    /// The ways in which the results would differ from those of running the job from the start of its input.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl RestorePlan {
@@ -191,6 +194,13 @@ pub struct TablePlan {
 pub enum ColumnChange {
     /// The column was renamed, which is compatible.
     Renamed {
+        /// The name in the snapshot.
+        from: String,
+        /// The name in the job.
+        to: String,
+    },
+    /// The job stores another column or expression in the column's place.
+    Replaced {
         /// The name in the snapshot.
         from: String,
         /// The name in the job.

@@ -180,6 +180,7 @@ pub(crate) async fn planned(
         parallelism: manifest.parallelism,
         restored_from: restoring.restored_from.clone(),
         operators: manifest.operators,
+        lineage: manifest.lineage,
         tables,
         names: restoring.names.clone(),
     };

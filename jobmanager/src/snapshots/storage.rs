@@ -66,6 +66,7 @@ pub(crate) fn manifest(cluster: ClusterId, job: &JobRecord, entry: &SnapshotEntr
         query: Some(job.sql.clone()),
         table_rows: job.graph.options.table_rows(),
         table_operators: super::aliases::table_operators(&job.graph),
+        lineage: job.graph.options.state_lineage.clone(),
         operators: contents.operators,
     }
 }

@@ -137,9 +137,13 @@ impl State {
             }
         };
         if last.is_some_and(|last| last.id == *id) {
-            let what = if entry.is_verified() { "verified" } else { "completed" };
+            let (what, effect) = if entry.is_verified() {
+                ("verified", "would have no snapshot that is known to be intact")
+            } else {
+                ("completed", "could not be restored without it")
+            };
             return Err(refused(format!("snapshot {id} is the last {what} snapshot of job {}", entry.taken_of()))
-                .with_detail(format!("job {} ({}) could not be restored without it", entry.taken_of(), entry.job_name))
+                .with_detail(format!("job {} ({}) {effect}", entry.taken_of(), entry.job_name))
                 .with_hint("Use --force to delete it anyway."));
         }
         Ok(())

@@ -1,18 +1,20 @@
 //! Plans the restore of a snapshot into a job before anything starts. One pure function produces the plan, which
 //! `--plan` shows and the restore follows.
 //!
-//! Invariants: state is matched by uid and by the ids and types of its columns, never by name. Each piece of state in
-//! the snapshot is assigned to an operator, is listed as dropped, or causes the restore to be rejected.
+//! Invariants: state is matched by uid and by the ids, types and lineage of its columns, never by name. Each piece of
+//! state in the snapshot is assigned to an operator, is listed as dropped, or causes the restore to be rejected.
 
 mod layout;
 mod sources;
 mod tables;
 mod wanted;
+mod warnings;
 
 use std::collections::BTreeMap;
 
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec};
 use weir_types::ids::{ClusterId, JobId, OperatorUid, Parallelism, SnapshotId};
+use weir_types::lineage::JobLineage;
 use weir_types::restore::{
     ClaimMode, DroppedState, Lineage, OperatorPlan, OperatorStart, QuotaNeed, Rescale, RestorePlan, Slots, StateTable,
 };
@@ -53,6 +55,8 @@ pub struct SnapshotContents {
     pub operators: Vec<OperatorSnapshot>,
     /// The state tables of every operator.
     pub tables: BTreeMap<OperatorUid, Vec<StateTable>>,
+    /// The lineage of the state, if the snapshot records it.
+    pub lineage: JobLineage,
     /// The names of the original operators, where known.
     pub names: BTreeMap<OperatorUid, String>,
 }
@@ -111,7 +115,7 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
     let Terms { claim, allow_non_restored_state, refused: mut refusals, slots_free, quota } = terms;
     let chains = graph.chain_of_each();
     let subtasks = |operator: &Operator| chains.get(&operator.id).map_or(0, |(_, parallelism)| parallelism.get());
-    let plan = |operator| operator_plan(held, subtasks(operator), &tables, operator);
+    let plan = |operator| operator_plan(held, subtasks(operator), &tables, &graph.options.state_lineage, operator);
     let operators: Vec<OperatorPlan> = graph.operators.iter().filter_map(plan).collect();
     let dropped = dropped(held, graph);
     if !dropped.is_empty() && !allow_non_restored_state {
@@ -149,6 +153,7 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
             needed: graph.chains().iter().map(|chain| chain.parallelism.get()).max().unwrap_or(0),
             free: slots_free,
         },
+        warnings: warnings::of_job(held, graph, &operators),
         operators,
         dropped,
         sources: source_plans,
@@ -170,6 +175,7 @@ fn operator_plan(
     held: &SnapshotContents,
     subtasks: u32,
     tables: &BTreeMap<OperatorUid, Vec<StateTable>>,
+    lineage: &JobLineage,
     operator: &Operator,
 ) -> Option<OperatorPlan> {
     let uid = operator.uid.clone()?;
@@ -184,7 +190,9 @@ fn operator_plan(
     let none = Vec::new();
     let old = held.tables.get(&uid).unwrap_or(&none);
     let new = tables.get(&uid).unwrap_or(&none);
-    let tables = if start == OperatorStart::Restored { tables::compare(&parts, old, new) } else { Vec::new() };
+    let replaced = tables::replaced_columns(held.lineage.get(&uid), lineage.get(&uid));
+    let tables =
+        if start == OperatorStart::Restored { tables::compare(&parts, old, new, &replaced) } else { Vec::new() };
     Some(OperatorPlan { uid, name: operator.name.clone(), start, subtasks_before, subtasks, tables })
 }
 

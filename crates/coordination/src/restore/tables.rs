@@ -1,5 +1,6 @@
 //! Checks that the state tables in a snapshot are compatible with those that an operator keeps.
 
+use weir_types::lineage::{StateLineage, positional_column_id};
 use weir_types::restore::{ColumnChange, OperatorPlan, StateColumn, StateTable, TablePlan};
 use weir_types::snapshot::{OperatorSnapshot, StateFile};
 use weir_types::{Code, Error};
@@ -7,7 +8,12 @@ use weir_types::{Code, Error};
 use super::SnapshotContents;
 
 /// Compares each of an operator's state tables in the snapshot with the table that the new operator expects.
-pub(super) fn compare(parts: &[&OperatorSnapshot], held: &[StateTable], wanted: &[StateTable]) -> Vec<TablePlan> {
+pub(super) fn compare(
+    parts: &[&OperatorSnapshot],
+    held: &[StateTable],
+    wanted: &[StateTable],
+    replaced: &[String],
+) -> Vec<TablePlan> {
     let find = |tables: &[StateTable], name: &str| tables.iter().find(|table| table.table == name).cloned();
     let mut plans: Vec<TablePlan> = Vec::new();
     for file in parts.iter().flat_map(|part| &part.files) {
@@ -19,7 +25,7 @@ pub(super) fn compare(parts: &[&OperatorSnapshot], held: &[StateTable], wanted: 
             None => {
                 let wanted = find(wanted, &file.table).map(|table| table.columns).unwrap_or_default();
                 // A table that holds only tombstones is compatible with any schema.
-                let changes = find(held, &file.table).map(|table| changes(&table.columns, &wanted));
+                let changes = find(held, &file.table).map(|table| changes(&table.columns, &wanted, replaced));
                 plans.push(TablePlan {
                     table: file.table.clone(),
                     rows: rows(file),
@@ -32,13 +38,20 @@ pub(super) fn compare(parts: &[&OperatorSnapshot], held: &[StateTable], wanted: 
     plans
 }
 
+/// Returns the ids of the columns whose lineage is known and has changed.
+pub(super) fn replaced_columns(held: Option<&StateLineage>, wanted: Option<&StateLineage>) -> Vec<String> {
+    let (Some(held), Some(wanted)) = (held, wanted) else { return Vec::new() };
+    let pairs = held.columns.iter().zip(&wanted.columns).enumerate();
+    pairs.filter(|(_, (old, new))| old != new).map(|(position, _)| positional_column_id(position)).collect()
+}
+
 /// Returns the number of rows in a file, not counting tombstones.
 pub(super) fn rows(file: &StateFile) -> u64 {
     if file.deletes { 0 } else { file.rows }
 }
 
 /// Returns the differences between the columns in a snapshot and those that an operator expects.
-fn changes(held: &[StateColumn], wanted: &[StateColumn]) -> Vec<ColumnChange> {
+fn changes(held: &[StateColumn], wanted: &[StateColumn], replaced: &[String]) -> Vec<ColumnChange> {
     let mut changes = Vec::new();
     for old in held {
         match wanted.iter().find(|new| new.id == old.id) {
@@ -48,6 +61,9 @@ fn changes(held: &[StateColumn], wanted: &[StateColumn]) -> Vec<ColumnChange> {
                 from: old.data_type.clone(),
                 to: new.data_type.clone(),
             }),
+            Some(new) if replaced.contains(&old.id) => {
+                changes.push(ColumnChange::Replaced { from: old.name.clone(), to: name(new, &old.name) });
+            }
             Some(new) if name(new, &old.name) != old.name => {
                 changes.push(ColumnChange::Renamed { from: old.name.clone(), to: new.name.clone() });
             }
@@ -74,6 +90,9 @@ pub(super) fn refusal(held: &SnapshotContents, operator: &OperatorPlan) -> Optio
                 ColumnChange::Retyped { column, from, to } => format!("{} changed from {from} to {to}", place(column)),
                 ColumnChange::Removed { column } => format!("{} is no longer kept", place(column)),
                 ColumnChange::Added { column } => format!("{} is not in the snapshot", place(column)),
+                ColumnChange::Replaced { from, to } => {
+                    format!("{} was replaced by another expression, named {to}", place(from))
+                }
                 ColumnChange::Renamed { .. } => continue,
             });
         }
@@ -88,8 +107,9 @@ pub(super) fn refusal(held: &SnapshotContents, operator: &OperatorPlan) -> Optio
         )
         .with_detail(all.join("; "))
         .with_hint(
-            "Keep the types that the snapshot was taken with, or begin with empty state: name the aggregate with \
-            SELECT /*+ STATE_UID('name') */ and restore with --allow-non-restored-state.",
+            "Pass the same columns through this operator as the old script did, or run the script without a \
+             snapshot. A JOIN or GROUP BY can also start empty: rename its state with \
+             SELECT /*+ STATE_UID('name') */ and restore with --allow-non-restored-state.",
         ),
     )
 }

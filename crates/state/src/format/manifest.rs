@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_types::graph::TableRows;
 use weir_types::ids::{BarrierId, ClusterId, JobId, Nonce, OperatorUid, Parallelism, SnapshotId};
+use weir_types::lineage::JobLineage;
 use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, StateFile};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
@@ -68,6 +69,9 @@ pub struct Manifest {
     /// The operators of tables whose brokers or topics may be edited before a restore. Earlier releases did not record them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub table_operators: Vec<TableOperator>,
+    /// The lineage of the job's state. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "JobLineage::is_empty")]
+    pub lineage: JobLineage,
     /// Each subtask's part of each operator that has state, source positions or prepared output.
     pub operators: Vec<OperatorSnapshot>,
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{OperatorUid, Parallelism};
 use crate::job::JobState;
+use crate::lineage::JobLineage;
 use crate::restart::RestartStrategy;
 
 /// The maximum number of checkpoints that a job can retain. Each needs an entry in the replicated state and pins in the
@@ -80,6 +81,9 @@ pub struct JobOptions {
     pub state_ttl_ms: u64,
     /// Per-operator TTLs from hints, keyed by uid, or by [`join_side`] for a join input.
     pub state_ttls: BTreeMap<OperatorUid, u64>,
+    /// The lineage of the job's state, which the planner records. It is empty in jobs of earlier releases.
+    #[serde(skip)]
+    pub state_lineage: JobLineage,
     /// All other settings, which individual operators can interpret.
     pub other: BTreeMap<String, String>,
 }
@@ -123,6 +127,7 @@ impl Default for JobOptions {
             source_idle_timeout_ms: 0,
             state_ttl_ms: 0,
             state_ttls: BTreeMap::new(),
+            state_lineage: JobLineage::new(),
             other: BTreeMap::new(),
         }
     }

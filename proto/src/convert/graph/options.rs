@@ -2,6 +2,7 @@
 
 use weir_types::graph::{CheckpointRetention, JobOptions};
 use weir_types::ids::Parallelism;
+use weir_types::lineage::StateLineage;
 use weir_types::{Error, Result};
 
 use super::restart;
@@ -25,6 +26,7 @@ impl From<&JobOptions> for pb::JobOptions {
             source_idle_timeout_ms,
             state_ttl_ms,
             state_ttls,
+            state_lineage,
             other,
         } = options;
         Self {
@@ -45,6 +47,7 @@ impl From<&JobOptions> for pb::JobOptions {
             other: other.clone().into_iter().collect(),
             full_checkpoints: !checkpoints_incremental,
             state_ttl_ms: *state_ttl_ms,
+            state_lineage: state_lineage.iter().map(|(uid, lineage)| (uid.clone(), lineage.into())).collect(),
             state_ttls: state_ttls.clone().into_iter().collect(),
         }
     }
@@ -73,6 +76,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             restart,
             state_ttl_ms,
             state_ttls,
+            state_lineage,
         } = options;
         let checkpoint_retention = pb::CheckpointRetention::try_from(checkpoint_retention)
             .map_err(|_| Error::invalid("the job has an unknown checkpoint retention mode"))?;
@@ -93,8 +97,21 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             other: other.into_iter().collect(),
             checkpoints_incremental: !full_checkpoints,
             state_ttl_ms,
+            state_lineage: state_lineage.into_iter().map(|(uid, lineage)| (uid, lineage.into())).collect(),
             state_ttls: state_ttls.into_iter().collect(),
         })
+    }
+}
+
+impl From<&StateLineage> for pb::StateLineage {
+    fn from(StateLineage { columns, filters }: &StateLineage) -> Self {
+        Self { columns: columns.clone(), filters: filters.clone() }
+    }
+}
+
+impl From<pb::StateLineage> for StateLineage {
+    fn from(pb::StateLineage { columns, filters }: pb::StateLineage) -> Self {
+        Self { columns, filters }
     }
 }
 

@@ -101,6 +101,13 @@ fn graph() -> JobGraph {
             checkpoint_retention: CheckpointRetention::IfFailedOrCancelled,
             restart: RestartStrategy::FailureRate { failures_max: 3, interval_ms: 2, delay_ms: 1 },
             state_ttl_ms: 5,
+            state_lineage: BTreeMap::from([(
+                "y".to_owned(),
+                weir_types::lineage::StateLineage {
+                    columns: vec!["c".to_owned()],
+                    filters: BTreeMap::from([("f".to_owned(), "k > 1".to_owned())]),
+                },
+            )]),
             state_ttls: BTreeMap::from([("y".to_owned(), 7)]),
             other: BTreeMap::from([("a".to_owned(), "b".to_owned())]),
             ..JobOptions::default()

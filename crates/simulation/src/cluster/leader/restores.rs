@@ -68,6 +68,7 @@ impl Leader {
             parallelism: manifest.parallelism,
             restored_from: restoring.restored_from,
             operators: manifest.operators,
+            lineage: manifest.lineage,
             tables: BTreeMap::new(),
             names: restoring.names,
         };
