@@ -3,12 +3,15 @@
 //! The JobManager assigns the roots to a job. Each process checks a path against them just before it opens the path,
 //! because a symbolic link can have a different target on each machine and can change over time.
 //!
+//! A root or a path may also be the URL of an object store. URLs are compared in their canonical form.
+//!
 //! Invariant: a rejection reveals nothing about a path outside the roots, not even whether it exists.
 
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
 use weir_types::graph::ConnectorSpec;
+use weir_types::location::{Location, is_object_url};
 use weir_types::{Code, Error, Result};
 
 /// The table option that lists the permitted roots, one per line. A script cannot set it.
@@ -45,6 +48,17 @@ impl Bounds {
     /// As [`Bounds::resolve`].
     pub fn check(&self, path: &Path) -> Result<()> {
         if self.is_everywhere() { Ok(()) } else { self.resolve(path).map(drop) }
+    }
+
+    /// Checks that a location may be opened.
+    ///
+    /// # Errors
+    /// As [`Bounds::resolve`].
+    pub fn check_location(&self, location: &Location) -> Result<()> {
+        match location {
+            Location::Local(path) => self.check(path),
+            Location::Object(url) => self.check(Path::new(&url.to_string())),
+        }
     }
 
     /// Resolves the symbolic links of a path, and returns the result if it is under a root. The path need not exist
@@ -104,6 +118,9 @@ impl Bounds {
 /// Canonicalises the longest existing prefix of a path and appends the rest unchanged. Returns `None` if that cannot be
 /// done safely.
 fn place_of(path: &Path) -> Option<PathBuf> {
+    if let Some(url) = path.to_str().filter(|text| is_object_url(text)) {
+        return Location::parse(url).ok().map(|location| location.to_string().into());
+    }
     // With `..`, a path that leaves a root and re-enters it would reveal what exists outside. Trailing whitespace is
     // rejected because some option readers trim it and would open a different file.
     let is_plain = path.is_absolute()
@@ -131,6 +148,18 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[test]
+    fn roots_apply_to_urls() {
+        let bounds = Bounds::new(["s3a://lake/shop/", "gs://all", "/"].map(PathBuf::from));
+        for inside in ["s3://lake/shop", "s3p://lake/shop/x/*.csv", "gs://all/x"] {
+            bounds.check(Path::new(inside)).unwrap();
+        }
+        for outside in ["s3://lake", "s3://lake/shops", "s3://lake/shop/../x", "gs://lake/shop", "gs://all2", "gs:/all"]
+        {
+            assert_eq!(bounds.check(Path::new(outside)).unwrap_err().code, Code::PermissionDenied, "{outside}");
+        }
+    }
 
     #[test]
     fn path_check_resolves_symlinks() {

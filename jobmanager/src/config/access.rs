@@ -8,6 +8,7 @@ use weir_access::jwt::Issuer;
 use weir_connector_control::bounds::Bounds;
 use weir_net::outbound::HostPolicy;
 use weir_types::access::Rights;
+use weir_types::location::{Location, is_object_url};
 use weir_types::quota::check_namespace;
 use weir_types::{Error, Result};
 
@@ -74,13 +75,17 @@ impl AccessConfig {
             return Err(Error::invalid(format!("access.secrets_dir {} is not absolute", directory.display())));
         }
         let secret = [&self.admin_token_file, &self.secrets_dir].into_iter().flatten().map(PathBuf::as_path);
-        let own: Vec<PathBuf> = secret.chain(own.iter().copied()).flat_map(std::path::absolute).collect();
+        let absolute = |path: &Path| {
+            if path.to_str().is_some_and(is_object_url) { Ok(path.to_owned()) } else { std::path::absolute(path) }
+        };
+        let own: Vec<PathBuf> = secret.chain(own.iter().copied()).flat_map(absolute).collect();
         for root in &self.roots {
             let (namespace, directory) = split(root);
-            let is_plain = directory.starts_with('/') && !directory.contains('\n');
+            let is_url = is_object_url(directory) && Location::parse(&directory.replace(NAMESPACE, "x")).is_ok();
+            let is_plain = (is_url || directory.starts_with('/')) && !directory.contains('\n');
             if !is_plain || namespace.is_some_and(|namespace| check_namespace(namespace).is_err()) {
                 return Err(Error::invalid(format!("access.roots has an invalid entry {root:?}"))
-                    .with_hint("Write an absolute directory, or NAMESPACE=DIRECTORY."));
+                    .with_hint("Write an absolute directory or the URL of a bucket, or NAMESPACE=DIRECTORY."));
             }
             // The placeholder can match any name, so check the nearest ancestor without it.
             let widest = Path::new(directory).ancestors().find(|above| !above.to_string_lossy().contains(NAMESPACE));
@@ -118,7 +123,7 @@ impl AccessConfig {
 /// Splits an entry of `roots` or `hosts` into its optional namespace and its value.
 fn split(root: &str) -> (Option<&str>, &str) {
     match root.split_once('=') {
-        Some((namespace, directory)) if !root.starts_with('/') => (Some(namespace), directory),
+        Some((namespace, directory)) if !root.starts_with('/') && !is_object_url(root) => (Some(namespace), directory),
         _ => (None, root),
     }
 }

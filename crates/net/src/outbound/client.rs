@@ -21,7 +21,7 @@ use crate::{Connection, Peer, tls};
 
 /// Marks every request of this client. Weir's HTTP servers reject such requests, which also protects the servers on other
 /// machines and behind proxies.
-pub(crate) const OUTBOUND_HEADER: &str = "weir-outbound";
+pub const OUTBOUND_HEADER: &str = "weir-outbound";
 
 /// An HTTP/1.1 client.
 #[derive(Clone, Debug)]
@@ -73,7 +73,11 @@ impl HttpClient {
         }
     }
 
-    async fn open(&self, url: &HttpUrl) -> Result<Connection> {
+    /// Opens a connection for a caller that sends its own requests. Each must carry [`OUTBOUND_HEADER`].
+    ///
+    /// # Errors
+    /// As for [`HttpClient::send`].
+    pub async fn open(&self, url: &HttpUrl) -> Result<Connection> {
         let stream = connect(&self.hosts, url.host(), url.port()).await?;
         let address = stream.peer_addr().map_err(|error| no_response(url, &error))?;
         let peer = Peer { address, secured: false, tls: url.is_https(), node: None, os_user: None };

@@ -19,8 +19,7 @@ use futures::stream::FuturesUnordered;
 use tokio::net::{TcpStream, lookup_host};
 use weir_types::{Code, Error, Result};
 
-pub use self::client::HttpClient;
-pub(crate) use self::client::OUTBOUND_HEADER;
+pub use self::client::{HttpClient, OUTBOUND_HEADER};
 pub use self::policy::{HOSTS_OPTION, HostPolicy};
 pub use self::url::HttpUrl;
 use crate::{connect_plain, own_ports};
