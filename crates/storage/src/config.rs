@@ -1,0 +1,169 @@
+//! The endpoints and credentials of object stores.
+//!
+//! Invariant: only the configuration of the process can refer to the environment, to files or to the machine's identity.
+//! The options of a table are taken literally.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
+use weir_types::location::Provider;
+use weir_types::{Code, Error, Result};
+
+static PROCESS: RwLock<Option<StorageConfig>> = RwLock::new(None);
+
+/// How a process reaches object stores. A credential of the form `file:PATH` is read from that file for every request.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct StorageConfig {
+    /// The URL of an S3-compatible server.
+    pub s3_endpoint: Option<String>,
+    /// The region of the S3 buckets.
+    pub s3_region: Option<String>,
+    /// The S3 access key id.
+    pub s3_access_key: Option<String>,
+    /// The S3 secret access key.
+    pub s3_secret_key: Option<String>,
+    /// The session token of temporary S3 credentials.
+    pub s3_session_token: Option<String>,
+    /// Whether the bucket is part of the path instead of the host name. The default is true if there is an endpoint.
+    pub s3_path_style: Option<bool>,
+    /// The URL of the Azure blob service.
+    pub azure_endpoint: Option<String>,
+    /// The Azure storage account.
+    pub azure_account: Option<String>,
+    /// The key of the Azure storage account.
+    pub azure_account_key: Option<String>,
+    /// An Azure shared access signature.
+    pub azure_sas_token: Option<String>,
+    /// The URL of Google Cloud Storage.
+    pub gcs_endpoint: Option<String>,
+    /// The JSON key of a Google service account.
+    pub gcs_service_account_key: Option<String>,
+    /// A PEM file with certificates that are trusted in addition to the system's.
+    pub ca_file: Option<PathBuf>,
+    /// Whether the machine's cloud identity is used where there are no credentials.
+    pub machine_identity: bool,
+}
+
+/// Sets the configuration that [`Storage::process`](crate::Storage::process) uses.
+pub fn configure(config: &StorageConfig) {
+    *PROCESS.write() = Some(config.clone());
+}
+
+impl StorageConfig {
+    /// Returns the configuration of the process, completed from the environment and from files.
+    pub(crate) fn of_process(provider: Provider) -> Result<Self> {
+        let config = PROCESS.read().clone().unwrap_or_default();
+        config.resolve(provider, |name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+    }
+
+    /// Reads the options of a table. Options that do not concern storage are ignored.
+    pub fn from_options<'a>(options: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
+        let mut config = Self::default();
+        for (key, value) in options {
+            let value = value.trim();
+            let text = Some(value.to_owned());
+            match key {
+                "s3.endpoint" => config.s3_endpoint = text,
+                "s3.region" => config.s3_region = text,
+                "s3.access-key" => config.s3_access_key = text,
+                "s3.secret-key" => config.s3_secret_key = text,
+                "s3.session-token" => config.s3_session_token = text,
+                "azure.endpoint" => config.azure_endpoint = text,
+                "azure.account" => config.azure_account = text,
+                "azure.account-key" => config.azure_account_key = text,
+                "azure.sas-token" => config.azure_sas_token = text,
+                "gcs.endpoint" => config.gcs_endpoint = text,
+                "gcs.service-account-key" => config.gcs_service_account_key = text,
+                "s3.path-style-access" => config.s3_path_style = Some(value.eq_ignore_ascii_case("true")),
+                _ => {}
+            }
+        }
+        config
+    }
+
+    pub(crate) fn has_credentials(&self, provider: Provider) -> bool {
+        match provider {
+            Provider::S3 => self.s3_access_key.is_some() || self.s3_secret_key.is_some(),
+            Provider::Azure => self.azure_account_key.is_some() || self.azure_sas_token.is_some(),
+            Provider::Gcs => self.gcs_service_account_key.is_some(),
+        }
+    }
+
+    /// Fills unset keys from environment variables, and reads the credentials that are in files.
+    pub(crate) fn resolve(mut self, provider: Provider, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
+        let first = |names: &[&str]| names.iter().find_map(|name| variable(name));
+        self.s3_endpoint = self.s3_endpoint.or_else(|| first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+        self.s3_region = self.s3_region.or_else(|| first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+        self.azure_endpoint = self.azure_endpoint.or_else(|| variable("AZURE_STORAGE_ENDPOINT"));
+        self.azure_account =
+            self.azure_account.or_else(|| first(&["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT"]));
+        // The parts of a credential belong together, so they all come from one source.
+        if !self.has_credentials(provider) {
+            self.s3_access_key = variable("AWS_ACCESS_KEY_ID");
+            self.s3_secret_key = variable("AWS_SECRET_ACCESS_KEY");
+            self.s3_session_token = variable("AWS_SESSION_TOKEN");
+            self.azure_account_key = first(&["AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_KEY"]);
+            self.azure_sas_token = variable("AZURE_STORAGE_SAS_TOKEN");
+            self.gcs_service_account_key =
+                variable("GOOGLE_APPLICATION_CREDENTIALS").map(|path| format!("file:{path}"));
+        }
+        if !self.has_credentials(provider) && !self.machine_identity {
+            return Err(no_credentials(provider));
+        }
+        let credentials = match provider {
+            Provider::S3 => vec![&mut self.s3_access_key, &mut self.s3_secret_key, &mut self.s3_session_token],
+            Provider::Azure => vec![&mut self.azure_account_key, &mut self.azure_sas_token],
+            Provider::Gcs => vec![&mut self.gcs_service_account_key],
+        };
+        for credential in credentials.into_iter().flatten() {
+            if let Some(path) = credential.strip_prefix("file:") {
+                let text = std::fs::read_to_string(path)
+                    .map_err(|error| Error::io(format!("could not read the credential in {path}"), &error))?;
+                *credential = text.trim().to_owned();
+            }
+        }
+        Ok(self)
+    }
+}
+
+fn no_credentials(provider: Provider) -> Error {
+    let variables = match provider {
+        Provider::S3 => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+        Provider::Azure => "AZURE_STORAGE_ACCOUNT_KEY",
+        Provider::Gcs => "GOOGLE_APPLICATION_CREDENTIALS",
+    };
+    Error::new(Code::Unauthenticated, "there are no credentials for the object store")
+        .with_hint(format!("Set {variables}, or the keys in the section [object_storage] of a server's configuration."))
+}
+
+/// Omits the credentials.
+impl fmt::Debug for StorageConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StorageConfig").field("machine_identity", &self.machine_identity).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_without_credentials_uses_its_identity_only_if_that_is_enabled() {
+        for provider in [Provider::S3, Provider::Azure, Provider::Gcs] {
+            assert_eq!(StorageConfig::default().resolve(provider, |_| None).unwrap_err().code, Code::Unauthenticated);
+            StorageConfig { machine_identity: true, ..Default::default() }.resolve(provider, |_| None).unwrap();
+        }
+    }
+
+    #[test]
+    fn configured_keys_are_not_mixed_with_those_of_the_environment() {
+        let resolve = |config: StorageConfig| config.resolve(Provider::S3, |name| Some(name.to_owned())).unwrap();
+        assert_eq!(resolve(StorageConfig::default()).s3_session_token.unwrap(), "AWS_SESSION_TOKEN");
+        let config = resolve(StorageConfig::from_options([("s3.access-key", "a"), ("s3.secret-key", "sesame")]));
+        assert_eq!(config.s3_session_token, None);
+        assert!(!format!("{config:?}").contains("sesame"));
+    }
+}
