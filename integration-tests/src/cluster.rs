@@ -14,6 +14,8 @@ use weir_net::authority::{Authority, Layout};
 use weir_net::{Credentials, NodeName};
 use weir_service::net::AddressFile;
 
+use crate::snapshot_storage::SnapshotStorage;
+
 /// The timeout after which a test fails, long enough for a loaded machine.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -27,6 +29,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// A running cluster; everything ends when it is dropped.
 #[derive(Debug)]
 pub struct Cluster {
+    /// The storage of the checkpoint and savepoint roots.
+    pub storage: SnapshotStorage,
     dir: TempDir,
     /// The directory of the binaries.
     binaries: PathBuf,
@@ -81,8 +85,8 @@ impl Cluster {
         let mut cluster = self;
         let mut arguments = vec![
             ("--data-dir", cluster.path("jobmanager")),
-            ("--checkpoint-root", cluster.path("checkpoints")),
-            ("--savepoint-root", cluster.path("savepoints")),
+            ("--checkpoint-root", cluster.storage.location("checkpoints")),
+            ("--savepoint-root", cluster.storage.location("savepoints")),
             ("--store", cluster.address("store")),
         ];
         arguments.extend(jobmanager_settings(settings));
@@ -139,7 +143,13 @@ impl Cluster {
     fn of_store(binaries: &Path, secured: Option<Vec<String>>) -> Self {
         let dir = tempfile::Builder::new().prefix("weir-test-").tempdir().expect("a temporary directory");
         std::fs::create_dir(dir.path().join("log")).expect("a log directory");
-        let mut cluster = Self { dir, binaries: binaries.to_owned(), processes: BTreeMap::new(), secured };
+        let mut cluster = Self {
+            storage: SnapshotStorage::start(dir.path()),
+            dir,
+            binaries: binaries.to_owned(),
+            processes: BTreeMap::new(),
+            secured,
+        };
         cluster.launch("store", "weir-store", &[("--data-dir", cluster.path("store"))]);
         cluster
     }
@@ -163,8 +173,8 @@ impl Cluster {
     fn member_arguments(&self, number: u64) -> Vec<(&'static str, String)> {
         vec![
             ("--data-dir", self.path(&format!("jobmanager-{number}"))),
-            ("--checkpoint-root", self.path("checkpoints")),
-            ("--savepoint-root", self.path("savepoints")),
+            ("--checkpoint-root", self.storage.location("checkpoints")),
+            ("--savepoint-root", self.storage.location("savepoints")),
             ("--store", self.address("store")),
             ("--member", number.to_string()),
         ]
@@ -249,6 +259,7 @@ impl Cluster {
             .args(["--exit-with-parent", &std::process::id().to_string()])
             .arg("--address-file")
             .arg(&file)
+            .envs(self.storage.environment())
             .envs(environment.iter().map(|(name, value)| (*name, value.as_str())))
             .stdin(Stdio::null())
             .stdout(out.try_clone().expect("a second handle"))
@@ -412,7 +423,7 @@ impl Cluster {
 
     fn weir_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(self.binaries.join("weir"));
-        command.args(arguments).current_dir(self.dir.path());
+        command.args(arguments).current_dir(self.dir.path()).envs(self.storage.environment());
         command.env("WEIR_JOBMANAGER", self.jobmanagers().join(",")).env("WEIR_STORE", self.address("store"));
         command.envs(self.secured.as_ref().map(|_| ("WEIR_CA", self.certificates().ca())));
         // Ignore the developer's own configuration file.

@@ -19,5 +19,6 @@ pub mod linearizability;
 pub mod oracle;
 pub mod proxy;
 pub mod random;
+pub mod snapshot_storage;
 pub mod transcript;
 pub mod workload;

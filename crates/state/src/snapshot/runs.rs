@@ -20,9 +20,9 @@
 //! as many rows as the table has. A file that a checkpoint no longer needs stays in storage until the checkpoints that
 //! need it are retired.
 //!
-//! A failed merge does not fail its checkpoint. If memory or disk space was insufficient, the runs stay unchanged and
-//! the next checkpoint tries again. The table is written in full once [`UNMERGED_MAX`] runs of level 0 have
-//! accumulated, and after any other error, because such an error suggests that a run is unreadable.
+//! A failed merge does not fail its checkpoint. If memory or disk space was insufficient, or a bucket was unavailable,
+//! the runs stay unchanged and the next checkpoint tries again. The table is written in full once [`UNMERGED_MAX`] runs
+//! of level 0 have accumulated, and after any other error, because such an error suggests that a run is unreadable.
 
 use std::collections::BTreeMap;
 
@@ -306,7 +306,8 @@ impl<'a> Writer<'a> {
             Err(error) if error.code == Code::Cancelled => Err(error),
             Err(error) => {
                 let unmerged = runs.iter().filter(|run| run.level == 0).count();
-                let can_wait = error.code == Code::ResourceExhausted && unmerged < UNMERGED_MAX;
+                let can_wait =
+                    matches!(error.code, Code::ResourceExhausted | Code::Unavailable) && unmerged < UNMERGED_MAX;
                 self.merge_failures.push(error);
                 Ok(if can_wait { Plan::AddRun } else { Plan::WriteWhole })
             }

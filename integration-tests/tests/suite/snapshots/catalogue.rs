@@ -5,6 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::{Cluster, Ran};
 use weir_integration_tests::jobs::job_until;
+use weir_integration_tests::snapshot_storage::{BucketKind, in_bucket};
 
 use crate::support::{append, has_read, readings, submit, totals_script};
 
@@ -161,19 +162,21 @@ async fn deletion_names_the_holders_of_a_snapshot_and_deleted_snapshots_are_reco
         assert!([2, 6].contains(&ran.code), "{hostile}: {}", ran.stderr);
     }
     let directory = text(&first, "directory");
-    let aside = cluster.path("aside");
-    std::fs::rename(directory, &aside).expect("a movable directory");
-    std::os::unix::fs::symlink(&outside, directory).expect("a link");
-    let link = cluster.weir(&["snapshots", "delete", "--force", a]);
-    let line = format!("error[FAILED_PRECONDITION]: {directory} is a symbolic link, not a snapshot's directory");
-    assert_eq!(refusal(&link), (8, &*line));
-    std::fs::remove_file(directory).expect("a removable link");
-    std::fs::rename(&aside, directory).expect("a movable directory");
+    if cluster.storage.is_local() {
+        let aside = cluster.path("aside");
+        std::fs::rename(directory, &aside).expect("a movable directory");
+        std::os::unix::fs::symlink(&outside, directory).expect("a link");
+        let link = cluster.weir(&["snapshots", "delete", "--force", a]);
+        let line = format!("error[FAILED_PRECONDITION]: {directory} is a symbolic link, not a snapshot's directory");
+        assert_eq!(refusal(&link), (8, &*line));
+        std::fs::remove_file(directory).expect("a removable link");
+        std::fs::rename(&aside, directory).expect("a movable directory");
+    }
     assert!(Path::new(&outside).join("x.state.arrow").exists(), "nothing of anybody else was touched");
 
     let deleted = printed(&cluster, &["snapshots", "delete", "first", "--force", "--owner", "ann"]);
     assert!(deleted.starts_with(&format!("savepoint {a} deleted, ")), "{deleted}");
-    assert!(!Path::new(directory).exists());
+    assert!(!cluster.storage.exists(directory));
     let gone = cluster.weir(&["snapshots", "show", a]);
     assert_eq!(refusal(&gone), (6, &*format!("error[NOT_FOUND]: snapshot {a} was deleted")));
     assert!(gone.stderr.contains("detail: ann deleted it at "), "{}", gone.stderr);
@@ -217,7 +220,7 @@ async fn a_deletion_completes_after_a_jobmanager_crash_at_any_step() {
         // The new leader resumes the marked deletion, and a repeated delete waits for it.
         let again = cluster.weir(&["snapshots", "delete", id, "--force"]);
         assert!([0, 6].contains(&again.code), "{step}: {}", again.stderr);
-        assert!(!Path::new(directory).exists(), "{step}");
+        assert!(!cluster.storage.exists(directory), "{step}");
         let savepoints = cluster.weir_json(&["snapshots", "list", "--savepoints"]);
         assert!(!ids(&savepoints).contains(&id) && ids(&savepoints).contains(&text(&kept, "id")), "{step}");
         let garbage = cluster.weir_json(&["snapshots", "gc", "--dry-run", "--older-than", "0s"]);
@@ -235,26 +238,22 @@ async fn garbage_is_listed_with_reasons_and_deleted_only_if_this_cluster_owns_it
     let (cluster, job) = running().await;
     let savepoint = cluster.weir_json(&["savepoint", &job]);
     let id = text(&savepoint, "id");
-    let directory = Path::new(text(&savepoint, "directory"));
-    let root = directory.parent().expect("the savepoints' root");
+    let directory = text(&savepoint, "directory");
+    let storage = &cluster.storage;
+    let root = storage.location("savepoints");
     let short = &job[..8];
-    let orphan = root.join(format!("savepoint-{short}-99"));
-    let copy = root.join(format!("savepoint-{short}-98"));
-    let foreign = root.join("savepoint-00000000-1");
+    let orphan = format!("{root}/savepoint-{short}-99");
+    let copy = format!("{root}/savepoint-{short}-98");
+    let foreign = format!("{root}/savepoint-00000000-1");
     for made in [&orphan, &foreign] {
-        std::fs::create_dir(made).expect("a directory");
-        std::fs::write(made.join("a.state.arrow"), "12345").expect("a file");
+        storage.write(&format!("{made}/a.state.arrow"), "12345");
     }
-    std::fs::create_dir(&copy).expect("a directory");
-    for file in std::fs::read_dir(directory).expect("a directory").flatten() {
-        std::fs::copy(file.path(), copy.join(file.file_name())).expect("a copy");
-    }
-    let notes = root.join(format!("savepoint-{short}-97"));
-    std::fs::create_dir(&notes).expect("a directory");
-    std::fs::write(notes.join("notes.txt"), "").expect("a file");
-    let outcome = |garbage: &Value, path: &Path| {
+    storage.copy(directory, &copy);
+    let notes = format!("{root}/savepoint-{short}-97");
+    storage.write(&format!("{notes}/notes.txt"), "");
+    let outcome = |garbage: &Value, path: &str| {
         let mut all = garbage.as_array().expect("a list").iter();
-        let found = all.find(|found| text(found, "name") == path.to_string_lossy()).cloned();
+        let found = all.find(|found| text(found, "name") == path).cloned();
         found.map(|found| (text(&found, "outcome").to_owned(), text(&found, "detail").to_owned()))
     };
     let young = cluster.weir_json(&["snapshots", "gc"]);
@@ -268,15 +267,15 @@ async fn garbage_is_listed_with_reasons_and_deleted_only_if_this_cluster_owns_it
     assert_eq!(kept, "kept");
     assert!(detail.starts_with("it has no manifest"), "{detail}");
     assert_eq!(outcome(&dry, directory), None, "the catalogue refers to it");
-    assert!(orphan.exists());
+    assert!(storage.exists(&orphan));
 
     let done = printed(&cluster, &["snapshots", "gc", "--older-than", "0s"]);
     let last = done.lines().last().expect("a summary");
     assert_eq!(last, "1 removed, 5 B");
     assert_eq!(cells(done.lines().next().expect("a header")), ["KIND", "NAME", "SIZE", "OUTCOME", "WHY"]);
     assert!(done.contains("kept: it contains files that are not part of a snapshot"), "{done}");
-    assert!(notes.join("notes.txt").exists());
-    assert!(!orphan.exists() && copy.exists() && foreign.exists() && directory.exists());
+    assert_eq!(storage.list(&notes), ["notes.txt"]);
+    assert!(!storage.exists(&orphan) && storage.exists(&copy) && storage.exists(&foreign) && storage.exists(directory));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -291,7 +290,7 @@ async fn the_oldest_savepoints_are_evicted_on_request_to_meet_a_quota() {
     let taken = printed(&cluster, &["savepoint", &job, "--evict-oldest"]);
     let gone = format!("savepoint {} (first) deleted to free quota, ", text(&first, "id"));
     assert!(taken.starts_with(&gone), "{taken}");
-    assert!(!Path::new(text(&first, "directory")).exists());
+    assert!(!cluster.storage.exists(text(&first, "directory")));
     let third = cluster.weir_json(&["snapshots", "list", "--savepoints", "--state", "completed", "-n", "1"]);
     let third = text(&third[0], "id");
     let shown = cluster.weir_json(&["snapshots", "show", third]);
@@ -301,4 +300,9 @@ async fn the_oldest_savepoints_are_evicted_on_request_to_meet_a_quota() {
     assert_eq!(cluster.weir_json(&["snapshots", "pin", text(&second, "id")])["pinned"], true);
     let refused = cluster.weir(&["savepoint", &job, "--evict-oldest"]);
     assert_eq!(refused.code, 12, "one is pinned, the other the job would restart from: {}", refused.stderr);
+}
+
+#[test]
+fn garbage_is_collected_in_a_bucket() {
+    in_bucket(BucketKind::S3, garbage_is_listed_with_reasons_and_deleted_only_if_this_cluster_owns_it);
 }

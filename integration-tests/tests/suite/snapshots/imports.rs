@@ -1,12 +1,11 @@
 //! Tests importing savepoints from other clusters: validation, copying, quota accounting, restore, deletion and aborted
 //! imports.
 
-use std::path::Path;
-
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_in_state;
 use weir_integration_tests::oracle::{fold, tumble};
+use weir_integration_tests::snapshot_storage::{BucketKind, in_bucket};
 use weir_proto::pb::client::v1::JobState;
 
 use crate::support::usage;
@@ -24,26 +23,6 @@ async fn stopped(cluster: &Cluster, rows: &[Value]) -> Value {
     let savepoint = cluster.weir_json(&["stop", &job]);
     job_in_state(cluster, &job, JobState::Stopped).await;
     savepoint
-}
-
-fn copy(from: &str, to: &str) {
-    std::fs::create_dir(to).expect("a new directory");
-    for file in std::fs::read_dir(from).expect("a directory").flatten() {
-        std::fs::copy(file.path(), Path::new(to).join(file.file_name())).expect("a copy");
-    }
-}
-
-/// Names and contents of all files, in order.
-fn files(directory: &str) -> Vec<(String, Vec<u8>)> {
-    let mut files: Vec<_> = std::fs::read_dir(directory)
-        .expect("a directory")
-        .flatten()
-        .map(|file| {
-            (file.file_name().to_string_lossy().into_owned(), std::fs::read(file.path()).expect("a readable file"))
-        })
-        .collect();
-    files.sort();
-    files
 }
 
 /// Counts the savepoints in the cluster's savepoint directory.
@@ -68,8 +47,11 @@ async fn a_savepoint_of_another_cluster_is_imported_restored_and_deleted() {
     let savepoint = stopped(&far, &rows[..2_000]).await;
     let mut written = read(&far, "test/out");
     let here = Cluster::start(1, 1);
-    let carried = here.path("carried");
-    copy(text(&savepoint, "directory"), &carried);
+    let carried = here.storage.location("carried");
+    let original = far.storage.read_all(text(&savepoint, "directory"));
+    for (name, bytes) in &original {
+        here.storage.write(&format!("{carried}/{name}"), bytes);
+    }
     drop(far);
 
     let options = ["--name", "arrived", "--label", "from=far", "--owner", "ann", "--namespace", "web"];
@@ -85,8 +67,8 @@ async fn a_savepoint_of_another_cluster_is_imported_restored_and_deleted() {
     assert!(first.starts_with(&format!("savepoint {id} imported, ")), "{first}");
     assert!(first.contains(&format!("; it was {far_id} of cluster ")), "{first}");
     assert_eq!(second, format!("{directory}\n"));
-    assert!(directory.starts_with(&here.path("savepoints/savepoint-")), "{directory}");
-    assert_eq!(files(directory), files(&carried), "it is a copy, byte for byte");
+    assert!(directory.starts_with(&here.storage.location("savepoints/savepoint-")), "{directory}");
+    assert_eq!(here.storage.read_all(directory), original, "it is a copy, byte for byte");
     for (key, expected) in [
         ("kind", json!("savepoint")),
         ("state", json!("COMPLETED")),
@@ -149,8 +131,8 @@ async fn a_savepoint_of_another_cluster_is_imported_restored_and_deleted() {
     );
     let deleted = here.weir_json(&["snapshots", "delete", "--force", id]);
     assert_eq!(deleted[0]["bytes_freed"], savepoint["bytes"]);
-    assert!(!Path::new(directory).exists());
-    assert!(Path::new(&carried).join("manifest.json").exists(), "what was imported is still its owner's");
+    assert!(!here.storage.exists(directory));
+    assert_eq!(here.storage.read_all(&carried), original, "what was imported is still its owner's");
     assert_eq!(used_bytes(&here, "owner:ann"), 0);
 }
 
@@ -160,37 +142,46 @@ async fn importing_an_incomplete_savepoint_fails_without_leftovers() {
     let savepoint = stopped(&cluster, &readings(0, 1_000)).await;
     let directory = text(&savepoint, "directory");
     let import = |path: &str| refusal(&cluster, &["snapshots", "import", path]);
-    let manifest = std::fs::read_to_string(Path::new(directory).join("manifest.json")).expect("a manifest");
-    let state = files(directory).into_iter().find(|(name, _)| name.ends_with(".state.arrow")).expect("state");
-    let spoilt = |name: &str, spoil: &dyn Fn(&Path)| {
-        let path = cluster.path(name);
-        copy(directory, &path);
-        spoil(Path::new(&path));
+    let manifest = String::from_utf8(cluster.storage.read(&format!("{directory}/manifest.json"))).expect("a manifest");
+    let state = cluster
+        .storage
+        .read_all(directory)
+        .into_iter()
+        .find(|(name, _)| name.ends_with(".state.arrow"))
+        .expect("state");
+    let spoilt = |name: &str, spoil: &dyn Fn(&str)| {
+        let path = cluster.storage.location(name);
+        cluster.storage.copy(directory, &path);
+        spoil(&path);
         path
     };
     let flipped = spoilt("flipped", &|path| {
         let mut bytes = state.1.clone();
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
-        std::fs::write(path.join(&state.0), bytes).expect("a file");
+        cluster.storage.write(&format!("{path}/{}", state.0), bytes);
     });
     assert_eq!(import(&flipped).0, 19);
-    let missing = spoilt("missing", &|path| std::fs::remove_file(path.join(&state.0)).expect("a file"));
+    let missing = spoilt("missing", &|path| cluster.storage.delete(&format!("{path}/{}", state.0)));
     assert_eq!(import(&missing), (6, format!("error[NOT_FOUND]: file {missing}/{} does not exist", state.0)));
     let newer = spoilt("newer", &|path| {
         let newer = manifest.replace("\"weir_snapshot\": 1", "\"weir_snapshot\": 99");
-        std::fs::write(path.join("manifest.json"), newer).expect("a file");
+        cluster.storage.write(&format!("{path}/manifest.json"), newer);
     });
     assert_eq!(import(&newer), (4, format!("error[UNSUPPORTED]: {newer}/manifest.json has format version 99")));
     let edited = spoilt("edited", &|path| {
         let edited = manifest.replace("\"job_name\": \"job\"", "\"job_name\": \"jab\"");
-        std::fs::write(path.join("manifest.json"), edited).expect("a file");
+        cluster.storage.write(&format!("{path}/manifest.json"), edited);
     });
     assert_eq!(import(&edited), (19, format!("error[CORRUPT]: manifest {edited}/manifest.json is damaged")));
-    let nothing = cluster.path("log");
+    let nothing = cluster.storage.location("log");
     assert_eq!(import(&nothing), (6, format!("error[NOT_FOUND]: there is no savepoint in {nothing}")));
     let dots = format!("{nothing}/../flipped");
-    assert_eq!(import(&dots), import(&flipped), "a path means the directory that it leads to");
+    if cluster.storage.is_local() {
+        assert_eq!(import(&dots), import(&flipped), "a path means the directory that it leads to");
+    } else {
+        assert_eq!(import(&dots).0, 2);
+    }
     assert_eq!(refusal(&cluster, &["snapshots", "import", directory, "--owner", "../x"]).0, 2);
     assert_eq!(refusal(&cluster, &["snapshots", "import", directory, "--name", "a b"]).0, 2);
     let id = text(&savepoint, "id");
@@ -219,8 +210,8 @@ async fn importing_an_incomplete_savepoint_fails_without_leftovers() {
 async fn an_import_is_atomic_across_a_jobmanager_crash_at_any_step() {
     let mut cluster = Cluster::start(1, 1);
     let savepoint = stopped(&cluster, &readings(0, 1_000)).await;
-    let kept = cluster.path("kept");
-    copy(text(&savepoint, "directory"), &kept);
+    let kept = cluster.storage.location("kept");
+    cluster.storage.copy(text(&savepoint, "directory"), &kept);
     cluster.weir_json(&["snapshots", "delete", "--force", text(&savepoint, "id")]);
     for (step, whole) in
         [("import.reserved", false), ("import.files", false), ("import.manifest", true), ("import.complete", true)]
@@ -246,7 +237,11 @@ async fn an_import_is_atomic_across_a_jobmanager_crash_at_any_step() {
         }
         let complete = cluster.weir_json(&["snapshots", "list", "--state", "completed"]);
         assert_eq!(complete.as_array().map(Vec::len), Some(1), "{step}: {complete:#}");
-        assert_eq!(files(text(&complete[0], "directory")), files(&kept), "{step}");
+        assert_eq!(
+            cluster.storage.read_all(text(&complete[0], "directory")),
+            cluster.storage.read_all(&kept),
+            "{step}"
+        );
         cluster.weir_json(&["snapshots", "delete", "--force", text(&complete[0], "id")]);
         let swept = async {
             while used_bytes(&cluster, "cluster") > 0 {
@@ -263,8 +258,8 @@ async fn an_import_is_atomic_across_a_jobmanager_crash_at_any_step() {
 async fn an_import_that_waits_ends_at_its_deadline_or_when_it_is_cancelled() {
     let cluster = usage::cluster(1, 1);
     let savepoint = stopped(&cluster, &readings(0, 1_000)).await;
-    let kept = cluster.path("kept");
-    copy(text(&savepoint, "directory"), &kept);
+    let kept = cluster.storage.location("kept");
+    cluster.storage.copy(text(&savepoint, "directory"), &kept);
     cluster.weir_json(&["snapshots", "delete", "--force", text(&savepoint, "id")]);
     let job = submit(&cluster, &totals_script("1 h"), &[]);
     has_read(&cluster, &job, 1_000).await;
@@ -294,4 +289,9 @@ async fn an_import_that_waits_ends_at_its_deadline_or_when_it_is_cancelled() {
     assert_eq!(usage::stable_usage(&cluster).await, 0);
     assert_eq!(cluster.weir(&["snapshots", "import", &kept]).code, 0, "there is room now");
     usage::stable_usage(&cluster).await;
+}
+
+#[test]
+fn a_savepoint_in_a_bucket_is_imported_restored_and_deleted() {
+    in_bucket(BucketKind::S3, a_savepoint_of_another_cluster_is_imported_restored_and_deleted);
 }

@@ -9,6 +9,7 @@ use serde_json::Value;
 use weir_integration_tests::cluster::{Cluster, DEADLINE};
 use weir_integration_tests::jobs::job_in_state;
 use weir_integration_tests::oracle::{fold, tumble};
+use weir_integration_tests::snapshot_storage::{BucketKind, in_bucket};
 use weir_proto::pb::client::v1::JobState;
 
 use crate::support::leftovers::leaves_nothing;
@@ -24,10 +25,9 @@ fn checkpoint(cluster: &Cluster, job: &str) -> (Value, u64) {
 }
 
 /// Returns the file paths that a checkpoint's manifest lists.
-fn files(checkpoint: &Value) -> BTreeSet<String> {
-    let path = Path::new(checkpoint["directory"].as_str().expect("a directory")).join("manifest.json");
-    let manifest: Value =
-        serde_json::from_slice(&std::fs::read(path).expect("a manifest")).expect("a manifest is JSON");
+fn files(cluster: &Cluster, checkpoint: &Value) -> BTreeSet<String> {
+    let path = format!("{}/manifest.json", checkpoint["directory"].as_str().expect("a directory"));
+    let manifest: Value = serde_json::from_slice(&cluster.storage.read(&path)).expect("a manifest is JSON");
     let operators = manifest["content"]["manifest"]["operators"].as_array().expect("operators");
     let files = operators.iter().flat_map(|operator| operator["files"].as_array().expect("files"));
     files.map(|file| file["path"].as_str().expect("a path").to_owned()).collect()
@@ -42,7 +42,7 @@ async fn checkpoint_size_is_proportional_to_the_changes() {
     has_read(&cluster, &job, 20_000).await;
     let (whole, whole_bytes) = checkpoint(&cluster, &job);
     // This checkpoint is deleted as soon as the next one completes, but its shared files remain.
-    let whole = files(&whole);
+    let whole = files(&cluster, &whole);
     let changed = of_sensors(0..200);
     append(&cluster, "test/in", &changed);
     rows.extend(changed);
@@ -50,9 +50,9 @@ async fn checkpoint_size_is_proportional_to_the_changes() {
     let (increment, increment_bytes) = checkpoint(&cluster, &job);
     assert!(increment_bytes * 8 < whole_bytes, "{increment_bytes} of {whole_bytes}");
     assert!(whole.iter().all(|path| path.starts_with("../shared/")), "{whole:?}");
-    assert!(files(&increment).is_superset(&whole), "{:?} {whole:?}", files(&increment));
+    assert!(files(&cluster, &increment).is_superset(&whole), "{:?} {whole:?}", files(&cluster, &increment));
     let savepoint = cluster.weir_json(&["savepoint", &job]);
-    assert!(files(&savepoint).iter().all(|path| !path.contains('/')), "{:?}", files(&savepoint));
+    assert!(files(&cluster, &savepoint).iter().all(|path| !path.contains('/')), "{:?}", files(&cluster, &savepoint));
     assert!(savepoint["bytes"].as_u64().expect("bytes") * 2 > whole_bytes);
     stable_usage(&cluster).await;
 
@@ -101,7 +101,7 @@ async fn a_job_killed_between_incremental_checkpoints_and_rescaled_from_one_give
             let covered = give(&cluster, more);
             last = covering(&cluster, &job, covered).await;
         }
-        assert!(files(&last).len() > 2, "runs of several checkpoints: {:?}", files(&last));
+        assert!(files(&cluster, &last).len() > 2, "runs of several checkpoints: {:?}", files(&cluster, &last));
         give(&cluster, 500);
         cluster.kill(victim);
         cluster.restart(victim);
@@ -160,4 +160,9 @@ async fn a_jobmanager_killed_while_shared_files_are_deleted_and_released_leaks_n
     job_in_state(&cluster, &job, JobState::Cancelled).await;
     leaves_nothing(&cluster).await;
     assert_eq!(stable_usage(&cluster).await, 0);
+}
+
+#[test]
+fn checkpoints_in_a_bucket_are_incremental_readable_and_charged() {
+    in_bucket(BucketKind::S3, checkpoint_size_is_proportional_to_the_changes);
 }

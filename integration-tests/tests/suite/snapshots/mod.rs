@@ -1,6 +1,7 @@
 //! Tests snapshot management: taking, listing, limiting, restoring, inspecting and deleting snapshots.
 
 mod backpressure;
+mod buckets;
 mod catalogue;
 mod claims;
 mod deleted_streams;

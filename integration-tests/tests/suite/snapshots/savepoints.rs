@@ -4,6 +4,7 @@ use std::path::Path;
 
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::oracle::{fold, tumble};
+use weir_integration_tests::snapshot_storage::{BucketKind, in_bucket};
 use weir_proto::from_status;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_client::ClientClient;
@@ -19,7 +20,7 @@ async fn resumes_exactly(before: &str, after: &str) {
     append(&cluster, "test/in", &rows[..6_000]);
     let job = submit(&cluster, &totals_script("1 s"), &["-p", before]);
     has_read(&cluster, &job, 6_000).await;
-    let savepoint = cluster.weir_json(&["stop", "--savepoint-path", &cluster.path("mine"), &job]);
+    let savepoint = cluster.weir_json(&["stop", "--savepoint-path", &cluster.storage.location("mine"), &job]);
     assert_eq!(rows_covered(&savepoint), 6_000);
     append(&cluster, "test/in", &rows[6_000..]);
     let directory = savepoint["directory"].as_str().expect("a directory");
@@ -62,10 +63,10 @@ async fn a_savepoint_of_a_running_job_can_be_moved_and_restored() {
     append(&cluster, "test/in", &rows);
     let job = submit(&cluster, &totals_script("1 s"), &["-p", "2"]);
     has_read(&cluster, &job, 4_000).await;
-    let savepoint = cluster.weir_json(&["savepoint", &job, &cluster.path("mine")]);
+    let savepoint = cluster.weir_json(&["savepoint", &job, &cluster.storage.location("mine")]);
     cluster.weir_json(&["cancel", &job]);
-    let moved = cluster.path("moved");
-    std::fs::rename(savepoint["directory"].as_str().expect("a directory"), &moved).expect("a movable directory");
+    let moved = cluster.storage.location("moved");
+    cluster.storage.rename(savepoint["directory"].as_str().expect("a directory"), &moved);
     let resumed = submit(&cluster, &totals_script("1 s"), &["-s", &moved]);
     has_read(&cluster, &resumed, 0).await;
     drain(&cluster, &resumed).await;
@@ -78,11 +79,12 @@ async fn a_directory_given_as_a_file_url_is_the_same_directory_and_other_schemes
     append(&cluster, "test/in", &readings(0, 500));
     let job = submit(&cluster, &totals_script("1 h"), &[]);
     has_read(&cluster, &job, 500).await;
-    let refused = cluster.weir(&["stop", "-p", "s3://bucket/mine", &job]);
+    let refused = cluster.weir(&["stop", "-p", "hdfs://host/mine", &job]);
     assert_eq!(refused.code, 4, "{}", refused.stderr);
     // A URL does not bypass the restrictions on directories.
     let mut client = ClientClient::connect(format!("http://{}", cluster.address("jobmanager"))).await.expect("an API");
-    let among_checkpoints = Some(format!("file://{}", cluster.path("checkpoints/mine")));
+    let scheme = if cluster.storage.is_local() { "file://" } else { "" };
+    let among_checkpoints = Some(format!("{scheme}{}", cluster.storage.location("checkpoints/mine")));
     let request = pb::StopJobRequest { job: job.clone(), directory: among_checkpoints, ..Default::default() };
     let refused = client.stop_job(request).await.expect_err("a refusal");
     assert_eq!(from_status(&refused).code, Code::InvalidArgument);
@@ -106,15 +108,15 @@ async fn a_disposed_savepoint_is_gone_from_the_list_and_from_disk() {
     let savepoint = cluster.weir_json(&["savepoint", &job]);
     let id = savepoint["id"].as_str().expect("an id");
     let directory = savepoint["directory"].as_str().expect("a path");
-    assert!(Path::new(directory).is_dir());
+    assert!(cluster.storage.exists(directory));
     let needed = cluster.weir(&["savepoint", "-d", id]);
     assert_eq!(needed.code, 8, "the job would restart from its newest snapshot: {}", needed.stderr);
     assert!(needed.stderr.contains(&job), "the holder is named: {}", needed.stderr);
-    assert!(Path::new(directory).is_dir());
+    assert!(cluster.storage.exists(directory));
     cluster.weir_json(&["checkpoint", &job]);
     let disposed = cluster.weir_json(&["savepoint", "-d", id]);
     assert_eq!(disposed["bytes_freed"], savepoint["bytes"]);
-    assert!(!Path::new(directory).exists());
+    assert!(!cluster.storage.exists(directory));
     assert_eq!(cluster.weir_json(&["snapshots", "list", "--savepoints"]), serde_json::json!([]));
 }
 
@@ -141,4 +143,9 @@ async fn savepoints_are_held_by_their_pins_and_as_many_are_kept_as_anybody_wants
     let refused = cluster.weir(&["stream", "truncate", "test/in", "--before", &before]);
     assert_eq!(refused.code, 8, "{}", refused.stderr);
     assert!(refused.stderr.contains(&taken[0]), "the holder is named: {}", refused.stderr);
+}
+
+#[test]
+fn a_savepoint_in_azure_is_moved_and_restored() {
+    in_bucket(BucketKind::Azure, a_savepoint_of_a_running_job_can_be_moved_and_restored);
 }

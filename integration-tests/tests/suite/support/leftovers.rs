@@ -1,7 +1,6 @@
 //! Assertions that ended jobs have leaked no resources.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::Instant;
 
 use serde_json::Value;
@@ -27,7 +26,7 @@ async fn left_over(cluster: &Cluster, store: &StoreClient) -> Vec<String> {
         match (state, id.starts_with("sp-")) {
             ("COMPLETED", true) => drop(kept.insert(id.to_owned())),
             ("FAILED", _) => {
-                if Path::new(snapshot["directory"].as_str().expect("a directory")).exists() {
+                if cluster.storage.exists(snapshot["directory"].as_str().expect("a directory")) {
                     left.push(format!("files of {id}, which has failed"));
                 }
             }

@@ -156,8 +156,8 @@ pub(crate) fn copy(from: &str, to: &str) {
 pub(crate) fn on_storage(cluster: &Cluster, directory: &str) -> Vec<PathBuf> {
     let status = cluster.weir_json(&["cluster", "status"]);
     let mark = format!(".weir-{}", status["cluster_id"].as_str().expect("an id"));
-    let entries = std::fs::read_dir(cluster.path(directory)).into_iter().flatten().flatten();
-    entries.map(|entry| entry.path()).filter(|path| !path.ends_with(&mark)).collect()
+    let root = cluster.storage.location(directory);
+    cluster.storage.list(&root).iter().filter(|name| **name != mark).map(|name| Path::new(&root).join(name)).collect()
 }
 
 /// Returns the path of a snapshot's manifest.

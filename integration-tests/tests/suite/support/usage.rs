@@ -1,7 +1,6 @@
 //! Helpers for snapshot management tests: small clusters, jobs without periodic checkpoints, and waiting until quota
 //! usage matches the stored files.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -25,21 +24,8 @@ pub(crate) fn cluster(task_managers: u32, slots: u32) -> Cluster {
     Cluster::start_with(task_managers, slots, &["snapshots.writers_timeout_ms=500"])
 }
 
-/// Returns the total size of the files under a directory.
-fn bytes_below(path: &Path) -> u64 {
-    let Ok(entries) = std::fs::read_dir(path) else { return 0 };
-    entries
-        .flatten()
-        .map(|entry| match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path()),
-            Ok(metadata) => metadata.len(),
-            Err(_) => 0,
-        })
-        .sum()
-}
-
 pub(crate) fn on_storage(cluster: &Cluster) -> u64 {
-    ["checkpoints", "savepoints"].iter().map(|root| bytes_below(Path::new(&cluster.path(root)))).sum()
+    ["checkpoints", "savepoints"].iter().map(|root| cluster.storage.bytes_below(&cluster.storage.location(root))).sum()
 }
 
 /// Used bytes and snapshots in flight.
