@@ -8,7 +8,8 @@
 # certificates.
 #
 # Before you start, push the image (docs/operations/containers.md) to your registry and set its name below. Also give
-# `weir-snapshots` a storage class that supports ReadWriteMany, such as NFS or CephFS.
+# `weir-snapshots` a storage class that supports ReadWriteMany, such as NFS or CephFS. To use a bucket instead of that
+# volume, see kustomization.yaml.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: weir}
