@@ -30,7 +30,7 @@ SCRIPT = """
     SET 'table.optimizer.agg-phase-strategy' = 'ONE_PHASE';
     CREATE TABLE numbers (k BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '1000000000',
         'fields.k.kind' = 'sequence', 'fields.k.start' = '1', 'fields.k.end' = '{keys}');
-    CREATE TABLE changes (k BIGINT) WITH ('connector' = 'weir', 'stream' = 'bench/changes', 'format' = 'json');
+    CREATE TABLE changes (k BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'bench/changes', 'format' = 'json');
     CREATE TABLE results (k BIGINT, n BIGINT, total BIGINT) WITH ('connector' = 'blackhole');
     INSERT INTO results SELECT k, COUNT(*), SUM(k) FROM (SELECT k FROM numbers UNION ALL SELECT k FROM changes) GROUP BY k;
 """

@@ -25,6 +25,9 @@ pub fn mistakes(server: &str, defaults: &impl Serialize) -> Vec<String> {
 fn compare(page: &str, server: &str, defaults: &Value) -> Vec<String> {
     let mut rows = rows(page, "Every server");
     rows.extend(self::rows(page, &format!("`{server}`")));
+    if defaults.get("object_storage").is_some() {
+        rows.extend(self::rows(page, "Object storage"));
+    }
     let mut keys = BTreeMap::new();
     flatten("", defaults, &mut keys);
     let mut found: Vec<String> = rows

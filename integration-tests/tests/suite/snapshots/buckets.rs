@@ -80,7 +80,7 @@ async fn a_claimed_savepoint_is_restored_lazily_and_kept_until_it_is_superseded(
     const SCRIPT: &str = "SET 'execution.checkpointing.interval' = '1 h';
         CREATE TABLE numbers (k BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '10000000',
             'fields.k.kind' = 'sequence', 'fields.k.start' = '0', 'fields.k.end' = '259999');
-        CREATE TABLE readings (reading BIGINT) WITH ('connector' = 'weir', 'stream' = 'test/in', 'format' = 'json');
+        CREATE TABLE readings (reading BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'test/in', 'format' = 'json');
         CREATE TABLE counts (k BIGINT, n BIGINT) WITH ('connector' = 'blackhole');
         INSERT INTO counts SELECT k, COUNT(*) FROM (SELECT k FROM numbers UNION ALL SELECT reading FROM readings) GROUP BY k;";
     let Some(cluster) = in_bucket(BucketKind::S3, || Cluster::start(1, 1)) else { return };
@@ -140,7 +140,7 @@ fn a_local_cluster_rejects_a_store_without_conditional_writes_and_remembers_a_us
         if !started.status.success() {
             return Err(String::from_utf8_lossy(&started.stderr).into_owned());
         }
-        let status = weir(&["--json", "cluster", "status"]);
+        let status = weir(&["cluster", "status"]);
         assert!(weir(&["cluster", "stop"]).status.success());
         Ok(String::from_utf8_lossy(&status.stdout).into_owned())
     };
