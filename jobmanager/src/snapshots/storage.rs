@@ -9,8 +9,8 @@ use weir_coordination::metadata::{JobRecord, RecoveryPoint, SnapshotEntry};
 use weir_proto::convert::graph::encode_graph;
 use weir_service::failpoint;
 use weir_state::manifest::{
-    AbortMarker, AbortOutcome, Manifest, abort_manifest, delete_snapshot_with, encoded_bytes, publish_manifest,
-    read_manifest,
+    AbortMarker, AbortOutcome, MANIFEST, Manifest, abort_manifest, delete_snapshot_with, encoded_bytes,
+    publish_manifest, read_manifest,
 };
 use weir_state::store::{Kind, SHARED_DIRECTORY, SnapshotStore, upload_target};
 use weir_state::verify::{Report, first_damage, verify_against};
@@ -30,6 +30,8 @@ use crate::cluster::metadata::now;
 const LOOKS_MAX: usize = 16;
 /// The number of local files that one thread checks before another thread is worth starting.
 const FILES_PER_LOOK_MIN: usize = 32;
+/// The maximum length of a root in a bucket. Keys are limited to 1,024 bytes, including the names of snapshots and files.
+const URL_BYTES_MAX: usize = 512;
 
 /// Runs file I/O on the blocking thread pool.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
@@ -47,7 +49,17 @@ pub(crate) async fn probe(directory: &str) -> Result<()> {
     if location.is_local() {
         return Ok(());
     }
-    blocking(move || Storage::process().probe(&location)).await
+    if directory.len() > URL_BYTES_MAX {
+        return Err(Error::invalid(format!("the URL of a snapshot directory is longer than {URL_BYTES_MAX} bytes"))
+            .with_hint("Use a shorter path in the bucket."));
+    }
+    blocking(move || {
+        let storage = Storage::process();
+        storage.probe(&location)?;
+        // A bucket is probed only once, but permissions can depend on the prefix. This listing is empty, and therefore cheap.
+        storage.list(&location.join(MANIFEST)).map(drop)
+    })
+    .await
 }
 
 /// Builds the manifest of a snapshot.

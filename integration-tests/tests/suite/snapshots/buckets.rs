@@ -66,10 +66,7 @@ async fn expired_credentials_and_abandoned_uploads_lose_nothing_and_leave_nothin
     let stray = cluster.storage.location(&format!("checkpoints/{job}/shared/chk-{}-0+t.state.arrow", &job[..8]));
     let storage = Storage::from_settings(server.settings(), Default::default());
     let mut upload = storage.create(&stray.parse().expect("a URL")).expect("a writer");
-    // Keep the periodic collection from aborting the upload while it starts.
-    server.proxy().inject("GET", "list-type", Fault::Status(403), usize::MAX);
     upload.write_all(&vec![0; 9 << 20]).expect("a multipart upload");
-    server.proxy().clear();
     cluster.weir_json(&["snapshots", "gc"]);
     assert_eq!(server.unfinished_uploads().expect("a count"), 0);
     stable_usage(&cluster).await;
@@ -117,6 +114,7 @@ async fn urls_outside_the_roots_and_missing_buckets_are_rejected_before_a_savepo
     }
     assert!(cluster.storage.server().proxy().requests().iter().all(|request| !request.contains("other")));
     assert_eq!(cluster.weir(&["savepoint", &job, "s3://missing/team"]).code, 8);
+    assert_eq!(cluster.weir(&["savepoint", &job, &format!("s3://weir/team/{}", "x".repeat(1_000))]).code, 2);
     assert!(usage::listed(&cluster).is_empty());
     let savepoint = cluster.weir_json(&["savepoint", &job, "s3a://weir/team/"]);
     assert!(savepoint["directory"].as_str().expect("a URL").starts_with("s3://weir/team/savepoint-"));

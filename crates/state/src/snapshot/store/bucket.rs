@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, UNIX_EPOCH};
 
-use weir_storage::{FileWriter, Listing, Storage};
+use weir_storage::{FileWriter, Listing, Storage, UPLOAD_SUFFIX};
 use weir_types::location::Location;
 use weir_types::snapshot::SHARED_PREFIX;
 use weir_types::{Code, Error, Result};
@@ -31,7 +31,7 @@ const UPLOADS_MAX: usize = 4;
 /// Returns the name of the file that a listed object belongs to. An unfinished multipart upload is listed as a marker
 /// object, and deleting the marker aborts the upload. Any other name is returned unchanged.
 pub fn upload_target(name: &str) -> &str {
-    name.strip_prefix('.').and_then(|name| name.strip_suffix(".upload")).unwrap_or(name)
+    name.strip_prefix('.').and_then(|name| name.strip_suffix(UPLOAD_SUFFIX)).unwrap_or(name)
 }
 
 /// A snapshot directory in an object store.
