@@ -11,13 +11,14 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::{FileMetaData, ParquetMetaData, ParquetMetaDataReader, RowGroupMetaData};
 use parquet::schema::types::ColumnDescPtr;
 
-use super::fit;
+use super::{fit, footer_limits};
 
 /// The key of field metadata that marks a column of the logical type UUID, which Arrow reads as 16 plain bytes.
 pub(super) const UUID_KEY: &str = "weir.uuid";
 
 /// Loads the footer, using Parquet's own types and ignoring the writer's Arrow schema.
 pub(super) fn load(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
+    footer_limits::check(file)?;
     let footer = with_checked_row_count(ParquetMetaDataReader::new().parse_and_finish(file)?)?;
     with_types(Arc::new(footer), &Fields::empty())
 }

@@ -7,20 +7,17 @@ use std::sync::Arc;
 use arrow::array::{Array, RecordBatch, RecordBatchOptions, StructArray};
 use arrow_schema::{FieldRef, Fields, Schema, SchemaRef};
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder};
+use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::errors::ParquetError;
-use parquet::file::metadata::RowGroupMetaData;
 use weir_types::{Code, Error, Result};
 
-use super::{calendar, fit, footer, page_limits};
+use super::batches::Batches;
+use super::{calendar, fit, footer};
 use crate::format::DecodeError;
-
-/// The approximate size limit of a batch.
-const BATCH_BYTES: u64 = 4 << 20;
 
 /// A blocking reader of one Parquet file.
 pub(crate) struct Reader {
-    batches: ParquetRecordBatchReader,
+    batches: Batches<File>,
     wanted: SchemaRef,
     /// The index of the next row.
     position: u64,
@@ -65,25 +62,10 @@ impl Reader {
         let row_count = metadata.metadata().file_metadata().num_rows().unsigned_abs();
         let has_legacy_calendar = calendar::is_legacy(metadata.metadata().file_metadata());
         let batches = guarded(|| {
-            let pages = Arc::new(file.try_clone()?);
-            let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
-            let places = wanted.fields().iter().filter_map(|field| fit::place(builder.schema().fields(), field.name()));
-            let columns = ProjectionMask::roots(builder.parquet_schema(), places);
-            let groups = builder.metadata().row_groups();
-            let rows = |group: &RowGroupMetaData| group.num_rows().unsigned_abs();
-            let mut first = 0;
-            let mut within = skip;
-            while let Some(group) = groups.get(first).filter(|group| rows(group) <= within) {
-                (first, within) = (first + 1, within - rows(group));
-            }
-            let width = |group: &RowGroupMetaData| group.total_byte_size().unsigned_abs() / rows(group).max(1);
-            let fitting = BATCH_BYTES / groups.iter().map(width).max().unwrap_or(0).max(1);
-            let fitting = fitting.min(page_limits::check(&pages, &groups[first..], &columns)?);
-            let groups = (first..groups.len()).collect();
-            let builder = builder.with_projection(columns).with_row_groups(groups);
-            // With an offset the library stops at the row count of the footer, which would hide rows beyond it.
-            let builder = if within == 0 { builder } else { builder.with_offset(within as usize) };
-            builder.with_batch_size((fitting as usize).clamp(1, rows_max.max(1))).build()
+            let places =
+                wanted.fields().iter().filter_map(|field| fit::place(metadata.schema().fields(), field.name()));
+            let columns = ProjectionMask::roots(metadata.parquet_schema(), places);
+            Batches::new(Arc::new(file), &metadata, columns, skip, rows_max)
         })?;
         Ok(Self { batches, wanted, position: skip, row_count, missing, has_legacy_calendar })
     }
@@ -103,7 +85,7 @@ impl Reader {
     /// # Errors
     /// `MALFORMED_RECORD` if the file is damaged or its values do not fit the table's types.
     pub(crate) fn next(&mut self) -> Result<Option<RecordBatch>> {
-        let read = guarded(|| match self.batches.next().transpose()? {
+        let read = guarded(|| match self.batches.next()? {
             None if self.position < self.row_count => {
                 Err(ParquetError::General(format!("it ends after {} of its {} rows", self.position, self.row_count)))
             }

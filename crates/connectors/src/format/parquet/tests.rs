@@ -319,12 +319,12 @@ fn an_oversized_page_is_rejected_only_if_its_column_is_read() {
 }
 
 #[test]
-fn a_long_dictionary_value_limits_the_rows_of_a_batch() {
+fn a_rare_long_dictionary_value_does_not_limit_the_rows_of_a_batch() {
     let long = "x".repeat(512 << 10);
     let values = StringArray::from_iter_values(std::iter::repeat_n("", 999).chain([long.as_str()]));
     let rows = RecordBatch::try_from_iter([("s", Arc::new(values) as ArrayRef)]).unwrap();
     let schema = rows.schema();
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(&written(&[rows], "UNCOMPRESSED")).unwrap();
-    assert_eq!(Reader::open(file, schema, 0, 1000).unwrap().next().unwrap().unwrap().num_rows(), 128);
+    assert_eq!(Reader::open(file, schema, 0, 1000).unwrap().next().unwrap().unwrap().num_rows(), 1000);
 }
