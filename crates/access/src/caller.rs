@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use serde::{Deserialize, Serialize};
 use weir_net::NodeName;
@@ -190,6 +190,8 @@ pub struct CallContext {
     pub caller: Arc<Caller>,
     /// The caller's IP address.
     pub from: IpAddr,
+    /// The connection that carries the call. See [`weir_net::Peer::lifetime`].
+    pub connection: Weak<()>,
 }
 
 impl CallContext {

@@ -56,12 +56,13 @@ pub async fn admit(
     headers: &HeaderMap,
 ) -> Result<CallContext> {
     let from = peer.address.ip().to_canonical();
+    let connection = Arc::downgrade(&peer.lifetime);
     if !peer.secured {
-        return Ok(CallContext { call, caller: Arc::new(Caller::admin("anybody", Login::Open)), from });
+        return Ok(CallContext { call, caller: Arc::new(Caller::admin("anybody", Login::Open)), from, connection });
     }
     let (caller, error) = match identify(authenticator, peer, headers).await {
         Ok(caller) => match caller.check_call(call) {
-            Ok(()) => return Ok(CallContext { call, caller: Arc::new(caller), from }),
+            Ok(()) => return Ok(CallContext { call, caller: Arc::new(caller), from, connection }),
             Err(error) => (Some(caller), error),
         },
         Err(error) if error.code == Code::Unauthenticated => (None, error),

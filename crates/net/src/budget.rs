@@ -76,7 +76,14 @@ mod tests {
         let mut service = Budgeted::new(echo, 40);
         let mut send = async |address: &str| {
             let mut request = Request::new(Body::new(axum::body::Body::from(Bytes::from_static(b"six by"))));
-            let peer = Peer { address: address.parse().unwrap(), secured: true, tls: true, node: None, os_user: None };
+            let peer = Peer {
+                address: address.parse().unwrap(),
+                secured: true,
+                tls: true,
+                node: None,
+                os_user: None,
+                lifetime: Default::default(),
+            };
             request.extensions_mut().insert(peer);
             let mut body = axum::body::Body::new(service.call(request).await.unwrap().into_body()).into_data_stream();
             let read = body.next().await.unwrap();

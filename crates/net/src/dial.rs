@@ -244,7 +244,17 @@ impl Target {
     async fn open_plain(&self) -> Result<(TcpStream, Peer)> {
         let stream = connect_plain(&self.address).await.map_err(|error| self.unreachable(error))?;
         let address = stream.peer_addr().map_err(|error| self.unreachable(error))?;
-        Ok((stream, Peer { address, secured: self.credentials.tls.is_some(), tls: false, node: None, os_user: None }))
+        Ok((
+            stream,
+            Peer {
+                address,
+                secured: self.credentials.tls.is_some(),
+                tls: false,
+                node: None,
+                os_user: None,
+                lifetime: Default::default(),
+            },
+        ))
     }
 
     /// Connects to a plaintext server if it runs as a local admin, mirroring the trust that listeners give to local

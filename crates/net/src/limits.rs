@@ -94,7 +94,17 @@ mod tests {
     fn an_origin_at_its_limit_does_not_block_other_origins() {
         let places = OriginLimits::new(4, 2);
         let take = |address: &str, os_user| {
-            places.take(&Peer { address: address.parse().unwrap(), secured: true, tls: false, node: None, os_user }, 1)
+            places.take(
+                &Peer {
+                    address: address.parse().unwrap(),
+                    secured: true,
+                    tls: false,
+                    node: None,
+                    os_user,
+                    lifetime: Default::default(),
+                },
+                1,
+            )
         };
         let mut held = vec![take("127.0.0.1:1", Some(7)).unwrap(), take("127.0.0.2:1", Some(7)).unwrap()];
         assert!(take("127.0.0.3:1", Some(7)).is_none());

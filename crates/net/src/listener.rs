@@ -173,7 +173,14 @@ impl Handshaker {
     async fn greet(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Connection> {
         // Ignore a failure, which only delays small messages.
         let _late = stream.set_nodelay(true);
-        let mut peer = Peer { address, secured: self.secured.is_some(), tls: false, node: None, os_user: None };
+        let mut peer = Peer {
+            address,
+            secured: self.secured.is_some(),
+            tls: false,
+            node: None,
+            os_user: None,
+            lifetime: Default::default(),
+        };
         if self.secured.as_ref().is_some_and(|secured| secured.trusts_local_users) {
             peer.os_user = holder::of(&stream).await;
         }

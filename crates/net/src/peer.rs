@@ -1,6 +1,7 @@
 //! The identity of a connection's peer, as established by TLS and the kernel.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use weir_types::{Code, Error, Result};
 
@@ -20,6 +21,9 @@ pub struct Peer {
     pub node: Option<NodeName>,
     /// The uid of the peer's process. Set only for loopback connections to secured listeners that trust local users.
     pub os_user: Option<u32>,
+    /// An allocation that lives as long as the connection and its calls. A weak reference to it identifies the
+    /// connection and shows whether it is still open.
+    pub lifetime: Arc<()>,
 }
 
 impl Peer {
@@ -70,8 +74,14 @@ mod tests {
     #[test]
     fn nodes_speak_as_themselves_and_local_admins_as_any() {
         let own = rustix::process::geteuid().as_raw();
-        let stranger =
-            Peer { address: "127.0.0.1:9".parse().unwrap(), secured: true, tls: true, node: None, os_user: None };
+        let stranger = Peer {
+            address: "127.0.0.1:9".parse().unwrap(),
+            secured: true,
+            tls: true,
+            node: None,
+            os_user: None,
+            lifetime: Default::default(),
+        };
         let check = |peer: Peer| peer.require(&NodeName::JobManager(2).into()).map_err(|error| error.code);
         let node = |name: &str| Peer { node: name.parse().ok(), os_user: Some(own), ..stranger.clone() };
         let user = |user| Peer { os_user: Some(user), ..stranger.clone() };

@@ -72,6 +72,7 @@ mod tests {
             tls: true,
             node: None,
             os_user: None,
+            lifetime: Default::default(),
         };
         let admitted =
             |peer: &Peer, ms| (0..9).filter(|_| rates.admit(peer, start + Duration::from_millis(ms))).count();

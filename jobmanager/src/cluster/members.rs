@@ -440,7 +440,14 @@ mod tests {
         let service = Service::new(node.clone(), book.clone(), readiness.clone());
         let vote = Bytes::from_static(b"vote");
         let mut heeded = None;
-        let peer = Peer { address: ([127, 0, 0, 1], 1).into(), secured: false, tls: false, node: None, os_user: None };
+        let peer = Peer {
+            address: ([127, 0, 0, 1], 1).into(),
+            secured: false,
+            tls: false,
+            node: None,
+            os_user: None,
+            lifetime: Default::default(),
+        };
         let mut hear = |message| service.hear(&peer, message, &mut heeded).unwrap();
         assert_eq!(hear(Message::Raft(vote.clone())), None, "it has not said yet what it is");
         for (release, heard) in [(RELEASE, Some(vote.clone())), ("", None), ("0.1.0", None)] {

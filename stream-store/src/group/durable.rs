@@ -24,6 +24,9 @@ use crate::disk::{from_json, io_error, read_file, remove, replace_file, sync_dir
 
 const VERSION: u32 = 1;
 
+/// The maximum number of free groups in a namespace. The groups of jobs are exempt, so that a job can always restart.
+const FREE_GROUPS_MAX: usize = 4096;
+
 #[derive(Serialize)]
 struct GroupFileRef<'a> {
     version: u32,
@@ -133,12 +136,27 @@ impl Groups {
             Err(error) if error.code == Code::NotFound => {}
             Err(damaged) => return Err(damaged),
         }
+        if mode == GroupMode::Free {
+            self.check_share(stream.scope())?;
+        }
         let group = Group::new(name.clone(), stream, mode, limits, positions);
         self.save(&name, &group)?;
         let described = group.info();
         info!(group = %name, stream = %described.stream, mode = %described.mode, "reader group created");
         self.cells.write().insert(name, Ok(Cell::new(group)));
         Ok(described)
+    }
+
+    /// Checks that a namespace may have another free group.
+    fn check_share(&self, namespace: &str) -> Result<()> {
+        let is_counted = |group: &Group| *group.mode() == GroupMode::Free && group.stream().scope() == namespace;
+        let cells = self.cells.read();
+        let counted = cells.values().flatten().filter(|cell| cell.state.borrow().as_deref().is_some_and(is_counted));
+        if counted.count() < FREE_GROUPS_MAX {
+            return Ok(());
+        }
+        let message = format!("namespace {namespace} has reached its limit of {FREE_GROUPS_MAX} reader groups");
+        Err(Error::new(Code::ResourceExhausted, message).with_hint("Delete unused groups with `weir group delete`."))
     }
 
     pub(crate) fn delete(&self, name: &GroupName, job: Option<&JobId>, force: bool) -> Result<()> {
@@ -337,6 +355,28 @@ mod tests {
         let spec = GroupSpec { name: name.clone(), stream, mode, limits, start: GroupStart::Earliest };
         groups.create(spec, StreamCut::default()).unwrap();
         groups
+    }
+
+    #[test]
+    fn a_namespace_at_its_limit_blocks_only_its_own_new_free_groups() {
+        let dir = tempfile::tempdir().unwrap();
+        let name = GroupName::new("g").unwrap();
+        let groups = with_group(dir.path(), &name);
+        let cell = groups.cell(&name);
+        groups
+            .cells
+            .write()
+            .extend((1..FREE_GROUPS_MAX).map(|n| (GroupName::new(format!("g{n}")).unwrap(), cell.clone())));
+        let create = |name: &str, stream: &str, mode| {
+            let name = GroupName::new(name).unwrap();
+            let stream = stream.parse().unwrap();
+            let spec = GroupSpec { name, stream, mode, limits: GroupLimits::default(), start: GroupStart::Earliest };
+            groups.create(spec, StreamCut::default()).err().map(|error| error.code)
+        };
+        assert_eq!(create("new", "s/u", GroupMode::Free), Some(Code::ResourceExhausted));
+        assert_eq!(create("g", "s/t", GroupMode::Free), None);
+        assert_eq!(create("new", "other/t", GroupMode::Free), None);
+        assert_eq!(create("job", "s/t", GroupMode::Managed { job: JobId::new("j").unwrap() }), None);
     }
 
     #[test]

@@ -170,7 +170,14 @@ mod tests {
         request.headers_mut().insert(CLUSTER_HEADER, "ours".parse().unwrap());
         request.headers_mut().insert(TERM_HEADER, "1".parse().unwrap());
         let address = ([127, 0, 0, 1], 1).into();
-        request.extensions_mut().insert(Peer { address, secured: false, tls: false, node: None, os_user: None });
+        request.extensions_mut().insert(Peer {
+            address,
+            secured: false,
+            tls: false,
+            node: None,
+            os_user: None,
+            lifetime: Default::default(),
+        });
         let call = tokio::spawn(fenced.call(request));
         slow.begun.notified().await;
         call.abort();

@@ -104,6 +104,10 @@ impl Context {
                 self.authenticator.refused(call_context.record(&subject, Outcome::Refused, &error.message)).await;
                 Err(error)
             }
+            // The connections of jobs are limited by the quota on slots instead.
+            Ok(()) if !call_context.caller.rights.is_admin() && !matches!(call_context.caller.login, Login::Job(_)) => {
+                self.connections.admit(&subject.namespace, &call_context.connection).map(|()| subject)
+            }
             fenced => fenced.map(|()| subject),
         }
     }

@@ -7,6 +7,7 @@ mod admission;
 mod append;
 mod authenticator;
 mod authorize;
+mod connection_shares;
 pub mod daemon;
 mod groups;
 mod owners;
@@ -15,6 +16,7 @@ mod read;
 mod streams;
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -32,15 +34,17 @@ pub use weir_store_client::wire::MAX_MESSAGE_BYTES;
 use crate::store::{Store, blocking};
 use admission::Admission;
 use authenticator::StoreAuthenticator;
+use connection_shares::ConnectionShares;
 
 /// How long open calls may take to end when the server stops.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// The state that all services share: the store, the authenticator and the shutdown signal.
+/// The state that all services share.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) store: Store,
     pub(crate) authenticator: StoreAuthenticator,
+    pub(crate) connections: Arc<ConnectionShares>,
     pub(crate) stopping: CancellationToken,
 }
 
@@ -57,7 +61,12 @@ pub async fn serve(
     let authenticator = StoreAuthenticator::open(&store);
     let keyrings = KeyringsServer::new(authenticator.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let quotas = QuotasServer::new(quotas::QuotasService::open(&store, authenticator.owners()).await);
-    let context = Context { store: store.clone(), authenticator: authenticator.clone(), stopping: stopping.clone() };
+    let context = Context {
+        store: store.clone(),
+        authenticator: authenticator.clone(),
+        connections: Arc::default(),
+        stopping: stopping.clone(),
+    };
     let groups = GroupsServer::new(groups::GroupsService(context.clone()));
     let streams = StreamsServer::new(streams::StreamsService(context))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)

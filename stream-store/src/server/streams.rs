@@ -303,10 +303,22 @@ mod tests {
         store.create_stream(&name, StreamOptions::new(1), false).await.unwrap();
         let stream = store.inner.stream(&name).unwrap();
         let authenticator = StoreAuthenticator::open(&store);
-        let peer = Peer { address: ([127, 0, 0, 1], 1).into(), secured: false, tls: false, node: None, os_user: None };
+        let peer = Peer {
+            address: ([127, 0, 0, 1], 1).into(),
+            secured: false,
+            tls: false,
+            node: None,
+            os_user: None,
+            lifetime: Default::default(),
+        };
         let call = calls::find("weir.store.v1.Streams", "ListPins").unwrap();
         let call_context = weir_access::admit(&authenticator, call, &peer, &Default::default()).await.unwrap();
-        let service = StreamsService(Context { store, authenticator, stopping: CancellationToken::new() });
+        let service = StreamsService(Context {
+            store,
+            authenticator,
+            connections: Default::default(),
+            stopping: CancellationToken::new(),
+        });
         let list = || {
             let mut request = Request::new(pb::StreamRef { stream: name.to_string() });
             request.extensions_mut().insert(call_context.clone());

@@ -80,7 +80,14 @@ impl HttpClient {
     pub async fn open(&self, url: &HttpUrl) -> Result<Connection> {
         let stream = connect(&self.hosts, url.host(), url.port()).await?;
         let address = stream.peer_addr().map_err(|error| no_response(url, &error))?;
-        let peer = Peer { address, secured: false, tls: url.is_https(), node: None, os_user: None };
+        let peer = Peer {
+            address,
+            secured: false,
+            tls: url.is_https(),
+            node: None,
+            os_user: None,
+            lifetime: Default::default(),
+        };
         if !url.is_https() {
             return Ok(Connection::new(Box::new(stream), peer, None));
         }

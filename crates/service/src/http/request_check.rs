@@ -163,7 +163,14 @@ mod tests {
     use super::*;
 
     fn local_admin() -> Peer {
-        Peer { address: "127.0.0.1:9".parse().unwrap(), secured: true, tls: false, node: None, os_user: Some(0) }
+        Peer {
+            address: "127.0.0.1:9".parse().unwrap(),
+            secured: true,
+            tls: false,
+            node: None,
+            os_user: Some(0),
+            lifetime: Default::default(),
+        }
     }
 
     fn headers(lines: &[&'static str]) -> HeaderMap {
