@@ -215,12 +215,12 @@ impl Key {
         let rsa = |parameters| {
             let n = bytes(&self.n)?;
             let e = bytes(&self.e)?;
-            // Some issuers encode the modulus as a signed number, with a leading zero byte.
-            let key = RsaPublicKeyComponents { n: n.strip_prefix(&[0]).unwrap_or(&n), e: e.as_slice() };
+            // Some issuers encode these as signed or fixed-width numbers.
+            let key = RsaPublicKeyComponents { n: without_leading_zeros(&n), e: without_leading_zeros(&e) };
             key.verify(parameters, message, signature).ok()
         };
-        let curve = |parameters: &'static signature::EcdsaVerificationAlgorithm| {
-            let uncompressed = [vec![4], bytes(&self.x)?, bytes(&self.y)?].concat();
+        let curve = |parameters: &'static signature::EcdsaVerificationAlgorithm, width| {
+            let uncompressed = [vec![4], coordinate(&self.x, width)?, coordinate(&self.y, width)?].concat();
             UnparsedPublicKey::new(parameters, uncompressed).verify(message, signature).ok()
         };
         match (self.kty.as_str(), self.crv.as_str(), algorithm) {
@@ -230,14 +230,27 @@ impl Key {
             ("RSA", _, "PS256") => rsa(&signature::RSA_PSS_2048_8192_SHA256),
             ("RSA", _, "PS384") => rsa(&signature::RSA_PSS_2048_8192_SHA384),
             ("RSA", _, "PS512") => rsa(&signature::RSA_PSS_2048_8192_SHA512),
-            ("EC", "P-256", "ES256") => curve(&signature::ECDSA_P256_SHA256_FIXED),
-            ("EC", "P-384", "ES384") => curve(&signature::ECDSA_P384_SHA384_FIXED),
+            ("EC", "P-256", "ES256") => curve(&signature::ECDSA_P256_SHA256_FIXED, 32),
+            ("EC", "P-384", "ES384") => curve(&signature::ECDSA_P384_SHA384_FIXED, 48),
             ("OKP", "Ed25519", "EdDSA") => {
                 UnparsedPublicKey::new(&signature::ED25519, bytes(&self.x)?).verify(message, signature).ok()
             }
             _ => None,
         }
     }
+}
+
+/// Decodes a coordinate to `width` bytes. Some issuers omit leading zeros or add a sign byte, contrary to RFC 7518.
+fn coordinate(text: &str, width: usize) -> Option<Vec<u8>> {
+    let decoded = bytes(text)?;
+    let digits = without_leading_zeros(&decoded);
+    let mut padded = vec![0; width.checked_sub(digits.len())?];
+    padded.extend_from_slice(digits);
+    Some(padded)
+}
+
+fn without_leading_zeros(number: &[u8]) -> &[u8] {
+    &number[number.iter().take_while(|byte| **byte == 0).count()..]
 }
 
 fn bytes(text: &str) -> Option<Vec<u8>> {

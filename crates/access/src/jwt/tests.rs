@@ -161,3 +161,18 @@ fn a_key_in_padded_standard_base64_is_usable() {
     let parsed = keys(br#"{"keys": [{"kty": "RSA", "n": "+/8=", "e": "AQAB"}]}"#).unwrap();
     assert_eq!(bytes(&parsed[0].n), Some(vec![0xfb, 0xff]));
 }
+
+#[test]
+fn leading_zeros_of_key_parameters_are_not_significant() {
+    let mut issuer = issuer(OF_OPENSSL);
+    for key in issuer.keys.iter_mut().filter(|key| key.kty != "OKP") {
+        for parameter in [&mut key.n, &mut key.e, &mut key.x, &mut key.y] {
+            parameter.insert_str(0, "AAAA");
+        }
+    }
+    for token in serde_json::from_str::<Value>(OF_OPENSSL).unwrap()["tokens"].as_object().unwrap().values() {
+        assert_eq!(said(&issuer, token.as_str().unwrap()), "ada");
+    }
+    assert_eq!(coordinate("AQAB", 4), Some(vec![0, 1, 0, 1]));
+    assert_eq!(coordinate("AQAB", 2), None);
+}
