@@ -19,6 +19,7 @@ mod percentile;
 mod printf;
 pub(crate) mod random;
 pub(crate) mod regular;
+mod search;
 pub(crate) mod seeded;
 mod split;
 mod steps;

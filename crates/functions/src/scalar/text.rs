@@ -8,6 +8,7 @@ use arrow::datatypes::{DataType, Int32Type};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
+use super::search::{character_map, is_worth_indexing, nth_occurrence};
 use super::split::{split_index, split_index_by_code};
 use super::write::{flags, numbers, parts, push_repeated, texts};
 use crate::definition::{Arguments, Definition, Eval, Fails, Nulls, Numbers, Param, Returns, Signature, Text};
@@ -228,7 +229,7 @@ fn instr(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn occurrence(text: &str, what: &str, from: i32, nth: i32) -> i32 {
-    let Ok(mut next) = usize::try_from(from) else {
+    let Ok(next) = usize::try_from(from) else {
         let reversed = |text: &str| text.chars().rev().collect::<String>();
         return match occurrence(&reversed(text), &reversed(what), from.saturating_neg(), nth) {
             0 => 0,
@@ -238,15 +239,8 @@ fn occurrence(text: &str, what: &str, from: i32, nth: i32) -> i32 {
     if next == 0 || what.is_empty() {
         return i32::from(next > 0);
     }
-    let mut found = 0;
-    for _ in 0..nth {
-        found = position(text, what, next);
-        if found == 0 {
-            break;
-        }
-        next = found as usize + 1;
-    }
-    found
+    let skipped = prefix(text, next - 1).len();
+    nth_occurrence(&text[skipped..], what, nth as usize).map_or(0, |at| (length(&text[..skipped + at]) + 1) as i32)
 }
 
 fn substring(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
@@ -364,7 +358,11 @@ fn trim(arguments: &Arguments<'_>, start: bool, end: bool) -> Result<ColumnarVal
     parts(arguments, |row| {
         let mut text = text.get(row)?;
         let what = what.get(row)?;
-        let is_trimmed = |character: char| what.contains(character);
+        let index = is_worth_indexing(what, text).then(|| character_map(what, ""));
+        let is_trimmed = |character: char| match &index {
+            Some(index) => index.contains_key(&character),
+            None => what.contains(character),
+        };
         if start {
             text = text.trim_start_matches(is_trimmed);
         }

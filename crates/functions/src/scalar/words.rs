@@ -10,6 +10,7 @@ use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
 use super::decimal::parse_decimal;
+use super::search::{character_map, is_worth_indexing};
 use super::temporal::function;
 use super::write::{TextWriter, flags, parts, texts};
 use crate::definition::{Arguments, Definition, Fails, Nulls, Octets, Param, Returns, Signature, Text, has_pattern};
@@ -121,6 +122,11 @@ fn translate(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         let text = text.get(row)?;
         let from = from.get(row).unwrap_or_default();
         let to = to.get(row).unwrap_or_default();
+        if is_worth_indexing(from, text) {
+            let map = character_map(from, to);
+            out.extend(text.chars().filter_map(|character| map.get(&character).copied().unwrap_or(Some(character))));
+            return Some(());
+        }
         out.extend(text.chars().filter_map(|character| match from.chars().position(|other| other == character) {
             Some(place) => to.chars().nth(place),
             None => Some(character),
