@@ -16,6 +16,7 @@
 //! brokers have changed. The uids of downstream operators are derived from that alias, so they match the snapshot as
 //! well.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Lowering, uid_text};
 use crate::relations::text::text;
-use crate::relations::{Call, Join, Kind, Origin, Ranking, Rel, Sort, Table};
+use crate::relations::{Call, Join, Kind, Origin, Ranking, Rel, Sort, Table, column_index};
 
 /// The generator of operator uids. They must be assigned in order from the sources to the sinks.
 #[derive(Debug, Default)]
@@ -43,6 +44,16 @@ pub(crate) struct Uids {
     /// rows that it has already emitted.
     pub(super) is_batch: bool,
 }
+
+/// Whether the form of a computed column contains the forms of its operands or their hashes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum FormStyle {
+    Inlined,
+    Hashed,
+}
+
+/// The forms of the computed columns that one column derives from.
+type FormCache = RefCell<HashMap<(*const Rel, usize, FormStyle), String>>;
 
 impl Lowering<'_> {
     /// Overrides the uids of table operators. The keys of `aliases` are the uids that a new job would get.
@@ -273,18 +284,38 @@ impl Uids {
 
     /// Returns the form of a column, resolved to the table and aggregate columns that it derives from.
     pub(super) fn column_form(&self, rel: &Rel, index: usize) -> String {
+        self.cached_form(rel, index, FormStyle::Inlined, &FormCache::default())
+    }
+
+    /// Builds the form of each computed column once. A column that is passed on unchanged keeps its form in both
+    /// styles, so filters and projections do not affect uids.
+    fn cached_form(&self, rel: &Rel, index: usize, style: FormStyle, cache: &FormCache) -> String {
         budget::charge(size_of::<OperatorUid>());
+        let build = |style| self.derived_form(rel, index, &|input, index| self.cached_form(input, index, style, cache));
+        if !matches!(&rel.kind, Kind::Calc { exprs, .. } if column_index(&exprs[index]).is_none()) {
+            return build(style);
+        }
+        let key = (std::ptr::from_ref(rel), index, style);
+        if let Some(form) = cache.borrow().get(&key) {
+            return form.clone();
+        }
+        let is_hashed = style == FormStyle::Hashed || rel.columns[index].is_too_large_to_inline();
+        let form = if is_hashed { hash(&build(FormStyle::Hashed)) } else { build(style) };
+        cache.borrow_mut().insert(key, form.clone());
+        form
+    }
+
+    /// Returns the form of a column, given the `form` of the columns of the relation's inputs.
+    fn derived_form(&self, rel: &Rel, index: usize, form: &dyn Fn(&Rel, usize) -> String) -> String {
         match &rel.kind {
             Kind::Scan(table) => self.table_column_form(table, index),
-            Kind::Calc { input, exprs, .. } => text(&exprs[index], &|index| self.column_form(input, index)),
-            Kind::StateTtl { input, .. } => self.column_form(input, index),
-            Kind::Window { input, .. } if index < input.columns.len() => self.column_form(input, index),
+            Kind::Calc { input, exprs, .. } => text(&exprs[index], &|index| form(input, index)),
+            Kind::StateTtl { input, .. } => form(input, index),
+            Kind::Window { input, .. } if index < input.columns.len() => form(input, index),
             Kind::Window { .. } => uid_text::column_role(rel.columns[index].role).to_owned(),
-            Kind::Correlate { input, .. } if index < input.columns.len() => self.column_form(input, index),
+            Kind::Correlate { input, .. } if index < input.columns.len() => form(input, index),
             Kind::Correlate { input, .. } => format!("{}[{}]", self.rows_form(rel), index - input.columns.len()),
-            Kind::Rank { input, .. } | Kind::Over { input, .. } if index < input.columns.len() => {
-                self.column_form(input, index)
-            }
+            Kind::Rank { input, .. } | Kind::Over { input, .. } if index < input.columns.len() => form(input, index),
             Kind::Aggregate { .. }
             | Kind::Group { .. }
             | Kind::Rank { .. }
@@ -293,11 +324,11 @@ impl Uids {
                 format!("{}[{index}]", self.aggregate_uid(rel))
             }
             Kind::Join(join) => match index.checked_sub(join.left.columns.len()) {
-                None => self.column_form(&join.left, index),
-                Some(index) => self.column_form(&join.right, index),
+                None => form(&join.left, index),
+                Some(index) => form(&join.right, index),
             },
             Kind::Union(inputs) => {
-                let forms: Vec<String> = inputs.iter().map(|input| self.column_form(input, index)).collect();
+                let forms: Vec<String> = inputs.iter().map(|input| form(input, index)).collect();
                 budget::charge(forms.iter().map(String::len).sum());
                 format!("union({})", forms.join("|"))
             }

@@ -125,23 +125,24 @@ struct Windowed<'r> {
     at: Location,
 }
 
+/// A filter and projection between a window function and its aggregate.
+struct CalcStep<'r> {
+    predicate: Option<&'r Expr>,
+    exprs: &'r [Expr],
+    columns: &'r [Column],
+}
+
 impl<'r> Windowed<'r> {
     fn of(aggregate: &'r Rel) -> Result<Self> {
         let Kind::Aggregate { input, .. } = &aggregate.kind else { return Err(Error::internal("not an aggregate")) };
         let mut rel = input;
-        let mut predicate: Option<Expr> = None;
-        let mut exprs: Vec<Expr> = (0..input.columns.len()).map(column).collect();
-        let mut drawn = Vec::new();
-        while let Kind::Calc { input, predicate: own, exprs: below } = &rel.kind {
-            let known = drawn.len();
-            let below = below.iter().map(|expr| draw(expr, &mut drawn)).collect::<Result<Vec<_>>>()?;
-            let mut over = |expr: &Expr| substitute(expr, &mut |index| below[index].clone());
-            exprs = exprs.iter().map(&mut over).collect();
-            drawn[..known].iter_mut().for_each(|expr| *expr = over(expr));
-            let above = predicate.as_ref().map(&mut over);
-            predicate = crate::relations::simplify::conjunction(own.iter().cloned().chain(above));
+        let mut calcs = Vec::new();
+        while let Kind::Calc { input, predicate, exprs } = &rel.kind {
+            calcs.push(CalcStep { predicate: predicate.as_ref(), exprs, columns: &rel.columns });
             rel = input;
         }
+        let predicate = None;
+        let exprs = (0..rel.columns.len()).map(column).collect();
         let border = &aggregate.columns[aggregate.columns.len() - 3];
         let windowed = match &rel.kind {
             Kind::Window { input: base, window, time, zone: _, partition, at } => Self {
@@ -186,7 +187,48 @@ impl<'r> Windowed<'r> {
             Kind::StateTtl { at, .. } => return Err(keeps_no_state(*at)),
             _ => return Err(Error::internal("an aggregate over rows without a window")),
         };
-        windowed.with_drawn(drawn)
+        if calcs.iter().flat_map(|calc| calc.columns).any(Column::is_too_large_to_inline) {
+            return calcs.iter().rev().try_fold(windowed, Self::with_step);
+        }
+        windowed.with_inlined(&calcs, input.columns.len())
+    }
+
+    /// Merges `calcs`, which are listed from the aggregate down, into one filter and a projection of `width` columns.
+    fn with_inlined(self, calcs: &[CalcStep<'_>], width: usize) -> Result<Self> {
+        let mut predicate: Option<Expr> = None;
+        let mut exprs: Vec<Expr> = (0..width).map(column).collect();
+        let mut drawn = Vec::new();
+        for calc in calcs {
+            let known = drawn.len();
+            let below = calc.exprs.iter().map(|expr| draw(expr, &mut drawn)).collect::<Result<Vec<_>>>()?;
+            let mut over = |expr: &Expr| substitute(expr, &mut |index| below[index].clone());
+            exprs = exprs.iter().map(&mut over).collect();
+            drawn[..known].iter_mut().for_each(|expr| *expr = over(expr));
+            let above = predicate.as_ref().map(&mut over);
+            predicate = crate::relations::simplify::conjunction(calc.predicate.cloned().into_iter().chain(above));
+        }
+        Self { predicate, exprs, ..self }.with_drawn(drawn)
+    }
+
+    /// Applies `calc` to `base` and appends the computed values as columns, so that later steps need not inline them.
+    fn with_step(self, calc: &CalcStep<'_>) -> Result<Self> {
+        let width = self.base.columns.len();
+        let over = |expr: &Expr| substitute(expr, &mut |index| self.exprs[index].clone());
+        let predicate = calc.predicate.map(|predicate| self.over_base(over(predicate))).transpose()?;
+        let mut computed: Vec<Expr> = (0..width).map(column).collect();
+        let mut columns = self.base.columns.clone();
+        let mut exprs: Vec<Expr> = calc.exprs.iter().map(over).collect();
+        for (expr, output) in exprs.iter_mut().zip(calc.columns).filter(|(expr, _)| column_index(expr).is_none()) {
+            // An expression that cannot be computed before the window is an error only if the aggregate reads it.
+            let Ok(value) = self.over_base(expr.clone()) else { continue };
+            *expr = placeholder(computed.len() - width);
+            computed.push(value);
+            columns.push(Column { name: format!("$f{}", columns.len()), ..output.clone() });
+        }
+        let places: Vec<usize> = (width..columns.len()).collect();
+        let exprs = exprs.iter().map(|expr| with_appended(expr, width, &places)).collect::<Result<_>>()?;
+        let kind = Kind::Calc { input: Arc::clone(&self.base), predicate, exprs: computed };
+        Ok(Self { base: Arc::new(Rel { kind, columns }), exprs, ..self })
     }
 
     /// Appends the extracted volatile expressions to `base` as columns, so that they are evaluated before windowing.
@@ -198,10 +240,7 @@ impl<'r> Windowed<'r> {
         let more = drawn.len();
         // Later entries of `drawn` come from inner queries and may be read by earlier ones, so they are computed first.
         let places: Vec<usize> = (width..width + more).rev().collect();
-        let over = |expr: &Expr| {
-            let moved = substitute(expr, &mut |index| column(if index < width { index } else { index + more }));
-            resolve(&moved, &places)
-        };
+        let over = |expr: &Expr| with_appended(expr, width, &places);
         let exprs = self.exprs.iter().map(over).collect::<Result<_>>()?;
         let predicate = self.predicate.as_ref().map(over).transpose()?;
         let mut base = Arc::clone(&self.base);
@@ -251,6 +290,12 @@ impl<'r> Windowed<'r> {
         Err(invalid(self.at, format!("the sessions are partitioned by {by}, but the rows are grouped by other keys"))
             .with_hint("GROUP BY window_start, window_end and the columns of PARTITION BY."))
     }
+}
+
+/// Rewrites an expression after the values of its placeholders were appended at `places` to a base of `width` columns.
+fn with_appended(expr: &Expr, width: usize, places: &[usize]) -> Result<Expr> {
+    let moved = substitute(expr, &mut |index| column(if index < width { index } else { index + places.len() }));
+    resolve(&moved, places)
 }
 
 /// Moves volatile subexpressions such as `RAND()` to `drawn` and replaces them with placeholders, so that all uses see

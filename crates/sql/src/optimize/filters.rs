@@ -74,7 +74,8 @@ impl Optimizer<'_> {
         let depths: usize = filters.iter().map(|filter| Shape::of(filter).depth).sum();
         // Do not push filters past a volatile predicate, which would then be evaluated for fewer rows.
         let may_pass = depths <= PUSHED_DEPTHS_MAX && !own.iter().any(Expr::is_volatile);
-        let passes = |index: usize| may_pass.then(|| exprs[index].clone());
+        let passes =
+            |index: usize| (may_pass && !rel.columns[index].is_too_large_to_inline()).then(|| exprs[index].clone());
         let all = [below(&own, |index| Some(column(index))), below(filters, passes)].concat();
         let (below, taken) = self.offered(input, &all.iter().flatten().cloned().collect::<Vec<_>>())?;
         let mut taken = taken.into_iter();

@@ -162,11 +162,6 @@ impl Item<'_> {
         let name = self.name_at(index);
         let mut weight = 0_u32;
         columns_of(&value.expr, &mut |index| weight = weight.saturating_add(input[index].weight));
-        if weight > WEIGHT_MAX {
-            return Err(invalid(self.at, format!("column {name} expands to more than {WEIGHT_MAX} terms")).with_hint(
-                "Views are inlined where they are used: reference each column fewer times in the next view.",
-            ));
-        }
         if nesting(&value.data_type) > NESTED_MAX {
             return Err(invalid(self.at, format!("column {name} nests more than {NESTED_MAX} types")));
         }
@@ -182,9 +177,6 @@ impl Item<'_> {
 
 /// The maximum number of columns in a SELECT. Each view that selects `*` twice doubles the count.
 const COLUMNS_MAX: usize = 4_000;
-
-/// The maximum number of terms in a column's expression after all views are inlined.
-const WEIGHT_MAX: u32 = crate::bind::copies::COPIES_MAX;
 
 /// Returns the name implied by an expression without an alias, such as a column or field reference.
 fn implied_name(expr: &ast::Expr) -> Option<String> {

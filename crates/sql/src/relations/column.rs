@@ -9,6 +9,9 @@ use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_types::{Error, Result};
 
+/// The maximum weight of a column that is inlined. Operator uids depend on this value, so it must never change.
+const INLINED_WEIGHT_MAX: u32 = 20_000;
+
 /// The special meaning of a column that its data type does not express.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Role {
@@ -111,6 +114,12 @@ impl Column {
             at: None,
             weight: 1,
         }
+    }
+
+    /// Returns whether the column's expression is too large to be written out in terms of table columns. Each view in a
+    /// chain multiplies that size by the number of times that it reads the column.
+    pub(crate) fn is_too_large_to_inline(&self) -> bool {
+        self.weight > INLINED_WEIGHT_MAX
     }
 
     pub(crate) fn field(&self) -> Field {

@@ -5,7 +5,7 @@
 //! the *domain*: the distinct values that they have in the outer rows. If that relation equates them with expressions
 //! over its own columns, these expressions are substituted and the domain is not needed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
@@ -43,7 +43,7 @@ impl Correlated {
         if read.is_empty() {
             return Ok((rel, Vec::new()));
         }
-        if read.keys().any(|index| is_drawn(outer, &value(*index))) {
+        if read.keys().any(|index| is_drawn(outer, &value(*index), &mut HashSet::new())) {
             let what = "a subquery correlated with a random or clock-dependent value";
             return Err(unsupported(at, what, "Write the rows to a table first, or join them."));
         }
@@ -82,18 +82,22 @@ fn without_subqueries<'r>(mut rel: &'r Arc<Rel>, keys: &[(Expr, Column)]) -> &'r
 }
 
 /// Returns whether an expression over `rel` is volatile, so that each consumer of `rel` would see a different value.
-fn is_drawn(rel: &Rel, expr: &Expr) -> bool {
+/// The columns in `visited` have already been examined and are skipped.
+fn is_drawn(rel: &Rel, expr: &Expr, visited: &mut HashSet<(*const Rel, usize)>) -> bool {
     let mut drawn = expr.is_volatile();
     columns_of(expr, &mut |index| {
+        if !visited.insert((std::ptr::from_ref(rel), index)) {
+            return;
+        }
         drawn |= match &rel.kind {
-            Kind::Calc { input, exprs, .. } => is_drawn(input, &exprs[index]),
+            Kind::Calc { input, exprs, .. } => is_drawn(input, &exprs[index], visited),
             Kind::Join(join) => match index.checked_sub(join.left.columns.len()) {
-                None => is_drawn(&join.left, &column(index)),
-                Some(index) => is_drawn(&join.right, &column(index)),
+                None => is_drawn(&join.left, &column(index), visited),
+                Some(index) => is_drawn(&join.right, &column(index), visited),
             },
-            Kind::Union(inputs) => inputs.iter().any(|input| is_drawn(input, &column(index))),
+            Kind::Union(inputs) => inputs.iter().any(|input| is_drawn(input, &column(index), visited)),
             Kind::StateTtl { input, .. } | Kind::Correlate { input, .. } | Kind::Window { input, .. } => {
-                index < input.columns.len() && is_drawn(input, &column(index))
+                index < input.columns.len() && is_drawn(input, &column(index), visited)
             }
             // These operators compute their output once for all consumers.
             _ => false,

@@ -42,3 +42,22 @@ fn cancelled_planning_fails() {
     context.cancellation.cancel();
     assert_eq!(plan("SELECT 1", &context).unwrap_err().code, Code::Cancelled);
 }
+
+#[test]
+fn chained_views_that_repeat_a_column_are_planned_with_stable_uids() {
+    let uids = |step: &str, query: &str| -> Vec<String> {
+        let script = format!("{TABLE} {} {query}", views(40, step));
+        let operators = plan(&script, &PlanContext::default()).unwrap().graph.unwrap().operators;
+        operators.into_iter().filter_map(|operator| operator.uid).collect()
+    };
+    let step = "SELECT CASE WHEN a > 3 THEN a - 1 ELSE a + 2 END AS a, s FROM #";
+    for query in [
+        "SELECT a, COUNT(*) FROM v40 GROUP BY a",
+        "SELECT x.s FROM v40 AS x, v0 AS y, v0 AS z WHERE x.a = y.a AND y.s = z.s",
+        "SELECT s, (SELECT MAX(s) FROM v0 WHERE v0.a < x.a) FROM v40 AS x",
+    ] {
+        let expected = uids(step, query);
+        assert_eq!(uids(&format!("SELECT s, a FROM ({step})"), query), expected, "{query}");
+        assert_ne!(uids(&step.replace('3', "4"), query), expected, "{query}");
+    }
+}

@@ -71,7 +71,9 @@ impl Region {
                 self.written.push((sides, Arc::clone(rel)));
                 return exprs;
             }
-            Kind::Calc { input, predicate, exprs } if opens(rel) => {
+            Kind::Calc { input, predicate, exprs }
+                if opens(rel) && !rel.columns.iter().any(Column::is_too_large_to_inline) =>
+            {
                 let below = self.add(input, opens, room);
                 let conditions: Vec<Expr> =
                     predicate.iter().flat_map(conjuncts).map(|said| over(&below, &said)).collect();
