@@ -76,6 +76,9 @@ pub struct Args {
     /// Write the log to a file in this directory instead of to stderr
     #[arg(long, value_name = "DIR")]
     pub log_dir: Option<PathBuf>,
+    /// Read one snapshot for the parent JobManager instead of serving
+    #[arg(long, hide = true)]
+    pub snapshot_worker: bool,
     /// The options that all Weir servers share.
     #[command(flatten)]
     pub service: ServiceArgs,
@@ -105,6 +108,9 @@ impl Args {
 /// Any startup error or fatal runtime error.
 pub fn start(args: &Args) -> Result<()> {
     weir_service::runtime::allow_huge_pages(false);
+    if args.snapshot_worker {
+        return http::run_snapshot_worker();
+    }
     let runtime = weir_service::runtime::build("jobmanager", WORKERS)?;
     let shutdown = Shutdown::on_signals(&args.service, &runtime)?;
     let Some(config) = weir_service::config::load::<Config>(PROGRAM, &args.service, &args.overrides())? else {
@@ -143,7 +149,8 @@ pub async fn run(
     let readiness = Readiness::new();
     let (notice, leader) = leader_handle();
     let authorizer = Authorizer::new(&config, leader.clone())?;
-    let rest = http::router(authorizer.clone(), leader.clone(), config.http.request_check());
+    let service_slot = rpc::ServiceSlot::default();
+    let rest = http::router(&config, authorizer.clone(), leader.clone(), service_slot.clone(), shutdown.clone())?;
     let rest = tokio::spawn(weir_service::http::serve(
         http,
         rest,
@@ -156,8 +163,15 @@ pub async fn run(
         authorizer.open(node.clone(), shutdown.clone());
         let members = members::Service::new(node.clone(), book.clone(), readiness.clone());
         let planner = Planner::new(node.clone(), StoreClient::connect(&config.store_address)?);
-        let server =
-            tokio::spawn(rpc::serve(rpc, authorizer.clone(), leader, planner.clone(), members, shutdown.clone()));
+        let server = tokio::spawn(rpc::serve(
+            rpc,
+            authorizer.clone(),
+            leader,
+            planner.clone(),
+            members,
+            service_slot,
+            shutdown.clone(),
+        ));
         let founders = book.founders.clone();
         tokio::spawn(founders.clone().follow(node.status()));
         let mut leadership =

@@ -84,6 +84,14 @@ impl LeaderHandle {
         matches!(*self.0.borrow(), Leads::This(..))
     }
 
+    /// Returns the leader's address if another JobManager is known to be the leader.
+    pub(crate) fn other_leader(&self) -> Option<String> {
+        match &*self.0.borrow() {
+            Leads::Other(address) => address.clone(),
+            Leads::This(..) | Leads::Nobody => None,
+        }
+    }
+
     /// Returns whether a majority confirms that the owner of the event queue `leader` is still the leader.
     pub(crate) async fn still_leads(&self, leader: &mpsc::Sender<Event>) -> bool {
         let leads = self.0.borrow().clone();

@@ -11,6 +11,7 @@ pub mod daemon;
 
 mod access;
 mod cluster;
+mod dashboard;
 mod disconnect;
 mod event;
 mod explain;

@@ -44,6 +44,7 @@ const SCHEMA: &str = "$tables";
 pub struct Queries {
     snapshots: Vec<Named>,
     memory_bytes: usize,
+    spill_bytes: Option<u64>,
 }
 
 impl Queries {
@@ -61,7 +62,13 @@ impl Queries {
             }
             snapshots.push(Named { name: Some(name), snapshot: Arc::new(snapshot) });
         }
-        Ok(Self { snapshots, memory_bytes })
+        Ok(Self { snapshots, memory_bytes, spill_bytes: None })
+    }
+
+    /// Limits the total size of a query's temporary files.
+    #[must_use]
+    pub fn with_spill_limit(self, bytes: u64) -> Self {
+        Self { spill_bytes: Some(bytes), ..self }
     }
 
     /// Starts a query.
@@ -98,10 +105,13 @@ impl Queries {
             .with_create_default_catalog_and_schema(false)
             .with_default_catalog_and_schema(CATALOG, SCHEMA);
         config.options_mut().sql_parser.enable_ident_normalization = false;
-        let runtime = RuntimeEnvBuilder::new().with_memory_limit(self.memory_bytes, 1.0).build_arc();
+        let mut runtime = RuntimeEnvBuilder::new().with_memory_limit(self.memory_bytes, 1.0);
+        if let Some(bytes) = self.spill_bytes {
+            runtime = runtime.with_max_temp_directory_size(bytes);
+        }
         let state = SessionStateBuilder::new()
             .with_config(config)
-            .with_runtime_env(runtime.map_err(query_error)?)
+            .with_runtime_env(runtime.build_arc().map_err(query_error)?)
             .with_default_features()
             .with_optimizer_rules(simplify::rules())
             .build();

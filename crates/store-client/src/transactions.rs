@@ -7,10 +7,10 @@ use tracing::warn;
 use weir_proto::convert::store::cut_to_pb;
 use weir_proto::convert::transaction::{decision_to_pb, spec_to_pb};
 use weir_proto::pb::store::v1 as pb;
-use weir_types::Result;
 use weir_types::ids::{TransactionId, TransactionNumber};
-use weir_types::store::{FamilyDecided, FamilyDecision, TransactionInfo, TransactionSpec};
+use weir_types::store::{FamilyDecided, FamilyDecision, TransactionInfo, TransactionSpec, TransactionState};
 use weir_types::stream::{StreamCut, StreamName};
+use weir_types::{Code, Error, Result};
 
 use crate::client::{StoreClient, call, listed, stream_ref};
 
@@ -82,6 +82,16 @@ impl StoreClient {
         self.decide(stream, ids, false, reason).await
     }
 
+    /// Aborts transactions at a user's request.
+    ///
+    /// # Errors
+    /// `NOT_FOUND`; `FAILED_PRECONDITION` for a committed transaction, or for a prepared one without `force`.
+    pub async fn abort_manually(&self, stream: &StreamName, ids: &[TransactionId], force: bool) -> Result<()> {
+        let known = self.transactions(stream).await?;
+        ids.iter().try_for_each(|id| check_abortable(&known, id, force))?;
+        self.abort_transactions(stream, ids, "by hand").await
+    }
+
     async fn decide(&self, stream: &StreamName, ids: &[TransactionId], commit: bool, reason: &str) -> Result<()> {
         let request = pb::DecideTransactionsRequest {
             stream: stream.to_string(),
@@ -114,6 +124,21 @@ impl StoreClient {
         .await?;
         reply.transactions.into_iter().map(TryInto::try_into).collect()
     }
+}
+
+fn check_abortable(known: &[TransactionInfo], id: &TransactionId, force: bool) -> Result<()> {
+    let Some(info) = known.iter().find(|info| info.spec.id == *id) else {
+        return Err(Error::not_found(format!("transaction {id} is not known"))
+            .with_hint("`weir stream transactions list` shows all of them."));
+    };
+    if info.state == TransactionState::Prepared && !force {
+        let what = format!("transaction {id} is prepared and may be about to be committed");
+        return Err(Error::new(Code::FailedPrecondition, what).with_hint(
+            "A job commits or aborts its own transactions. If the job is permanently gone, abort with \
+                 --force.",
+        ));
+    }
+    Ok(())
 }
 
 /// An open transaction whose lease is renewed until this handle is dropped.

@@ -30,7 +30,8 @@ const COALESCE: Duration = Duration::from_millis(50);
 /// The target size of one part of a streamed listing. A part ends after the entry that reaches this size.
 const PART_BYTES: usize = 1 << 20;
 
-pub(super) struct Service {
+/// The service that handles the requests of clients, whether they arrive over gRPC or HTTP.
+pub(crate) struct Service {
     pub(super) authorizer: Authorizer,
     pub(super) leader: LeaderHandle,
     pub(super) planner: Planner,

@@ -7,6 +7,7 @@ mod results;
 mod statements;
 mod tokens;
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -26,21 +27,25 @@ use crate::cluster::members;
 use crate::event::{Answer, Event};
 use crate::handle::{LeaderHandle, gone};
 use crate::planning::Planner;
+pub(crate) use client::Service;
 use results::Results;
 use statements::Statements;
 
 /// The maximum gRPC message size in either direction. Larger control messages to and from TaskManagers are sent in
 /// parts.
-const MESSAGE_BYTES_MAX: usize = 64 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of a client request, which fits a script and its session's declarations.
-const REQUEST_BYTES_MAX: usize = 8 << 20;
+pub(crate) const REQUEST_BYTES_MAX: usize = 8 << 20;
 /// The maximum total size of the requests that are being received.
-const REQUESTS_BYTES_MAX: usize = 256 << 20;
+pub(crate) const REQUESTS_BYTES_MAX: usize = 256 << 20;
 /// How long open calls may take after shutdown was requested.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval of keepalive pings on idle connections. A client that loses power or its network does not close its
 /// connection, and its query would otherwise keep waiting.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Shares the client service with the HTTP API. It is empty until the replicated log is open.
+pub(crate) type ServiceSlot = Arc<OnceLock<Arc<Service>>>;
 
 /// Serves clients, TaskManagers and other JobManagers until shutdown is requested.
 pub(crate) async fn serve(
@@ -49,6 +54,7 @@ pub(crate) async fn serve(
     handle: LeaderHandle,
     planner: Planner,
     members: members::Service,
+    service_slot: ServiceSlot,
     shutdown: Shutdown,
 ) -> Result<()> {
     let results = Results::default();
@@ -59,7 +65,7 @@ pub(crate) async fn serve(
         results: results.clone(),
         node: planner.node(),
     };
-    let clients = client::Service {
+    let clients = Service {
         authorizer: authorizer.clone(),
         leader: handle.clone(),
         planner,
@@ -67,7 +73,7 @@ pub(crate) async fn serve(
         statements,
         shutdown: shutdown.clone(),
     };
-    let clients = ClientServer::new(clients)
+    let clients = ClientServer::from_arc(service_slot.get_or_init(|| Arc::new(clients)).clone())
         .max_decoding_message_size(REQUEST_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let clients = Budgeted::new(clients, REQUESTS_BYTES_MAX);

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 use weir_store_client::StoreClient;
+use weir_types::Result;
 use weir_types::ids::TransactionId;
 use weir_types::store::{TransactionInfo, TransactionState};
 use weir_types::stream::StreamName;
-use weir_types::{Code, Error, Result};
 
 use crate::args::{Global, TransactionCommand};
 use crate::{output, time};
@@ -21,11 +21,7 @@ pub(crate) async fn run(global: &Global, store: &StoreClient, command: Transacti
         TransactionCommand::Abort { stream, transactions, force } => {
             let stream: StreamName = stream.parse()?;
             let ids = transactions.into_iter().map(TransactionId::new).collect::<Result<Vec<_>>>()?;
-            let known = store.transactions(&stream).await?;
-            for id in &ids {
-                check(&known, id, force)?;
-            }
-            store.abort_transactions(&stream, &ids, "by hand").await?;
+            store.abort_manually(&stream, &ids, force).await?;
             if global.json {
                 return output::print_json(&json!({"stream": stream, "aborted": ids}));
             }
@@ -33,21 +29,6 @@ pub(crate) async fn run(global: &Global, store: &StoreClient, command: Transacti
             output::print(&lines.collect::<String>())
         }
     }
-}
-
-fn check(known: &[TransactionInfo], id: &TransactionId, force: bool) -> Result<()> {
-    let Some(info) = known.iter().find(|info| info.spec.id == *id) else {
-        return Err(Error::not_found(format!("transaction {id} is not known"))
-            .with_hint("`weir stream transactions list` shows all of them."));
-    };
-    if info.state == TransactionState::Prepared && !force {
-        let what = format!("transaction {id} is prepared and may be about to be committed");
-        return Err(Error::new(Code::FailedPrecondition, what).with_hint(
-            "A job commits or aborts its own transactions. If the job is permanently gone, abort with \
-                 --force.",
-        ));
-    }
-    Ok(())
 }
 
 fn list(global: &Global, transactions: &[TransactionInfo]) -> Result<()> {

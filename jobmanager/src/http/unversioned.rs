@@ -1,4 +1,4 @@
-//! The REST API for clients that do not use gRPC. It returns the same information as JSON.
+//! The routes that predate `/api/v1`. They keep their responses for existing clients, and get no new features.
 
 use std::sync::Arc;
 

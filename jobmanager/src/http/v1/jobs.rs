@@ -1,0 +1,217 @@
+//! The routes that plan, submit, show and control jobs.
+
+use std::collections::BTreeMap;
+
+use axum::http::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::{IntoParams, ToSchema};
+use weir_proto::pb::client::v1 as pb;
+use weir_types::{Error, Result};
+use weir_views::diagnosis::JobDiagnosis;
+use weir_views::jobs::{Job, JobDetail, Rescaling, SubmittedJob};
+use weir_views::snapshots::Snapshot;
+
+use super::{NameScope, comma_separated};
+use crate::http::call::{ApiCall, rpc};
+use crate::http::reply::{EncodedJson, Json, Page, decode, list_parameters};
+use crate::http::routes::{Empty, Routes};
+
+pub(super) fn register(routes: &mut Routes) {
+    routes.add(Method::GET, "/jobs", "ListJobs", "List jobs: active ones first, then newest first", list_jobs);
+    routes.add(Method::POST, "/jobs", "Submit", "Submit a script as a job", submit_job);
+    routes.add(Method::POST, "/plans", "Explain", "Plan a script without running it", explain_script);
+    routes.add(Method::POST, "/restore-plans", "PlanRestore", "Show what a restore would do", plan_restore);
+    routes.add(Method::GET, "/jobs/{job}", "DescribeJob", "Show a job", get_job);
+    routes.add(Method::GET, "/jobs/{job}/diagnosis", "DescribeJob", "Show a job's rates and problems", get_diagnosis);
+    routes.add(Method::POST, "/jobs/{job}/cancel", "CancelJob", "Stop a job without a savepoint", cancel_job);
+    routes.add(Method::POST, "/jobs/{job}/stop", "StopJob", "Take a savepoint and stop the job", stop_job);
+    routes.add(Method::POST, "/jobs/{job}/rescale", "RescaleJob", "Change a job's parallelism", rescale_job);
+}
+
+list_parameters! {
+    struct JobFilter {
+        namespace: Option<String>,
+        /// States, separated by commas, such as `RUNNING,FAILED`.
+        state: Option<String>,
+        /// A part of the name, in any case, or a prefix of the id.
+        search: Option<String>,
+    }
+}
+
+async fn list_jobs(call: ApiCall, filter: JobFilter, _: Empty) -> Result<Page<Job>> {
+    let range = filter.range()?;
+    let states: Vec<_> = comma_separated(filter.state.as_deref()).map(parse_state).collect::<Result<_>>()?;
+    let request = pb::ListJobsRequest { namespace: filter.namespace, ..Default::default() };
+    let reply = rpc!(call.list_jobs(request))?;
+    let mut jobs: Vec<_> =
+        reply.jobs.iter().rev().filter(|job| states.is_empty() || states.contains(&job.state())).collect();
+    if let Some(search) = filter.search.map(|search| search.to_lowercase()) {
+        jobs.retain(|job| job.id.starts_with(&search) || job.name.to_lowercase().contains(&search));
+    }
+    jobs.sort_by_key(|job| job.ended_at_ms != 0);
+    Ok(range.select(jobs.into_iter()))
+}
+
+fn parse_state(name: &str) -> Result<pb::JobState> {
+    pb::JobState::from_str_name(&name.to_uppercase())
+        .ok_or_else(|| Error::invalid(format!("{name:?} is not a job state")))
+}
+
+/// A SQL script and the options of its job.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Script {
+    sql: String,
+    /// The job's name, which overrides `pipeline.name`.
+    name: Option<String>,
+    /// Overrides `parallelism.default`.
+    parallelism: Option<u32>,
+    /// Job options, which override the script's SET statements.
+    #[serde(default)]
+    options: BTreeMap<String, String>,
+    /// The id, name or directory of the snapshot to restore.
+    restore_from: Option<String>,
+    /// Discards state that matches no operator of the script.
+    #[serde(default)]
+    allow_non_restored_state: bool,
+    /// Allows the job to repeat output that is already committed.
+    #[serde(default)]
+    allow_duplicates: bool,
+    /// Selects one job, from 0, of a script that `table.dml-sync` divides into several.
+    job_index: Option<u32>,
+    #[serde(default)]
+    namespace: String,
+    #[serde(default)]
+    owner: String,
+}
+
+impl Script {
+    fn into_request(self, call: &ApiCall) -> pb::SubmitRequest {
+        let mut options = self.options;
+        options.extend(self.name.clone().map(|name| ("pipeline.name".to_owned(), name)));
+        options.extend(self.parallelism.map(|count| ("parallelism.default".to_owned(), count.to_string())));
+        pb::SubmitRequest {
+            request_id: call.request_id(),
+            sql: self.sql,
+            name: self.name,
+            options,
+            restore_from: self.restore_from,
+            allow_non_restored_state: self.allow_non_restored_state,
+            allow_duplicates: self.allow_duplicates,
+            job_index: self.job_index,
+            namespace: self.namespace,
+            owner: self.owner,
+            ..Default::default()
+        }
+    }
+}
+
+async fn submit_job(call: ApiCall, _: Empty, script: Script) -> Result<Json<SubmittedJob>> {
+    Ok(Json(SubmittedJob::from(&rpc!(call.submit(script.into_request(&call)))?)))
+}
+
+/// The execution plan of a script.
+#[derive(Serialize, ToSchema)]
+struct Plan {
+    text: String,
+    /// The plan as `weir explain --json` shows it.
+    plan: Value,
+    warnings: Vec<String>,
+    /// The number of jobs that the script runs, one after the other.
+    jobs: u32,
+}
+
+async fn explain_script(call: ApiCall, _: Empty, script: Script) -> Result<Json<Plan>> {
+    let reply = rpc!(call.explain(script.into_request(&call)))?;
+    Ok(Json(Plan { plan: decode(&reply.json)?, text: reply.text, warnings: reply.warnings, jobs: reply.jobs }))
+}
+
+async fn plan_restore(call: ApiCall, _: Empty, script: Script) -> Result<EncodedJson> {
+    Ok(EncodedJson(rpc!(call.plan_restore(script.into_request(&call)))?.json.into()))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct JobParameters {
+    /// The namespace in which a name is resolved.
+    namespace: Option<String>,
+    /// Includes the samples that were taken after this time. 0 selects the whole history.
+    history_since_ms: Option<u64>,
+}
+
+async fn get_job(call: ApiCall, parameters: JobParameters, _: Empty) -> Result<Json<JobDetail>> {
+    Ok(Json(JobDetail::from(&describe(&call, parameters).await?)))
+}
+
+async fn get_diagnosis(call: ApiCall, parameters: JobParameters, _: Empty) -> Result<Json<JobDiagnosis>> {
+    Ok(Json(JobDiagnosis::from(&describe(&call, parameters).await?.diagnosis.unwrap_or_default())))
+}
+
+async fn describe(call: &ApiCall, parameters: JobParameters) -> Result<pb::JobDetail> {
+    let JobParameters { namespace, history_since_ms } = parameters;
+    rpc!(call.describe_job(pb::JobRequest { job: call.path("job"), namespace, history_since_ms, ..Default::default() }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct CancelRequest {
+    /// Ends the job without waiting for its sinks.
+    #[serde(default)]
+    force: bool,
+}
+
+async fn cancel_job(call: ApiCall, scope: NameScope, body: CancelRequest) -> Result<Json<JobDetail>> {
+    let request = pb::JobRequest {
+        request_id: call.request_id(),
+        job: call.path("job"),
+        namespace: scope.namespace,
+        force: body.force,
+        ..Default::default()
+    };
+    Ok(Json(JobDetail::from(&rpc!(call.cancel_job(request))?)))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct StopRequest {
+    /// Sends the maximum watermark first, so that every open window fires.
+    #[serde(default)]
+    drain: bool,
+    /// The parent directory of the savepoint.
+    directory: Option<String>,
+    timeout_ms: Option<u64>,
+    #[serde(default)]
+    owner: String,
+}
+
+async fn stop_job(call: ApiCall, scope: NameScope, body: StopRequest) -> Result<Json<Snapshot>> {
+    let StopRequest { drain, directory, timeout_ms, owner } = body;
+    let request = pb::StopJobRequest {
+        request_id: call.request_id(),
+        job: call.path("job"),
+        namespace: scope.namespace,
+        drain,
+        directory,
+        timeout_ms,
+        owner,
+    };
+    Ok(Json(Snapshot::from(&rpc!(call.stop_job(request))?)))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RescaleRequest {
+    parallelism: u32,
+}
+
+async fn rescale_job(call: ApiCall, scope: NameScope, body: RescaleRequest) -> Result<Json<Rescaling>> {
+    let request = pb::RescaleJobRequest {
+        request_id: call.request_id(),
+        job: call.path("job"),
+        namespace: scope.namespace,
+        parallelism: body.parallelism,
+    };
+    Ok(Json(Rescaling::from(&rpc!(call.rescale_job(request))?)))
+}
