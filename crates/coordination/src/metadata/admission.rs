@@ -57,7 +57,7 @@ impl State {
         let more = bytes.saturating_sub(entry.charged_bytes);
         if more > 0 {
             for level in entry.levels() {
-                self.check_bytes(&level, entry.kind, 0, more)?;
+                self.check_bytes(&level, entry, 0, more)?;
             }
             if let Some(mut entry) = self.snapshots.get_mut(snapshot) {
                 entry.charged_bytes = bytes;
@@ -79,13 +79,13 @@ impl State {
                     .with_hint("Raise the limit with `weir quota set`: the current limit allows no snapshots."));
             }
             match entry.kind {
-                SnapshotKind::Savepoint => self.check_savepoint(now, entry.trigger, &level, &limits)?,
+                SnapshotKind::Savepoint => self.check_savepoint(now, entry, &level, &limits)?,
                 SnapshotKind::Checkpoint => self.check_retained(&level, &limits, &entry.job)?,
             }
             let evicted = evicted.iter().filter_map(|id| self.snapshots.get(id));
             let evicted = evicted.filter(|entry| entry.falls_under(&level));
             let freed = evicted.fold(0, |sum: u64, entry| sum.saturating_add(entry.charged_bytes));
-            self.check_bytes(&level, entry.kind, freed, entry.estimate_bytes)?;
+            self.check_bytes(&level, entry, freed, entry.estimate_bytes)?;
         }
         Ok(())
     }
@@ -149,17 +149,23 @@ impl State {
         own.or_else(|| self.restored_bytes(job)).unwrap_or_default()
     }
 
-    fn check_savepoint(&self, now: Millis, trigger: Trigger, level: &QuotaLevel, limits: &QuotaLimits) -> Result<()> {
+    fn check_savepoint(
+        &self,
+        now: Millis,
+        entry: &SnapshotEntry,
+        level: &QuotaLevel,
+        limits: &QuotaLimits,
+    ) -> Result<()> {
         let Some(sums) = self.snapshots.at_level(level) else {
             return check(level, QuotaDimension::Savepoints, limits.savepoints, 0, 1)
-                .map_err(|error| self.name_deletable(error, level, Naming::Oldest));
+                .map_err(|error| self.name_deletable(error, level, &entry.namespace, Naming::Oldest));
         };
         check(level, QuotaDimension::Savepoints, limits.savepoints, sums.savepoints.len() as u64, 1)
-            .map_err(|error| self.name_deletable(error, level, Naming::Oldest))?;
+            .map_err(|error| self.name_deletable(error, level, &entry.namespace, Naming::Oldest))?;
         if let (Some(limit), Some(((_, last), _))) = (limits.minimum_interval_ms, sums.savepoints.last())
             && self.clock.since(now, *last) < limit
             && limit != QuotaLimits::UNLIMITED
-            && !(self.rules >= 1 && matches!(trigger, Trigger::Stop(_)))
+            && !(self.rules >= 1 && matches!(entry.trigger, Trigger::Stop(_)))
         {
             let level = level.clone();
             let dimension = QuotaDimension::MinimumInterval;
@@ -176,7 +182,7 @@ impl State {
             let used = self.clock.since(now, oldest);
             let error = QuotaExceeded { level: at, dimension, limit, used, requested: 0 }.into_error();
             let since = Millis(now.0.saturating_sub(limit));
-            return Err(self.name_deletable(error, level, Naming::OlderThan(since)));
+            return Err(self.name_deletable(error, level, &entry.namespace, Naming::OlderThan(since)));
         }
         Ok(())
     }
@@ -214,9 +220,9 @@ impl State {
         })
     }
 
-    fn check_bytes(&self, level: &QuotaLevel, kind: SnapshotKind, freed: u64, requested: u64) -> Result<()> {
+    fn check_bytes(&self, level: &QuotaLevel, entry: &SnapshotEntry, freed: u64, requested: u64) -> Result<()> {
         let Some(limit) = self.quotas.limits(level).bytes else { return Ok(()) };
-        let reserve = match kind {
+        let reserve = match entry.kind {
             SnapshotKind::Checkpoint => 0,
             SnapshotKind::Savepoint => self.checkpoint_reserve(level),
         };
@@ -230,12 +236,13 @@ impl State {
                 }
                 _ => error,
             };
-            self.name_deletable(error, level, Naming::Largest)
+            self.name_deletable(error, level, &entry.namespace, Naming::Largest)
         })
     }
 
-    /// Adds a hint that lists savepoints of the level that could be deleted to free quota.
-    fn name_deletable(&self, error: Error, level: &QuotaLevel, naming: Naming) -> Error {
+    /// Adds a hint that lists savepoints of the level that could be deleted to free quota. It names only those of
+    /// `namespace`, because the viewers of that namespace can read the error.
+    fn name_deletable(&self, error: Error, level: &QuotaLevel, namespace: &str, naming: Naming) -> Error {
         let savepoints = self.snapshots.at_level(level).into_iter().flat_map(|sums| &sums.savepoints);
         let complete = savepoints
             .filter_map(|(_, id)| self.snapshots.get(id))
@@ -246,6 +253,8 @@ impl State {
             Naming::OlderThan(since) => candidates.retain(|entry| entry.admitted_at() < since),
             Naming::Largest => candidates.sort_by_key(|entry| std::cmp::Reverse(entry.charged_bytes)),
         }
+        let has_foreign = candidates.iter().any(|entry| entry.namespace != namespace);
+        candidates.retain(|entry| entry.namespace == namespace);
         let mut named = Vec::new();
         let mut held = None;
         for entry in candidates {
@@ -256,6 +265,9 @@ impl State {
             if named.len() == NAMED_MAX {
                 break;
             }
+        }
+        if named.is_empty() && has_foreign {
+            return error.with_hint("Delete savepoints in other namespaces, or raise the limit with `weir quota set`.");
         }
         if named.is_empty() {
             let why = held.map_or_else(String::new, |Error { message, detail, .. }| match detail {
