@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use weir_connector_control::Names;
 use weir_coordination::leader::Unprepared;
@@ -13,7 +13,7 @@ use weir_coordination::metadata::NewJob;
 use weir_coordination::restore::{Into, Restoring};
 use weir_proto::pb::client::v1 as pb;
 use weir_replication::Node;
-use weir_sql::{Joins, LEGACY_TYPES, PlanContext, Planned};
+use weir_sql::{FileSchemas, Joins, LEGACY_TYPES, PlanContext, PlanStep, Planned};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, TableRows};
 use weir_types::ids::{JobId, RequestId};
@@ -28,10 +28,13 @@ use crate::planning_queue::PlanningQueue;
 use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
 use crate::snapshots::{fit, restore};
+use crate::tables::schemas::{FileSampler, INFERENCE_TIMEOUT};
 use crate::tables::{output, sources};
 
 /// The maximum size of a script.
 const SCRIPT_BYTES_MAX: usize = 1 << 20;
+/// The maximum number of schemas that are inferred for one script.
+const INFERRED_TABLES_MAX: usize = 64;
 /// The number of leading characters of a query that form its job's name.
 const TITLE_CHARACTERS: usize = 40;
 /// How long a submission that uses streams waits for the store. This is long enough for a restart of the store.
@@ -41,6 +44,7 @@ const STORE_PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct Planner {
     turns: PlanningQueue,
+    sampler: FileSampler,
     /// The Raft node, whose state has the persistent declarations.
     node: Node<Machine>,
     /// The store client, which provides the sizes of streams.
@@ -51,7 +55,7 @@ pub(crate) struct Planner {
 
 impl Planner {
     pub(crate) fn new(node: Node<Machine>, store: StoreClient) -> Self {
-        Self { turns: PlanningQueue::new(), node, store, ahead: Arc::default() }
+        Self { turns: PlanningQueue::new(), sampler: FileSampler::new(), node, store, ahead: Arc::default() }
     }
 
     /// Returns the planner's Raft node.
@@ -74,13 +78,33 @@ impl Planner {
         if let Some(planned) = self.take(&request.request_id) {
             return Ok(planned);
         }
-        let planned = self.plan_with(request, Joins::Anew, TableRows::new(), UidAliases::new()).await?;
+        let planned = self.plan_with_inference(request, reach).await?;
         let sizes = reach.sizes(&self.store, &planned.weighed).await;
         if sizes.is_empty() {
             Ok(planned)
         } else {
-            self.plan_with(request, Joins::Anew, sizes, UidAliases::new()).await
+            self.plan_with(request, Joins::Anew, sizes, UidAliases::new(), &planned.file_schemas).await
         }
+    }
+
+    /// Plans a script, and infers each schema that the planner requests after checking the caller's right to its files.
+    async fn plan_with_inference(&self, request: &pb::SubmitRequest, reach: &AccessScope) -> Result<Planned> {
+        let mut schemas = FileSchemas::new();
+        let mut deadline = None;
+        while schemas.len() <= INFERRED_TABLES_MAX {
+            let table =
+                match self.plan_step(request, Joins::Anew, TableRows::new(), UidAliases::new(), &schemas).await? {
+                    PlanStep::Done(planned) => return Ok(*planned),
+                    PlanStep::NeedsSchema(table) => table,
+                };
+            self.node.read(|machine| reach.check_owners(&machine.0, std::slice::from_ref(&table)))?;
+            let confined = reach.confine_for_inference(table.connector.clone()).await?;
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + INFERENCE_TIMEOUT);
+            // The planner reports a failure only if the script needs the table, so that a view of it can be dropped.
+            schemas.push((table.connector, self.sampler.infer(confined, deadline).await));
+        }
+        Err(Error::invalid(format!("the script needs the schemas of more than {INFERRED_TABLES_MAX} paths"))
+            .with_hint("Read files with the same columns through one pattern, such as 'data/*.csv'."))
     }
 
     /// Returns the plan of the script that best matches the snapshot. `anew`, the plan for a new job, is one of the
@@ -92,9 +116,10 @@ impl Planner {
         mut anew: (Planned, JobGraph),
         uid_aliases: UidAliases,
     ) -> Result<(Planned, JobGraph)> {
+        let schemas = &anew.0.file_schemas.clone();
         if !uid_aliases.is_empty() {
             let sizes = anew.1.options.table_rows();
-            let mut planned = self.plan_with(request, Joins::Anew, sizes, uid_aliases.clone()).await?;
+            let mut planned = self.plan_with(request, Joins::Anew, sizes, uid_aliases.clone(), schemas).await?;
             let graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
             anew = (planned, graph);
         }
@@ -103,7 +128,7 @@ impl Planner {
             let mut request = request.clone();
             request.options.extend(has_legacy_types.then(|| (LEGACY_TYPES.to_owned(), "true".to_owned())));
             let uid_aliases = uid_aliases.clone();
-            async move { self.plan_with(&request, joins, held.manifest.table_rows.clone(), uid_aliases).await }
+            async move { self.plan_with(&request, joins, held.manifest.table_rows.clone(), uid_aliases, schemas).await }
         };
         Ok(fit::fitted(held, anew, has_chosen_types, plan).await)
     }
@@ -125,7 +150,8 @@ impl Planner {
         {
             // Earlier releases recorded only the script. If it cannot be planned, operators match by uid alone.
             let earlier = pb::SubmitRequest { sql, session: None, ..request.clone() };
-            let planned = self.plan_with(&earlier, Joins::Anew, TableRows::new(), UidAliases::new()).await;
+            let planned =
+                self.plan_with(&earlier, Joins::Anew, TableRows::new(), UidAliases::new(), &FileSchemas::new()).await;
             recorded =
                 planned.ok().and_then(|planned| planned.graph).iter().flat_map(aliases::table_operators).collect();
         }
@@ -144,7 +170,25 @@ impl Planner {
         joins: Joins,
         sizes: TableRows,
         uid_aliases: UidAliases,
+        schemas: &FileSchemas,
     ) -> Result<Planned> {
+        match self.plan_step(request, joins, sizes, uid_aliases, schemas).await? {
+            PlanStep::Done(planned) => Ok(*planned),
+            PlanStep::NeedsSchema(_) => {
+                Err(Error::new(Code::FailedPrecondition, "a table changed while the script was being planned")
+                    .with_hint("Submit the script again."))
+            }
+        }
+    }
+
+    async fn plan_step(
+        &self,
+        request: &pb::SubmitRequest,
+        joins: Joins,
+        sizes: TableRows,
+        uid_aliases: UidAliases,
+        schemas: &FileSchemas,
+    ) -> Result<PlanStep> {
         if request.sql.len() > SCRIPT_BYTES_MAX {
             return Err(Error::invalid(format!("the script is longer than {SCRIPT_BYTES_MAX} bytes")));
         }
@@ -162,18 +206,22 @@ impl Planner {
             joins,
             sizes,
             uid_aliases,
+            file_schemas: schemas.clone(),
             ..PlanContext::default()
         };
-        let plan = move |cancellation| weir_sql::plan(&sql, &PlanContext { cancellation, ..context });
-        let mut planned = self.turns.run(&request.owner, plan).await?;
-        if let Some(graph) = planned.graph.as_mut().filter(|_| planned.is_query) {
+        let plan = move |cancellation| weir_sql::plan_step(&sql, &PlanContext { cancellation, ..context });
+        let mut step = self.turns.run(&request.owner, plan).await?;
+        if let PlanStep::Done(planned) = &mut step
+            && planned.is_query
+            && let Some(graph) = &mut planned.graph
+        {
             // Rows that the client has received cannot be retracted, so a query never restarts and needs no
             // checkpoints.
             graph.name = title(&weir_sql::without_secrets(&request.sql));
             graph.options.restart = RestartStrategy::None;
             graph.options.checkpoint_interval_ms = None;
         }
-        Ok(planned)
+        Ok(step)
     }
 }
 
@@ -262,6 +310,7 @@ pub(crate) async fn new_job(
         tracing::warn!(request = %request_id, warning, "a source does not start as its options or its snapshot specify");
     }
     planned.warnings.extend(source_warnings);
+    planned.warnings.extend(planner.sampler.missing_columns(&graph).await);
     let job = NewJob {
         request: Some(request_id),
         id,

@@ -156,6 +156,8 @@ impl Session {
                 Some(Event::Job(job)) => {
                     report::say(&format!("Job {} ({}) submitted\n", job.job_id, job.name));
                     inserting = Some(job.job_id);
+                    output::warn(&job.warnings);
+                    warned = job.warnings;
                 }
                 Some(Event::Rows(rows)) => {
                     waits = None;

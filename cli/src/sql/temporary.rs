@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 use weir_service::report;
+use weir_types::access::Secret;
 use weir_types::{Code, Error, Result};
 
 use crate::args::{Global, StartArgs};
@@ -43,6 +44,10 @@ impl TemporaryCluster {
         };
         let cluster = Self { directory };
         start::start(&cluster.dir(), &args).await?;
+        let security = ClusterFile::security(&cluster.dir());
+        // The token exists only if the cluster requires one.
+        let token = std::fs::read_to_string(security.admin_token()).ok().map(|token| Secret::new(token.trim()));
+        connect::install_with(Some(&security.ca()), token.as_ref())?;
         Ok(cluster)
     }
 

@@ -6,6 +6,8 @@
 pub mod bounds;
 mod capabilities;
 mod handle;
+pub mod inference;
+pub mod object_lines;
 pub mod secrets;
 
 pub mod filesystem;

@@ -9,6 +9,8 @@ mod changes;
 pub use avro::*;
 pub use changes::*;
 use weir_types::connector::{CHANGELOG_MODE, DEBEZIUM_JSON, Format, OptionKind, OptionSpec, UPSERT};
+use weir_types::graph::ConnectorSpec;
+use weir_types::{Error, Result};
 
 /// The option that gives the unit of numbers in TIMESTAMP and TIME columns.
 pub const TIMESTAMP_UNIT: &str = "json.timestamp-unit";
@@ -111,6 +113,29 @@ pub static JSON: Format = Format::new(
         ]
     ),
 );
+
+/// Parses an option that is a single ASCII character, which may be a Java escape such as `\t` or `\u0001`.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` for any other value.
+pub fn csv_character(spec: &ConnectorSpec, option: &str) -> Result<Option<u8>> {
+    let Some(text) = spec.text(option) else { return Ok(None) };
+    let escaped = match text {
+        "\\t" => Some(b'\t'),
+        "\\\\" => Some(b'\\'),
+        "\\'" => Some(b'\''),
+        "\\\"" => Some(b'"'),
+        _ => text.strip_prefix("\\u").filter(|code| code.len() == 4).and_then(|code| u8::from_str_radix(code, 16).ok()),
+    };
+    let plain = || if let [byte] = text.as_bytes() { Some(*byte) } else { None };
+    match escaped.or_else(plain) {
+        Some(byte) if byte.is_ascii() && !matches!(byte, b'\n' | b'\r') => Ok(Some(byte)),
+        _ => Err(Error::invalid(format!("option '{option}' cannot be '{text}'")).with_hint(
+            "Use one ASCII character other than a line break. Write '\\t' for a tab, or a Unicode escape such \
+             as '\\u0001'.",
+        )),
+    }
+}
 
 /// Lines of delimiter-separated fields.
 pub static CSV: Format = Format {

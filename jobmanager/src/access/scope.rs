@@ -64,14 +64,29 @@ impl AccessScope {
     /// Checks the tables of a new job, and adds the permitted roots and the location of secrets to their options. Every
     /// process that opens a table's resources repeats the check.
     pub(crate) async fn confine(&self, graph: &mut JobGraph) -> Result<()> {
-        let mut with_paths = Vec::new();
+        let mut tables = Vec::new();
         for operator in &mut graph.operators {
-            let table = match &mut operator.spec {
+            tables.push(match &mut operator.spec {
                 OperatorSpec::Source(source) => &mut source.connector,
                 OperatorSpec::LookupJoin(join) => &mut join.table.connector,
                 OperatorSpec::Sink(sink) => &mut sink.connector,
                 _ => continue,
-            };
+            });
+        }
+        self.confine_tables(tables).await
+    }
+
+    /// Confines a table whose schema is to be inferred. That reveals the contents of its files, so it requires the same
+    /// rights as a job that reads them.
+    pub(crate) async fn confine_for_inference(&self, mut table: ConnectorSpec) -> Result<ConnectorSpec> {
+        self.caller.check_role(Role::Developer, &self.namespace)?;
+        self.confine_tables(vec![&mut table]).await?;
+        Ok(table)
+    }
+
+    async fn confine_tables(&self, tables: Vec<&mut ConnectorSpec>) -> Result<()> {
+        let mut with_paths = Vec::new();
+        for table in tables {
             if !self.caller.rights.is_admin() {
                 stream(table)?.map_or(Ok(()), |stream| self.check_stream(&stream))?;
                 self.check_secrets(table)?;

@@ -2,4 +2,5 @@
 
 pub(crate) mod extents;
 pub(crate) mod output;
+pub(crate) mod schemas;
 pub(crate) mod sources;

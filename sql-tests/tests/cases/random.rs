@@ -7,7 +7,7 @@ use weir_sql_tests::duckdb::DuckDb;
 /// The number of queries that run on each generated data set.
 const QUERIES: u64 = 24;
 
-fn compare(query: fn(u64) -> (String, usize), count: u64) {
+fn compare(query: fn(u64) -> (String, usize), count: u64, runtime_mode: &str) {
     let Some(duckdb) = DuckDb::find() else { return };
     let asked = |name: &str, otherwise: u64| {
         std::env::var(name).ok().map_or(otherwise, |value| value.parse().expect("a number"))
@@ -21,7 +21,7 @@ fn compare(query: fn(u64) -> (String, usize), count: u64) {
         let input = [Input::Inserts, Input::Changes, Input::Versions][(round % 3) as usize];
         let way =
             Way { input, parallelism: 1 + (round % 2) as u32 * 2, is_killed: false, spills: round % 5 == 1, seed };
-        let mut statements = Vec::new();
+        let mut statements = vec![format!("SET 'execution.runtime-mode' = '{runtime_mode}'")];
         let mut declarations = String::new();
         for (number, (name, columns)) in random::TABLES.iter().enumerate() {
             let path = directory.path().join(format!("{name}.jsonl"));
@@ -54,15 +54,22 @@ fn compare(query: fn(u64) -> (String, usize), count: u64) {
 
 #[test]
 fn random_queries_are_consistent_with_duckdb() {
-    compare(random::query, 240);
+    compare(random::query, 240, "streaming");
 }
 
 #[test]
 fn random_joins_are_consistent_with_duckdb() {
-    compare(related::joins, 144);
+    compare(related::joins, 144, "streaming");
 }
 
 #[test]
 fn random_subqueries_are_consistent_with_duckdb() {
-    compare(related::subqueries, 144);
+    compare(related::subqueries, 144, "streaming");
+}
+
+#[test]
+fn random_batch_jobs_are_consistent_with_duckdb() {
+    for query in [random::query, related::joins, related::subqueries] {
+        compare(query, 3 * QUERIES, "batch");
+    }
 }

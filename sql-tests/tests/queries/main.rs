@@ -2,6 +2,7 @@
 
 #![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests fail them by panicking")]
 
+mod batch_mode;
 mod beyond_memory;
 mod change_events;
 mod computed;

@@ -9,7 +9,7 @@ mod tests;
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow_schema::{DataType, SchemaRef};
-use weir_connector_kinds::formats::CSV_STRICT;
+use weir_connector_kinds::formats::{CSV_STRICT, csv_character};
 use weir_dataflow::element::RowOp;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
@@ -54,17 +54,17 @@ pub(crate) struct CsvOptions {
 
 impl CsvOptions {
     pub(crate) fn new(spec: &ConnectorSpec) -> Result<Self> {
-        let delimiter = character(spec, "csv.field-delimiter")?.unwrap_or(b',');
-        let escape = character(spec, "csv.escape-character")?;
-        let quote = match (character(spec, "csv.quote-character")?, spec.boolean("csv.disable-quote-character", false)?)
-        {
-            (Some(_), true) => {
-                let what = "options 'csv.quote-character' and 'csv.disable-quote-character' are mutually exclusive";
-                return Err(Error::invalid(what).with_hint("Remove one of them."));
-            }
-            (None, true) => None,
-            (given, false) => Some(given.unwrap_or(b'"')),
-        };
+        let delimiter = csv_character(spec, "csv.field-delimiter")?.unwrap_or(b',');
+        let escape = csv_character(spec, "csv.escape-character")?;
+        let quote =
+            match (csv_character(spec, "csv.quote-character")?, spec.boolean("csv.disable-quote-character", false)?) {
+                (Some(_), true) => {
+                    let what = "options 'csv.quote-character' and 'csv.disable-quote-character' are mutually exclusive";
+                    return Err(Error::invalid(what).with_hint("Remove one of them."));
+                }
+                (None, true) => None,
+                (given, false) => Some(given.unwrap_or(b'"')),
+            };
         // Ignore an escape character that equals the quote, because doubled quotes are always recognised.
         let escape = escape.filter(|escape| Some(*escape) != quote);
         if quote == Some(delimiter) || escape == Some(delimiter) {
@@ -77,7 +77,7 @@ impl CsvOptions {
         let marks = Marks { delimiter, quote, escape, has_comments, trims_spaces, has_postgresql_escapes };
         Ok(Self {
             marks,
-            element_delimiter: character(spec, "csv.array-element-delimiter")?.unwrap_or(b';'),
+            element_delimiter: csv_character(spec, "csv.array-element-delimiter")?.unwrap_or(b';'),
             null_literal: null_literal.map(|text| NullLiteral::new(text, marks)),
             empty_string_as_null: spec.boolean("csv.empty-string-as-null", false)?,
             ignore_empty_rows: Ambiguity::EmptyRow.is_enabled(spec)?,
@@ -117,26 +117,6 @@ impl CsvOptions {
             return NullMatch::Null;
         }
         null.map_or(NullMatch::Value, |null| null.compare(written.trim(), text))
-    }
-}
-
-/// Parses an option that is a single ASCII character, which may be a Java escape such as `\t` or `\u0001`.
-fn character(spec: &ConnectorSpec, option: &str) -> Result<Option<u8>> {
-    let Some(text) = spec.text(option) else { return Ok(None) };
-    let escaped = match text {
-        "\\t" => Some(b'\t'),
-        "\\\\" => Some(b'\\'),
-        "\\'" => Some(b'\''),
-        "\\\"" => Some(b'"'),
-        _ => text.strip_prefix("\\u").filter(|code| code.len() == 4).and_then(|code| u8::from_str_radix(code, 16).ok()),
-    };
-    let plain = || if let [byte] = text.as_bytes() { Some(*byte) } else { None };
-    match escaped.or_else(plain) {
-        Some(byte) if byte.is_ascii() && !matches!(byte, b'\n' | b'\r') => Ok(Some(byte)),
-        _ => Err(Error::invalid(format!("option '{option}' cannot be '{text}'")).with_hint(
-            "Use one ASCII character other than a line break. Write '\\t' for a tab, or a Unicode escape such \
-             as '\\u0001'.",
-        )),
     }
 }
 

@@ -30,6 +30,19 @@ fn rows_in(directory: &str) -> String {
 }
 
 #[test]
+fn schema_inference_requires_the_right_to_read_the_files() {
+    let site = with_files(&[r#"access.roots=["{files}/{namespace}"]"#]);
+    let ada = site.token("ada", &["developer:shop"]);
+    let describe = |path: &str| format!("DESCRIBE '{}'", site.file(path));
+    assert!(site.ok(&ada, &["sql", "-e", &describe("shop/in/*.json")]).ends_with("\n  a BIGINT\n"));
+    site.refused(&site.token("val", &["viewer:shop"]), &["sql", "-e", &describe("shop/in")], DENIED);
+    symlink(site.file("bank/in/rows.json"), site.file("shop/in/link.json")).expect("a link");
+    for path in ["bank/in", "bank/none", "*/in/rows.json", "shop/in"] {
+        site.refused(&ada, &["sql", "-e", &describe(path)], DENIED);
+    }
+}
+
+#[test]
 fn paths_must_resolve_under_the_roots_of_their_namespace() {
     let site = with_files(&[r#"access.roots=["{files}/{namespace}"]"#]);
     let ada = site.token("ada", &["developer:shop"]);

@@ -188,11 +188,11 @@ INVALID_SQL: line 3, column 149: a type is nested more than 20 levels deep
 }
 
 #[test]
-fn a_batch_is_a_job_whose_tables_end() {
-    insta::assert_snapshot!(refusals(&[r#"SET 'execution.runtime-mode' = 'batch';"#]), @r##"
-SET 'execution.runtime-mode' = 'batch';
-    INVALID_ARGUMENT: line 3, column 1: option 'execution.runtime-mode' does not take the value 'batch'
-    hint: It takes 'streaming': a job over bounded tables finishes with the same results as in batch mode.
+fn an_unknown_runtime_mode_is_rejected() {
+    insta::assert_snapshot!(refusals(&[r#"SET 'execution.runtime-mode' = 'automatic';"#]), @r##"
+SET 'execution.runtime-mode' = 'automatic';
+    INVALID_ARGUMENT: line 3, column 1: option 'execution.runtime-mode' does not take the value 'automatic'
+    hint: It takes 'streaming' or 'batch'.
 "##);
 }
 

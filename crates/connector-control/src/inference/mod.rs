@@ -1,0 +1,141 @@
+//! Infers the columns, partitions and format options of a `filesystem` table from a sample of its files.
+//!
+//! Invariant: the bytes that are read, the memory and the depth of recursion are bounded for any file, because this
+//! code runs in the JobManager. For that reason, it reads only the schemas of Parquet and Avro files, never their data.
+
+mod avro;
+mod column_type;
+mod csv;
+mod json;
+mod parquet;
+mod sample;
+mod scalars;
+#[cfg(test)]
+mod tests;
+mod thrift;
+
+use std::time::Instant;
+
+use weir_connector_kinds::file_schema::FileSchema;
+use weir_connector_kinds::formats::{CSV_STRICT, JSON_MULTI_LINE, JSON_STRICT};
+use weir_types::graph::ConnectorSpec;
+use weir_types::spelling::nearest;
+use weir_types::{Code, Error, Result};
+
+use self::column_type::{ColumnType, Fields, OnConflict};
+use self::sample::{Sample, SampledFile};
+
+/// The directory names that stand for a NULL partition value.
+const NULL_PARTITIONS: [&str; 3] = ["", "__DEFAULT_PARTITION__", "__HIVE_DEFAULT_PARTITION__"];
+
+/// Infers the schema of a table, whose options may omit the format. This call blocks.
+///
+/// # Errors
+/// `NOT_FOUND` if the table has no files with data; `MALFORMED_RECORD` if a file is invalid or the files disagree;
+/// `UNSUPPORTED` for other formats and for types that SQL lacks; `TIMEOUT` after `deadline`.
+pub fn infer(table: &ConnectorSpec, deadline: Instant) -> Result<FileSchema> {
+    let sample = Sample::of(table, deadline)?;
+    let format = match table.text("format") {
+        Some(format) => format,
+        None => sample.detect_format()?,
+    };
+    let mut schema = FileSchema::default();
+    schema.options.insert("format".to_owned(), format.to_owned());
+    let fields = match format {
+        "parquet" => union_of_schemas(&sample, parquet::fields, &mut schema)?,
+        "avro" => union_of_schemas(&sample, avro::fields, &mut schema)?,
+        "csv" => {
+            schema.options.insert(CSV_STRICT.to_owned(), "true".to_owned());
+            csv::fields(&sample, table, &mut schema)?
+        }
+        "json" => {
+            schema.options.insert(JSON_STRICT.to_owned(), "true".to_owned());
+            let mut records = json::RecordTypes::new(table)?;
+            sample.each_file(|file| records.add_file(file, |_| false))?;
+            if records.is_multi_line {
+                schema.options.insert(JSON_MULTI_LINE.to_owned(), "true".to_owned());
+            }
+            records.fields
+        }
+        other => {
+            return Err(Error::new(Code::Unsupported, format!("the columns of format '{other}' cannot be inferred"))
+                .with_hint("Declare them. Inference supports the formats 'parquet', 'avro', 'csv' and 'json'."));
+        }
+    };
+    if fields.is_empty() {
+        return Err(sample::no_data(table));
+    }
+    fields.check_size()?;
+    schema.columns = fields.iter().map(|(name, column)| (name.clone(), column.to_string())).collect();
+    schema.partition_columns = partition_columns(&sample.all_names, &fields);
+    schema.options.retain(|key, _| !table.options.contains_key(key));
+    Ok(schema)
+}
+
+/// Returns a warning for each of `columns` that no sampled file of a JSON or Avro table has. The Parquet reader warns
+/// by itself, and the other formats do not match columns by name. This call blocks.
+///
+/// # Errors
+/// See [`infer`].
+pub fn missing_columns(table: &ConnectorSpec, columns: &[String], deadline: Instant) -> Result<Vec<String>> {
+    let Some(format @ ("json" | "avro")) = table.text("format") else { return Ok(Vec::new()) };
+    let has_all = |fields: &Fields| columns.iter().all(|column| fields.contains(column));
+    let mut records = json::RecordTypes::new(table)?;
+    Sample::of(table, deadline)?.each_file(|file| match format {
+        _ if has_all(&records.fields) => Ok(()),
+        "json" => records.add_file(file, has_all),
+        _ => records.fields.merge(avro::fields(file)?, OnConflict::UseString),
+    })?;
+    let fields = records.fields;
+    if fields.is_empty() {
+        return Ok(Vec::new());
+    }
+    let warning = |column: &String| {
+        let unused = fields.iter().map(|(name, _)| name).filter(|name| !columns.contains(name));
+        let similar = nearest(column, unused.map(String::as_str));
+        let suggestion = similar.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
+        format!("no sampled record has a field for column {column}, which is NULL wherever it is missing{suggestion}")
+    };
+    Ok(columns.iter().filter(|column| !fields.contains(column)).map(warning).collect())
+}
+
+/// Merges the schemas that are stored in the files, matching columns by name.
+fn union_of_schemas(
+    sample: &Sample,
+    read: fn(&SampledFile) -> Result<Fields>,
+    schema: &mut FileSchema,
+) -> Result<Fields> {
+    let mut fields = Fields::default();
+    sample.each_file(|file| fields.merge(read(file)?, OnConflict::Fail))?;
+    if sample.all_names.len() > sample::FILES_MAX {
+        schema.warnings.push(format!(
+            "the columns were inferred from {} of {} files; if other files have more columns or more fractional digits, \
+             declare the table to read them",
+            sample::FILES_MAX,
+            sample.all_names.len()
+        ));
+    }
+    Ok(fields)
+}
+
+/// Returns the columns for which every file is in a directory `name=value`, unless the files store them too.
+fn partition_columns(paths: &[String], stored: &Fields) -> Vec<(String, String)> {
+    let column = |name: &str| {
+        let mut column_type = ColumnType::Unknown;
+        for path in paths {
+            let (_, value) = partition_values(path).find(|(other, _)| *other == name)?;
+            if !NULL_PARTITIONS.contains(&value) {
+                column_type.merge(scalars::of_text(value), OnConflict::UseString).ok()?;
+            }
+        }
+        let is_supported = matches!(column_type, ColumnType::Integer { .. } | ColumnType::Boolean | ColumnType::Date);
+        Some((name.to_owned(), if is_supported { column_type } else { ColumnType::String }.to_string()))
+    };
+    let names = paths.iter().take(1).flat_map(|path| partition_values(path)).map(|(name, _)| name);
+    names.filter(|name| !name.is_empty() && !stored.contains(name)).filter_map(column).collect()
+}
+
+fn partition_values(path: &str) -> impl Iterator<Item = (&str, &str)> {
+    let directories = path.rsplit_once('/').map_or("", |(directories, _)| directories);
+    directories.split('/').filter_map(|directory| directory.split_once('='))
+}

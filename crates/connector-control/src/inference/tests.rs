@@ -1,0 +1,157 @@
+//! Tests of schema inference on local files.
+
+use std::time::Duration;
+
+use super::*;
+
+const PARQUET: &[u8] = include_bytes!("../../../connectors/testdata/formats/pyarrow.parquet");
+
+fn with_table<T>(files: &[(&str, &[u8])], test: impl FnOnce(ConnectorSpec, Instant) -> T) -> T {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, bytes) in files {
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, bytes).unwrap();
+    }
+    let options = [("path".to_owned(), directory.path().display().to_string())].into();
+    test(
+        ConnectorSpec { kind: weir_connector_kinds::filesystem::KIND, options },
+        Instant::now() + Duration::from_hours(1),
+    )
+}
+
+fn schema_of(files: &[(&str, &[u8])]) -> Result<FileSchema> {
+    with_table(files, |table, deadline| infer(&table, deadline))
+}
+
+fn listed(columns: &[(String, String)]) -> String {
+    columns.iter().map(|(name, sql_type)| format!("{name} {sql_type}")).collect::<Vec<_>>().join(", ")
+}
+
+fn avro_file(schema: &str) -> Vec<u8> {
+    let length = 2 * schema.len();
+    let length = [length as u8 | 0x80, (length >> 7) as u8 | 0x80, (length >> 14) as u8];
+    [b"Obj\x01\x02\x16avro.schema", &length[..], schema.as_bytes()].concat()
+}
+
+#[test]
+fn csv_columns_get_a_type_only_if_it_preserves_all_values() {
+    for (values, expected) in [
+        ("1\n-2", "BIGINT"),
+        ("1\n2.5e3\nNaN", "DOUBLE"),
+        ("TRUE\nfalse", "BOOLEAN"),
+        ("2026-01-31", "DATE"),
+        ("2026-01-31\n2026-01-31 10:00", "TIMESTAMP(6)"),
+        ("2026-01-31T10:00:00Z\n2026-01-31 10:00:00.1234567+01", "TIMESTAMP_LTZ(9)"),
+        ("10:00:00.5", "TIME(6)"),
+        ("1\n007", "STRING"),
+        ("+4930123", "STRING"),
+        ("9007199254740993\n0.5", "STRING"),
+        ("9223372036854775808", "STRING"),
+        ("2026-02-30", "STRING"),
+        ("01/02/2026", "STRING"),
+        ("2026-01-31 10:00:00Z\n2026-01-31 10:00:00", "STRING"),
+    ] {
+        let schema = schema_of(&[("a.csv", format!("v\n{values}").as_bytes())]).unwrap();
+        assert_eq!(listed(&schema.columns), format!("v {expected}"), "{values}");
+    }
+}
+
+#[test]
+fn csv_dialects_and_headers_are_detected() {
+    for (text, columns, option) in [
+        ("a;b\r\n1;\"x;\ny\"\r\n2;1,5\r\n", "a BIGINT, b STRING", ("csv.field-delimiter", ";")),
+        ("a\tb\n1\t\"x\" y\n", "a BIGINT, b STRING", ("csv.disable-quote-character", "true")),
+        ("a, b\n1, \"x, y\"\n", "a BIGINT, b STRING", ("csv.trim-spaces", "true")),
+        ("# note\na,b\n1,x\n", "a BIGINT, b STRING", ("csv.allow-comments", "true")),
+        ("1.5,x\n2,y\n", "column0 DOUBLE, column1 STRING", ("csv.ignore-first-line", "false")),
+        (",a,A\n0,1,\n", "column0 BIGINT, a BIGINT, A_2 STRING", ("csv.ignore-first-line", "true")),
+    ] {
+        let schema = schema_of(&[("a", text.as_bytes())]).unwrap();
+        assert_eq!(listed(&schema.columns), columns, "{text}");
+        assert_eq!(schema.options[option.0], option.1, "{text}");
+        assert!(schema.warnings.is_empty(), "{text}");
+    }
+    assert!(schema_of(&[("a", b"x,y\nz,w\n")]).unwrap().warnings[0].contains("may be data"));
+    assert!(
+        schema_of(&[("a", b"Sales\na,b\n1,2\n")])
+            .unwrap_err()
+            .message
+            .ends_with("2 in line 2, but 1 in the first record")
+    );
+    assert!(
+        schema_of(&[("a", b"a,b\n1,2\n"), ("b", b"a,c\n1,2\n")]).unwrap_err().message.ends_with("different headers")
+    );
+}
+
+#[test]
+fn json_fields_are_merged_across_records_files_and_partitions() {
+    let schema = schema_of(&[
+        ("day=2026-01-01/a", br#"{"n": 1, "r": {"x": [1]}, "m": 1, "e": {}}"#),
+        ("day=__DEFAULT_PARTITION__/a", b"[{\n\"n\": 0.5, \"r\": {\"\\u0079\": true}, \"m\": []}, {\"s\": \"1\"}]"),
+    ])
+    .unwrap();
+    assert_eq!(
+        listed(&schema.columns),
+        "n DOUBLE, r ROW<`x` ARRAY<BIGINT>, `y` BOOLEAN>, m STRING, e STRING, s STRING"
+    );
+    assert_eq!(listed(&schema.partition_columns), "day DATE");
+    assert_eq!(schema.options[JSON_MULTI_LINE], "true");
+    let records: Vec<String> = (0..300).map(|key| format!("{{\"m\": {{\"{key}\": 1}}}}")).collect();
+    assert_eq!(listed(&schema_of(&[("a", records.join("\n").as_bytes())]).unwrap().columns), "m MAP<STRING, BIGINT>");
+}
+
+#[test]
+fn only_a_column_that_no_file_has_is_reported() {
+    let warnings = with_table(&[("a", br#"{"amount": 1}"#), ("b", br#"{"note": null}"#)], |mut table, deadline| {
+        table.options.insert("format".to_owned(), "json".to_owned());
+        missing_columns(&table, &["amout".to_owned(), "note".to_owned()], deadline).unwrap()
+    });
+    let expected =
+        "no sampled record has a field for column amout, which is NULL wherever it is missing; did you mean amount?";
+    assert_eq!(warnings, [expected]);
+}
+
+#[test]
+fn avro_schemas_are_widened_or_rejected() {
+    let file =
+        |of: &str| avro_file(&format!(r#"{{"type":"record","name":"r","fields":[{{"name":"v","type":{of}}}]}}"#));
+    let int = file(r#"["null","int"]"#);
+    assert_eq!(listed(&schema_of(&[("a", &int), ("b", &file(r#""long""#))]).unwrap().columns), "v BIGINT");
+    let conflict = schema_of(&[("a", &int), ("b", &file(r#""string""#))]).unwrap_err();
+    assert!(conflict.message.ends_with("/b: field v: the types INT and STRING conflict"));
+    assert!(schema_of(&[("a", &file(r#"["null","r"]"#))]).unwrap_err().message.ends_with("recursive or undefined"));
+}
+
+#[test]
+fn oversized_and_truncated_files_are_rejected() {
+    let mut doubling = r#"{"type":"enum","name":"t0"}"#.to_owned();
+    for level in 0..15 {
+        let fields = format!(r#"[{{"name":"a","type":{doubling}}},{{"name":"b","type":"t{level}"}}]"#);
+        doubling = format!(r#"{{"type":"record","name":"t{}","fields":{fields}}}"#, level + 1);
+    }
+    for (name, bytes, code) in [
+        ("a.avro", avro_file(&doubling), Code::Unsupported),
+        ("a.csv", "a,".repeat(10_000).into_bytes(), Code::Unsupported),
+        ("a.json", "{\"a\":".repeat(100_000).into_bytes(), Code::MalformedRecord),
+        ("a.json", b"[{\"a\": 1},".to_vec(), Code::MalformedRecord),
+        ("a.parquet", PARQUET[..PARQUET.len() - 1].to_vec(), Code::MalformedRecord),
+        ("a.csv", Vec::new(), Code::NotFound),
+    ] {
+        assert_eq!(schema_of(&[(name, &bytes)]).unwrap_err().code, code, "{name}");
+    }
+}
+
+#[test]
+fn a_damaged_parquet_footer_causes_no_panic() {
+    let (rest, trailer) = PARQUET.split_at(PARQUET.len() - 8);
+    let footer = &rest[rest.len() - u32::from_le_bytes(trailer[..4].try_into().unwrap()) as usize..];
+    assert!(!parquet::fields_of_footer(footer).unwrap().is_empty());
+    for index in 0..footer.len().min(600) {
+        for byte in [0, 0x1c, 0x7f, 0xff] {
+            let mut damaged = footer.to_vec();
+            damaged[index] = byte;
+            let _outcome = parquet::fields_of_footer(&damaged);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Tests queries of files whose schemas are inferred.
+
+use std::fs;
+use std::process::Command;
+
+use weir_integration_tests::cluster::{Cluster, binary_path};
+
+#[test]
+fn a_temporary_cluster_converts_files_in_the_current_directory_and_leaves_nothing_behind() {
+    let directory = tempfile::tempdir().unwrap();
+    let temporary = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("trips.csv"), "city;fare\nOslo;1.5\nRome;4\nOslo;2\n").unwrap();
+    fs::write(directory.path().join("cities.json"), "[\n{\"city\": \"Oslo\",\n\"tags\": [\"north\"]}\n]").unwrap();
+    let script = "
+        SET 'execution.runtime-mode' = 'batch';
+        CREATE TABLE totals WITH ('connector' = 'filesystem', 'path' = 'totals', 'format' = 'parquet') AS
+            SELECT trips.city, SUM(fare) AS fare FROM 'trips.csv' GROUP BY city;
+        CREATE TABLE report (city STRING, fare DOUBLE, tag STRING)
+            WITH ('connector' = 'filesystem', 'path' = 'report', 'format' = 'avro');
+        INSERT INTO report VALUES ('old', 0, 'old');
+        INSERT OVERWRITE report
+            SELECT city, fare, tags[1] FROM 'totals/*.parquet' LEFT JOIN 'cities.json' USING (city) ORDER BY fare;
+        SELECT * FROM './report';";
+    let mut command = Command::new(binary_path("weir"));
+    command
+        .args(["sql", "--temporary", "--json", "-e", script])
+        .current_dir(&directory)
+        .env("TMPDIR", temporary.path());
+    let output = command.output().unwrap();
+    let expected =
+        "{\"city\":\"Oslo\",\"fare\":3.5,\"tag\":\"north\"}\n{\"city\":\"Rome\",\"fare\":4.0,\"tag\":null}\n";
+    assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0);
+}
+
+#[test]
+fn records_that_do_not_fit_a_stored_inferred_schema_fail_the_query() {
+    let cluster = Cluster::start(1, 2);
+    let sql = |script: &str| cluster.weir(&["sql", "--format", "csv", "-e", script]);
+    for (name, text) in
+        [("csv", "d,t,f\n2026-01-01,2026-01-01 10:00:00,0.5\n"), ("json", r#"{"d":"2026-01-01","r":{"a":1,"b":2}}"#)]
+    {
+        let path = cluster.write(name, text);
+        let ran = sql(&format!("CREATE TABLE `{name}` WITH ('connector' = 'filesystem', 'path' = '{path}')"));
+        assert_eq!(ran.code, 0, "{}", ran.stderr);
+    }
+    assert_eq!(sql("SELECT r.b FROM `json`").stdout, "b\n2\n");
+    let ran = sql("CREATE TEMPORARY TABLE wider (extra INT) LIKE `json`; SELECT extra FROM wider");
+    assert!(ran.stderr.contains("no sampled record has a field for column extra"), "{}", ran.stderr);
+    let ran = sql(&format!("CREATE VIEW v AS SELECT * FROM '{}'", cluster.path("csv")));
+    assert!(ran.stderr.contains("a persistent view cannot read a path directly"), "{}", ran.stderr);
+    for (name, text, expected) in [
+        ("csv", "d,t,f\n2026-01-01 10:00:00,,", "is not a valid DATE"),
+        ("csv", "d,t,f\n,2026-01-01 10:00:00.1234567,", "is not a valid TIMESTAMP(6)"),
+        ("csv", "d,t,f\n,,9007199254740993", "is not a valid DOUBLE"),
+        ("csv", "d,t,g\n,,1", "It has g in place of f."),
+        ("json", r#"{"d":5}"#, "is not a valid DATE"),
+        ("json", r#"{"r":{"c":1}}"#, "does not declare the field 'c'"),
+    ] {
+        cluster.write(name, text);
+        let ran = sql(&format!("SELECT * FROM `{name}`"));
+        assert!(ran.code != 0 && ran.stderr.contains(expected), "{text}: {}", ran.stderr);
+    }
+}

@@ -1,0 +1,85 @@
+//! Reads samples of files during planning, to infer schemas and to find columns that the files lack.
+//!
+//! Invariant: only a few samples are read at once, and no caller waits indefinitely for slow storage. The caller must
+//! have confined each table to its user's rights.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Semaphore;
+use weir_connector_control::inference;
+use weir_connector_kinds::file_schema::FileSchema;
+use weir_connector_kinds::filesystem;
+use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
+use weir_types::{Code, Error, Result};
+
+use crate::snapshots::storage::blocking;
+
+/// The maximum number of samples that are read concurrently.
+const SAMPLES_MAX: usize = 4;
+/// The total time for inferring the schemas of one script.
+pub(crate) const INFERENCE_TIMEOUT: Duration = Duration::from_mins(1);
+/// The total time for checking the columns of one job.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A JobManager's reader of file samples. Clones share the concurrency limit.
+#[derive(Clone)]
+pub(crate) struct FileSampler {
+    permits: Arc<Semaphore>,
+}
+
+impl FileSampler {
+    pub(crate) fn new() -> Self {
+        Self { permits: Arc::new(Semaphore::new(SAMPLES_MAX)) }
+    }
+
+    /// See [`inference::infer`].
+    pub(crate) async fn infer(&self, table: ConnectorSpec, deadline: Instant) -> Result<Arc<FileSchema>> {
+        self.run(deadline, move || inference::infer(&table, deadline).map(Arc::new)).await
+    }
+
+    /// Returns warnings about the columns that a job reads but its files lack. Unreadable files are skipped, because
+    /// the job reports them.
+    pub(crate) async fn missing_columns(&self, graph: &JobGraph) -> Vec<String> {
+        let deadline = Instant::now() + CHECK_TIMEOUT;
+        let sources = graph.operators.iter().filter_map(|operator| match &operator.spec {
+            OperatorSpec::Source(source) => Some(source),
+            OperatorSpec::LookupJoin(join) => Some(&join.table),
+            _ => None,
+        });
+        let sources: Vec<_> = sources.filter(|source| source.connector.kind == filesystem::KIND).collect();
+        let mut warnings = Vec::new();
+        for source in sources {
+            let fields = source.scan_schema.fields().iter().enumerate();
+            let columns: Vec<String> = fields
+                .filter(|(index, _)| !source.metadata.contains_key(index))
+                .map(|(_, field)| field.name().clone())
+                .collect();
+            let table = source.connector.clone();
+            let missing = self.run(deadline, move || inference::missing_columns(&table, &columns, deadline)).await;
+            warnings
+                .extend(missing.unwrap_or_default().iter().map(|warning| format!("table {}: {warning}", source.table)));
+        }
+        warnings
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        read: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let result = async {
+            let permit = Arc::clone(&self.permits).acquire_owned().await;
+            // The thread keeps the permit even if the caller stops waiting.
+            blocking(move || {
+                let _permit = permit;
+                read()
+            })
+            .await
+        };
+        tokio::time::timeout_at(deadline.into(), result).await.unwrap_or_else(|_| {
+            Err(Error::new(Code::Timeout, "the files could not be sampled in time")
+                .with_hint("Check that the storage responds, or declare a table with its columns."))
+        })
+    }
+}

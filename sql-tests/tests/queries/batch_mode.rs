@@ -1,0 +1,83 @@
+//! Tests that batch jobs emit only final rows, also after a crash and with spilled state.
+
+use arrow::util::display::array_value_to_string;
+use weir_sql::{PlanContext, plan};
+use weir_sql_tests::job::{Leg, run};
+
+const BATCH: &str = "SET 'execution.runtime-mode' = 'batch';";
+
+/// The numbers from 0 to 99, with descending event times.
+const TABLES: &str = "
+    CREATE TABLE t (n INT, ts AS TIMESTAMPADD(SECOND, 99 - n, TIMESTAMP '2026-01-01 00:00:00.000'), WATERMARK FOR ts AS ts)
+    WITH ('connector' = 'datagen', 'splits' = '2', 'fields.n.kind' = 'sequence', 'fields.n.start' = '0', 'fields.n.end' = '99');
+    CREATE TABLE endless (n INT) WITH ('connector' = 'datagen');
+    CREATE TABLE shown (n INT) WITH ('connector' = 'print');
+    CREATE TABLE files (n INT) WITH ('connector' = 'filesystem', 'path' = 'files', 'format' = 'csv');";
+
+/// Queries with their rows in output order.
+const CASES: [(&str, &str); 10] = [
+    ("SELECT n % 3, COUNT(*) FROM t GROUP BY n % 3 ORDER BY SUM(n) DESC", "0 34, 2 33, 1 33"),
+    ("SELECT COUNT(*), COALESCE(SUM(n), -1) FROM t WHERE n < 0", "0 -1"),
+    ("SELECT COUNT(*) FROM t WHERE n < 0 GROUP BY ROLLUP (n)", "0"),
+    ("SELECT 1000 / COUNT(*) FROM t", "10"),
+    ("SELECT a.n FROM t a LEFT JOIN t b ON a.n + 2 = b.n WHERE b.n IS NULL ORDER BY a.n", "98, 99"),
+    ("SELECT COUNT(*) FROM t a FULL JOIN t b ON a.n + 2 = b.n", "102"),
+    ("SELECT n FROM t ORDER BY n DESC LIMIT 3 OFFSET 1", "98, 97, 96"),
+    ("SELECT n FROM t ORDER BY n OFFSET 98 ROWS", "98, 99"),
+    (
+        "SELECT RANK() OVER (ORDER BY n / 2), DENSE_RANK() OVER (ORDER BY n / 2) FROM t WHERE n < 3 ORDER BY n",
+        "1 1, 1 1, 3 2",
+    ),
+    (
+        "SELECT COUNT(*) FROM TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE) GROUP BY window_start, window_end ORDER BY 1",
+        "40, 60",
+    ),
+];
+
+#[test]
+fn batch_jobs_write_each_final_row_once_and_in_order() {
+    let mut script = format!("{BATCH}{TABLES}");
+    for (index, (query, _)) in CASES.iter().enumerate() {
+        script += &format!("CREATE TABLE out{index} WITH ('connector' = 'print') AS {query};");
+    }
+    let crashing = [Leg::killed_at(2, 40).with_checkpoints(&[10, 30]), Leg::to_the_end(3)];
+    let spilling = crashing.clone().map(|leg| leg.with_memory(0));
+    for legs in [&[Leg::to_the_end(1)][..], &crashing, &spilling] {
+        let output = run(&script, legs).unwrap();
+        for (index, (query, expected)) in CASES.iter().enumerate() {
+            let rows = output.table(&format!("out{index}")).unwrap().inserts().unwrap();
+            let text = |row| {
+                rows.columns()
+                    .iter()
+                    .map(|column| array_value_to_string(column, row).unwrap())
+                    .collect::<Vec<_>>()
+                    .join(" ")
+            };
+            assert_eq!((0..rows.num_rows()).map(text).collect::<Vec<_>>().join(", "), *expected, "{query} in {legs:?}");
+        }
+    }
+}
+
+#[test]
+fn statements_that_batch_mode_cannot_run_are_rejected() {
+    for (statements, expected) in [
+        ("INSERT INTO shown SELECT n FROM endless", "table endless is unbounded"),
+        ("INSERT OVERWRITE shown SELECT n FROM t", "INSERT OVERWRITE with connector 'print'"),
+        ("INSERT OVERWRITE files SELECT n FROM files", "also reads or writes its files"),
+        ("RESET; INSERT OVERWRITE files SELECT n FROM t", "INSERT OVERWRITE in streaming mode"),
+        ("INSERT INTO shown VALUES (1); RESET; INSERT INTO shown VALUES (2)", "both batch mode and streaming mode"),
+    ] {
+        let error = plan(&format!("{BATCH}{TABLES}{statements}"), &PlanContext::default()).unwrap_err();
+        assert!(error.message.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_batch_job_shares_no_uids_with_its_streaming_form() {
+    let [streaming, batch] = ["", BATCH].map(|mode| {
+        let script = format!("{mode}{TABLES} INSERT INTO shown SELECT MAX(n) FROM t GROUP BY n % 2");
+        let graph = plan(&script, &PlanContext::default()).unwrap().graph.unwrap();
+        graph.operators.into_iter().filter_map(|operator| operator.uid).collect::<Vec<_>>()
+    });
+    assert!(batch.iter().all(|uid| !streaming.contains(uid)));
+}
