@@ -132,7 +132,7 @@ impl Drop for Programs {
 ///
 /// # Panics
 /// If it is missing and `CI` is set, because CI must not skip tests.
-pub(crate) fn installed(name: &str) -> Option<PathBuf> {
+pub fn installed(name: &str) -> Option<PathBuf> {
     let servers = env::var_os("WEIR_TEST_SERVERS")
         .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/servers"), PathBuf::from);
     let is_it = |path: &PathBuf| {

@@ -7,6 +7,7 @@ mod commands;
 mod failures;
 mod jobmanagers;
 mod manual;
+mod python;
 mod released;
 mod results;
 mod snapshots;

@@ -1,0 +1,8 @@
+"""A client for Weir's HTTP API. Start with `Client`."""
+
+from ._client import Client
+from ._errors import WeirError
+from ._models import Job, NewRecord, Record, Snapshot
+from ._results import Result
+
+__all__ = ["Client", "Job", "NewRecord", "Record", "Result", "Snapshot", "WeirError"]

@@ -1,0 +1,299 @@
+"""The operations on jobs, snapshots, tables and streams."""
+
+import importlib.util
+import os
+import time
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
+from typing import Literal
+from urllib.parse import quote
+
+from ._errors import WeirError
+from ._models import Job, JsonObject, NewRecord, Record, Snapshot
+from ._results import Result, report_warnings
+from ._transport import Events, Transport, read_events, read_object
+
+_PAGE_ITEMS = 1000
+_POLL_SECONDS = 0.2
+_BATCH_BYTES = 1 << 20
+_RECORD_OVERHEAD_BYTES = 100
+
+
+class Client:
+    """A client of one cluster. Its methods raise `WeirError`.
+
+    Args:
+        url: The HTTP address of a JobManager, such as `http://127.0.0.1:6125`, or the addresses of several.
+        token: An access token. The default is `WEIR_TOKEN`.
+        ca: The file with the cluster's CA certificate. The default is `WEIR_CA`, or else the system's CAs.
+        namespace: The namespace of jobs, snapshots and tables. The default is `WEIR_NAMESPACE`.
+        timeout: The number of seconds for which a server may be silent before a request is retried.
+        retry_for: The number of seconds for which a request is retried while the cluster is unavailable.
+    """
+
+    def __init__(
+        self,
+        url: str | Sequence[str],
+        *,
+        token: str | None = None,
+        ca: str | os.PathLike[str] | None = None,
+        namespace: str | None = None,
+        timeout: float = 600,
+        retry_for: float = 30,
+    ) -> None:
+        self._transport = Transport(
+            [url] if isinstance(url, str) else url,
+            os.environ.get("WEIR_TOKEN") if token is None else token,
+            os.environ.get("WEIR_CA") if ca is None else os.fspath(ca),
+            timeout,
+            retry_for,
+        )
+        self._scope = {"namespace": namespace or os.environ.get("WEIR_NAMESPACE") or None}
+        self._session: JsonObject | None = None
+
+    def request(
+        self,
+        method: str,
+        path: str,
+        body: Mapping[str, object] | None = None,
+        parameters: Mapping[str, object] | None = None,
+        *,
+        idempotency_key: str | None = None,
+    ) -> JsonObject:
+        """Calls any route that returns a JSON object. `path` is relative to `/api/v1/`."""
+        return self._transport.send(read_object, method, path, body, parameters, idempotency_key)
+
+    def submit(
+        self,
+        sql: str,
+        *,
+        name: str | None = None,
+        parallelism: int | None = None,
+        options: Mapping[str, str] | None = None,
+        restore_from: Snapshot | str | None = None,
+        allow_non_restored_state: bool = False,
+        allow_duplicates: bool = False,
+        job_index: int | None = None,
+        idempotency_key: str | None = None,
+    ) -> Job:
+        """Submits a script, and returns when the cluster has accepted its job."""
+        script = {
+            **self._scope,
+            "sql": sql,
+            "name": name,
+            "parallelism": parallelism,
+            "options": dict(options or {}),
+            "restore_from": None if restore_from is None else _id(restore_from),
+            "allow_non_restored_state": allow_non_restored_state,
+            "allow_duplicates": allow_duplicates,
+            "job_index": job_index,
+        }
+        submitted = self.request("POST", "jobs", script, idempotency_key=idempotency_key)
+        report_warnings(submitted)
+        return self.job(submitted["id"])
+
+    def job(self, job: Job | str) -> Job:
+        """Returns the current state of a job."""
+        return Job.from_json(self.request("GET", f"jobs/{_segment(job)}", None, self._scope)["job"])
+
+    def jobs(self, *, states: Sequence[str] = ()) -> list[Job]:
+        """Lists jobs: active ones first, then newest first."""
+        return [Job.from_json(job) for job in self._list("jobs", "id", state=",".join(states))]
+
+    def wait(
+        self, job: Job | str, *, until: Literal["ended", "running"] = "ended", timeout: float | None = None
+    ) -> Job:
+        """Waits until a job has finished or stopped or, optionally, is running.
+
+        Raises the job's error if it fails, `CANCELLED` if it is cancelled, and `TIMEOUT` after `timeout` seconds.
+        """
+        started = time.monotonic()
+        while True:
+            job = self.job(job)
+            if job.state == "FAILED":
+                raise job.failure or WeirError("INTERNAL", f"job {job.id} has failed")
+            if job.state == "CANCELLED":
+                raise WeirError("CANCELLED", f"job {job.id} was cancelled")
+            if job.has_ended or (until == "running" and job.state == "RUNNING"):
+                return job
+            if timeout is not None and time.monotonic() - started >= timeout:
+                raise WeirError("TIMEOUT", f"job {job.id} is still {job.state}", "; ".join(job.raw["waiting_for"]))
+            time.sleep(_POLL_SECONDS)
+
+    def cancel(self, job: Job | str, *, idempotency_key: str | None = None) -> Job:
+        """Stops a job without a savepoint."""
+        return Job.from_json(self._control(job, "cancel", {}, idempotency_key)["job"])
+
+    def rescale(self, job: Job | str, parallelism: int, *, idempotency_key: str | None = None) -> None:
+        """Changes a job's parallelism, starting with its next attempt."""
+        self._control(job, "rescale", {"parallelism": parallelism}, idempotency_key)
+
+    def stop(
+        self, job: Job | str, *, drain: bool = False, directory: str | None = None, idempotency_key: str | None = None
+    ) -> Snapshot:
+        """Takes a savepoint and stops the job."""
+        return Snapshot.from_json(self._control(job, "stop", {"drain": drain, "directory": directory}, idempotency_key))
+
+    def savepoint(
+        self,
+        job: Job | str,
+        *,
+        name: str | None = None,
+        note: str | None = None,
+        labels: Mapping[str, str] | None = None,
+        pinned: bool = False,
+        directory: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> Snapshot:
+        """Takes a savepoint, and returns when it is complete."""
+        body = {"name": name, "note": note, "labels": dict(labels or {}), "pinned": pinned, "directory": directory}
+        return Snapshot.from_json(self._control(job, "savepoints", body, idempotency_key))
+
+    def snapshot(self, snapshot: Snapshot | str) -> Snapshot:
+        """Returns the current state of a snapshot."""
+        return Snapshot.from_json(self.request("GET", f"snapshots/{_segment(snapshot)}", None, self._scope))
+
+    def snapshots(
+        self, *, job: Job | str | None = None, kind: Literal["checkpoint", "savepoint"] | None = None
+    ) -> list[Snapshot]:
+        """Lists snapshots, newest first."""
+        items = self._list("snapshots", "id", job=None if job is None else _id(job), kind=kind)
+        return [Snapshot.from_json(snapshot) for snapshot in items]
+
+    def delete_snapshot(self, snapshot: Snapshot | str, *, force: bool = False) -> None:
+        """Deletes a snapshot and its files."""
+        self.request("DELETE", f"snapshots/{_segment(snapshot)}", None, {**self._scope, "force": force})
+
+    def execute(self, sql: str, *, idempotency_key: str | None = None) -> Job | None:
+        """Executes CREATE, DROP, SET, INSERT or a similar statement. Returns the job of an INSERT.
+
+        Settings and temporary tables apply to this client's later calls of `execute` and `query`.
+        """
+        job_id = None
+        with closing(self._statement({"sql": sql}, idempotency_key)) as events:
+            for event in events:
+                report_warnings(event)
+                if event["type"] == "job":
+                    if event["is_query"]:
+                        raise WeirError("INVALID_ARGUMENT", "the statement is a query", hint="Use query().")
+                    job_id = event["id"]
+                elif event["type"] == "done":
+                    self._update_session(event)
+        return None if job_id is None else self.job(job_id)
+
+    def query(self, sql: str, *, max_rows: int | None = None, options: Mapping[str, str] | None = None) -> Result:
+        """Starts a SELECT, SHOW or DESCRIBE statement, which ends after at most `max_rows` rows or changes."""
+        _require_arrow()
+        body = {"sql": sql, "encoding": "arrow", "max_rows": max_rows, "options": dict(options or {})}
+        return Result(self._statement(body), max_rows is not None, self._update_session)
+
+    def query_snapshot(self, snapshot: Snapshot | str, sql: str, *, max_rows: int | None = None) -> Result:
+        """Starts a query over the state tables of a snapshot."""
+        _require_arrow()
+        body = {"sql": sql, "encoding": "arrow", "max_rows": max_rows}
+        events = self._transport.send(read_events, "POST", f"snapshots/{_segment(snapshot)}/query", body, self._scope)
+        return Result(events, max_rows is not None, self._update_session)
+
+    def tables(self) -> list[str]:
+        """Lists the names of the persistent tables in the default database."""
+        return [table["name"] for table in self._list("tables", "name")]
+
+    def streams(self) -> list[str]:
+        """Lists the names of streams."""
+        return [stream["name"] for stream in self._list("streams", "name")]
+
+    def create_stream(
+        self, stream: str, *, partitions: int = 1, retention_bytes: int | None = None, retention_ms: int | None = None
+    ) -> None:
+        """Creates the stream `NAMESPACE/NAME`, unless it exists with these options."""
+        body = {"partitions": partitions, "retention_bytes": retention_bytes, "retention_ms": retention_ms}
+        self.request("PUT", _stream_path(stream), body)
+
+    def delete_stream(self, stream: str, *, force: bool = False) -> None:
+        """Deletes a stream if it exists."""
+        self.request("DELETE", _stream_path(stream), None, {"force": force})
+
+    def append(self, stream: str, records: Iterable[object], *, idempotency_key: str | None = None) -> int:
+        """Appends values or `NewRecord`s in batches of about 1 MiB, and returns their number."""
+        if isinstance(records, str | bytes | Mapping) or hasattr(records, "columns"):
+            raise TypeError("expected a sequence of records, such as [record] or frame.to_dict('records')")
+        count = 0
+        for index, batch in enumerate(_batches(records)):
+            key = None if idempotency_key is None else f"{idempotency_key}-{index}"
+            body = {"records": batch, "base64": True}
+            count += self.request("POST", f"{_stream_path(stream)}/records", body, idempotency_key=key)["records"]
+        return count
+
+    def read(
+        self,
+        stream: str,
+        *,
+        partition: int | None = None,
+        offsets: Mapping[int, int] | None = None,
+        limit: int | None = None,
+        follow: bool = False,
+    ) -> Generator[Record, None, None]:
+        """Yields committed records, starting at the `offsets` of their partitions or at the oldest records."""
+        start = ",".join(f"{number}={offset}" for number, offset in (offsets or {}).items())
+        parameters = {"partition": partition, "from": start, "limit": limit, "follow": follow}
+        path = f"{_stream_path(stream)}/records"
+        with closing(self._transport.send(read_events, "GET", path, None, parameters)) as events:
+            for event in events:
+                yield from map(Record.from_json, event.get("records", []))
+
+    def _control(self, job: Job | str, action: str, body: Mapping[str, object], key: str | None) -> JsonObject:
+        return self.request("POST", f"jobs/{_segment(job)}/{action}", body, self._scope, idempotency_key=key)
+
+    def _statement(self, body: Mapping[str, object], key: str | None = None) -> Events:
+        body = {**body, **self._scope, "session": self._session}
+        return self._transport.send(read_events, "POST", "statements", body, None, key)
+
+    def _update_session(self, done: JsonObject) -> None:
+        self._session = done["session"] or self._session
+
+    def _list(self, path: str, identifier: str, **filters: object) -> list[JsonObject]:
+        """Fetches all pages. An item that moves to the next page in the meantime is returned only once."""
+        items: dict[str, JsonObject] = {}
+        offset = 0
+        while True:
+            page = self.request("GET", path, None, {**self._scope, **filters, "offset": offset, "limit": _PAGE_ITEMS})
+            items.update((item[identifier], item) for item in page["items"])
+            offset += _PAGE_ITEMS
+            if offset >= page["total"]:
+                return list(items.values())
+
+
+def _id(resource: Job | Snapshot | str) -> str:
+    return resource if isinstance(resource, str) else resource.id
+
+
+def _segment(resource: Job | Snapshot | str) -> str:
+    return quote(_id(resource), safe="")
+
+
+def _stream_path(stream: str) -> str:
+    namespace, _, name = stream.partition("/")
+    if not namespace or not name:
+        raise ValueError(f"{stream!r} does not have the form NAMESPACE/NAME")
+    return f"streams/{_segment(namespace)}/{_segment(name)}"
+
+
+def _batches(records: Iterable[object]) -> Iterator[list[JsonObject]]:
+    batch: list[JsonObject] = []
+    batch_bytes = 0
+    for record in records:
+        encoded = (record if isinstance(record, NewRecord) else NewRecord(record)).to_json()
+        size = len(encoded["value"]) + len(encoded["key"] or "") + _RECORD_OVERHEAD_BYTES
+        if batch and batch_bytes + size > _BATCH_BYTES:
+            yield batch
+            batch = []
+            batch_bytes = 0
+        batch.append(encoded)
+        batch_bytes += size
+    if batch:
+        yield batch
+
+
+def _require_arrow() -> None:
+    if importlib.util.find_spec("pyarrow") is None:
+        raise ImportError("queries require pyarrow; install it with `pip install pyarrow`")

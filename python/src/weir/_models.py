@@ -1,0 +1,112 @@
+"""Jobs, snapshots and records."""
+
+import base64
+import json
+from dataclasses import dataclass, field, fields
+from typing import Any, Self
+
+from ._errors import WeirError
+
+JsonObject = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class _Resource:
+    raw: JsonObject = field(repr=False, compare=False)
+    """All members of the API's response."""
+
+    @classmethod
+    def from_json(cls, raw: JsonObject) -> Self:
+        """Converts an object of the API."""
+        return cls(raw=raw, **{member.name: raw[member.name] for member in fields(cls) if member.name != "raw"})
+
+
+@dataclass(frozen=True)
+class Job(_Resource):
+    """A job at the time of a request."""
+
+    id: str
+    name: str
+    namespace: str
+    owner: str
+    state: str
+    parallelism: int
+    attempt: int
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the job is in a final state."""
+        return self.state in {"FINISHED", "STOPPED", "CANCELLED", "FAILED"}
+
+    @property
+    def failure(self) -> WeirError | None:
+        """The job's most recent failure."""
+        return WeirError.from_json(self.raw["failure"]) if self.raw["failure"] else None
+
+
+@dataclass(frozen=True)
+class Snapshot(_Resource):
+    """A checkpoint or savepoint at the time of a request."""
+
+    id: str
+    kind: str
+    name: str
+    job: str
+    owner: str
+    state: str
+    directory: str
+    bytes: int
+    rows: int
+    pinned: bool
+    labels: dict[str, str]
+
+
+@dataclass(frozen=True)
+class NewRecord:
+    """A record to append. A value that is neither bytes nor a string is encoded as JSON."""
+
+    value: object
+    key: bytes | str | None = None
+    partition: int | None = None
+    event_time_ms: int | None = None
+
+    def to_json(self) -> JsonObject:
+        """Returns the record for a request whose keys and values are in Base64."""
+        return {
+            "value": _encode(self.value),
+            "key": None if self.key is None else _encode(self.key),
+            "partition": self.partition,
+            "event_time_ms": self.event_time_ms,
+        }
+
+
+@dataclass(frozen=True)
+class Record:
+    """A record that was read from a stream."""
+
+    partition: int
+    offset: int
+    key: bytes | None
+    value: bytes
+    event_time_ms: int | None
+
+    @classmethod
+    def from_json(cls, raw: JsonObject) -> Self:
+        """Converts a record of the API."""
+        key = None if raw["key"] is None else _decode(raw, "key")
+        return cls(raw["partition"], raw["offset"], key, _decode(raw, "value"), raw["event_time_ms"])
+
+    def json(self) -> Any:
+        """Parses the value as JSON."""
+        return json.loads(self.value)
+
+
+def _encode(value: object) -> str:
+    if not isinstance(value, bytes | str):
+        value = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False)
+    return base64.b64encode(value.encode() if isinstance(value, str) else value).decode()
+
+
+def _decode(record: JsonObject, member: str) -> bytes:
+    exact = record.get(f"{member}_base64")
+    return str(record[member]).encode() if exact is None else base64.b64decode(exact)

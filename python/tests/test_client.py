@@ -1,0 +1,135 @@
+"""Tests the client package against a cluster."""
+
+import os
+from datetime import date
+from decimal import Decimal
+
+import pytest
+from support import ADDRESSES, ADMIN_TOKEN, IDLE_JOB, admin, connect, http, new_token, raises, wait_until
+
+import weir
+
+TICKS = "CREATE TEMPORARY TABLE ticks (a INT) WITH ('connector' = 'datagen', 'rows-per-second' = '50')"
+
+
+def test_records_flow_through_a_job_and_its_savepoint():
+    token = new_token("ada", "developer:flow")
+    client = connect(token)
+    client.create_stream("flow/in")
+    client.create_stream("flow/out")
+    client.execute("CREATE TABLE src (id BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'flow/in')")
+    client.execute("CREATE TABLE dst (id BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'flow/out')")
+    assert sorted(client.tables()) == ["dst", "src"]
+    script = """INSERT INTO dst SELECT id FROM
+        (SELECT id, ROW_NUMBER() OVER (PARTITION BY id ORDER BY PROCTIME()) AS n FROM src) WHERE n = 1"""
+    job = client.submit(script, name="unique", idempotency_key="submit")
+    assert client.submit(script, name="unique", idempotency_key="submit").id == job.id
+    assert (job.name, job.owner, job.namespace) == ("unique", "ada", "flow")
+
+    client.append("flow/in", [{"id": 1}, {"id": 1}, {"id": 2}])
+    assert [record.json()["id"] for record in client.read("flow/out", follow=True, limit=2)] == [1, 2]
+    first = client.savepoint(job, name="first", labels={"a": "b"}, idempotency_key="savepoint")
+    assert client.savepoint(job, name="first", labels={"a": "b"}, idempotency_key="savepoint").id == first.id
+    last = client.stop(job)
+    assert client.wait(job).state == "STOPPED"
+    assert [snapshot.id for snapshot in client.snapshots(job=job, kind="savepoint")] == [last.id, first.id]
+    page = client.request("GET", "snapshots", None, {"kind": "savepoint", "offset": 1, "limit": 1})
+    assert (page["total"], [item["id"] for item in page["items"]]) == (2, [first.id])
+
+    table = client.request("GET", "snapshots/first/tables")["items"][0]["table"]
+    assert client.query_snapshot(first, f"SELECT COUNT(*) AS n FROM {table}").to_arrow().to_pylist() == [{"n": 2}]
+    assert client.request("GET", "snapshots/first/summary")["rows"] == 2
+    assert client.request("GET", f"snapshots/first/diff/{last.id}")["tables"][0]["unchanged"] == 2
+    assert client.request("POST", "snapshots/first/verify")["whole"]
+    exported = http("GET", "snapshots/first/export", token, params={"table": table, "format": "csv"})
+    assert len(exported.text.splitlines()) == 3
+    assert client.request("POST", "restore-plans", {"sql": script, "restore_from": last.id})["refusals"] == []
+
+    job = client.submit(script, restore_from=last)
+    client.append("flow/in", [{"id": 2}, {"id": 3}])
+    assert [record.json()["id"] for record in client.read("flow/out", follow=True, limit=3)] == [1, 2, 3]
+    client.rescale(client.wait(job, until="running"), 2)
+    wait_until(lambda: client.job(job).parallelism == 2)
+    client.cancel(job)
+    with raises("CANCELLED"):
+        client.wait(job)
+    client.delete_snapshot(first)
+    with raises("NOT_FOUND"):
+        client.snapshot(first)
+
+
+def test_wait_reports_the_outcome_of_a_job():
+    script = """SET 'restart-strategy.type' = 'none';
+        CREATE TABLE o (a INT) WITH ('connector' = 'blackhole');
+        CREATE TABLE i (a INT) WITH ('connector' = 'stream-store', 'stream' = 'outcome/in');
+        INSERT INTO o """
+    admin.create_stream("outcome/in")
+    admin.append("outcome/in", ["not JSON"])
+    assert admin.wait(admin.submit(script + "VALUES (1)")).state == "FINISHED"
+    with raises("MALFORMED_RECORD"):
+        admin.wait(admin.submit(script + "SELECT a FROM i"))
+    job = admin.submit(IDLE_JOB)
+    with raises("TIMEOUT"):
+        admin.wait(job, timeout=0)
+    admin.cancel(job)
+
+
+def test_data_frames_keep_exact_values():
+    frame = admin.query(
+        """SELECT n, CAST('12345678901234567890.12' AS DECIMAL(22, 2)) AS d, DATE '2024-02-29' AS t
+        FROM (VALUES (CAST(NULL AS BIGINT)), (9007199254740993)) AS v (n) ORDER BY n NULLS LAST"""
+    ).to_pandas()
+    rest = {"d": Decimal("12345678901234567890.12"), "t": date(2024, 2, 29)}
+    assert frame.to_dict("records") == [{"n": 9007199254740993, **rest}, {"n": None, **rest}]
+
+
+def test_updates_are_applied_and_rows_are_sorted_by_hidden_columns():
+    table = admin.query(
+        """CREATE TEMPORARY TABLE numbers (a INT) WITH ('connector' = 'datagen', 'rows-per-second' = '20',
+            'fields.a.kind' = 'sequence', 'fields.a.start' = '1', 'fields.a.end' = '10');
+        SELECT MOD(a, 3) AS k FROM numbers GROUP BY MOD(a, 3) ORDER BY SUM(a) DESC"""
+    ).to_arrow()
+    assert table.to_pydict() == {"k": [1, 0, 2]}
+
+
+def test_an_empty_result_has_its_columns():
+    assert admin.query("SELECT a FROM (VALUES (1)) AS v (a) WHERE a > 1").to_arrow().to_pydict() == {"a": []}
+
+
+def test_an_unbounded_query_ends_at_a_limit_or_when_its_client_leaves():
+    client = connect(new_token("ada", "developer:endless"))
+    client.execute(TICKS)
+    limited = client.query("SELECT a FROM ticks LIMIT 2")
+    assert (limited.to_arrow().num_rows, limited.truncated) == (2, False)
+    truncated = client.query("SELECT a FROM ticks", max_rows=3)
+    assert (truncated.to_arrow().num_rows, truncated.truncated) == (3, True)
+    with raises("INVALID_ARGUMENT"):
+        client.query("SELECT a FROM ticks").to_arrow()
+    with client.query("SELECT 7 AS a FROM ticks") as result:
+        assert next(result.changes()) == ("+I", {"a": 7})
+    wait_until(lambda: client.jobs() == [])
+
+
+def test_a_repeated_append_adds_its_records_once():
+    admin.create_stream("records/once", partitions=3)
+    values = [bytes([number]) * 20_000 for number in range(100, 160)]
+    records = [weir.NewRecord(value, key=value[:1]) for value in values] + [b"\xff"]
+    for _ in range(2):
+        assert admin.append("records/once", records, idempotency_key="load") == 61
+    read = sorted((record.value, record.key) for record in admin.read("records/once"))
+    assert read == [(value, value[:1]) for value in values] + [(b"\xff", None)]
+    connect(new_token("bob", "developer:records")).append("records/once", ["x"], idempotency_key="load")
+    assert len(list(admin.read("records/once"))) == 62
+
+
+def test_tls_requires_the_clusters_ca():
+    url = f"https://{ADDRESSES[0]}"
+    client = weir.Client(url, token=ADMIN_TOKEN, ca=os.environ["WEIR_TEST_CA"])
+    assert client.request("GET", "whoami")["roles"] == ["admin"]
+    with raises("UNAVAILABLE"):
+        weir.Client(url, token=ADMIN_TOKEN).jobs()
+
+
+def test_a_client_with_a_token_cannot_be_created_for_a_remote_address_without_tls():
+    with pytest.raises(ValueError, match="without TLS"):
+        weir.Client("http://weir.invalid", token="secret")
