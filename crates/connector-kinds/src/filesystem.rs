@@ -1,5 +1,6 @@
 //! The planning-time description of the `filesystem` connector, and the naming of file splits.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use weir_types::changelog::Takes;
@@ -7,6 +8,7 @@ use weir_types::connector::{
     Connector, ConnectorKind, DEBEZIUM_JSON, Declared, Descriptor, OptionKind, OptionSpec, Partitions, Refusal,
 };
 use weir_types::graph::ConnectorSpec;
+use weir_types::location::{Location, is_object_url};
 use weir_types::output::OutputTarget;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
@@ -27,6 +29,10 @@ const MONITOR_INTERVAL: &str = "source.monitor-interval";
 
 /// The option that closes a part file which has not been written to for some time.
 pub const INACTIVITY_INTERVAL: &str = "sink.rolling-policy.inactivity-interval";
+
+/// The option for the size of the ranges into which a large CSV or JSON file is divided.
+const SPLIT_SIZE: &str = "source.split-size";
+const SPLIT_BYTES_MIN: u64 = 1 << 20;
 
 const SINK_PARALLELISM: &str = "sink.parallelism";
 
@@ -63,7 +69,11 @@ static FILES: Descriptor = Descriptor {
 };
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::required("path", OptionKind::Text, "source: a file or directory; sink: a directory"),
+    OptionSpec::required(
+        "path",
+        OptionKind::Text,
+        "a path or URL; source: a file, directory or pattern; sink: a directory",
+    ),
     OptionSpec::required("format", OptionKind::Choice(NAMES), "the record format: see docs/connectors/formats.md"),
     OptionSpec::optional(
         MONITOR_INTERVAL,
@@ -143,6 +153,27 @@ const OPTIONS: &[OptionSpec] = &[
         OptionKind::Text,
         "the partition of rows whose value is NULL or empty; default __DEFAULT_PARTITION__",
     ),
+    OptionSpec::optional(
+        SPLIT_SIZE,
+        OptionKind::Size,
+        "source: larger CSV and JSON files are read in parallel; 0: never; default 128 mb",
+    ),
+    OptionSpec::optional("s3.endpoint", OptionKind::Text, "the URL of an S3-compatible server; default Amazon S3"),
+    OptionSpec::optional("s3.region", OptionKind::Text, "the bucket's region; default us-east-1"),
+    OptionSpec::optional(
+        "s3.path-style-access",
+        OptionKind::Boolean,
+        "whether the bucket is in the path instead of the host name; default true with an endpoint",
+    ),
+    OptionSpec::secret("s3.access-key", "the access key id; default none: requests are unsigned"),
+    OptionSpec::secret("s3.secret-key", "the secret access key"),
+    OptionSpec::secret("s3.session-token", "the session token of temporary credentials"),
+    OptionSpec::optional("azure.endpoint", OptionKind::Text, "the URL of the blob service; default the public cloud"),
+    OptionSpec::optional("azure.account", OptionKind::Text, "the storage account, if the path does not name it"),
+    OptionSpec::secret("azure.account-key", "the key of the storage account"),
+    OptionSpec::secret("azure.sas-token", "a shared access signature, instead of the key"),
+    OptionSpec::optional("gcs.endpoint", OptionKind::Text, "the URL of the service; default Google Cloud Storage"),
+    OptionSpec::secret("gcs.service-account-key", "the JSON key of a service account"),
 ];
 
 impl Connector for Files {
@@ -168,6 +199,11 @@ impl Connector for Files {
                 .with_hint("Remove 'sink.parallelism', or set it to 1 or more.");
             return Err(Refusal::of_option(SINK_PARALLELISM, error));
         }
+        if table.connector.size(SPLIT_SIZE, 0).is_ok_and(|bytes| (1..SPLIT_BYTES_MIN).contains(&bytes)) {
+            let error = Error::invalid("the split size must be at least 1 mb")
+                .with_hint("Set it to 0 to read every file as a whole.");
+            return Err(Refusal::of_option(SPLIT_SIZE, error));
+        }
         if let Some(path) = table.connector.options.get_mut("path")
             && let Some(url) = canonical_file_url(path)
         {
@@ -177,7 +213,7 @@ impl Connector for Files {
     }
 
     fn check_usable(&self, table: &ConnectorSpec) -> Result<(), Refusal> {
-        check_local(table.text("path").unwrap_or_default()).map_err(|error| Refusal::of_option("path", error))?;
+        check_scheme(table.text("path").unwrap_or_default()).map_err(|error| Refusal::of_option("path", error))?;
         check_charset(table).map_err(|error| Refusal::of_option(RAW_CHARSET, error))
     }
 
@@ -190,7 +226,7 @@ impl Connector for Files {
 
     /// Output is always transactional, because files become visible only at checkpoints.
     fn output(&self, table: &ConnectorSpec) -> Result<Option<OutputTarget>> {
-        Ok(Some(OutputTarget::local("directory", path(table)?.to_owned())))
+        Ok(Some(OutputTarget::local("directory", location(path(table)?)?.to_string())))
     }
 }
 
@@ -201,6 +237,14 @@ impl Connector for Files {
 pub fn path(table: &ConnectorSpec) -> Result<&str> {
     let path = table.required("path")?;
     Ok(path.strip_prefix("file://").unwrap_or(path))
+}
+
+/// Parses the result of [`path`]. Any text that is not the URL of an object store is a local path.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` for a malformed URL.
+pub fn location(path: &str) -> Result<Location> {
+    if is_object_url(path) { Location::parse(path) } else { Ok(Location::Local(path.into())) }
 }
 
 const RAW_CHARSET: &str = "raw.charset";
@@ -218,14 +262,17 @@ fn check_charset(table: &ConnectorSpec) -> Result<()> {
 const REMOTE_SCHEMES: [&str; 13] =
     ["s3", "s3a", "s3n", "s3p", "hdfs", "viewfs", "gs", "oss", "abfs", "abfss", "wasb", "wasbs", "jar"];
 
-/// Rejects a path that names another file system or another host.
-fn check_local(path: &str) -> Result<()> {
+/// Rejects a path that names an unsupported file system or another host.
+fn check_scheme(path: &str) -> Result<()> {
     const MOUNT: &str = "Mount the storage on every machine of the cluster, and give its path or a file:// URL.";
+    if is_object_url(path) {
+        return location(path).map(drop);
+    }
     let Some((scheme, rest)) = split_scheme(path) else { return Ok(()) };
     if scheme != "file" {
-        return Err(
-            Error::new(Code::Unsupported, format!("the file system '{scheme}' is not supported")).with_hint(MOUNT)
-        );
+        return Err(Error::new(Code::Unsupported, format!("the file system '{scheme}' is not supported")).with_hint(
+            format!("{MOUNT} An object store is named as s3://BUCKET/PATH, az://CONTAINER/PATH or gs://BUCKET/PATH."),
+        ));
     }
     match rest.strip_prefix("//").and_then(|rest| rest.split('/').next()) {
         None | Some("" | "." | "..") => Ok(()),
@@ -359,6 +406,32 @@ pub fn parts(file: SplitPosition, bytes: u64) -> Vec<SplitPosition> {
     (0..count).map(part).collect()
 }
 
+/// Returns the size of the ranges into which a table's text files are divided, or `None` if they are read as a whole.
+pub fn text_split_bytes(table: &ConnectorSpec) -> Option<u64> {
+    // Splits count towards a limit for the lifetime of a job, which a monitored directory must not reach sooner.
+    if !matches!(table.text("format"), Some("csv" | "json")) || monitor_interval(table).is_some() {
+        return None;
+    }
+    table.size(SPLIT_SIZE, PART_BYTES).ok().filter(|bytes| *bytes > 0)
+}
+
+/// Divides a text file into `count` byte ranges of equal size, named `FILE@START-END`. The last has no end. A position
+/// counts the records of its own range.
+pub fn text_ranges(file: &SplitPosition, bytes: u64, count: u64) -> Vec<SplitPosition> {
+    let size = bytes / count;
+    let range = |index: u64| {
+        let end = if index + 1 < count { ((index + 1) * size).to_string() } else { String::new() };
+        SplitPosition { split: format!("{}@{}-{end}", file.split, index * size), ..file.clone() }
+    };
+    (0..count).map(range).collect()
+}
+
+/// Returns the byte range of a split that [`text_ranges`] created.
+pub fn parse_text_range(split: &str) -> Option<Range<u64>> {
+    let (start, end) = split.split_once('@')?.1.split_once('-')?;
+    Some(start.parse().ok()?..if end.is_empty() { u64::MAX } else { end.parse().ok()? })
+}
+
 /// Returns a natural sort key that alternates the text and numbers of a path. Numbers compare by length first.
 fn numbers_by_value(path: &str) -> Vec<(String, usize, String)> {
     let mut parts = Vec::new();
@@ -384,6 +457,7 @@ mod tests {
             KIND.output(&ConnectorSpec { kind: KIND, options }).unwrap().unwrap()
         };
         assert_eq!(output("file:///x/y"), output("/x/y"));
+        assert_eq!(output("s3a://b/x/"), output("s3://b/x"));
         assert_eq!(output("/x/y").to_string(), "directory /x/y");
         assert!(KIND.output(&ConnectorSpec { kind: KIND, options: Default::default() }).is_err());
     }
@@ -397,20 +471,19 @@ mod tests {
             let options = [("path".to_owned(), path.to_owned())].into();
             KIND.check_usable(&ConnectorSpec { kind: KIND, options }).map_err(|refusal| refusal.error.code)
         };
-        for path in [
-            "s3://bucket/out",
-            "hdfs:///out",
-            "hdfs:/out",
-            " S3A://bucket",
-            "abfss://c@a/out",
-            "s3:b/x",
-            "jar:file:/x",
-            "file://otherhost/tmp/x",
-            "file://tmp/x",
-        ] {
+        for path in ["hdfs:///out", "hdfs:/out", "s3:b/x", "jar:file:/x", "file://otherhost/tmp/x", "file://tmp/x"] {
             assert_eq!(check(path), Err(Code::Unsupported), "{path}");
         }
-        for path in ["/data/s3://x", "out/12:/x", "day:1/x", "file:///x", "file://./out", "relative"] {
+        for path in [
+            "/data/s3://x",
+            "out/12:/x",
+            "day:1/x",
+            "file:///x",
+            "file://./out",
+            "relative",
+            " S3A://bucket",
+            "abfss://c@a/out",
+        ] {
             assert_eq!(check(path), Ok(()), "{path}");
         }
     }

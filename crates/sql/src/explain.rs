@@ -10,6 +10,7 @@ use std::fmt::Write;
 use arrow::datatypes::SchemaRef;
 use serde_json::{Value, json};
 use sqlparser::tokenizer::Location;
+use weir_connector_kinds::row_group_filter::{self, ROW_GROUP_FILTER};
 use weir_functions::budget;
 use weir_functions::types;
 use weir_types::changelog::Changelog;
@@ -258,8 +259,13 @@ fn details(operator: &Operator, input: Option<&SchemaRef>) -> Vec<String> {
 fn source_details(source: &SourceSpec, output: &SchemaRef) -> Vec<String> {
     let typed = |field: &arrow::datatypes::FieldRef| format!("{} {}", field.name(), types::column(field));
     let scan: Vec<String> = source.scan_schema.fields().iter().map(typed).collect();
-    let mut details: Vec<String> =
-        source.connector.shown().into_iter().map(|(key, value)| format!("{key}: {value}")).collect();
+    let mut details: Vec<String> = source
+        .connector
+        .shown()
+        .into_iter()
+        .filter(|(key, _)| *key != ROW_GROUP_FILTER)
+        .map(|(key, value)| format!("{key}: {value}"))
+        .collect();
     details.push(format!("scan: {}", scan.join(", ")));
     for (index, key) in &source.metadata {
         details.push(format!("metadata: {} from '{key}'", source.scan_schema.field(*index).name()));
@@ -269,6 +275,9 @@ fn source_details(source: &SourceSpec, output: &SchemaRef) -> Vec<String> {
         details.push(format!("pushed filter: {} IN ({})", filter.column, values.join(", ")));
     }
     details.extend(source.split_filter.iter().map(|filter| format!("only files with: {}", filter.text)));
+    let ranges = row_group_filter::load(&source.connector);
+    let restricted = ranges.iter().filter_map(|range| source.scan_schema.fields().get(range.column));
+    details.extend(restricted.map(|field| format!("skips row groups by: {}", field.name())));
     details.extend(source.calc.iter().flat_map(|calc| calc_details(calc, output)));
     if let Some(watermark) = &source.watermark {
         let name = output.field(watermark.column).name();

@@ -4,6 +4,7 @@ mod correlate;
 mod pattern;
 pub(crate) mod phases;
 mod placed;
+mod row_groups;
 mod scan;
 mod schema;
 mod spec;
@@ -39,11 +40,9 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
         if matches!(nodes[index].kind, NodeKind::Source(_)) {
             let mut scan = scan::finish(&mut nodes, index)?;
             if let NodeKind::Source(table) = &nodes[index].kind {
-                scan.split_filter = splits::filter(
-                    table,
-                    &scan,
-                    nodes.iter().filter(|node| node.inputs.iter().any(|input| input.from == index)),
-                );
+                let readers = nodes.iter().filter(|node| node.inputs.iter().any(|input| input.from == index));
+                scan.split_filter = splits::filter(table, &scan, readers.clone());
+                scan.row_group_ranges = row_groups::ranges(table, &scan, readers);
             }
             scans.insert(index, scan);
         }

@@ -6,6 +6,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::common::Column as DfColumn;
 use datafusion::prelude::Expr;
 use weir_connector_kinds::formats::{DECLARED_FIELDS, JSON_STRICT, PRIMARY_KEY};
+use weir_connector_kinds::row_group_filter;
 use weir_functions::encode_expr;
 use weir_functions::shape::Shape;
 use weir_types::Result;
@@ -69,6 +70,7 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
     if connector.boolean(JSON_STRICT, false)? {
         connector.options.insert(DECLARED_FIELDS.to_owned(), formats::declared_fields(table));
     }
+    row_group_filter::store(&scan.row_group_ranges, &mut connector);
     let split_filter = scan.split_filter.map(|filter| encode(&filter, &scan_schema)).transpose()?;
     let calc = scan.exprs.map(|exprs| calc_spec(None, &exprs, &scan_schema)).transpose()?;
     let watermark = match scan.watermark {

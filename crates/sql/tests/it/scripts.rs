@@ -55,9 +55,9 @@ fn a_table_that_no_job_can_use_is_rejected_only_when_one_does() {
         ("'connector' = 'jdbc', 'url' = 'x'".to_owned(), Code::InvalidSql, "there is no connector 'jdbc'"),
         (format!("{KAFKA}, 'value.format' = 'orc'"), Code::InvalidArgument, "unknown format 'orc'"),
         (
-            "'connector' = 'filesystem', 'path' = 's3://b/x', 'format' = 'json'".to_owned(),
+            "'connector' = 'filesystem', 'path' = 'hdfs://b/x', 'format' = 'json'".to_owned(),
             Code::Unsupported,
-            "file system 's3'",
+            "file system 'hdfs'",
         ),
     ] {
         let table = format!("CREATE TABLE u (a INT, b INT) WITH ({options}); CREATE VIEW v AS SELECT a, b FROM u;");
