@@ -13,7 +13,8 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::task::LocalSet;
 use tokio::time::timeout;
-use weir_connector_control::filesystem::listing::visible_files;
+use weir_connector_control::filesystem::directory::Directory;
+use weir_connector_control::filesystem::listing::TableFiles;
 use weir_connector_control::filesystem::parts::{self, file_family};
 use weir_connector_kinds::filesystem;
 use weir_coordination::scheduler::assign_splits;
@@ -347,9 +348,12 @@ impl Job {
             if sink.table.kind != filesystem::KIND {
                 continue;
             }
-            let directory = filesystem::path(&sink.table)?;
-            parts::resolve_output(Path::new(directory), &file_family(&self.id, &sink.uid), sink.chain, &settlement)
-                .map_err(|error| Error::io(format!("files in {directory} cannot be settled"), &error))?;
+            parts::resolve_output(
+                &Directory::of(&sink.table)?,
+                &file_family(&self.id, &sink.uid),
+                sink.chain,
+                &settlement,
+            )?;
         }
         Ok(())
     }
@@ -408,9 +412,7 @@ fn enumerate(source: &SourceSpec, parallelism: Parallelism) -> Result<Vec<SplitP
     if table.kind != filesystem::KIND {
         return Err(Error::invalid(format!("table {}: '{}' is not read without a cluster", source.table, table.kind)));
     }
-    let root = filesystem::path(table)?;
-    let found = visible_files(Path::new(root), SPLITS_MAX);
-    Ok(filesystem::files(found.map_err(|error| Error::io(format!("could not list {root}"), &error))?))
+    Ok(filesystem::files(TableFiles::of(table)?.list(SPLITS_MAX)?.into_iter().map(|file| file.name)))
 }
 
 /// Returns an error if a subtask has ended early. The subtask's own error is available once all subtasks are joined.

@@ -157,6 +157,7 @@ pub(crate) async fn remove_markers(store: &StoreClient, record: JobRecord, is_ab
 mod tests {
     use std::path::PathBuf;
 
+    use weir_connector_control::filesystem::directory::Directory;
     use weir_connector_control::filesystem::{marker, parts};
     use weir_coordination::metadata::{Command, NewJob, State};
     use weir_sql::{PlanContext, plan};
@@ -265,7 +266,7 @@ mod tests {
         std::fs::remove_dir(&out).unwrap();
         let error = resolve_output(&store, &record, &commit(2)).await.unwrap_err();
         let (path, family) = &directories(&record)[0];
-        let marker = marker::path(path, family, Attempt(2)).display().to_string();
+        let marker = marker::path(&Directory::local(path), family, Attempt(2)).to_string();
         assert!(error.detail.unwrap().contains(&marker) && error.hint.is_some());
 
         std::fs::rename(base.path().join("aside"), &out).unwrap();

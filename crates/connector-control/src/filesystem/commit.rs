@@ -8,14 +8,15 @@
 //! retry must find them.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
+use weir_storage::concurrently;
 use weir_types::ids::{Attempt, BarrierId, ChainId, SubtaskIndex};
 use weir_types::output::{CommitMark, Settlement, Writers};
 use weir_types::transaction::PreparedTransaction;
+use weir_types::{Code, Result};
 
+use super::directory::Directory;
 use super::marker::{self, CommitProgress};
 use super::{parts, staged};
 use crate::Handle;
@@ -38,15 +39,15 @@ impl Handle for PreparedFiles {}
 /// Commits and aborts files in a table's directory as `settlement` specifies. Returns a description of each transaction
 /// whose files are missing.
 pub(super) fn resolve_output(
-    table: &Path,
+    table: &Directory,
     family: &str,
     chain: ChainId,
     settlement: &Settlement,
     transactions: &[PreparedTransaction],
-) -> io::Result<Vec<String>> {
+) -> Result<Vec<String>> {
     let lost = commit_listed(table, family, transactions)?;
     let settled = parts::resolve_output(table, family, chain, settlement)?;
-    tracing::debug!(directory = %table.display(), settled.committed, settled.removed, "output settled");
+    tracing::debug!(directory = %table, settled.committed, settled.removed, "output settled");
     Ok(lost)
 }
 
@@ -65,10 +66,10 @@ pub(super) fn of_restored(chain: ChainId, transactions: &[PreparedTransaction]) 
 }
 
 /// The paths of prepared files, relative to the table's directory, by attempt, subtask and barrier.
-type FilesByWriter = BTreeMap<(Attempt, u32, BarrierId), Vec<PathBuf>>;
+type FilesByWriter = BTreeMap<(Attempt, u32, BarrierId), Vec<String>>;
 
 /// Renames the files of these transactions. Returns a description of each loss.
-fn commit_listed(table: &Path, family: &str, transactions: &[PreparedTransaction]) -> io::Result<Vec<String>> {
+fn commit_listed(table: &Directory, family: &str, transactions: &[PreparedTransaction]) -> Result<Vec<String>> {
     let Some(newest) = transactions.iter().map(|transaction| transaction.barrier).max() else { return Ok(Vec::new()) };
     let mut found = list_prepared(table, family)?;
     // Read the progress after listing, because a concurrent commit records the barrier before it renames files.
@@ -95,20 +96,22 @@ fn commit_listed(table: &Path, family: &str, transactions: &[PreparedTransaction
 }
 
 /// Renames prepared files, and records those for which that fails. Returns a description of each file that is gone.
-fn rename_all(table: &Path, family: &str, files: Vec<PathBuf>, progress: &CommitProgress) -> io::Result<Vec<String>> {
+fn rename_all(table: &Directory, family: &str, files: Vec<String>, progress: &CommitProgress) -> Result<Vec<String>> {
     let mut unrenamed = Vec::new();
     for hidden in &progress.unrenamed {
         let Some(visible) = committed_path(family, hidden) else { continue };
-        if !table.join(hidden).try_exists()? && !table.join(visible).is_file() {
+        if !table.has_file(hidden)? && !table.has_file(&visible)? {
             unrenamed.push(hidden.clone());
         }
     }
-    let describe = |hidden: &PathBuf| format!("file {} was deleted", hidden.display());
+    let describe = |hidden: &DirectoryBuf| format!("file {hidden} was deleted");
     let mut lost: Vec<String> = unrenamed.iter().map(describe).collect();
     let mut failure = None;
-    for hidden in files {
-        let Some(visible) = committed_path(family, &hidden) else { continue };
-        match rename(&table.join(&hidden), &table.join(visible)) {
+    let commit = |hidden: &String| rename(table, family, hidden);
+    let outcomes =
+        if table.location.is_local() { files.iter().map(commit).collect() } else { concurrently(&files, commit) };
+    for (hidden, outcome) in files.into_iter().zip(outcomes) {
+        match outcome {
             Ok(true) => continue,
             Ok(false) => lost.push(describe(&hidden)),
             Err(error) => failure = failure.or(Some(error)),
@@ -123,31 +126,37 @@ fn rename_all(table: &Path, family: &str, files: Vec<PathBuf>, progress: &Commit
 }
 
 /// Renames a hidden file, tolerating a concurrent commit that already did so. Returns `false` if neither file exists.
-fn rename(hidden: &Path, visible: &Path) -> io::Result<bool> {
-    visible.parent().map_or(Ok(()), weir_durable::create_directories)?;
-    match fs::rename(hidden, visible) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound && !hidden.try_exists()? => Ok(visible.is_file()),
+fn rename(table: &Directory, family: &str, hidden: &str) -> Result<bool> {
+    let Some(visible) = committed_path(family, hidden) else { return Ok(true) };
+    table.child(split_name(&visible).0).create()?;
+    match table.storage.rename(&table.file(hidden), &table.file(&visible)) {
+        Err(error) if error.code == Code::NotFound && !table.has_file(hidden)? => table.has_file(&visible),
         renamed => renamed.map(|()| true),
     }
 }
 
 /// Returns the path that a prepared file has after its commit.
-fn committed_path(family: &str, hidden: &Path) -> Option<PathBuf> {
-    let (part, _) = parts::PartName::parse_prepared(family, hidden.file_name()?.to_str()?)?;
-    let directory = hidden.parent()?;
-    Some(directory.strip_prefix(staged::STAGED).unwrap_or(directory).join(part.to_string()))
+fn committed_path(family: &str, hidden: &str) -> Option<String> {
+    let (directory, name) = split_name(hidden);
+    let (part, _) = parts::PartName::parse_prepared(family, name)?;
+    let partition = directory.strip_prefix(staged::STAGED).unwrap_or(directory).trim_start_matches('/');
+    Some(format!("{partition}{part}"))
 }
 
-fn list_prepared(table: &Path, family: &str) -> io::Result<FilesByWriter> {
-    let mut directories = vec![table.to_owned()];
-    staged::below(&table.join(staged::STAGED), &mut directories)?;
+/// Splits a relative path after its last slash.
+fn split_name(path: &str) -> (&str, &str) {
+    path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
+}
+
+fn list_prepared(table: &Directory, family: &str) -> Result<FilesByWriter> {
+    let mut paths = table.names(&parts::hidden_prefix(family))?;
+    for (partition, files) in staged::tree(table)? {
+        paths.extend(files.iter().map(|file| format!("{}/{partition}{}", staged::STAGED, file.name)));
+    }
     let mut files = FilesByWriter::new();
-    for directory in &directories {
-        let relative = directory.strip_prefix(table).unwrap_or(directory);
-        for name in staged::names(directory)? {
-            if let Some((part, barrier)) = parts::PartName::parse_prepared(family, &name) {
-                files.entry((part.attempt, part.subtask, barrier)).or_default().push(relative.join(name));
-            }
+    for path in paths {
+        if let Some((part, barrier)) = parts::PartName::parse_prepared(family, split_name(&path).1) {
+            files.entry((part.attempt, part.subtask, barrier)).or_default().push(path);
         }
     }
     Ok(files)
@@ -155,6 +164,9 @@ fn list_prepared(table: &Path, family: &str) -> io::Result<FilesByWriter> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
     use super::*;
 
     const FAMILY: &str = "j-u";
@@ -172,7 +184,7 @@ mod tests {
 
     /// Prepares one file in the table's directory and one in a partition.
     fn prepare(table: &Path) -> [PreparedTransaction; 1] {
-        marker::put(table, FAMILY, Attempt(1)).unwrap();
+        marker::put(&Directory::local(table), FAMILY, Attempt(1)).unwrap();
         let partition = table.join(staged::STAGED).join("dt=1");
         fs::create_dir_all(&partition).unwrap();
         fs::write(table.join(part(0).prepared(BarrierId(4))), "").unwrap();
@@ -183,7 +195,7 @@ mod tests {
 
     fn commit(table: &Path, transactions: &[PreparedTransaction]) -> Vec<String> {
         let (family, settlement) = of_restored(CHAIN, transactions).unwrap();
-        resolve_output(table, &family, CHAIN, &settlement, transactions).unwrap()
+        resolve_output(&Directory::local(table), &family, CHAIN, &settlement, transactions).unwrap()
     }
 
     #[test]
@@ -200,7 +212,7 @@ mod tests {
     fn fail_once(table: &Path, transactions: &[PreparedTransaction]) {
         let (family, settlement) = of_restored(CHAIN, transactions).unwrap();
         fs::write(table.join("dt=1"), "").unwrap();
-        resolve_output(table, &family, CHAIN, &settlement, transactions).unwrap_err();
+        resolve_output(&Directory::local(table), &family, CHAIN, &settlement, transactions).unwrap_err();
         fs::remove_file(table.join("dt=1")).unwrap();
     }
 
@@ -235,7 +247,7 @@ mod tests {
         assert_eq!(commit(table.path(), &transactions), Vec::<String>::new());
         fs::remove_file(table.path().join(part(0).to_string())).unwrap();
         assert_eq!(commit(table.path(), &transactions), Vec::<String>::new());
-        marker::put(table.path(), FAMILY, Attempt(2)).unwrap();
+        marker::put(&Directory::local(table.path()), FAMILY, Attempt(2)).unwrap();
         assert_eq!(commit(table.path(), &transactions), Vec::<String>::new());
     }
 }

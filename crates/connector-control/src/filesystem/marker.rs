@@ -9,13 +9,11 @@
 //! attempt writes only to a directory that has its marker. Its prepared files are committed only in a directory that
 //! has this marker or that of a later attempt.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-
+use weir_storage::Location;
 use weir_types::ids::{Attempt, BarrierId};
+use weir_types::{Code, Error, Result};
 
-use super::parts::gone_is_fine;
+use super::directory::Directory;
 
 const MARKER: &str = ".beacon-";
 
@@ -25,7 +23,7 @@ pub(super) struct CommitProgress {
     /// The last barrier whose prepared files were all found before their commit began, or 0.
     pub(super) verified: BarrierId,
     /// The prepared files that the last try could not rename, relative to the table's directory.
-    pub(super) unrenamed: Vec<PathBuf>,
+    pub(super) unrenamed: Vec<String>,
 }
 
 impl CommitProgress {
@@ -39,8 +37,8 @@ impl CommitProgress {
 }
 
 /// Returns the path of an attempt's marker file. `family` comes from [`file_family`](super::parts::file_family).
-pub fn path(directory: &Path, family: &str, attempt: Attempt) -> PathBuf {
-    directory.join(format!("{MARKER}{family}-{attempt}"))
+pub fn path(directory: &Directory, family: &str, attempt: Attempt) -> Location {
+    directory.file(&format!("{MARKER}{family}-{attempt}"))
 }
 
 /// Durably creates an attempt's marker file, and the directory if necessary. Then removes the markers of older
@@ -48,26 +46,26 @@ pub fn path(directory: &Path, family: &str, attempt: Attempt) -> PathBuf {
 ///
 /// # Errors
 /// Any I/O error.
-pub fn put(directory: &Path, family: &str, attempt: Attempt) -> io::Result<()> {
-    weir_durable::create_directories(directory)?;
+pub fn put(directory: &Directory, family: &str, attempt: Attempt) -> Result<()> {
+    directory.create()?;
     let progress = progress(directory, family)?;
-    let marker = File::options().write(true).create(true).truncate(false).open(path(directory, family, attempt))?;
+    directory.storage.touch(&path(directory, family, attempt))?;
     if progress.verified > BarrierId(0) {
-        write_progress(marker, &progress)?;
+        write_progress(directory, &path(directory, family, attempt), &progress)?;
     }
-    weir_durable::sync_directory(directory)?;
+    directory.sync()?;
     remove(directory, family, attempt)
 }
 
 /// Returns the progress that the marker files record.
-pub(super) fn progress(directory: &Path, family: &str) -> io::Result<CommitProgress> {
+pub(super) fn progress(directory: &Directory, family: &str) -> Result<CommitProgress> {
     let mut newest = CommitProgress { verified: BarrierId(0), unrenamed: Vec::new() };
     for attempt in marked(directory, family)? {
-        match fs::read(path(directory, family, attempt)).map(|bytes| CommitProgress::parse(&bytes)) {
+        match directory.storage.read(&path(directory, family, attempt)).map(|bytes| CommitProgress::parse(&bytes)) {
             Ok(found) if found.verified > newest.verified => newest = found,
             Ok(_) => {}
             // A new attempt has just replaced the marker file.
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !marked(directory, family)?.contains(&attempt) => {
+            Err(error) if error.code == Code::NotFound && !marked(directory, family)?.contains(&attempt) => {
                 return progress(directory, family);
             }
             Err(error) => return Err(error),
@@ -77,25 +75,27 @@ pub(super) fn progress(directory: &Path, family: &str) -> io::Result<CommitProgr
 }
 
 /// Records the progress durably.
-pub(super) fn set_progress(directory: &Path, family: &str, progress: &CommitProgress) -> io::Result<()> {
-    let newest = marked(directory, family)?.into_iter().max().ok_or(io::ErrorKind::NotFound)?;
-    write_progress(File::options().write(true).open(path(directory, family, newest))?, progress)
+pub(super) fn set_progress(directory: &Directory, family: &str, progress: &CommitProgress) -> Result<()> {
+    let newest = marked(directory, family)?
+        .into_iter()
+        .max()
+        .ok_or_else(|| Error::not_found("the marker file does not exist"))?;
+    write_progress(directory, &path(directory, family, newest), progress)
 }
 
 /// Overwrites the beginning of the file. It is not truncated first, because a crash could leave it empty.
-fn write_progress(mut marker: File, progress: &CommitProgress) -> io::Result<()> {
-    let unrenamed = serde_json::to_string(&progress.unrenamed)?;
-    marker.write_all(format!("{:020}\n{unrenamed}\n", progress.verified.0).as_bytes())?;
-    marker.sync_data()
+fn write_progress(directory: &Directory, marker: &Location, progress: &CommitProgress) -> Result<()> {
+    let unrenamed = serde_json::Value::from(progress.unrenamed.clone());
+    directory.storage.overwrite(marker, format!("{:020}\n{unrenamed}\n", progress.verified.0).as_bytes())
 }
 
 /// Returns whether `directory` has the marker file of `attempt` or of a later attempt. A missing directory has none.
 ///
 /// # Errors
 /// Any other I/O error.
-pub fn is_there(directory: &Path, family: &str, attempt: Attempt) -> io::Result<bool> {
+pub fn is_there(directory: &Directory, family: &str, attempt: Attempt) -> Result<bool> {
     // Check by name first, because a network file system may return a stale directory listing.
-    Ok(path(directory, family, attempt).try_exists()?
+    Ok(directory.storage.stat(&path(directory, family, attempt))?.is_some()
         || marked(directory, family)?.into_iter().any(|marked| marked > attempt))
 }
 
@@ -103,30 +103,33 @@ pub fn is_there(directory: &Path, family: &str, attempt: Attempt) -> io::Result<
 ///
 /// # Errors
 /// Any I/O error.
-pub fn remove(directory: &Path, family: &str, before: Attempt) -> io::Result<()> {
+pub fn remove(directory: &Directory, family: &str, before: Attempt) -> Result<()> {
     let mut older = marked(directory, family)?.into_iter().filter(|marked| *marked < before);
-    older.try_for_each(|marked| fs::remove_file(path(directory, family, marked)).or_else(gone_is_fine))
+    older.try_for_each(|marked| directory.storage.delete(&path(directory, family, marked)))
 }
 
 /// Returns the attempts that have a marker file in `directory`.
-fn marked(directory: &Path, family: &str) -> io::Result<Vec<Attempt>> {
-    let attempt = |name: &str| name.strip_prefix(MARKER)?.strip_prefix(family)?.strip_prefix('-')?.parse().ok();
-    let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-    let marked = entries.map(|entry| Ok(entry?.file_name().to_str().and_then(attempt).map(Attempt)));
-    marked.filter_map(io::Result::transpose).collect()
+fn marked(directory: &Directory, family: &str) -> Result<Vec<Attempt>> {
+    let prefix = format!("{MARKER}{family}-");
+    Ok(directory
+        .names(&prefix)?
+        .iter()
+        .filter_map(|name| name.strip_prefix(&prefix)?.parse().ok())
+        .map(Attempt)
+        .collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
     fn a_directory_is_known_by_the_marker_file_of_an_attempt_or_of_a_later_one() {
         let base = tempfile::tempdir().unwrap();
-        let table = base.path().join("out");
+        let out = base.path().join("out");
+        let table = Directory::local(&out);
         let is_there = |attempt| is_there(&table, "job-u", Attempt(attempt)).unwrap();
         assert!(!is_there(1), "nobody has made it");
         put(&table, "job-u", Attempt(2)).unwrap();
@@ -134,10 +137,10 @@ mod tests {
         put(&table, "job-u", Attempt(3)).unwrap();
         put(&table, "job-u2", Attempt(9)).unwrap();
         assert_eq!([1, 2, 3, 4].map(is_there), [true, true, true, false]);
-        assert_eq!(fs::read_dir(&table).unwrap().count(), 2, "one for each sink");
+        assert_eq!(fs::read_dir(&out).unwrap().count(), 2, "one for each sink");
         remove(&table, "job-u", Attempt(4)).unwrap();
         assert!(!is_there(1));
-        fs::remove_dir_all(&table).unwrap();
+        fs::remove_dir_all(&out).unwrap();
         remove(&table, "job-u", Attempt(4)).unwrap();
     }
 }

@@ -5,30 +5,38 @@
 //! mounted.
 
 pub mod commit;
+pub mod directory;
+pub mod input;
 pub mod listing;
 mod looks;
 pub mod marker;
 mod order;
+mod overwrite;
 pub mod parts;
+mod splits;
 pub mod staged;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use weir_connector_kinds::filesystem::{files, monitor_interval, parse_file, parts as parts_of, path, whole_file};
+use weir_connector_kinds::filesystem::{monitor_interval, path, text_split_bytes, whole_file};
 use weir_coordination::metadata::JobRecord;
+use weir_types::connector::SECRET;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::Attempt;
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::SplitPosition;
 use weir_types::splits::SPLITS_MAX;
 use weir_types::transaction::{IGNORE_LOST_OUTPUT, PreparedTransaction};
-use weir_types::{Code, Error, Result};
+use weir_types::{Error, Result};
 
 use self::commit::PreparedFiles;
+use self::directory::{Directory, output_error};
+use self::listing::TableFiles;
+use self::overwrite::Replacement;
 use self::parts::file_family;
 use crate::bounds::Bounds;
 use crate::{
@@ -62,14 +70,21 @@ impl SplitEnumerator for Files {
     async fn splits(&self, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         let connector = source.spec.connector.clone();
         let table = source.spec.table.clone();
-        blocking(move || list(&connector, &table)).await.map(Into::into)
+        // A queued range would hold back the watermark, and change which rows of a file are late.
+        let split_bytes = if source.spec.watermark.is_some() { None } else { text_split_bytes(&connector) };
+        let restored = source.restored_splits.unwrap_or_default().to_vec();
+        blocking(move || splits::list(&connector, &table, split_bytes, &restored)).await.map(Into::into)
     }
 
     async fn rows(&self, table: &ConnectorSpec) -> Option<u64> {
-        let root = PathBuf::from(path(table).ok()?);
-        let bounds = Bounds::of(table);
-        let bytes = looks::look(root.clone(), LOOK_WITHIN, move || Ok(listing::bytes(&bounds, &root, SPLITS_MAX).ok()));
-        let rows = bytes.await.ok()??.div_ceil(ROW_BYTES);
+        // Estimates precede the check that the caller may use a secret, so no secret may be sent anywhere.
+        if table.options.values().any(|value| value.starts_with(SECRET)) {
+            return None;
+        }
+        let connector = table.clone();
+        let files =
+            looks::look(path(table).ok()?.into(), LOOK_WITHIN, move || TableFiles::of(&connector)?.list(SPLITS_MAX));
+        let rows = files.await.ok()?.iter().map(|file| file.bytes).fold(0, u64::saturating_add).div_ceil(ROW_BYTES);
         Some(rows).filter(|rows| monitor_interval(table).is_none() || *rows >= TELLING_ROWS)
     }
 
@@ -77,7 +92,7 @@ impl SplitEnumerator for Files {
         let root = PathBuf::from(path(source.table)?);
         let connector = source.table.clone();
         let table = source.source.table.clone();
-        let found = looks::look(root, LOOK_WITHIN, move || list(&connector, &table)).await?;
+        let found = looks::look(root, LOOK_WITHIN, move || splits::list(&connector, &table, None, &[])).await?;
         Ok(of_new_files(found, &source.source.splits))
     }
 }
@@ -86,12 +101,13 @@ impl SplitEnumerator for Files {
 impl OutputCommitter for Files {
     async fn mark(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
         let (path, family) = directory(job, sink)?;
+        overwrite::check_not_restored(job, sink)?;
         let attempt = job.attempt;
         let bounds = Bounds::of(&sink.table);
         blocking(move || {
-            bounds.check(&marker::path(&path, &family, attempt))?;
+            bounds.check_location(&marker::path(&path, &family, attempt))?;
             let marked = marker::put(&path, &family, attempt);
-            marked.map_err(|error| Error::io(format!("could not create the marker file in {}", path.display()), &error))
+            marked.map_err(|error| output_error(format!("could not create the marker file in {path}"), error))
         })
         .await
     }
@@ -106,6 +122,7 @@ impl OutputCommitter for Files {
         let (path, family) = directory(job, sink)?;
         let writer = settlement.commit.as_ref().map(|commit| commit.writers.attempt);
         let writer = writer.filter(|attempt| job.has_marker(*attempt));
+        let replacement = Replacement::after(job, sink, settlement);
         let sink = sink.clone();
         let settlement = settlement.clone();
         let transactions = transactions.to_vec();
@@ -113,10 +130,11 @@ impl OutputCommitter for Files {
             staged::check_within(&Bounds::of(&sink.table), &path, &family)?;
             check_in_sight(&path, &family, writer)?;
             let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
-            let lost = lost.map_err(|error| unsettled(&path, &error))?;
+            let lost = lost.map_err(|error| unsettled(&path, error))?;
             // The directory may have been unmounted meanwhile.
             check_in_sight(&path, &family, writer)?;
-            check_lost(&sink, lost)
+            check_lost(&sink, lost)?;
+            replacement.map_or(Ok(()), |replacement| replacement.apply(&path)).map_err(|error| unsettled(&path, error))
         })
         .await
     }
@@ -134,8 +152,7 @@ impl OutputCommitter for Files {
         blocking(move || {
             staged::check_within(&Bounds::of(&sink.table), &path, &family)?;
             // A job removes its marker files only after all of its output is committed or aborted.
-            let is_unsettled =
-                || marker::is_there(&path, &family, Attempt(0)).map_err(|error| unsettled(&path, &error));
+            let is_unsettled = || marker::is_there(&path, &family, Attempt(0)).map_err(|error| unsettled(&path, error));
             if !is_unsettled()? {
                 return Ok(());
             }
@@ -143,7 +160,7 @@ impl OutputCommitter for Files {
             if !is_unsettled()? {
                 return Ok(());
             }
-            check_lost(&sink, lost.map_err(|error| unsettled(&path, &error))?)
+            check_lost(&sink, lost.map_err(|error| unsettled(&path, error))?)
         })
         .await
     }
@@ -151,14 +168,14 @@ impl OutputCommitter for Files {
     async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
         let handle = transactions.iter().filter_map(PreparedFiles::decode).find(|handle| handle.files > 0)?;
         let root = PathBuf::from(path(&sink.table).ok()?);
-        let bounds = Bounds::of(&sink.table);
+        let table = sink.table.clone();
         let warning = format!(
             "{} has no file of the job that took the snapshot. If it is not mounted, and that job has not committed the snapshot's \
              output, these rows are missing: cancel this job, mount the directory and restore again. If the directory was cleaned \
              up, SET '{IGNORE_LOST_OUTPUT}' = 'true' to suppress this warning",
             root.display()
         );
-        let found = looks::look(root.clone(), TRACE_WITHIN, move || Ok(has_files_of(&bounds, &root, &handle.family)));
+        let found = looks::look(root, TRACE_WITHIN, move || has_files_of(&table, &handle.family));
         (found.await != Ok(true)).then_some(warning)
     }
 
@@ -169,13 +186,14 @@ impl OutputCommitter for Files {
         let (job, before) = (job.id.clone(), job.attempt.next());
         let bounds = Bounds::of(&sink.table);
         let closed = blocking(move || {
-            let within = bounds.check(&path.join(staged::STAGED)).and_then(|()| bounds.check(&path));
+            let within =
+                bounds.check_location(&path.file(staged::STAGED)).and_then(|()| bounds.check_location(&path.location));
             within.inspect_err(|error| tracing::warn!(%job, %error, "could not clean up hidden files"))?;
             if is_abandoned && let Err(error) = staged::forget(&path, &family) {
-                tracing::warn!(%job, path = %path.display(), %error, "could not remove the markers of uncommitted partitions");
+                tracing::warn!(%job, %path, %error, "could not remove the markers of uncommitted partitions");
             }
             if let Err(error) = marker::remove(&path, &family, before) {
-                tracing::warn!(%job, path = %path.display(), %error, "could not remove the job's marker file");
+                tracing::warn!(%job, %path, %error, "could not remove the job's marker file");
             }
             Ok(())
         });
@@ -183,64 +201,17 @@ impl OutputCommitter for Files {
     }
 }
 
-/// Returns whether `root` has a marker file or a committed file of `family`, which shows that the sink wrote there.
-fn has_files_of(bounds: &Bounds, root: &Path, family: &str) -> bool {
+/// Returns whether a table has a marker file or a committed file of `family`, which shows that the sink wrote there.
+fn has_files_of(table: &ConnectorSpec, family: &str) -> Result<bool> {
+    let files = TableFiles::of(table)?;
+    if marker::is_there(&Directory::of(table)?, family, Attempt(0))? {
+        return Ok(true);
+    }
     let prefix = format!("part-{family}-");
-    let is_committed = |path: &String| path.rsplit('/').next().is_some_and(|name| name.starts_with(&prefix));
-    let is_marked = bounds.check(root).is_ok() && marker::is_there(root, family, Attempt(0)).unwrap_or(false);
+    let is_committed = |path: &str| path.rsplit('/').next().is_some_and(|name| name.starts_with(&prefix));
+    let files = files.list(SPLITS_MAX)?;
     // A truncated listing may miss the files, but it proves that this is not an empty mount point.
-    let shows_family = |files: Vec<String>| files.len() as u64 > SPLITS_MAX || files.iter().any(is_committed);
-    is_marked || listing::visible_files_within(bounds, root, SPLITS_MAX).is_ok_and(shows_family)
-}
-
-/// Lists the table's current splits: one per file, or several for a large Avro file.
-fn list(connector: &ConnectorSpec, table: &str) -> Result<Vec<SplitPosition>> {
-    let root = PathBuf::from(path(connector)?);
-    let found = listing::visible_files_within(&Bounds::of(connector), &root, SPLITS_MAX).map_err(|error| {
-        let error = match error.downcast::<Error>() {
-            Ok(outside) => return outside,
-            Err(error) => error,
-        };
-        let message = format!("could not read {} of table {table}", root.display());
-        if error.kind() == std::io::ErrorKind::NotFound {
-            return Error::not_found(message)
-                .with_detail(error.to_string())
-                .with_hint("The option 'path' must name a file or directory that the JobManager can read.");
-        }
-        Error::io(message, &error)
-    })?;
-    let too_many = |what: &str| {
-        let message = format!("{} contains more than {SPLITS_MAX} {what}", root.display());
-        Err(Error::new(Code::ResourceExhausted, message))
-    };
-    if found.len() as u64 > SPLITS_MAX {
-        return too_many("files");
-    }
-    let found = files(found);
-    if connector.has_change_format() {
-        return in_order_of_jobs(&root, found);
-    }
-    if connector.text("format") != Some("avro") {
-        return Ok(found);
-    }
-    let bytes = |file: &SplitPosition| {
-        let path = if root.is_dir() { root.join(parse_file(&file.split)?) } else { root.clone() };
-        let size = std::fs::metadata(&path).map(|found| found.len());
-        size.map_err(|error| Error::io(format!("could not read {}", path.display()), &error))
-    };
-    let mut all = Vec::with_capacity(found.len());
-    for file in found {
-        let bytes = bytes(&file)?;
-        all.extend(parts_of(file, bytes));
-    }
-    if all.len() as u64 > SPLITS_MAX { too_many("file splits") } else { Ok(all) }
-}
-
-/// Sorts changelog files in the order in which the jobs that wrote them ran.
-fn in_order_of_jobs(root: &Path, splits: Vec<SplitPosition>) -> Result<Vec<SplitPosition>> {
-    let files = splits.into_iter().map(|split| Ok((parse_file(&split.split)?, split))).collect::<Result<Vec<_>>>()?;
-    order::by_job(&files, |relative| std::fs::metadata(root.join(relative))?.modified())
-        .map_err(|error| Error::io(format!("could not read the modification times in {}", root.display()), &error))
+    Ok(files.len() as u64 > SPLITS_MAX || files.iter().any(|file| is_committed(&file.name)))
 }
 
 /// Keeps only the splits of files that are new to the job. The known splits of a file already cover it to its end, even
@@ -251,24 +222,24 @@ fn of_new_files(found: Vec<SplitPosition>, known: &[SplitPosition]) -> Vec<Split
 }
 
 /// Returns a sink's output directory and its file family, the common prefix of its file names.
-fn directory(job: &JobRecord, sink: &CommittedSink) -> Result<(PathBuf, String)> {
-    Ok((PathBuf::from(path(&sink.table)?), file_family(&job.id, &sink.uid)))
+fn directory(job: &JobRecord, sink: &CommittedSink) -> Result<(Directory, String)> {
+    Ok((Directory::of(&sink.table)?, file_family(&job.id, &sink.uid)))
 }
 
-fn unsettled(path: &Path, error: &std::io::Error) -> Error {
-    Error::io(format!("could not commit or abort files in {}", path.display()), error)
+fn unsettled(path: &Directory, error: Error) -> Error {
+    output_error(format!("could not commit or abort files in {path}"), error)
 }
 
 /// Checks, by its marker file, that `path` is the directory in which the `writer` attempt prepared its files.
-fn check_in_sight(path: &Path, family: &str, writer: Option<Attempt>) -> Result<()> {
+fn check_in_sight(path: &Directory, family: &str, writer: Option<Attempt>) -> Result<()> {
     let Some(attempt) = writer else { return Ok(()) };
     let is_there = marker::is_there(path, family, attempt);
-    if is_there.map_err(|error| Error::io(format!("could not read directory {}", path.display()), &error))? {
+    if is_there.map_err(|error| output_error(format!("could not read directory {path}"), error))? {
         return Ok(());
     }
     let marker = marker::path(path, family, attempt);
-    Err(Error::unavailable(format!("the storage with the job's output is not mounted at {}", path.display()))
-        .with_detail(format!("{} does not exist", marker.display()))
+    Err(Error::unavailable(format!("the storage with the job's output is not mounted at {path}"))
+        .with_detail(format!("{marker} does not exist"))
         .with_hint(
             "Mount it. If the storage is gone permanently, create that file; the job then fails if uncommitted rows are lost.",
         ))
@@ -276,6 +247,8 @@ fn check_in_sight(path: &Path, family: &str, writer: Option<Attempt>) -> Result<
 
 #[cfg(test)]
 mod tests {
+    use weir_connector_kinds::filesystem::{files, parts as parts_of};
+
     use super::*;
 
     #[test]

@@ -4,18 +4,12 @@
 //! wrote to the same directory are ordered by the modification time of their oldest file.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::time::SystemTime;
 
 /// Reorders the part files of different jobs, within each directory. `files` pairs a value with its relative path, and is sorted by
 /// path. Every other file keeps its position.
 ///
-/// # Errors
-/// Those of `modified`, which returns the modification time of a path.
-pub(super) fn by_job<T: Clone>(
-    files: &[(String, T)],
-    modified: impl Fn(&str) -> io::Result<SystemTime>,
-) -> io::Result<Vec<T>> {
+/// `modified_ms` returns the modification time of a path.
+pub(super) fn by_job<T: Clone>(files: &[(String, T)], modified_ms: impl Fn(&str) -> i64) -> Vec<T> {
     let mut directories = BTreeMap::<&str, BTreeMap<&str, Vec<usize>>>::new();
     for (index, (path, _)) in files.iter().enumerate() {
         let (directory, name) = path.rsplit_once('/').unwrap_or(("", path));
@@ -27,8 +21,7 @@ pub(super) fn by_job<T: Clone>(
     for families in directories.into_values().filter(|families| families.len() > 1) {
         let mut jobs = Vec::new();
         for indexes in families.into_values() {
-            let times = indexes.iter().map(|index| modified(&files[*index].0)).collect::<io::Result<Vec<_>>>()?;
-            jobs.push((times.into_iter().min(), indexes));
+            jobs.push((indexes.iter().map(|index| modified_ms(&files[*index].0)).min(), indexes));
         }
         jobs.sort();
         let by_time: Vec<usize> = jobs.into_iter().flat_map(|(_, indexes)| indexes).collect();
@@ -38,13 +31,11 @@ pub(super) fn by_job<T: Clone>(
             ordered[position] = files[index].1.clone();
         }
     }
-    Ok(ordered)
+    ordered
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -57,7 +48,6 @@ mod tests {
             ("e/part-cccc-sink-1-0-0.json", 1),
         ]);
         let files: Vec<_> = seconds.iter().map(|(path, second)| ((*path).to_owned(), *second)).collect();
-        let modified = |path: &str| Ok(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds[path]));
-        assert_eq!(by_job(&files, modified).unwrap(), [9, 3, 7, 5, 1]);
+        assert_eq!(by_job(&files, |path| seconds[path] * 1000), [9, 3, 7, 5, 1]);
     }
 }

@@ -11,13 +11,13 @@
 //! operations are idempotent. The caller must first check that it sees the right directory; see [`super::marker`].
 
 use std::fmt;
-use std::fs;
-use std::io;
-use std::path::Path;
 
+use weir_storage::UPLOAD_SUFFIX;
 use weir_types::ids::{Attempt, BarrierId, ChainId, JobId, SubtaskIndex};
 use weir_types::output::{Decision, Settlement, name_of};
+use weir_types::{Code, Error, Result};
 
+use super::directory::Directory;
 use super::staged;
 
 const IN_PROGRESS: &str = "inprogress";
@@ -59,6 +59,11 @@ pub fn file_family(job: &JobId, uid: &str) -> String {
     format!("{job}-{}", name_of(uid))
 }
 
+/// Returns the common prefix of the uncommitted files of a family.
+pub(super) fn hidden_prefix(family: &str) -> String {
+    format!(".part-{family}-")
+}
+
 /// Returns the family of a committed part file, or `None` if the name is not that of a part file.
 pub(super) fn family_of(name: &str) -> Option<&str> {
     let (stem, _extension) = name.strip_prefix("part-")?.rsplit_once('.')?;
@@ -95,6 +100,8 @@ impl PartName {
 
     /// Parses the name of a hidden file of `family`. Returns `None` for any other name.
     fn parse(family: &str, name: &str) -> Option<(Self, Stage)> {
+        // In a bucket, a file in progress shows only as the marker of its upload.
+        let name = name.strip_suffix(UPLOAD_SUFFIX).filter(|file| file.ends_with(IN_PROGRESS)).unwrap_or(name);
         let (name, stage) = name.strip_prefix('.')?.rsplit_once('.')?;
         let stage = match stage.strip_prefix(PREPARED) {
             Some(mark) => Stage::Prepared(BarrierId(mark.parse().ok()?)),
@@ -120,8 +127,8 @@ impl PartName {
 ///
 /// # Errors
 /// Any I/O error, after which the call should be retried.
-pub fn resolve_output(directory: &Path, family: &str, chain: ChainId, settlement: &Settlement) -> io::Result<Settled> {
-    let settled = resolve_directory(directory, directory, family, chain, settlement, weir_durable::sync_directory)?;
+pub fn resolve_output(directory: &Directory, family: &str, chain: ChainId, settlement: &Settlement) -> Result<Settled> {
+    let settled = resolve_directory(directory, directory, family, chain, settlement, Directory::sync)?;
     let in_partitions = staged::resolve_output(directory, family, chain, settlement)?;
     Ok(Settled {
         committed: settled.committed + in_partitions.committed,
@@ -132,50 +139,50 @@ pub fn resolve_output(directory: &Path, family: &str, chain: ChainId, settlement
 /// Commits and aborts the hidden files in one directory, moving committed files to `target`. Both directories are
 /// synced even if no files are pending, because an earlier call may have stopped between renaming and syncing.
 pub(crate) fn resolve_directory(
-    directory: &Path,
-    target: &Path,
+    directory: &Directory,
+    target: &Directory,
     family: &str,
     chain: ChainId,
     settlement: &Settlement,
-    sync: impl Fn(&Path) -> io::Result<()>,
-) -> io::Result<Settled> {
-    let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Settled::default()),
-        entries => entries?,
-    };
+    sync: impl Fn(&Directory) -> Result<()>,
+) -> Result<Settled> {
     let mut settled = Settled::default();
-    for entry in entries {
-        let hidden = entry?.file_name();
-        let Some((part, stage)) = hidden.to_str().and_then(|name| PartName::parse(family, name)) else { continue };
-        let hidden = directory.join(&hidden);
+    for hidden in directory.names(&hidden_prefix(family))? {
+        let Some((part, stage)) = PartName::parse(family, &hidden) else { continue };
         let prepared = if let Stage::Prepared(mark) = stage { Some(mark) } else { None };
         match settlement.decision((chain, SubtaskIndex(part.subtask)), part.attempt, prepared) {
             Decision::Committed => {
-                weir_durable::create_directories(target)?;
-                fs::rename(&hidden, target.join(part.to_string())).or_else(gone_is_fine)?;
+                target.create()?;
+                directory
+                    .storage
+                    .rename(&directory.file(&hidden), &target.file(&part.to_string()))
+                    .or_else(gone_is_fine)?;
                 settled.committed += 1;
             }
             Decision::Aborted => {
-                fs::remove_file(&hidden).or_else(gone_is_fine)?;
+                directory.delete_file(&hidden)?;
                 settled.removed += 1;
             }
             Decision::Undecided => {}
         }
     }
-    if directory != target && target.is_dir() {
-        sync(target)?;
+    if directory.location != target.location {
+        sync(target).or_else(gone_is_fine)?;
     }
-    sync(directory)?;
+    sync(directory).or_else(gone_is_fine)?;
     Ok(settled)
 }
 
-/// Ignores `NotFound`, because the same settlement may be applied concurrently.
-pub(crate) fn gone_is_fine(error: io::Error) -> io::Result<()> {
-    if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
+/// Ignores `NOT_FOUND`, because the same settlement may be applied concurrently.
+pub(crate) fn gone_is_fine(error: Error) -> Result<()> {
+    if error.code == Code::NotFound { Ok(()) } else { Err(error) }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
     use weir_types::output::{CommitMark, Writers};
 
     use super::*;
@@ -223,7 +230,9 @@ mod tests {
             fs::write(directory.path().join(name), "").unwrap();
         }
         let commit = Settlement { commit: up_to(2, 5), below: None };
-        let resolve = |settlement: &Settlement| resolve_output(directory.path(), "j-u", CHAIN, settlement).unwrap();
+        let resolve = |settlement: &Settlement| {
+            resolve_output(&Directory::local(directory.path()), "j-u", CHAIN, settlement).unwrap()
+        };
         assert_eq!(resolve(&commit), Settled { committed: 2, removed: 0 });
         assert_eq!(resolve(&commit), Settled::default(), "it was carried out already");
         let back = Settlement { commit: up_to(2, 5), below: Some(Attempt(3).into()) };
@@ -245,7 +254,9 @@ mod tests {
         write(waits.prepared(BarrierId(5)));
         write(open.in_progress());
         write(part(1, 0, 0).prepared(BarrierId(5)));
-        let resolve = |settlement: &Settlement| resolve_output(directory.path(), "j-u", CHAIN, settlement).unwrap();
+        let resolve = |settlement: &Settlement| {
+            resolve_output(&Directory::local(directory.path()), "j-u", CHAIN, settlement).unwrap()
+        };
         let back = Settlement { commit: up_to(1, 4), below: Some(writers.clone()) };
         assert_eq!(resolve(&back), Settled { committed: 0, removed: 1 });
         // A subtask that does not know that it was replaced prepares another file.
@@ -266,10 +277,12 @@ mod tests {
         fs::create_dir(&staged).unwrap();
         fs::write(staged.join(part(2, 0, 0).prepared(BarrierId(4))), "").unwrap();
         let commit = Settlement { commit: up_to(2, 5), below: None };
-        let resolve = |sync: &dyn Fn(&Path) -> io::Result<()>| {
-            resolve_directory(&staged, &target, "j-u", CHAIN, &commit, |path| sync(path))
+        let resolve = |sync: &dyn Fn(&Path) -> Result<()>| {
+            resolve_directory(&Directory::local(&staged), &Directory::local(&target), "j-u", CHAIN, &commit, |synced| {
+                sync(synced.location.as_local().unwrap())
+            })
         };
-        resolve(&|_| Err(io::Error::other("the disk did not take it"))).unwrap_err();
+        resolve(&|_| Err(Error::internal("the disk did not take it"))).unwrap_err();
         assert_eq!(names(&target), [part(2, 0, 0).to_string()]);
         let synced = std::cell::RefCell::new(Vec::new());
         let note = |path: &Path| {
@@ -284,7 +297,10 @@ mod tests {
     fn resolving_output_in_a_missing_directory_does_nothing() {
         let directory = tempfile::tempdir().unwrap();
         let missing = directory.path().join("missing");
-        assert_eq!(resolve_output(&missing, "j-u", CHAIN, &Settlement::default()).unwrap(), Settled::default());
+        assert_eq!(
+            resolve_output(&Directory::local(&missing), "j-u", CHAIN, &Settlement::default()).unwrap(),
+            Settled::default()
+        );
         assert!(!missing.exists());
     }
 }

@@ -13,15 +13,15 @@
 //! Open partitions are tracked by sink uid and not by job, so a job restored from a savepoint completes the partitions
 //! that its predecessor opened. Only the staging tree is scanned, and its empty directories are removed.
 
-use std::fs::{self, File};
-use std::io;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
 
+use weir_storage::FileInfo;
 use weir_types::ids::{Attempt, BarrierId, ChainId, SubtaskIndex};
 use weir_types::output::{Decision, Settlement};
-use weir_types::{Error, Result};
+use weir_types::{Code, Result};
 
-use super::parts::{Settled, gone_is_fine, resolve_directory};
+use super::directory::Directory;
+use super::parts::{Settled, gone_is_fine, hidden_prefix, resolve_directory};
 use crate::bounds::Bounds;
 
 /// The subdirectory of a table that holds the uncommitted files of its partitions.
@@ -49,85 +49,85 @@ pub fn clock_name(family: &str, attempt: Attempt, subtask: u32, at: BarrierId, s
 ///
 /// # Errors
 /// Any I/O error.
-pub fn create_in<T>(directory: &Path, create: impl Fn() -> io::Result<T>) -> io::Result<T> {
+pub fn create_in<T>(directory: &Directory, create: impl Fn() -> Result<T>) -> Result<T> {
     const TRIES: u32 = 16;
     for _ in 1..TRIES {
-        weir_durable::create_directories(directory).or_else(gone_is_fine)?;
+        directory.create().or_else(gone_is_fine)?;
         match create() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.code == Code::NotFound => {}
             created => return created,
         }
     }
-    weir_durable::create_directories(directory)?;
+    directory.create()?;
     create()
 }
 
 /// Checks that every path that a commit may write to is under the table's permitted roots.
-pub(crate) fn check_within(bounds: &Bounds, table: &Path, family: &str) -> Result<()> {
-    let root = table.join(STAGED);
-    bounds.check(table).and_then(|()| bounds.check(&root))?;
-    if bounds.is_everywhere() || !root.is_dir() {
+pub(crate) fn check_within(bounds: &Bounds, table: &Directory, family: &str) -> Result<()> {
+    bounds.check_location(&table.location)?;
+    // A bucket has no symbolic links.
+    if bounds.is_everywhere() || !table.location.is_local() {
         return Ok(());
     }
-    let unlisted = |error| Error::io(format!("could not read directory {}", root.display()), &error);
-    let mut directories = Vec::new();
-    below(&root, &mut directories).map_err(unlisted)?;
-    for directory in &directories {
-        let target = table.join(directory.strip_prefix(&root).unwrap_or(directory));
-        bounds.check(&target)?;
-        let names = names(directory).map_err(unlisted)?;
-        let mut due = names.iter().filter_map(|name| parse_due(uid_of(family), name));
-        due.try_for_each(|(_, mark)| bounds.check(&target.join(mark)))?;
+    bounds.check_location(&table.file(STAGED))?;
+    for (partition, files) in tree(table)? {
+        let target = table.child(&partition);
+        bounds.check_location(&target.location)?;
+        let mut due = files.iter().filter_map(|file| parse_due(uid_of(family), &file.name));
+        due.try_for_each(|(_, mark)| bounds.check_location(&target.file(mark)))?;
     }
     Ok(())
 }
 
 /// Commits and aborts the staged files of a table, and marks due partitions as complete. This is idempotent.
 pub(crate) fn resolve_output(
-    table: &Path,
+    table: &Directory,
     family: &str,
     chain: ChainId,
     settlement: &Settlement,
-) -> io::Result<Settled> {
-    let root = table.join(STAGED);
-    if !root.is_dir() {
-        return Ok(Settled::default());
-    }
-    let mut directories = Vec::new();
-    below(&root, &mut directories)?;
+) -> Result<Settled> {
+    let root = table.child(STAGED);
+    let tree = tree(table)?;
+    let hidden = hidden_prefix(family);
     let mut settled = Settled::default();
     let mut due = Vec::new();
-    for directory in &directories {
-        let target = table.join(directory.strip_prefix(&root).unwrap_or(directory));
-        let here = resolve_directory(directory, &target, family, chain, settlement, weir_durable::sync_directory)?;
-        settled.committed += here.committed;
-        settled.removed += here.removed;
-        for name in names(directory)? {
-            if let Some((due_ms, mark)) = parse_due(uid_of(family), &name) {
-                due.push((due_ms, directory.join(&name), target.join(mark)));
+    for (partition, files) in &tree {
+        // A local directory must be synced even if it has no pending files.
+        if table.location.is_local() || files.iter().any(|file| file.name.starts_with(&hidden)) {
+            let here = resolve_directory(
+                &root.child(partition),
+                &table.child(partition),
+                family,
+                chain,
+                settlement,
+                Directory::sync,
+            )?;
+            settled.committed += here.committed;
+            settled.removed += here.removed;
+        }
+        for file in files {
+            if let Some((due_ms, mark)) = parse_due(uid_of(family), &file.name) {
+                due.push((due_ms, partition, &file.name, mark));
             }
         }
     }
-    let clocks: Vec<(String, Clock)> =
-        names(&root)?.into_iter().filter_map(|name| Some((name.clone(), Clock::parse(family, &name)?))).collect();
+    let in_root = tree.get("").into_iter().flatten();
+    let clocks: Vec<_> = in_root.filter_map(|file| Some((&file.name, Clock::parse(family, &file.name)?))).collect();
     let decision = |clock: &Clock| settlement.decision((chain, clock.subtask), clock.attempt, Some(clock.at));
     if let Some(commit) = &settlement.commit {
         let at =
             clocks.iter().filter(|(_, clock)| clock.at == commit.barrier && decision(clock) == Decision::Committed);
         // Use the slowest subtask's clock. A clock without a time holds back all partitions.
         let shown_ms = at.map(|(_, clock)| clock.shown_ms).min().flatten();
-        for (_, entry, mark) in due.iter().filter(|(due_ms, ..)| Some(*due_ms) <= shown_ms) {
-            complete(mark)?;
-            fs::remove_file(entry).or_else(gone_is_fine)?;
+        for (_, partition, name, mark) in due.iter().filter(|(due_ms, ..)| Some(*due_ms) <= shown_ms) {
+            complete(&table.child(partition), mark)?;
+            root.child(partition).delete_file(name)?;
         }
     }
     for (name, _) in clocks.iter().filter(|(_, clock)| decision(clock) != Decision::Undecided) {
-        fs::remove_file(root.join(name)).or_else(gone_is_fine)?;
+        root.delete_file(name)?;
     }
-    for directory in directories.iter().rev() {
-        // This removes only empty directories.
-        let _not_empty = fs::remove_dir(directory);
-    }
+    tree.keys().rev().for_each(|partition| root.child(partition).remove_if_empty());
     Ok(settled)
 }
 
@@ -135,19 +135,13 @@ pub(crate) fn resolve_output(
 ///
 /// # Errors
 /// Any I/O error, after which the call can be retried.
-pub fn forget(table: &Path, family: &str) -> io::Result<()> {
-    let root = table.join(STAGED);
-    if !root.is_dir() {
-        return Ok(());
-    }
-    let mut directories = Vec::new();
-    below(&root, &mut directories)?;
-    for directory in directories.iter().rev() {
-        for name in names(directory)?.iter().filter(|name| parse_due(uid_of(family), name).is_some()) {
-            fs::remove_file(directory.join(name)).or_else(gone_is_fine)?;
+pub fn forget(table: &Directory, family: &str) -> Result<()> {
+    for (partition, files) in tree(table)?.iter().rev() {
+        let directory = table.child(STAGED).child(partition);
+        for file in files.iter().filter(|file| parse_due(uid_of(family), &file.name).is_some()) {
+            directory.delete_file(&file.name)?;
         }
-        // This removes only empty directories.
-        let _not_empty = fs::remove_dir(directory);
+        directory.remove_if_empty();
     }
     Ok(())
 }
@@ -158,36 +152,18 @@ fn uid_of(family: &str) -> &str {
 }
 
 /// Creates a partition's success file, unless nothing was ever committed to the partition.
-fn complete(mark: &Path) -> io::Result<()> {
-    let Some(partition) = mark.parent().filter(|partition| partition.is_dir()) else { return Ok(()) };
-    File::create(mark)?;
-    weir_durable::sync_directory(partition)
-}
-
-/// Appends `directory` and all its subdirectories to `found`, parents before children.
-pub(super) fn below(directory: &Path, found: &mut Vec<PathBuf>) -> io::Result<()> {
-    found.push(directory.to_owned());
-    for entry in read_dir(directory)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            below(&entry.path(), found)?;
-        }
+fn complete(partition: &Directory, mark: &str) -> Result<()> {
+    if !partition.storage.is_directory(&partition.location)? {
+        return Ok(());
     }
-    Ok(())
+    partition.storage.touch(&partition.file(mark))?;
+    partition.sync()
 }
 
-/// Returns the entries of a directory, treating a missing directory as empty.
-fn read_dir(directory: &Path) -> io::Result<impl Iterator<Item = io::Result<fs::DirEntry>>> {
-    match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None.into_iter().flatten()),
-        entries => Ok(Some(entries?).into_iter().flatten()),
-    }
-}
-
-pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
-    read_dir(directory)?
-        .filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose())
-        .collect()
+/// Returns the staged files of a table by partition, parents before children. See [`weir_storage::Storage::tree`].
+pub(super) fn tree(table: &Directory) -> Result<BTreeMap<String, Vec<FileInfo>>> {
+    let root = table.file(STAGED);
+    if root.as_local().is_some_and(|root| root.is_file()) { Ok(BTreeMap::new()) } else { table.storage.tree(&root) }
 }
 
 fn parse_due<'a>(uid: &str, name: &'a str) -> Option<(i64, &'a str)> {
@@ -218,6 +194,9 @@ impl Clock {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
     use weir_types::output::CommitMark;
 
     use super::*;
@@ -226,7 +205,8 @@ mod tests {
     const FAMILY: &str = "job-u";
 
     fn write(path: &Path) {
-        create_in(path.parent().unwrap(), || fs::write(path, "")).unwrap();
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "").unwrap();
     }
 
     fn part(number: u64) -> PartName {
@@ -236,21 +216,13 @@ mod tests {
 
     /// Returns the paths of all files, relative to the table.
     fn files(table: &Path) -> Vec<String> {
-        let mut directories = Vec::new();
-        below(table, &mut directories).unwrap();
-        let files = directories.iter().flat_map(|directory| {
-            let in_it = names(directory).unwrap().into_iter().map(|name| directory.join(name));
-            in_it.filter(|path| path.is_file()).collect::<Vec<_>>()
-        });
-        let mut files: Vec<String> =
-            files.map(|path| path.strip_prefix(table).unwrap().to_str().unwrap().to_owned()).collect();
-        files.sort();
-        files
+        let files = weir_storage::Storage::local().list_recursive(&table.into()).unwrap();
+        files.into_iter().map(|file| file.name).collect()
     }
 
     fn commit(table: &Path, barrier: u64) {
         let commit = Some(CommitMark { writers: Attempt(1).into(), barrier: BarrierId(barrier) });
-        resolve_output(table, FAMILY, ChainId(0), &Settlement { commit, below: None }).unwrap();
+        resolve_output(&Directory::local(table), FAMILY, ChainId(0), &Settlement { commit, below: None }).unwrap();
     }
 
     #[test]
@@ -287,7 +259,8 @@ mod tests {
         // Another job is restored from this job's savepoint and writes no rows.
         write(&staged.join(clock_name("next-u", Attempt(7), 0, BarrierId(9), Some(i64::MAX))));
         let end = Some(CommitMark { writers: Attempt(7).into(), barrier: BarrierId(9) });
-        resolve_output(table, "next-u", ChainId(0), &Settlement { commit: end, below: None }).unwrap();
+        resolve_output(&Directory::local(table), "next-u", ChainId(0), &Settlement { commit: end, below: None })
+            .unwrap();
         assert!(table.join("dt=2/_SUCCESS").exists());
         assert_eq!(files(table)[0], ".staged/dt=2/due-other-1-_SUCCESS", "nobody else's");
     }
@@ -300,19 +273,24 @@ mod tests {
         write(&staged.join("dt=1/hm=2").join(part(0).in_progress()));
         write(&staged.join("dt=1/hm=2").join(due_name("u", 100, "_SUCCESS")));
         write(&staged.join(clock_name(FAMILY, Attempt(1), 0, BarrierId(3), Some(9))));
-        resolve_output(table, FAMILY, ChainId(0), &Settlement { commit: None, below: Some(Attempt(2).into()) })
-            .unwrap();
+        resolve_output(
+            &Directory::local(table),
+            FAMILY,
+            ChainId(0),
+            &Settlement { commit: None, below: Some(Attempt(2).into()) },
+        )
+        .unwrap();
         assert_eq!(files(table), [".staged/dt=1/hm=2/due-u-100-_SUCCESS"]);
-        forget(table, "job-other").unwrap();
+        forget(&Directory::local(table), "job-other").unwrap();
         assert_eq!(files(table), [".staged/dt=1/hm=2/due-u-100-_SUCCESS"], "it is another sink's");
         for _again in 0..2 {
-            forget(table, FAMILY).unwrap();
+            forget(&Directory::local(table), FAMILY).unwrap();
             assert_eq!(fs::read_dir(table).unwrap().count(), 0);
         }
         write(&staged.join("dt=1/hm=2").join(due_name("u", 100, "_SUCCESS")));
         write(&staged.join(clock_name(FAMILY, Attempt(2), 0, BarrierId(4), Some(i64::MAX))));
         let commit = Some(CommitMark { writers: Attempt(2).into(), barrier: BarrierId(4) });
-        resolve_output(table, FAMILY, ChainId(0), &Settlement { commit, below: None }).unwrap();
+        resolve_output(&Directory::local(table), FAMILY, ChainId(0), &Settlement { commit, below: None }).unwrap();
         assert_eq!(fs::read_dir(table).unwrap().count(), 0, "the partition never came to be");
     }
 }

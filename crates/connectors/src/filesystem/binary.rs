@@ -2,25 +2,26 @@
 //! Protobuf's, whose positions are record counts. Reading stops when the `take` callback returns `false`.
 
 use std::io::{self, BufReader, Read};
-use std::path::Path;
 
+use weir_connector_control::filesystem::input;
 use weir_dataflow::batch_size::BatchSize;
+use weir_storage::{FileReader, io_error};
 use weir_types::{Code, Error, Result};
 
+use super::in_file;
 use super::lines::{CHUNK_BYTES, Chunk};
-use super::{in_file, input};
 use crate::format::RECORD_BYTES_MAX;
 use crate::format::avro::container::Blocks;
 
 /// Reads the blocks of an Avro container that start at or after byte `from` and before `end`.
 pub(super) fn read_blocks(
-    path: &Path,
+    file: &FileReader,
     (from, end): (u64, Option<u64>),
     batch_size: &BatchSize,
     take: impl Fn(Chunk) -> bool,
 ) -> Result<()> {
-    let in_file = |error| in_file(path, error);
-    let mut blocks = Blocks::open(input::file(path)?).map_err(in_file)?;
+    let in_file = |error| in_file(file.location(), error);
+    let mut blocks = Blocks::open(file.clone()).map_err(in_file)?;
     blocks.go_to(from).map_err(in_file)?;
     // Always send the schema first, regardless of the start position.
     let mut chunk = Chunk { next: Some(blocks.position()), ..Chunk::default() };
@@ -49,12 +50,12 @@ pub(super) fn read_blocks(
 
 /// Reads length-prefixed records, skipping the first `skip`.
 pub(super) fn read_delimited(
-    path: &Path,
+    file: &FileReader,
     skip: u64,
     batch_size: &BatchSize,
     take: impl Fn(Chunk) -> bool,
 ) -> Result<()> {
-    let mut input = BufReader::with_capacity(256 << 10, input::unpacked(path)?);
+    let mut input = BufReader::with_capacity(256 << 10, input::unpacked(file.clone())?);
     let mut chunk = Chunk::default();
     let mut number = 0_u64;
     let failed = |number: u64, error: &io::Error| match error.kind() {
@@ -66,12 +67,13 @@ pub(super) fn read_delimited(
             Error::new(Code::MalformedRecord, format!("record {number} has an invalid length prefix"))
                 .with_detail(error.to_string())
         }
-        _ => Error::io(format!("could not read record {number}"), error),
+        _ => io_error(format!("could not read record {number}"), error),
     };
     loop {
         number += 1;
         let start = chunk.bytes.len();
-        let read = read_one(&mut input, &mut chunk.bytes).map_err(|error| in_file(path, failed(number, &error)))?;
+        let read =
+            read_one(&mut input, &mut chunk.bytes).map_err(|error| in_file(file.location(), failed(number, &error)))?;
         if read && number > skip {
             chunk.records.push((start, chunk.bytes.len(), number));
         } else {

@@ -67,7 +67,7 @@ pub(super) enum Framing {
 
 /// The state of the CSV scanner within a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+pub(super) enum State {
     LineStart,
     Comment,
     FieldStart,
@@ -125,6 +125,11 @@ impl<R: Read> RecordReader<R> {
             begun: false,
             ended: false,
         }
+    }
+
+    /// Creates a reader for input that begins after an LF in the middle of a file.
+    pub(super) fn continuing(input: R, framing: Framing) -> Self {
+        Self { begun: true, ..Self::new(input, framing, 0) }
     }
 
     /// Skips the given number of upcoming records.
@@ -300,7 +305,9 @@ impl<R: Read> RecordReader<R> {
         match read {
             Ok(read) => self.ended = read == 0,
             Err(error) if self.chunk.bytes.len() > length => self.failure = Some(error),
-            Err(error) => return Err(Error::io(format!("could not read line {}", self.seen_line), &error)),
+            Err(error) => {
+                return Err(weir_storage::io_error(format!("could not read line {}", self.seen_line), &error));
+            }
         }
         Ok(())
     }
@@ -309,7 +316,7 @@ impl<R: Read> RecordReader<R> {
 impl State {
     /// Returns the state after `byte`. As in other CSV readers, a quote opens only at the start of a field, and a
     /// doubled quote inside quotes is a literal quote.
-    fn after(self, byte: u8, marks: Marks) -> Self {
+    pub(super) fn after(self, byte: u8, marks: Marks) -> Self {
         let Marks { delimiter, quote, escape, has_comments, .. } = marks;
         match (self, byte) {
             (State::QuotedEscaped, _) => State::Quoted,

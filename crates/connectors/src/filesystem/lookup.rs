@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::info;
-use weir_connector_control::bounds::Bounds;
-use weir_connector_control::filesystem::listing::visible_files_within;
-use weir_connector_kinds::filesystem::{LOOKUP_RELOAD_INTERVAL, files as splits, path};
+use weir_connector_control::filesystem::listing::TableFiles;
+use weir_connector_kinds::filesystem::{LOOKUP_RELOAD_INTERVAL, files as splits};
 use weir_dataflow::lookup::{Change, LookupContext};
 use weir_types::backoff::Backoff;
 use weir_types::splits::SPLITS_MAX;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use crate::lookup::{Sender, load};
 
@@ -18,17 +17,18 @@ use crate::lookup::{Sender, load};
 pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()> {
     let spec = &context.spec.table.connector;
     let interval_ms = spec.duration_ms(LOOKUP_RELOAD_INTERVAL, 0)?;
-    let root = path(spec)?.to_owned();
     let mut read = false;
     let mut backoff = Backoff::default();
     loop {
         let begun = Instant::now();
         let table = &context.spec.table.table;
-        let loaded = match visible_files_within(&Bounds::of(spec), root.as_ref(), SPLITS_MAX) {
-            Ok(found) => load(context, splits(found)).await,
-            Err(error) => {
-                Err(error.downcast().unwrap_or_else(|error| Error::io(format!("cannot read {root}"), &error)))
-            }
+        let connector = spec.clone();
+        let listed = tokio::task::spawn_blocking(move || TableFiles::of(&connector)?.list(SPLITS_MAX)).await;
+        let loaded = match listed.unwrap_or_else(|_| Err(Error::internal("a file operation was interrupted"))) {
+            Ok(found) => load(context, splits(found.into_iter().map(|file| file.name))).await,
+            // The directory may not be mounted yet.
+            Err(error) if error.code == Code::NotFound => Err(Error { code: Code::Io, ..error }),
+            Err(error) => Err(error),
         };
         let wait = match loaded {
             Ok(index) => {

@@ -1,19 +1,27 @@
 //! Computes a file's metadata and partition columns without reading it, and uses them to prune files.
 
-use std::path::Path;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::compute::cast;
 use arrow_schema::{Schema, SchemaRef};
 use weir_dataflow::calc::Expr;
+use weir_storage::{FileInfo, Location};
 use weir_types::graph::SourceSpec;
 use weir_types::{Error, Result, partition};
 
 use super::failed;
 use super::folders::{DEFAULT_NAME, is_null_partition, value_in};
 use crate::format::layout::is_format_metadata;
+
+/// A file of a table.
+pub(super) struct LocatedFile {
+    pub(super) location: Location,
+    /// The path relative to the table.
+    pub(super) relative: String,
+    /// `None` if no column needs it, or the file is missing.
+    pub(super) info: Option<FileInfo>,
+}
 
 /// The metadata columns of a scan.
 pub(super) struct Metadata {
@@ -39,13 +47,18 @@ impl Metadata {
         })
     }
 
+    /// Returns whether a column needs [`LocatedFile::info`].
+    pub(super) fn needs_info(&self) -> bool {
+        self.keys.iter().any(|key| matches!(key.as_str(), "file.size" | "file.modification-time"))
+    }
+
     /// Returns whether any row of a file can match the split filter. Returns `true` if evaluation fails, so that the
     /// error surfaces when the file is read.
-    pub(super) fn is_wanted(&self, path: &Path, relative: &str) -> bool {
+    pub(super) fn is_wanted(&self, file: &LocatedFile) -> bool {
         let Some(filter) = &self.filter else { return true };
         let holds = || {
             let column = |(key, field): (&String, &arrow_schema::FieldRef)| {
-                cast(&self.column(key, (path, relative), 1).ok()?, field.data_type()).ok()
+                cast(&self.column(key, file, 1).ok()?, field.data_type()).ok()
             };
             let columns = self.keys.iter().zip(self.schema.fields()).map(column).collect::<Option<_>>()?;
             let holds = filter.evaluate_array(&RecordBatch::try_new(Arc::clone(&self.schema), columns).ok()?).ok()?;
@@ -55,19 +68,17 @@ impl Metadata {
     }
 
     /// Returns a column that repeats a file's value of the metadata `key` for `rows` rows.
-    pub(super) fn column(&self, key: &str, (path, relative): (&Path, &str), rows: usize) -> Result<ArrayRef> {
-        let unknown =
-            |error: std::io::Error| Error::io(format!("could not determine {key} of {}", path.display()), &error);
-        let number = |number: u128| Arc::new(Int64Array::from_value(i64::try_from(number).unwrap_or(i64::MAX), rows));
+    pub(super) fn column(&self, key: &str, file: &LocatedFile, rows: usize) -> Result<ArrayRef> {
+        let LocatedFile { location, relative, info } = file;
+        let info =
+            || info.as_ref().ok_or_else(|| Error::unavailable(format!("could not determine {key} of {location}")));
+        let number = |number: i64| Arc::new(Int64Array::from_value(number, rows));
         let text = |text: Option<String>| Arc::new(StringArray::from_iter(std::iter::repeat_n(text, rows)));
         Ok(match (key, partition::parse_key(key)) {
-            ("file.path", _) => text(Some(path.display().to_string())),
-            ("file.name", _) => text(Some(path.file_name().unwrap_or_default().to_string_lossy().into_owned())),
-            ("file.size", _) => number(path.metadata().map_err(unknown)?.len().into()),
-            ("file.modification-time", _) => {
-                let modified = path.metadata().and_then(|found| found.modified()).map_err(unknown)?;
-                number(modified.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis())
-            }
+            ("file.path", _) => text(Some(location.to_string())),
+            ("file.name", _) => text(Some(location.name().unwrap_or_default().to_owned())),
+            ("file.size", _) => number(i64::try_from(info()?.bytes).unwrap_or(i64::MAX)),
+            ("file.modification-time", _) => number(info()?.modified_ms),
             (_, Some((_, column))) => text(
                 Some(value_in(relative, column)?).filter(|value| !is_null_partition(value, &self.default_partition)),
             ),

@@ -5,7 +5,6 @@ mod binary;
 mod folders;
 #[cfg(test)]
 mod forms;
-mod input;
 mod lines;
 mod lookup;
 mod metadata;
@@ -13,18 +12,18 @@ mod part_files;
 #[cfg(test)]
 mod partition_tests;
 mod partitions;
+mod ranges;
 mod sink;
 mod source;
 #[cfg(test)]
 mod tests;
 mod texts;
 
-use std::path::Path;
-
 use async_trait::async_trait;
 use weir_dataflow::lookup::LookupContext;
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
+use weir_storage::Location;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
@@ -59,8 +58,8 @@ fn failed(error: impl std::fmt::Display) -> Error {
     Error::internal("rows do not match the table's schema").with_detail(error.to_string())
 }
 
-fn in_file(path: &Path, error: Error) -> Error {
-    Error { message: format!("{}: {}", path.display(), error.message), ..error }
+fn in_file(path: &Location, error: Error) -> Error {
+    Error { message: format!("{path}: {}", error.message), ..error }
 }
 
 /// How a table's files are read.

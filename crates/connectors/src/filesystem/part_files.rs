@@ -4,9 +4,7 @@
 //! files are closed at a barrier, so a restored job never has to resume writing a file.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
 use std::io::Write;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,11 +12,13 @@ use tracing::debug;
 use weir_connector_control::Handle;
 use weir_connector_control::bounds::Bounds;
 use weir_connector_control::filesystem::commit::PreparedFiles;
+use weir_connector_control::filesystem::directory::{Directory, output_error};
 use weir_connector_control::filesystem::marker;
 use weir_connector_control::filesystem::parts::{PartName, file_family};
 use weir_connector_control::filesystem::staged::{STAGED, clock_name, create_in, due_name};
 use weir_connector_kinds::filesystem::INACTIVITY_INTERVAL;
 use weir_dataflow::sink::SinkContext;
+use weir_storage::{FileWriter, io_error};
 use weir_types::ids::{Attempt, BarrierId};
 use weir_types::output::name_of;
 use weir_types::{Code, Error, Result};
@@ -36,6 +36,9 @@ const OPEN_MAX: usize = 64;
 /// The memory limit for the Parquet row groups of all open files. Above it, the largest row group is flushed.
 const ROW_GROUPS_BYTES: usize = 64 << 20;
 
+/// The memory limit for the data that open files have not yet sent to an object store. Above it, the file with the most is closed.
+const UNSENT_BYTES: usize = 64 << 20;
+
 /// A message from the sink to its file writer.
 pub(super) enum Piece {
     /// Complete records for one partition.
@@ -51,7 +54,7 @@ pub(super) enum Piece {
 
 /// The writer of one subtask's part files.
 pub(super) struct PartFiles {
-    table: PathBuf,
+    table: Directory,
     bounds: Bounds,
     has_marker: bool,
     uid: String,
@@ -65,7 +68,7 @@ pub(super) struct PartFiles {
     /// The open files, keyed by partition path.
     open: BTreeMap<String, Open>,
     /// The directories and names of the files closed since the last barrier.
-    closed: Vec<(PathBuf, PartName)>,
+    closed: Vec<(Directory, PartName)>,
     /// The name of the success file, if complete partitions get one.
     mark: Option<String>,
     clock_ms: Option<i64>,
@@ -73,9 +76,9 @@ pub(super) struct PartFiles {
 }
 
 struct Open {
-    file: File,
+    file: FileWriter,
     name: PartName,
-    directory: PathBuf,
+    directory: Directory,
     bytes: u64,
     since: Instant,
     last_write: Instant,
@@ -131,7 +134,7 @@ impl PartFiles {
         let connector = &context.spec.connector;
         let interval_ms = connector.duration_ms("sink.rolling-policy.rollover-interval", ROLL_INTERVAL_MS)?;
         Ok(Self {
-            table: PathBuf::from(weir_connector_kinds::filesystem::path(connector)?),
+            table: Directory::of(connector)?,
             bounds: Bounds::of(connector),
             has_marker: context.has_marker,
             uid: name_of(&context.uid),
@@ -149,21 +152,25 @@ impl PartFiles {
     }
 
     fn failed(&self, what: &str, error: &std::io::Error) -> Error {
-        Error::io(format!("cannot {what} in {}", self.table.display()), error)
+        io_error(format!("cannot {what} in {}", self.table), error)
+    }
+
+    fn storage_failed(&self, what: &str, error: Error) -> Error {
+        output_error(format!("cannot {what} in {}", self.table), error)
     }
 
     /// Checks the marker file, so that nothing is written to a directory that the JobManager cannot see and commit.
     fn check_in_sight(&self) -> Result<()> {
         let PartName { family, attempt, .. } = &self.next;
         let is_there = marker::is_there(&self.table, family, *attempt);
-        if is_there.map_err(|error| self.failed("look for the marker file", &error))? {
+        if is_there.map_err(|error| self.storage_failed("look for the marker file", error))? {
             return Ok(());
         }
-        let table = self.table.display();
+        let table = &self.table;
         let marker = marker::path(&self.table, family, *attempt);
         let what = format!("{table} is not the same directory as on the JobManager");
         Err(Error::new(Code::FailedPrecondition, what)
-            .with_detail(format!("{} was created by the JobManager, but does not exist here", marker.display()))
+            .with_detail(format!("{marker} was created by the JobManager, but does not exist here"))
             .with_hint("Mount the same storage at this path on the JobManager and all TaskManagers."))
     }
 
@@ -175,25 +182,23 @@ impl PartFiles {
             self.close(&oldest)?;
         }
         // An unpartitioned table keeps its hidden files directly in its own directory.
-        let directory = if path.is_empty() { self.table.clone() } else { self.table.join(STAGED).join(path) };
-        self.bounds.check(&directory)?;
-        let begin = |name: &str| OpenOptions::new().write(true).create_new(true).open(directory.join(name));
+        let directory = if path.is_empty() { self.table.clone() } else { self.table.child(STAGED).child(path) };
+        self.bounds.check_location(&directory.location)?;
         if let (Some(mark), Some(due_ms)) = (&self.mark, due_ms) {
-            let name = due_name(&self.uid, due_ms, mark);
-            let noted = create_in(&directory, || match begin(&name) {
-                Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(()),
-                created => created.map(drop),
-            });
-            noted.map_err(|error| self.failed("create a partition marker", &error))?;
+            let due = directory.file(&due_name(&self.uid, due_ms, mark));
+            self.bounds.check_location(&due)?;
+            create_in(&directory, || directory.storage.touch(&due))
+                .map_err(|error| self.storage_failed("create a partition marker", error))?;
         }
         let name = self.next.clone();
-        let file = create_in(&directory, || begin(&name.in_progress()));
-        let begun = file.and_then(|mut file| match &self.framing {
-            Framing::Container(container) => file.write_all(&container.header()).map(|()| (file, None)),
-            Framing::RowGroups(files) => Ok((file, Some(files.begin()?))),
-            Framing::Lines | Framing::Delimited => Ok((file, None)),
-        });
-        let (file, columns) = begun.map_err(|error| self.failed("create a part file", &error))?;
+        let file = create_in(&directory, || directory.storage.create(&directory.file(&name.in_progress())));
+        let mut file = file.map_err(|error| self.storage_failed("create a part file", error))?;
+        let columns = match &self.framing {
+            Framing::Container(container) => file.write_all(&container.header()).map(|()| None),
+            Framing::RowGroups(files) => files.begin().map(Some),
+            Framing::Lines | Framing::Delimited => Ok(None),
+        };
+        let columns = columns.map_err(|error| self.failed("create a part file", &error))?;
         self.next.number += 1;
         let since = Instant::now();
         let written = self.writes;
@@ -205,7 +210,7 @@ impl PartFiles {
     fn close(&mut self, path: &str) -> Result<()> {
         if let Some(mut open) = self.open.remove(path) {
             open.end(&self.framing).map_err(|error| self.failed("write a part file", &error))?;
-            open.file.sync_all().map_err(|error| self.failed("sync a part file", &error))?;
+            open.file.finish().map_err(|error| self.storage_failed("finish a part file", error))?;
             self.closed.push((open.directory, open.name));
         }
         Ok(())
@@ -222,18 +227,26 @@ impl PartFiles {
         Ok(())
     }
 
-    fn sync(&self, directory: &Path) -> Result<()> {
-        weir_durable::sync_directory(directory).map_err(|error| self.failed("sync a directory", &error))
+    fn bound_unsent_bytes(&mut self) -> Result<()> {
+        if self.open.values().map(|open| open.file.buffered_bytes()).sum::<usize>() <= UNSENT_BYTES {
+            return Ok(());
+        }
+        let largest = self.open.iter().max_by_key(|(_, open)| open.file.buffered_bytes()).map(|(path, _)| path.clone());
+        largest.map_or(Ok(()), |path| self.close(&path))
+    }
+
+    fn sync(&self, directory: &Directory) -> Result<()> {
+        directory.sync().map_err(|error| self.storage_failed("sync a directory", error))
     }
 
     /// Durably records the partition-commit clock at a barrier.
     fn note_clock(&self, at: BarrierId) -> Result<()> {
-        let root = self.table.join(STAGED);
+        let root = self.table.child(STAGED);
         let PartName { family, attempt, subtask, .. } = &self.next;
-        let path = root.join(clock_name(family, *attempt, *subtask, at, self.clock_ms));
-        self.bounds.check(&path)?;
-        create_in(&root, || File::create(&path))
-            .map_err(|error| self.failed("record the partition commit clock", &error))?;
+        let path = root.file(&clock_name(family, *attempt, *subtask, at, self.clock_ms));
+        self.bounds.check_location(&path)?;
+        create_in(&root, || root.storage.touch(&path))
+            .map_err(|error| self.storage_failed("record the partition commit clock", error))?;
         self.sync(&root)
     }
 }
@@ -245,7 +258,7 @@ impl BlockingOutput for PartFiles {
         if self.has_marker {
             self.check_in_sight()?;
         }
-        weir_durable::create_directories(&self.table).map_err(|error| self.failed("create the directory", &error))
+        self.table.create().map_err(|error| self.storage_failed("create the directory", error))
     }
 
     fn write(&mut self, piece: Piece) -> Result<()> {
@@ -271,27 +284,31 @@ impl BlockingOutput for PartFiles {
         open.last_write = Instant::now();
         let is_full = open.bytes >= self.roll_bytes || open.since.elapsed() >= self.roll_interval;
         written.and_then(|()| self.bound_row_groups()).map_err(|error| self.failed("write a part file", &error))?;
-        if is_full { self.close(&partition.path) } else { Ok(()) }
+        if is_full { self.close(&partition.path) } else { self.bound_unsent_bytes() }
     }
 
     fn prepare(&mut self, at: BarrierId) -> Result<Option<String>> {
-        for path in self.open.keys().cloned().collect::<Vec<_>>() {
-            self.close(&path)?;
-        }
-        let closed = std::mem::take(&mut self.closed);
+        let mut closed = std::mem::take(&mut self.closed);
         for (directory, name) in &closed {
-            let from = directory.join(name.in_progress());
-            let to = directory.join(name.prepared(at));
-            fs::rename(from, to).map_err(|error| self.failed("rename a part file", &error))?;
+            let renamed =
+                directory.storage.rename(&directory.file(&name.in_progress()), &directory.file(&name.prepared(at)));
+            renamed.map_err(|error| self.storage_failed("rename a part file", error))?;
+        }
+        for mut open in std::mem::take(&mut self.open).into_values() {
+            open.end(&self.framing).map_err(|error| self.failed("write a part file", &error))?;
+            let finished = open.file.finish_as(&open.directory.file(&open.name.prepared(at)));
+            finished.map_err(|error| self.storage_failed("finish a part file", error))?;
+            closed.push((open.directory, open.name));
         }
         // The renames themselves must survive a power failure too.
-        let directories: std::collections::BTreeSet<&PathBuf> = closed.iter().map(|(directory, _)| directory).collect();
-        directories.into_iter().try_for_each(|directory| self.sync(directory))?;
+        let directories: BTreeMap<_, _> =
+            closed.iter().map(|(directory, _)| (&directory.location, directory)).collect();
+        directories.into_values().try_for_each(|directory| self.sync(directory))?;
         if self.mark.is_some() {
             self.note_clock(at)?;
         }
         if let Some((_, last)) = closed.last() {
-            debug!(files = closed.len(), %last, table = %self.table.display(), "part files prepared");
+            debug!(files = closed.len(), %last, table = %self.table, "part files prepared");
         }
         // A commit may complete partitions even if there are no new rows.
         if closed.is_empty() && self.mark.is_none() {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use arrow::array::{Int64Array, RecordBatch, StringArray};
 use arrow_schema::{DataType, Field, Schema};
+use weir_connector_control::filesystem::directory::Directory;
 use weir_connector_control::filesystem::parts;
 use weir_connector_kinds::filesystem as kind;
 use weir_dataflow::element::Watermark;
@@ -52,7 +53,8 @@ fn visible(table: &Path) -> Vec<String> {
 
 fn resolve_output(table: &Path, barrier: BarrierId) {
     let commit = Some(CommitMark { writers: Attempt(3).into(), barrier });
-    parts::resolve_output(table, "job0-sink_1__", ChainId(0), &Settlement { commit, below: None }).unwrap();
+    parts::resolve_output(&Directory::local(table), "job0-sink_1__", ChainId(0), &Settlement { commit, below: None })
+        .unwrap();
 }
 
 #[tokio::test]

@@ -1,36 +1,40 @@
-//! The filesystem source, which reads files one at a time. A file is a split, and its position is a record count, or a
-//! byte offset in an Avro container.
+//! The filesystem source, which reads files one at a time. A split is a file or a byte range of one. Its position is a
+//! record count, or a byte offset in an Avro container.
 //!
 //! A dedicated thread per file reads, decompresses and splits the input, at most [`CHUNKS_AHEAD`] chunks ahead. That
 //! thread also decodes text formats and Parquet. The compute thread decodes the other formats, which may have to wait
 //! for a schema.
 //!
-//! To resume from a record count, the source rereads the file from the start and skips the earlier records.
+//! To resume from a record count, the source rereads the split from the start and skips the earlier records.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tracing::{info, warn};
-use weir_connector_control::bounds::Bounds;
+use weir_connector_control::filesystem::listing::TableFiles;
 use weir_connector_kinds::filesystem as kind;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
+use weir_storage::{FileReader, Location};
 use weir_types::graph::ConnectorSpec;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
 use super::lines::Chunk;
-use super::metadata::Metadata;
+use super::metadata::{LocatedFile, Metadata};
 use super::texts::Texts;
-use super::{Reading, binary, folders, in_file, input};
+use super::{Reading, binary, folders, in_file};
 use crate::format::layout::Layout;
+use crate::format::parquet::pruning::RowGroupFilter;
 use crate::format::rows::{DecodeWarning, Decoded, Decoder};
 use crate::format::{self, parquet};
 use crate::thread;
@@ -41,8 +45,8 @@ const CHUNKS_AHEAD: usize = 2;
 /// Reads the files of its splits.
 pub(super) struct FilesystemSource {
     table: String,
-    root: PathBuf,
-    bounds: Bounds,
+    table_files: Arc<TableFiles>,
+    row_group_filter: RowGroupFilter,
     reading: Reading,
     /// One decoder serves all files, because the checks of change events remember earlier rows. The thread of a text file borrows it.
     /// Parquet needs none.
@@ -55,6 +59,8 @@ pub(super) struct FilesystemSource {
     /// Whether new files may be discovered.
     is_monitored: bool,
     files: Vec<SplitFile>,
+    /// The lookup of the next file, which may need a request.
+    locating: Option<JoinHandle<Result<LocatedFile>>>,
     /// The file that is being read.
     current: Option<Open>,
     /// The events to emit before the next rows.
@@ -67,13 +73,21 @@ struct SplitFile {
     relative: String,
     position: u64,
     end: Option<u64>,
+    /// The bytes of a text file that is divided into several splits.
+    range: Option<Range<u64>>,
     finished: bool,
 }
 
 impl SplitFile {
     fn new(split: &SplitPosition) -> Result<Self> {
         let relative = kind::parse_file(&split.split)?;
-        Ok(Self { relative, position: split.offset, end: split.end, finished: split.finished })
+        Ok(Self {
+            relative,
+            position: split.offset,
+            end: split.end,
+            range: kind::parse_text_range(&split.split),
+            finished: split.finished,
+        })
     }
 
     /// Returns the split's initial event. A queued file reports a backlog, so that it is not considered idle.
@@ -87,7 +101,7 @@ impl SplitFile {
 
 struct Open {
     split: usize,
-    path: PathBuf,
+    file: Arc<LocatedFile>,
     chunks: mpsc::Receiver<Result<Read>>,
     /// A chunk that has been received but not decoded yet.
     chunk: Option<Read>,
@@ -113,8 +127,8 @@ impl FilesystemSource {
             _ => Some(format::file_decoder(&spec.connector, Arc::clone(&layout.physical), &io)?),
         };
         Ok(Self {
-            root: PathBuf::from(kind::path(&spec.connector)?),
-            bounds: Bounds::of(&spec.connector),
+            table_files: Arc::new(TableFiles::of(&spec.connector)?),
+            row_group_filter: RowGroupFilter::of(&spec),
             metadata: Metadata::new(&spec)?,
             reading,
             decoder,
@@ -126,23 +140,42 @@ impl FilesystemSource {
             connector: spec.connector,
             layout,
             batch_size,
+            locating: None,
             current: None,
             skipped: 0,
             warnings: SourceWarnings::default(),
         })
     }
 
+    /// Looks up the file of the next split. If the future is dropped, the next call continues the same lookup.
+    async fn locate(&mut self, split: usize) -> Result<LocatedFile> {
+        let lookup = self.locating.get_or_insert_with(|| {
+            let files = Arc::clone(&self.table_files);
+            let relative = self.files[split].relative.clone();
+            let needs_info = self.metadata.needs_info();
+            self.io.spawn_blocking(move || {
+                let location = files.location(&relative)?;
+                let info = if needs_info { files.storage.stat(&location)? } else { None };
+                Ok(LocatedFile { location, relative, info })
+            })
+        });
+        let located = lookup.await;
+        self.locating = None;
+        located.unwrap_or_else(|_| Err(Error::internal("a file operation was interrupted")))
+    }
+
     /// Starts to read a file.
-    fn open(&mut self, split: usize) -> Result<Open> {
+    async fn open(&mut self, split: usize) -> Result<Open> {
+        let located = Arc::new(self.locate(split).await?);
         let file = &self.files[split];
-        let path = if self.root.is_dir() { self.root.join(&file.relative) } else { self.root.clone() };
-        self.bounds.check(&path)?;
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
-        if !self.metadata.is_wanted(&path, &file.relative) {
+        if !self.metadata.is_wanted(&located) {
             // Dropping the sender makes the pruned file end immediately.
-            return Ok(Open { split, path, chunks, chunk: None });
+            return Ok(Open { split, file: located, chunks, chunk: None });
         }
-        let theirs = path.clone();
+        let path = located.location.clone();
+        let range = file.range.clone();
+        let filter = self.row_group_filter.clone();
         let SplitFile { position, end, .. } = *file;
         let batch_size = self.batch_size.clone();
         let reading = self.reading;
@@ -152,41 +185,48 @@ impl FilesystemSource {
         let lent = self.decoder.take_if(|_| matches!(reading, Reading::Texts(..)));
         // A file in a monitored directory may be deleted before it is read. Tolerate that only for whole files, because
         // other splits of a divided file may have been read.
-        let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none();
+        let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none() && range.is_none();
         let table = self.table.clone();
-        let root = self.root.clone();
+        let files = Arc::clone(&self.table_files);
         thread::spawn("file", move || {
             let take = |chunk| sender.blocking_send(Ok(Read::Records(chunk))).is_ok();
             let take_rows = |rows, records| sender.blocking_send(Ok(Read::Rows(rows, records))).is_ok();
-            let read = thread::guarded(|| match reading {
-                Reading::Texts(framing, header) => {
-                    let names = columns.fields().iter().map(|field| field.name().clone()).collect();
-                    // Create a new decoder if the previous one was lost with the thread of a deleted file.
-                    let decoder = lent.map_or_else(|| format::file_decoder(&connector, columns, &io), Ok)?;
-                    let mut texts = Texts { framing, header, columns: names, decoder };
-                    texts.read(&theirs, position, &batch_size, take_rows)?;
-                    let _cancelled = sender.blocking_send(Ok(Read::Decoder(Box::new(texts.decoder))));
-                    Ok(())
+            let read = |file: &FileReader| {
+                thread::guarded(|| match reading {
+                    Reading::Texts(framing, header) => {
+                        let names = columns.fields().iter().map(|field| field.name().clone()).collect();
+                        // Create a new decoder if the previous one was lost with the thread of a deleted file.
+                        let decoder = lent.map_or_else(|| format::file_decoder(&connector, columns, &io), Ok)?;
+                        let mut texts = Texts { framing, header, columns: names, decoder };
+                        texts.read(file, range.as_ref(), position, &batch_size, take_rows)?;
+                        let _cancelled = sender.blocking_send(Ok(Read::Decoder(Box::new(texts.decoder))));
+                        Ok(())
+                    }
+                    Reading::Blocks => binary::read_blocks(file, (position, end), &batch_size, take),
+                    Reading::Delimited => binary::read_delimited(file, position, &batch_size, take),
+                    Reading::RowGroups => read_parquet(file, columns, &filter, position, &batch_size, take_rows),
+                })
+            };
+            let read = match files.storage.open(&path) {
+                Ok(file) => read(&file),
+                Err(missing) if missing.code == Code::NotFound => {
+                    let missing = missing.with_hint(
+                        "It existed when the job was created. Every TaskManager must see it under the same path.",
+                    );
+                    if may_be_gone { pass_over(&table, &files.root, &path, missing) } else { Err(missing) }
                 }
-                Reading::Blocks => binary::read_blocks(&theirs, (position, end), &batch_size, take),
-                Reading::Delimited => binary::read_delimited(&theirs, position, &batch_size, take),
-                Reading::RowGroups => read_parquet(&theirs, columns, position, &batch_size, take_rows),
-            });
-            let read = match read {
-                Err(missing) if may_be_gone && missing.code == Code::NotFound => {
-                    pass_over(&table, &root, &theirs, missing)
-                }
-                read => read,
+                Err(error) => Err(error),
             };
             if let Err(error) = read {
                 // The receiver is gone if the subtask was cancelled.
                 let _ = sender.blocking_send(Err(error));
             }
         })?;
-        Ok(Open { split, path, chunks, chunk: None })
+        Ok(Open { split, file: located, chunks, chunk: None })
     }
 
-    fn rows(&mut self, split: usize, path: &Path, read: Read) -> Result<SourceEvent> {
+    fn rows(&mut self, split: usize, file: &LocatedFile, read: Read) -> Result<SourceEvent> {
+        let path = &file.location;
         let position = self.files[split].position;
         let (next_offset, decoded) = match read {
             Read::Decoder(_) => return Err(Error::internal("expected rows, but received a decoder")),
@@ -198,13 +238,12 @@ impl FilesystemSource {
             self.skipped += decoded.skipped as u64;
             let skipped = decoded.skipped;
             let total = self.skipped;
-            warn!(table = %self.table, file = %path.display(), skipped, total, "malformed records skipped");
+            warn!(table = %self.table, file = %path, skipped, total, "malformed records skipped");
         }
         let Decoded { rows, ops, .. } = decoded;
         let count = rows.num_rows();
-        let relative = &self.files[split].relative;
         let rows = self.layout.assemble(&rows, |key, data_type| {
-            let column = self.metadata.column(key, (path, relative), count)?;
+            let column = self.metadata.column(key, file, count)?;
             folders::check_partition_type(key, &column, data_type).map_err(|error| in_file(path, error))?;
             Ok(column)
         })?;
@@ -212,12 +251,12 @@ impl FilesystemSource {
         Ok(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms: None })
     }
 
-    fn decode(&mut self, path: &Path, chunk: &Chunk) -> Result<Decoded> {
+    fn decode(&mut self, path: &Location, chunk: &Chunk) -> Result<Decoded> {
         let Some(decoder) = &mut self.decoder else { return Err(Error::internal("Parquet has no record decoder")) };
         let place = |index: usize| match (self.reading, chunk.line(index)) {
-            (Reading::Blocks, 0) => format!("the schema of {}", path.display()),
-            (Reading::Blocks, at) => format!("the block at byte {at} of {}", path.display()),
-            (_, number) => format!("record {number} of {}", path.display()),
+            (Reading::Blocks, 0) => format!("the schema of {path}"),
+            (Reading::Blocks, at) => format!("the block at byte {at} of {path}"),
+            (_, number) => format!("record {number} of {path}"),
         };
         decoder.append(chunk.records(), place)?;
         decoder.finish()
@@ -238,12 +277,12 @@ impl Source for FilesystemSource {
             let open = match self.current.take() {
                 Some(open) => open,
                 None => match self.files.iter().position(|file| !file.finished) {
-                    Some(split) => self.open(split)?,
+                    Some(split) => self.open(split).await?,
                     None => return Ok(SourceEvent::End),
                 },
             };
             let split = open.split;
-            let path = open.path.clone();
+            let file = Arc::clone(&open.file);
             // Kept in `self` while waiting, so that dropping this future loses nothing.
             let open = self.current.insert(open);
             if open.chunk.is_none() {
@@ -254,9 +293,9 @@ impl Source for FilesystemSource {
             }
             match open.chunk.take() {
                 Some(Read::Decoder(decoder)) => self.decoder = Some(*decoder),
-                Some(chunk) => return self.rows(split, &path, chunk),
+                Some(chunk) => return self.rows(split, &file, chunk),
                 None => {
-                    info!(table = %self.table, file = %path.display(), records = self.files[split].position, "file read");
+                    info!(table = %self.table, file = %file.location, records = self.files[split].position, "file read");
                     self.current = None;
                     self.files[split].finished = true;
                     self.news.push_back(SourceEvent::SplitFinished { split });
@@ -280,11 +319,20 @@ impl Source for FilesystemSource {
 }
 
 /// Skips a file that was deleted before any of it was read.
+fn pass_over(table: &str, root: &Location, path: &Location, missing: Error) -> Result<()> {
+    if let (Location::Local(root), Location::Local(path)) = (root, path) {
+        confirm_deletion(root, path, missing)?;
+    }
+    warn!(table, file = %path, "skipping a file that was deleted before it was read");
+    Ok(())
+}
+
+/// Checks that a missing local file was deleted.
 ///
 /// # Errors
 /// `missing` if the deletion cannot be confirmed. `UNAVAILABLE` if the whole directory is empty, because it may be
 /// unmounted and its files must not be marked as read.
-fn pass_over(table: &str, root: &Path, path: &Path, missing: Error) -> Result<()> {
+fn confirm_deletion(root: &Path, path: &Path, missing: Error) -> Result<()> {
     let is_gone = path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
     let Some(mut others) = std::fs::read_dir(root).ok().filter(|_| is_gone) else { return Err(missing) };
     if others.next().is_none() {
@@ -298,24 +346,26 @@ fn pass_over(table: &str, root: &Path, path: &Path, missing: Error) -> Result<()
                  file again.",
         ));
     }
-    warn!(table, file = %path.display(), "skipping a file that was deleted before it was read");
     Ok(())
 }
 
 /// Reads a Parquet file until it ends or `take` returns `false`.
 fn read_parquet(
-    path: &Path,
+    file: &FileReader,
     columns: SchemaRef,
+    filter: &RowGroupFilter,
     skip: u64,
     batch_size: &BatchSize,
     take: impl Fn(Decoded, usize) -> bool,
 ) -> Result<()> {
+    let path = file.location();
+    let mut position = skip;
     let in_file = |error| in_file(path, error);
     let mut reader =
-        parquet::read::Reader::open(input::file(path)?, columns, skip, batch_size.rows_max()).map_err(in_file)?;
+        parquet::read::Reader::open_filtered(file, columns, filter, skip, batch_size.rows_max()).map_err(in_file)?;
     let mut warnings = Vec::new();
     if !reader.missing_columns().is_empty() {
-        let location = format!("{} lacks {}", path.display(), reader.missing_columns().join(", "));
+        let location = format!("{path} lacks {}", reader.missing_columns().join(", "));
         warnings.push(DecodeWarning {
             message: "a Parquet file lacks columns of the table, which are read as NULL",
             location,
@@ -325,7 +375,7 @@ fn read_parquet(
         if reader.has_shifted_dates(&decoded) {
             warnings.push(DecodeWarning {
                 message: "a Parquet file in Spark's legacy calendar has dates before 1582-10-15, which are read several days off",
-                location: path.display().to_string(),
+                location: path.to_string(),
             });
         }
         // The reader's batch size is fixed when the file is opened.
@@ -334,8 +384,11 @@ fn read_parquet(
             let count = batch_size.rows().min(decoded.num_rows() - start);
             let rows = decoded.slice(start, count);
             start += count;
+            // The position also advances over skipped row groups.
+            let passed = reader.position_before(decoded.num_rows() - start) - position;
+            position += passed;
             let warnings = std::mem::take(&mut warnings);
-            if !take(Decoded { rows, ops: None, records: None, skipped: 0, misfits: 0, warnings }, count) {
+            if !take(Decoded { rows, ops: None, records: None, skipped: 0, misfits: 0, warnings }, passed as usize) {
                 return Ok(());
             }
         }

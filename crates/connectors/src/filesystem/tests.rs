@@ -14,6 +14,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use weir_connector_control::Handle as _;
 use weir_connector_control::filesystem::commit::PreparedFiles;
+use weir_connector_control::filesystem::directory::Directory;
 use weir_connector_control::filesystem::{marker, parts};
 use weir_connector_kinds::filesystem::{KIND, is_visible_file};
 use weir_dataflow::element::Batch;
@@ -226,7 +227,7 @@ fn visible(directory: &Path) -> Vec<String> {
 fn resolve_output(directory: &Path, commit: (u32, BarrierId), below: Option<u32>) {
     let commit = Some(CommitMark { writers: Attempt(commit.0).into(), barrier: commit.1 });
     let settlement = Settlement { commit, below: below.map(|below| Attempt(below).into()) };
-    parts::resolve_output(directory, "job0-sink_1__", ChainId(0), &settlement).unwrap();
+    parts::resolve_output(&Directory::local(directory), "job0-sink_1__", ChainId(0), &settlement).unwrap();
 }
 
 #[tokio::test]
@@ -238,7 +239,7 @@ async fn nothing_is_written_to_a_directory_that_the_jobmanager_does_not_see() {
     let refused = table.sink(3, 1).unwrap().ready().await.unwrap_err();
     assert_eq!(refused.code, Code::FailedPrecondition);
     assert!(!path.exists(), "it is somebody else's");
-    marker::put(&path, "job0-sink_1__", Attempt(3)).unwrap();
+    marker::put(&Directory::local(&path), "job0-sink_1__", Attempt(3)).unwrap();
     table.sink(3, 1).unwrap().ready().await.unwrap();
     assert!(table.sink(4, 1).unwrap().ready().await.is_err(), "that of an older attempt");
 }

@@ -1,13 +1,15 @@
 //! Decodes line-based files chunk by chunk on the reader thread, so that the input stays in that core's cache.
 
 use std::io::Read;
-use std::path::Path;
+use std::ops::Range;
 
+use weir_connector_control::filesystem::input;
 use weir_dataflow::batch_size::BatchSize;
+use weir_storage::{FileReader, Location, io_error};
 use weir_types::Result;
 
 use super::lines::{CHUNK_BYTES, Framing, RecordReader};
-use super::{in_file, input};
+use super::{in_file, ranges};
 use crate::format::csv::header::HeaderCheck;
 use crate::format::rows::{DecodeWarning, Decoded, Decoder};
 
@@ -25,21 +27,33 @@ pub(super) struct Texts {
 }
 
 impl Texts {
-    /// Decodes the file after its first `skip` records. Passes each batch and its record count to `take`, until that
+    /// Decodes the file, or a byte range of it, after its first `skip` records. Passes each batch and its record count to `take`, until that
     /// returns `false`.
     ///
     /// # Errors
     /// `NOT_FOUND`, `IO` or `UNSUPPORTED` if the file cannot be read; `MALFORMED_RECORD`.
     pub(super) fn read(
         &mut self,
-        path: &Path,
+        file: &FileReader,
+        range: Option<&Range<u64>>,
         skip: u64,
         batch_size: &BatchSize,
         take: impl Fn(Decoded, usize) -> bool,
     ) -> Result<()> {
+        let path = file.location();
         let in_file = |error| in_file(path, error);
-        let mut reader = RecordReader::new(input::open(path)?, self.framing, 0);
-        let mut warning = self.skip_header(&mut reader, path).map_err(in_file)?;
+        let (mut reader, start) = match range {
+            None => (RecordReader::new(input::open(file.clone())?, self.framing, 0), 0),
+            Some(range) => ranges::open(file, self.framing, range)
+                .map_err(|error| io_error(format!("could not read {path}"), &error))?,
+        };
+        let mut warning = None;
+        let mut line_origin = String::new();
+        if range.is_some_and(|range| range.start > 0) {
+            line_origin = format!(" (counted from byte {start})");
+        } else {
+            warning = self.skip_header(&mut reader, path).map_err(in_file)?;
+        }
         reader.pass(skip);
         let records_in_memory = (VALUES_MAX / self.columns.len().max(1)).max(1);
         loop {
@@ -50,7 +64,7 @@ impl Texts {
                 && bytes < CHUNK_BYTES
                 && let Some(chunk) = reader.next_chunk(records_max - records).map_err(in_file)?
             {
-                let place = |index| format!("{}:{}", path.display(), chunk.line(index));
+                let place = |index| format!("{path}:{}{line_origin}", chunk.line(index));
                 match chunk.texts() {
                     Some(texts) => self.decoder.append_texts(texts, place)?,
                     None => self.decoder.append(chunk.records(), place)?,
@@ -70,11 +84,11 @@ impl Texts {
     }
 
     /// Reads and checks the header, if the file has one. Returns a warning about it.
-    fn skip_header(&self, reader: &mut RecordReader<impl Read>, path: &Path) -> Result<Option<DecodeWarning>> {
+    fn skip_header(&self, reader: &mut RecordReader<impl Read>, path: &Location) -> Result<Option<DecodeWarning>> {
         let Some(header) = self.header else { return Ok(None) };
         while let Some(chunk) = reader.next_chunk(1)? {
             if let Some(record) = chunk.records().find(|record| !header.precedes_header(record)) {
-                let location = format!("{}:{}", path.display(), chunk.line(0));
+                let location = format!("{path}:{}", chunk.line(0));
                 return Ok(header.check(record, &self.columns)?.map(|message| DecodeWarning { message, location }));
             }
         }

@@ -248,15 +248,16 @@ impl<R: Read + Seek> Blocks<R> {
 
     fn failed(&self, block: u64, error: &io::Error) -> Error {
         let what = if block == 0 { "the Avro file header".to_owned() } else { format!("the block at byte {block}") };
+        let is_of_storage = error.get_ref().is_some_and(|inner| inner.is::<Error>());
         match error.kind() {
-            io::ErrorKind::InvalidData | io::ErrorKind::Other => {
+            io::ErrorKind::InvalidData | io::ErrorKind::Other if !is_of_storage => {
                 Error::new(Code::MalformedRecord, format!("{what} is damaged")).with_detail(error.to_string())
             }
             io::ErrorKind::UnexpectedEof => {
                 Error::new(Code::MalformedRecord, format!("unexpected end of file in {what}"))
                     .with_hint("The file was not completely written or copied.")
             }
-            _ => Error::io(format!("cannot read {what}"), error),
+            _ => weir_storage::io_error(format!("cannot read {what}"), error),
         }
     }
 

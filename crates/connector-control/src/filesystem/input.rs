@@ -1,65 +1,64 @@
 //! Opens input files, decompressing them and converting text to UTF-8. Compression and encoding are detected from the
 //! first bytes, because file names are unreliable.
 
-use std::fs::File;
-use std::io::{self, Cursor, Read, Seek, SeekFrom};
-use std::path::Path;
+use std::io::{self, Cursor, Read};
 
 use bzip2::read::MultiBzDecoder;
 use flate2::read::MultiGzDecoder;
+use weir_storage::{FileReader, Location, io_error};
 use weir_types::{Code, Error, Result};
 
 /// The number of leading bytes needed to detect any known file type.
 const SIGNATURE_BYTES: usize = 10;
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// The byte order mark of UTF-8.
+pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const READ_BYTES: usize = 64 << 10;
 
-pub(super) type Input = Box<dyn Read>;
+/// The contents of a file.
+pub type Input = Box<dyn Read>;
 
 /// Opens a text file as a decompressed UTF-8 stream.
 ///
 /// # Errors
-/// `NOT_FOUND` if the file does not exist; `IO` if it cannot be read; `UNSUPPORTED` for an unsupported compression or
-/// encoding.
-pub(super) fn open(path: &Path) -> Result<Input> {
-    text(unpacked(path)?, path)
+/// `IO` if it cannot be read; `UNSUPPORTED` for an unsupported compression or encoding.
+pub fn open(file: FileReader) -> Result<Input> {
+    let path = file.location().clone();
+    text(unpacked(file)?, &path)
 }
 
-/// Opens a file without decompressing or transcoding it.
-///
-/// # Errors
-/// `NOT_FOUND` if the file does not exist; `IO` if it cannot be read.
-pub(super) fn file(path: &Path) -> Result<File> {
-    File::open(path).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => Error::new(Code::NotFound, format!("file {} does not exist", path.display()))
-            .with_hint("It existed when the job was created. Every TaskManager must see it under the same path."),
-        _ => Error::io(format!("cannot open {}", path.display()), &error),
-    })
+/// Returns whether a text file can be read from the middle: it is uncompressed UTF-8, and its first line ends with LF.
+pub(super) fn is_divisible(file: &FileReader) -> Result<bool> {
+    let head = file.read_range(0..READ_BYTES as u64)?;
+    let Some(end) = head.iter().position(|byte| matches!(byte, b'\n' | b'\r')) else { return Ok(false) };
+    let ends_with_feed = matches!(head[end..], [b'\n', ..] | [b'\r', b'\n', ..]);
+    let is_utf8 = std::str::from_utf8(&head).err().is_none_or(|error| error.error_len().is_none());
+    Ok(ends_with_feed && is_utf8 && !head.contains(&0))
 }
 
 /// Opens a file, and decompresses it if necessary.
 ///
 /// # Errors
 /// See [`open`].
-pub(super) fn unpacked(path: &Path) -> Result<Input> {
-    let failed = |error: io::Error| Error::io(format!("cannot open {}", path.display()), &error);
-    let (signature, input) = begin(Box::new(file(path)?)).map_err(failed)?;
+pub fn unpacked(file: FileReader) -> Result<Input> {
+    let path = file.location();
+    let failed = |error: io::Error| io_error(format!("cannot open {path}"), &error);
+    let (signature, input) = begin(file.starting_at(0).into_stream().map_err(failed)?).map_err(failed)?;
     Ok(match signature.as_slice() {
         [0x1f, 0x8b, 8, ..] => Box::new(MultiGzDecoder::new(input)),
         [b'B', b'Z', b'h', b'1'..=b'9', 0x31, 0x41, 0x59, 0x26, 0x53, 0x59] => Box::new(MultiBzDecoder::new(input)),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+            Box::new(zstd::Decoder::new(input).map_err(failed)?)
+        }
         // An empty bzip2 stream.
         [b'B', b'Z', b'h', b'1'..=b'9', 0x17, 0x72, 0x45, 0x38, 0x50, 0x90] => Box::new(MultiBzDecoder::new(input)),
-        [b'P', b'A', b'R', b'1', ..] if has_parquet_footer(file(path)?).map_err(failed)? => {
-            return Err(Error::new(Code::Unsupported, format!("file {} is in Parquet format", path.display()))
+        [b'P', b'A', b'R', b'1', ..] if has_parquet_footer(&file)? => {
+            return Err(Error::new(Code::Unsupported, format!("file {path} is in Parquet format"))
                 .with_hint("Set 'format' = 'parquet'."));
         }
         signature => match packed(signature) {
             Some(kind) => {
-                return Err(Error::new(
-                    Code::Unsupported,
-                    format!("file {} is compressed with {kind}", path.display()),
-                )
-                .with_hint("Decompress it, or recompress it with gzip or bzip2."));
+                return Err(Error::new(Code::Unsupported, format!("file {path} is compressed with {kind}"))
+                    .with_hint("Decompress it, or recompress it with gzip, bzip2 or zstd."));
             }
             None => input,
         },
@@ -68,19 +67,17 @@ pub(super) fn unpacked(path: &Path) -> Result<Input> {
 
 /// Returns whether a file ends with a plausible Parquet footer length and `PAR1`. The leading magic bytes are not
 /// enough, because a text file can start with the same letters.
-fn has_parquet_footer(mut file: File) -> io::Result<bool> {
-    let mut trailer = [[0; 4]; 2];
-    let Some(start) = file.metadata()?.len().checked_sub(size_of_val(&trailer) as u64) else { return Ok(false) };
-    file.seek(SeekFrom::Start(start))?;
-    file.read_exact(trailer.as_flattened_mut())?;
-    let [length, magic] = trailer;
-    Ok(magic == *b"PAR1" && u64::from(u32::from_le_bytes(length)) < start)
+fn has_parquet_footer(file: &FileReader) -> Result<bool> {
+    let start = file.info().bytes.saturating_sub(8);
+    let trailer = file.read_range(start..start + 8)?;
+    Ok(trailer
+        .split_first_chunk()
+        .is_some_and(|(length, magic)| magic == b"PAR1" && u64::from(u32::from_le_bytes(*length)) < start))
 }
 
 /// Returns the name of the unsupported compression format that `signature` indicates, if any.
 fn packed(signature: &[u8]) -> Option<&'static str> {
-    const KINDS: [(&[u8], &str); 3] =
-        [(b"PK\x03\x04", "zip (it may be an Excel workbook)"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ\0", "xz")];
+    const KINDS: [(&[u8], &str); 2] = [(b"PK\x03\x04", "zip (it may be an Excel workbook)"), (b"\xfd7zXZ\0", "xz")];
     KINDS.iter().find(|(begin, _)| signature.starts_with(begin)).map(|(_, kind)| *kind)
 }
 
@@ -92,7 +89,7 @@ fn begin(mut input: Input) -> io::Result<(Vec<u8>, Input)> {
 }
 
 /// Converts the input to UTF-8 and strips its byte order mark.
-fn text(input: Input, path: &Path) -> Result<Input> {
+fn text(input: Input, path: &Location) -> Result<Input> {
     // Defer a read error, so that it is reported with a line number.
     let mut first = Vec::with_capacity(SIGNATURE_BYTES);
     let mut input = input;
@@ -100,7 +97,7 @@ fn text(input: Input, path: &Path) -> Result<Input> {
     let failure = begun.err().map(|error| Failing(Some(error)));
     let (marked, encoding) = match first.as_slice() {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
-            return Err(Error::new(Code::Unsupported, format!("file {} is in UTF-32", path.display()))
+            return Err(Error::new(Code::Unsupported, format!("file {path} is in UTF-32"))
                 .with_hint("Save it in UTF-8, for example with `iconv -f UTF-32 -t UTF-8`."));
         }
         [0xff, 0xfe, ..] => (2, Some(u16::from_le_bytes as fn([u8; 2]) -> u16)),
@@ -178,7 +175,9 @@ mod tests {
         let path = directory.path().join("x");
         std::fs::write(&path, bytes).unwrap();
         let mut text = String::new();
-        open(&path)?.read_to_string(&mut text).map_err(|error| Error::io("cannot read", &error))?;
+        open(weir_storage::Storage::local().open(&path.into())?)?
+            .read_to_string(&mut text)
+            .map_err(|error| Error::io("cannot read", &error))?;
         Ok(text)
     }
 
@@ -214,7 +213,7 @@ mod tests {
         for text in ["PAR1", "PAR1,17\nAMS2,4\n", "PAR1,AMS2\nAMS2,PAR1"] {
             assert_eq!(read(text.as_bytes()).unwrap(), text);
         }
-        let error = read(include_bytes!("../../testdata/formats/pyarrow.parquet")).unwrap_err();
+        let error = read(b"PAR1footer\x06\0\0\0PAR1").unwrap_err();
         assert_eq!(error.hint.as_deref(), Some("Set 'format' = 'parquet'."));
     }
 
@@ -227,6 +226,7 @@ mod tests {
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
         gzip.write_all(b"a,b").unwrap();
         assert_eq!(read(&gzip.finish().unwrap()).unwrap(), "a,b");
+        assert_eq!(read(&zstd::encode_all(&b"a,b"[..], 1).unwrap()).unwrap(), "a,b");
         assert_eq!(read(b"BZh was here").unwrap(), "BZh was here");
         let error = read(b"PK\x03\x04....").unwrap_err();
         assert!(
