@@ -14,8 +14,8 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
 use crate::formats::{
-    AVRO_CONFLUENT, AVRO_FILES, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, MAXWELL, NAMES, OGG, PARQUET, PROTOBUF, RAW,
-    UPSERTS,
+    AVRO_CONFLUENT, AVRO_FILES, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, JSON_MULTI_LINE, MAXWELL, NAMES, OGG,
+    PARQUET, PROTOBUF, RAW, UPSERTS,
 };
 
 /// The connector that reads and writes files in a directory.
@@ -410,6 +410,9 @@ pub fn parts(file: SplitPosition, bytes: u64) -> Vec<SplitPosition> {
 pub fn text_split_bytes(table: &ConnectorSpec) -> Option<u64> {
     // Splits count towards a limit for the lifetime of a job, which a monitored directory must not reach sooner.
     if !matches!(table.text("format"), Some("csv" | "json")) || monitor_interval(table).is_some() {
+        return None;
+    }
+    if table.boolean(JSON_MULTI_LINE, false).ok()? {
         return None;
     }
     table.size(SPLIT_SIZE, PART_BYTES).ok().filter(|bytes| *bytes > 0)

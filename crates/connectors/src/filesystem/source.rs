@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 use weir_connector_control::filesystem::listing::TableFiles;
 use weir_connector_kinds::filesystem as kind;
+use weir_connector_kinds::formats::JSON_MULTI_LINE;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
@@ -197,7 +198,8 @@ impl FilesystemSource {
                         let names = columns.fields().iter().map(|field| field.name().clone()).collect();
                         // Create a new decoder if the previous one was lost with the thread of a deleted file.
                         let decoder = lent.map_or_else(|| format::file_decoder(&connector, columns, &io), Ok)?;
-                        let mut texts = Texts { framing, header, columns: names, decoder };
+                        let is_multi_line = connector.boolean(JSON_MULTI_LINE, false)?;
+                        let mut texts = Texts { framing, is_multi_line, header, columns: names, decoder };
                         texts.read(file, range.as_ref(), position, &batch_size, take_rows)?;
                         let _cancelled = sender.blocking_send(Ok(Read::Decoder(Box::new(texts.decoder))));
                         Ok(())

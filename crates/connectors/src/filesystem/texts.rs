@@ -4,6 +4,7 @@ use std::io::Read;
 use std::ops::Range;
 
 use weir_connector_control::filesystem::input;
+use weir_connector_control::object_lines::ObjectLines;
 use weir_dataflow::batch_size::BatchSize;
 use weir_storage::{FileReader, Location, io_error};
 use weir_types::Result;
@@ -19,6 +20,8 @@ const VALUES_MAX: usize = 1 << 20;
 /// The reader and decoder of a line-based file.
 pub(super) struct Texts {
     pub(super) framing: Framing,
+    /// Whether the file has JSON objects that are not on lines of their own.
+    pub(super) is_multi_line: bool,
     /// Present if the file begins with a header.
     pub(super) header: Option<HeaderCheck>,
     /// The names of the table's columns.
@@ -43,7 +46,7 @@ impl Texts {
         let path = file.location();
         let in_file = |error| in_file(path, error);
         let (mut reader, start) = match range {
-            None => (RecordReader::new(input::open(file.clone())?, self.framing, 0), 0),
+            None => (RecordReader::new(self.open_whole(file)?, self.framing, 0), 0),
             Some(range) => ranges::open(file, self.framing, range)
                 .map_err(|error| io_error(format!("could not read {path}"), &error))?,
         };
@@ -81,6 +84,11 @@ impl Texts {
                 return Ok(());
             }
         }
+    }
+
+    fn open_whole(&self, file: &FileReader) -> Result<Box<dyn Read>> {
+        let text = input::open(file.clone())?;
+        Ok(if self.is_multi_line { Box::new(ObjectLines::new(text)) } else { text })
     }
 
     /// Reads and checks the header, if the file has one. Returns a warning about it.
