@@ -90,7 +90,7 @@ pub(crate) enum Request {
     CancelSnapshot(pb::SnapshotRequest, Answer<pb::Snapshot>),
     Progress(String, Answer<pb::SnapshotProgress>),
     SetQuota(pb::SetQuotaRequest, Answer<pb::SetQuotaReply>),
-    Quotas(pb::ListQuotasRequest, Answer<pb::ListQuotasReply>),
+    Quotas(pb::ListQuotasRequest, std::sync::Arc<weir_access::Caller>, Answer<pb::ListQuotasReply>),
     Explain(pb::SnapshotRequest, Answer<pb::SnapshotExplanation>),
     Verify(pb::SnapshotRequest, Answer<pb::VerifySnapshotReply>),
     Delete(pb::DeleteSnapshotRequest, Answer<pb::DeleteSnapshotReply>),

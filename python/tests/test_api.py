@@ -25,12 +25,13 @@ def test_every_route_requires_a_login_and_its_documented_role():
 
 
 def test_other_namespaces_are_invisible(savepoint):
-    bob = connect(new_token("bob", "developer:bank"))
-    assert [bob.request("GET", path)["total"] for path in ("jobs", "snapshots", "streams", "groups")] == [0] * 4
+    ben = connect(new_token("ben", "developer:bank"))
+    assert [ben.request("GET", path)["total"] for path in ("jobs", "snapshots", "streams", "groups")] == [0] * 4
+    assert ben.request("GET", "quotas") == {"items": [], "total": 0}
     with raises("NOT_FOUND"):
-        bob.job(savepoint.job)
+        ben.job(savepoint.job)
     with raises("NOT_FOUND"):
-        bob.query_snapshot(savepoint, "SELECT 1")
+        ben.query_snapshot(savepoint, "SELECT 1")
 
 
 def test_a_viewer_can_neither_read_nor_write_data(savepoint):

@@ -58,7 +58,7 @@ async fn set(global: &Global, args: SetArgs) -> Result<()> {
 }
 
 async fn show(global: &Global, level: &QuotaLevel) -> Result<()> {
-    let request = pb::ListQuotasRequest { level: Some(level.to_string()), namespace: None };
+    let request = pb::ListQuotasRequest { level: Some(level.to_string()), namespace: None, ..Default::default() };
     let reply =
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.list_quotas(request).await })
             .await?;
@@ -91,7 +91,7 @@ async fn show(global: &Global, level: &QuotaLevel) -> Result<()> {
 }
 
 async fn list(global: &Global, namespace: Option<String>) -> Result<()> {
-    let request = pb::ListQuotasRequest { level: None, namespace };
+    let request = pb::ListQuotasRequest { level: None, namespace, ..Default::default() };
     let reply =
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.list_quotas(request).await })
             .await?;

@@ -44,9 +44,8 @@ impl Authorizer {
         call_context: &CallContext,
         request: pb::ListQuotasRequest,
     ) -> Result<pb::ListQuotasReply> {
-        let mut reply = self.ask(call_context, request, Asked::Quotas).await?;
-        reply.quotas.retain(|quota| sees(call_context, &quota.level));
-        Ok(reply)
+        let caller = call_context.caller.clone();
+        self.ask(call_context, request, |request, answer| Asked::Quotas(request, caller, answer)).await
     }
 
     pub(crate) async fn policies(

@@ -30,7 +30,7 @@ use crate::event::{Answer, Event, Request as Asked};
 use crate::handle::{LeaderHandle, gone};
 use crate::rpc::ask;
 use keys::Keys;
-pub(crate) use requests::{Made, Request};
+pub(crate) use requests::{Made, Request, sees_level};
 pub(crate) use scope::AccessScope;
 use store::Telling;
 

@@ -243,7 +243,7 @@ impl AccessCheck<'_> {
 }
 
 /// Returns whether the caller may see the quota or policy of `level`.
-pub(super) fn sees_level(caller: &Caller, level: &QuotaLevel) -> bool {
+pub(crate) fn sees_level(caller: &Caller, level: &QuotaLevel) -> bool {
     match level {
         QuotaLevel::Owner(owner) if caller.is_owner(owner) => true,
         level => level.namespace().map_or(caller.rights.is_admin(), |namespace| caller.rights.sees(namespace)),

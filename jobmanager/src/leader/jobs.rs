@@ -63,7 +63,7 @@ impl Leader {
             }
             Request::Progress(request, to) => answer(to, self.request_view(&request)),
             Request::SetQuota(request, to) => self.set_quota(request, to),
-            Request::Quotas(request, to) => self.list_quotas(request, to),
+            Request::Quotas(request, caller, to) => self.list_quotas(request, caller, to),
             Request::Verify(wanted, to) => self.verify(&wanted, to),
             Request::Delete(request, to) => self.delete(request, to),
             Request::Import(request, to) => self.import(request, to),

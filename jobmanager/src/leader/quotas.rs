@@ -1,5 +1,8 @@
 //! Handles client requests to set and list quotas.
 
+use std::sync::Arc;
+
+use weir_access::Caller;
 use weir_coordination::metadata::{Command, Reply, SnapshotEntry, State, Usage};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::ids::{NAME_BYTES_MAX, check_length};
@@ -9,6 +12,7 @@ use weir_types::{Error, Result};
 
 use super::store_quotas::StoreUsage;
 use super::{Leader, Then, answer};
+use crate::access::sees_level;
 use crate::cluster::metadata::now;
 use crate::event::{Answer, Event};
 
@@ -46,8 +50,13 @@ impl Leader {
         self.answer_with_usage(to, move |state, streams| reply.map(|_| quota_reply(state, streams, &level, None)));
     }
 
-    pub(super) fn list_quotas(&self, request: pb::ListQuotasRequest, to: Answer<pb::ListQuotasReply>) {
-        self.answer_with_usage(to, move |state, streams| quotas_view(state, streams, &request));
+    pub(super) fn list_quotas(
+        &self,
+        request: pb::ListQuotasRequest,
+        caller: Arc<Caller>,
+        to: Answer<pb::ListQuotasReply>,
+    ) {
+        self.answer_with_usage(to, move |state, streams| quotas_view(state, streams, &request, &caller));
     }
 
     /// Responds with `view` once the stream store has received the current limits and reported its usage, or has failed
@@ -109,17 +118,24 @@ fn quotas_view(
     state: &State,
     streams: Option<&StoreUsage>,
     request: &pb::ListQuotasRequest,
+    caller: &Caller,
 ) -> Result<pb::ListQuotasReply> {
     let view = |level: &QuotaLevel| quota(&usage(state, streams, level), &state.consumers(level, CONSUMERS_MAX));
     if let Some(level) = &request.level {
-        return Ok(pb::ListQuotasReply { quotas: vec![view(&state.find_level(level)?)] });
+        return Ok(pb::ListQuotasReply { quotas: vec![view(&state.find_level(level)?)], total: 1 });
     }
     let mut levels = state.quota_levels();
     levels.extend(streams.into_iter().flat_map(StoreUsage::keys).cloned());
     if let Some(namespace) = request.namespace.as_deref() {
         levels.retain(|level| level.namespace() == Some(namespace));
     }
-    Ok(pb::ListQuotasReply { quotas: levels.iter().map(view).collect() })
+    levels.retain(|level| sees_level(caller, level));
+    if request.limited {
+        levels.retain(|level| state.quotas.limits(level) != QuotaLimits::default());
+    }
+    // Select the page first, because the usage of each level requires a scan of all jobs and snapshots.
+    let page = levels.iter().skip(request.skip as usize).take(request.limit.unwrap_or(u32::MAX) as usize);
+    Ok(pb::ListQuotasReply { quotas: page.map(view).collect(), total: levels.len() as u64 })
 }
 
 /// Returns the usage of a level, including that of its streams if the store has reported it.

@@ -24,18 +24,23 @@ pub(super) fn register(routes: &mut Routes) {
 }
 
 list_parameters! {
-    struct LevelFilter {
+    struct QuotaFilter {
         /// Lists only this level.
         level: Option<String>,
         /// Lists only this namespace and its jobs.
         namespace: Option<String>,
+        /// Lists only levels that have a limit.
+        #[serde(default)]
+        limited: bool,
     }
 }
 
-async fn list_quotas(call: ApiCall, filter: LevelFilter, _: Empty) -> Result<Page<Quota>> {
+async fn list_quotas(call: ApiCall, filter: QuotaFilter, _: Empty) -> Result<Page<Quota>> {
     let range = filter.range()?;
-    let reply = rpc!(call.list_quotas(pb::ListQuotasRequest { level: filter.level, namespace: filter.namespace }))?;
-    Ok(range.select(reply.quotas.iter()))
+    let QuotaFilter { level, namespace, limited, .. } = filter;
+    let request = pb::ListQuotasRequest { level, namespace, limited, skip: range.offset, limit: Some(range.limit) };
+    let reply = rpc!(call.list_quotas(request))?;
+    Ok(Page { items: weir_views::list(&reply.quotas), total: reply.total })
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -85,7 +90,16 @@ async fn remove_quota(call: ApiCall, _: Empty, _: Empty) -> Result<Json<QuotaUpd
     Ok(Json(QuotaUpdate::from((&rpc!(call.set_quota(request))?, false))))
 }
 
-async fn list_policies(call: ApiCall, filter: LevelFilter, _: Empty) -> Result<Page<Policy>> {
+list_parameters! {
+    struct PolicyFilter {
+        /// Lists only this level.
+        level: Option<String>,
+        /// Lists only this namespace and its jobs.
+        namespace: Option<String>,
+    }
+}
+
+async fn list_policies(call: ApiCall, filter: PolicyFilter, _: Empty) -> Result<Page<Policy>> {
     let range = filter.range()?;
     let reply = rpc!(call.list_policies(pb::ListPoliciesRequest { level: filter.level, namespace: filter.namespace }))?;
     Ok(range.select(reply.policies.iter()))

@@ -115,12 +115,13 @@ async fn run(call: ApiCall, namespace: Option<String>, action: Action) -> Result
 
 async fn locate(call: &ApiCall, snapshot: String, namespace: Option<String>) -> Result<SnapshotLocation> {
     let request = pb::SnapshotRequest { snapshot, namespace, ..Default::default() };
-    let pb::Snapshot { id, state, directory, .. } = rpc!(call.open_snapshot(request))?;
+    let pb::Snapshot { id, state, directory, origin, .. } = rpc!(call.open_snapshot(request))?;
     if matches!(state.as_str(), "QUEUED" | "IN_PROGRESS" | "FAILED" | "DELETING") {
         return Err(Error::new(
             Code::FailedPrecondition,
             format!("snapshot {id} cannot be read, because it is {state}"),
         ));
     }
-    Ok(SnapshotLocation { id, directory })
+    // The manifest of an imported snapshot keeps its original id.
+    Ok(SnapshotLocation { id: origin.map_or(id, |origin| origin.snapshot), directory })
 }
