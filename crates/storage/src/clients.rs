@@ -130,8 +130,8 @@ impl ClientKey {
             MicrosoftAzureBuilder::from_env()
         } else {
             let credential = match (&config.azure_account_key, &config.azure_sas_token) {
-                (Some(key), _) => AzureAccessKey::try_new(key).map(AzureCredential::AccessKey),
-                (None, Some(token)) => split_sas(token).map(AzureCredential::SASToken),
+                (Some(key), _) => AzureAccessKey::try_new(key).map(AzureCredential::AccessKey).map_err(drop),
+                (None, Some(token)) => split_sas(token).map(AzureCredential::SASToken).map_err(drop),
                 (None, None) => Ok(AzureCredential::SASToken(Vec::new())),
             };
             let credential = credential.map_err(|_| self.invalid("the account key or the SAS token is malformed"))?;
