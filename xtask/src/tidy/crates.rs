@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 31] = [
+const MAY_LINK: [(&str, &[&str]); 32] = [
     ("weir-types", &[]),
     ("weir-durable", &["weir-types"]),
     ("weir-connector-kinds", &["weir-types"]),
@@ -21,13 +21,14 @@ const MAY_LINK: [(&str, &[&str]); 31] = [
     ("weir-stored", &["weir-types"]),
     ("weir-functions", &["weir-types", "weir-stored"]),
     ("weir-net", &["weir-types"]),
+    ("weir-storage", &["weir-types", "weir-durable", "weir-net"]),
     ("weir-service", &["weir-types", "weir-net"]),
     ("weir-testkit", &["weir-types"]),
     ("weir-simulation", &[]),
     ("weir-proto", &["weir-types", "weir-net", "weir-connector-kinds", "weir-coordination", "weir-stored"]),
     ("weir-access", &["weir-types", "weir-net", "weir-proto", "weir-service"]),
     ("weir-sql", &["weir-types", "weir-connector-kinds", "weir-functions"]),
-    ("weir-state", &["weir-types", "weir-durable", "weir-functions"]),
+    ("weir-state", &["weir-types", "weir-storage", "weir-durable", "weir-functions"]),
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
     ("weir-views", &["weir-types", "weir-proto", "weir-state"]),
     ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
@@ -41,6 +42,7 @@ const MAY_LINK: [(&str, &[&str]); 31] = [
         "weir-connector-control",
         &[
             "weir-types",
+            "weir-storage",
             "weir-net",
             "weir-connector-kinds",
             "weir-coordination",
@@ -53,6 +55,7 @@ const MAY_LINK: [(&str, &[&str]); 31] = [
         "weir-connectors",
         &[
             "weir-types",
+            "weir-storage",
             "weir-net",
             "weir-connector-kinds",
             "weir-connector-control",
@@ -67,6 +70,7 @@ const MAY_LINK: [(&str, &[&str]); 31] = [
         "weir-jobmanager",
         &[
             "weir-types",
+            "weir-storage",
             "weir-access",
             "weir-net",
             "weir-proto",
@@ -88,6 +92,7 @@ const MAY_LINK: [(&str, &[&str]); 31] = [
         "weir-taskmanager",
         &[
             "weir-types",
+            "weir-storage",
             "weir-net",
             "weir-proto",
             "weir-service",
@@ -145,7 +150,7 @@ const MAY_LINK: [(&str, &[&str]); 31] = [
     ),
     (
         "weir-integration-tests",
-        &["weir-types", "weir-net", "weir-proto", "weir-service", "weir-kafka-client", "weir-testkit"],
+        &["weir-types", "weir-storage", "weir-net", "weir-proto", "weir-service", "weir-kafka-client", "weir-testkit"],
     ),
     ("xtask", &[]),
 ];

@@ -64,6 +64,8 @@ impl TableFiles {
         self.bounds.check_location(&self.root)?;
         if self.glob.is_empty() {
             match self.storage.stat(&self.root) {
+                // Opening a device or a named pipe could block forever.
+                Ok(Some(_)) if self.root.as_local().is_some_and(|root| !root.is_file()) => {}
                 // Some stores represent a directory by an empty object.
                 Ok(Some(file)) if file.bytes > 0 || !self.storage.is_directory(&self.root)? => return Ok(vec![file]),
                 // The permission may cover only the objects below the root.

@@ -1,6 +1,5 @@
 //! Loads the footer of a Parquet file, checks its row counts, and decides the Arrow types in which its columns are read.
 
-use std::fs::File;
 use std::slice::Iter;
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::basic::{LogicalType, Type};
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{FileMetaData, ParquetMetaData, ParquetMetaDataReader, RowGroupMetaData};
+use parquet::file::reader::ChunkReader;
 use parquet::schema::types::ColumnDescPtr;
 
 use super::{fit, footer_limits};
@@ -17,7 +17,7 @@ use super::{fit, footer_limits};
 pub(super) const UUID_KEY: &str = "weir.uuid";
 
 /// Loads the footer, using Parquet's own types and ignoring the writer's Arrow schema.
-pub(super) fn load(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
+pub(super) fn load(file: &impl ChunkReader) -> Result<ArrowReaderMetadata, ParquetError> {
     footer_limits::check(file)?;
     let footer = with_checked_row_count(ParquetMetaDataReader::new().parse_and_finish(file)?)?;
     with_types(Arc::new(footer), &Fields::empty())
@@ -32,7 +32,8 @@ pub(super) fn with_nanoseconds(
     with_types(Arc::clone(loaded.metadata()), wanted)
 }
 
-fn with_types(footer: Arc<ParquetMetaData>, wanted: &Fields) -> Result<ArrowReaderMetadata, ParquetError> {
+/// Decides the Arrow types of a footer that has been checked.
+pub(super) fn with_types(footer: Arc<ParquetMetaData>, wanted: &Fields) -> Result<ArrowReaderMetadata, ParquetError> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let plain = ArrowReaderMetadata::try_new(Arc::clone(&footer), options.clone())?;
     let mut leaves = plain.parquet_schema().columns().iter();

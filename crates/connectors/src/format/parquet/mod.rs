@@ -9,10 +9,12 @@ mod expansion;
 mod fit;
 mod footer;
 mod footer_limits;
+mod input;
 #[cfg(test)]
 mod limit_tests;
 mod page_header;
 mod page_limits;
+pub(crate) mod pruning;
 pub(crate) mod read;
 #[cfg(test)]
 mod tests;

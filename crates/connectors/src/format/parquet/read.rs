@@ -1,6 +1,5 @@
 //! Reads a table's columns from a Parquet file, starting at any row.
 
-use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -9,19 +8,23 @@ use arrow_schema::{FieldRef, Fields, Schema, SchemaRef};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::errors::ParquetError;
+use weir_storage::{FileReader, io_error};
 use weir_types::{Code, Error, Result};
 
 use super::batches::Batches;
+use super::input::ParquetInput;
+use super::pruning::{RowGroupFilter, SkippedRows};
 use super::{calendar, fit, footer};
 use crate::format::DecodeError;
 
 /// A blocking reader of one Parquet file.
 pub(crate) struct Reader {
-    batches: Batches<File>,
+    batches: Batches<ParquetInput>,
+    skipped: SkippedRows,
     wanted: SchemaRef,
-    /// The index of the next row.
+    /// The index of the next row among those that are not skipped.
     position: u64,
-    /// The row count declared in the footer.
+    /// The row count declared in the footer, without the skipped rows.
     row_count: u64,
     /// The wanted columns and nested fields that the file lacks.
     missing: Vec<String>,
@@ -29,13 +32,32 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
+    #[cfg(test)]
+    pub(crate) fn open(file: std::fs::File, wanted: SchemaRef, skip: u64, rows_max: usize) -> Result<Self> {
+        Self::open_filtered(
+            &FileReader::from_file(file, "test".as_ref())?,
+            wanted,
+            &RowGroupFilter::default(),
+            skip,
+            rows_max,
+        )
+    }
+
     /// Opens a reader of the `wanted` columns that skips the first `skip` rows and returns at most `rows_max` rows per
     /// batch.
     ///
     /// # Errors
     /// `MALFORMED_RECORD` if the file is not valid Parquet.
-    pub(crate) fn open(file: File, wanted: SchemaRef, skip: u64, rows_max: usize) -> Result<Self> {
-        let coarse = guarded(|| footer::load(&file))?;
+    pub(crate) fn open_filtered(
+        file: &FileReader,
+        wanted: SchemaRef,
+        filter: &RowGroupFilter,
+        skip: u64,
+        rows_max: usize,
+    ) -> Result<Self> {
+        let file = ParquetInput::new(file)?;
+        let (kept, skipped) = guarded(|| Ok(filter.apply(&footer::load(&file)?)))?;
+        let coarse = guarded(|| footer::with_types(kept, &Fields::empty()))?;
         let precise = guarded(|| footer::with_nanoseconds(&coarse, wanted.fields()))?;
         let has_nanoseconds = |field: &&FieldRef| {
             let place = fit::place(coarse.schema().fields(), field.name());
@@ -44,30 +66,45 @@ impl Reader {
         let unchecked: Fields = wanted.fields().iter().filter(has_nanoseconds).cloned().collect();
         if !unchecked.is_empty() {
             // A first pass in microseconds fails on the timestamps that nanoseconds cannot hold.
-            let copy = file.try_clone().map_err(|error| Error::io("could not read the file", &error))?;
-            let mut first_pass = Self::with_metadata(copy, coarse, Arc::new(Schema::new(unchecked)), skip, rows_max)?;
+            let mut first_pass = Self::with_metadata(
+                file.clone(),
+                coarse,
+                skipped.clone(),
+                Arc::new(Schema::new(unchecked)),
+                skip,
+                rows_max,
+            )?;
             while first_pass.next()?.is_some() {}
         }
-        Self::with_metadata(file, precise, wanted, skip, rows_max)
+        Self::with_metadata(file, precise, skipped, wanted, skip, rows_max)
     }
 
     fn with_metadata(
-        file: File,
+        file: ParquetInput,
         metadata: ArrowReaderMetadata,
+        skipped: SkippedRows,
         wanted: SchemaRef,
         skip: u64,
         rows_max: usize,
     ) -> Result<Self> {
         let missing = fit::missing_fields(metadata.schema().fields(), wanted.fields());
-        let row_count = metadata.metadata().file_metadata().num_rows().unsigned_abs();
+        let groups = metadata.metadata().row_groups();
+        let row_count = groups.iter().map(|group| group.num_rows().unsigned_abs()).sum();
+        let position = skipped.kept_before(skip);
         let has_legacy_calendar = calendar::is_legacy(metadata.metadata().file_metadata());
         let batches = guarded(|| {
             let places =
                 wanted.fields().iter().filter_map(|field| fit::place(metadata.schema().fields(), field.name()));
             let columns = ProjectionMask::roots(metadata.parquet_schema(), places);
-            Batches::new(Arc::new(file), &metadata, columns, skip, rows_max)
+            file.select(groups, &columns);
+            Batches::new(Arc::new(file), &metadata, columns, position, rows_max)
         })?;
-        Ok(Self { batches, wanted, position: skip, row_count, missing, has_legacy_calendar })
+        Ok(Self { batches, skipped, wanted, position, row_count, missing, has_legacy_calendar })
+    }
+
+    /// Returns the position in the file at which to resume if the last `unused` rows that were returned are still needed.
+    pub(crate) fn position_before(&self, unused: usize) -> u64 {
+        self.skipped.position_after(self.position - unused as u64)
     }
 
     /// Returns the requested columns and nested fields that the file lacks. They are read as NULL.
@@ -95,13 +132,16 @@ impl Reader {
             read => Ok(read),
         })?;
         let Some(read) = read else { return Ok(None) };
-        let first = self.position + 1;
+        let first = self.skipped.position_after(self.position + 1);
         let count = read.num_rows();
         self.position += count as u64;
         self.fitted(read).map(Some).map_err(|flaw| {
-            Error::new(Code::MalformedRecord, format!("rows {first} to {} do not fit the table", self.position))
-                .with_detail(flaw.to_string())
-                .with_hint("Correct the table's columns.")
+            Error::new(
+                Code::MalformedRecord,
+                format!("rows {first} to {} do not fit the table", self.position_before(0)),
+            )
+            .with_detail(flaw.to_string())
+            .with_hint("Correct the table's columns.")
         })
     }
 
@@ -120,7 +160,9 @@ fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> Result<T> {
     let why = match catch_unwind(AssertUnwindSafe(read)) {
         Ok(Ok(read)) => return Ok(read),
         Ok(Err(ParquetError::External(error))) => match error.downcast::<std::io::Error>() {
-            Ok(error) if error.raw_os_error().is_some() => return Err(Error::io("could not read the file", &error)),
+            Ok(error) if error.raw_os_error().is_some() || error.get_ref().is_some_and(|inner| inner.is::<Error>()) => {
+                return Err(io_error("could not read the file", &error));
+            }
             Ok(error) => error.to_string(),
             Err(error) => match error.downcast::<Error>() {
                 Ok(explained) => return Err(*explained),
