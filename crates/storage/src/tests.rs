@@ -1,1 +1,203 @@
-//! Tests.
+//! Tests the same behaviour on a directory, MinIO and Azurite, and that the faults of object stores lose nothing.
+
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::time::{Duration, Instant};
+
+use metrics_exporter_prometheus::PrometheusBuilder;
+use weir_net::outbound::HostPolicy;
+use weir_testkit::object_store::{Fault, ObjectServer};
+use weir_types::Code;
+use weir_types::location::Provider;
+
+use super::*;
+use crate::upload::{PART_BYTES, Upload};
+
+fn start(server: fn() -> std::io::Result<ObjectServer>) -> Option<(ObjectServer, Storage, Location)> {
+    let server = ObjectServer::is_installed().then(server)?.unwrap();
+    let storage = Storage::from_settings(server.settings(), HostPolicy::default());
+    let root = server.url("t").parse().unwrap();
+    Some((server, storage, root))
+}
+
+fn names(files: Vec<FileInfo>) -> Vec<String> {
+    files.into_iter().map(|file| file.name).collect()
+}
+
+/// Returns data of three parts, no two of which are equal.
+fn large_data() -> Vec<u8> {
+    Vec::from_iter(0..251).repeat(2 * PART_BYTES / 250)
+}
+
+fn check_contract(storage: &Storage, root: &Location) {
+    let file = root.join("d=a%3A b+ä/f");
+    assert_eq!(storage.list(root).unwrap(), Listing::default());
+    assert_eq!(storage.read(&file).unwrap_err().code, Code::NotFound);
+    storage.delete(&file).unwrap();
+    storage.probe(root).unwrap();
+    assert_eq!(storage.put_if_absent(&file, b"abcdef").unwrap(), Created::New);
+    assert_eq!(storage.put_if_absent(&file, b"abcdef").unwrap(), Created::Exists);
+    for (range, expected) in [(1..3, "bc"), (4..99, "ef"), (6..9, ""), (7..9, ""), (2..2, "")] {
+        assert_eq!(storage.read_range_with_size(&file, range).unwrap(), (expected.into(), 6));
+    }
+    storage.touch(&root.join(".empty")).unwrap();
+    assert_eq!(storage.read(&root.join(".empty")).unwrap(), "");
+    storage.copy(&file, &root.join("copy")).unwrap();
+    storage.rename(&root.join("copy"), &root.join("moved")).unwrap();
+    assert_eq!(storage.rename(&root.join("copy"), &root.join("moved")).unwrap_err().code, Code::NotFound);
+    storage.touch(&root.join("moved")).unwrap();
+    assert_eq!(storage.read(&root.join("moved")).unwrap(), "abcdef");
+
+    let data = large_data();
+    let mut writer = storage.create(&root.join(".large")).unwrap();
+    writer.write_all(&data).unwrap();
+    writer.finish_as(&root.join("large")).unwrap();
+    assert!(storage.read(&root.join("large")).unwrap() == data);
+    let mut reader = storage.open(&root.join("large")).unwrap();
+    reader.read_exact(&mut [0; 9]).unwrap();
+    reader.seek(SeekFrom::Current(91)).unwrap();
+    let mut rest = Vec::new();
+    reader.read_to_end(&mut rest).unwrap();
+    assert!(rest == data[100..]);
+    storage.create(&root.join("dropped")).unwrap().write_all(b"x").unwrap();
+
+    assert_eq!(storage.names(root, ".e").unwrap(), [".empty"]);
+    assert_eq!(storage.list(root).unwrap().directories, ["d=a%3A b+ä"]);
+    let all = names(storage.list_recursive(root).unwrap());
+    assert_eq!(all, [".empty", "d=a%3A b+ä/f", "large", "moved"]);
+    assert!(!storage.delete_directory(root).unwrap());
+    storage.delete_many(&all.iter().map(|name| root.join(name)).collect::<Vec<_>>()).unwrap();
+    assert!(storage.delete_directory(&file.parent().unwrap()).unwrap() && storage.delete_directory(root).unwrap());
+}
+
+/// Checks the contract while responses are lost, including the one that completes an upload.
+fn check_contract_with_faults(server: &ObjectServer, storage: &Storage, root: &Location) {
+    server.proxy().inject("POST", "uploadId", Fault::DropResponse, 1);
+    server.proxy().inject("PUT", "blocklist", Fault::DropResponse, 1);
+    server.proxy().inject("PUT", "/f", Fault::DropResponse, 1);
+    server.proxy().inject("GET", "/large", Fault::TruncateResponse, 1);
+    server.proxy().inject_every(7, Fault::DropResponse);
+    server.proxy().inject_every(11, Fault::Status(503));
+    check_contract(storage, root);
+    assert_eq!(server.keys("").unwrap(), [""; 0]);
+    assert!(server.proxy().connections() < server.proxy().requests().len(), "connections are reused");
+}
+
+#[test]
+fn a_directory_keeps_the_contract() {
+    let directory = tempfile::tempdir().unwrap();
+    check_contract(&Storage::local(), &directory.path().join("t").into());
+}
+
+/// The test blocks the only thread of its own runtime, which the requests therefore cannot depend on.
+#[tokio::test]
+async fn s3_keeps_the_contract_despite_faults_and_a_busy_runtime() {
+    let Some((server, storage, root)) = start(ObjectServer::minio) else { return };
+    check_contract_with_faults(&server, &storage, &root);
+}
+
+#[test]
+fn azure_keeps_the_contract_despite_faults() {
+    let Some((server, storage, root)) = start(ObjectServer::azurite) else { return };
+    check_contract_with_faults(&server, &storage, &root);
+}
+
+#[test]
+fn a_conditional_create_has_one_winner_and_a_store_without_conditions_is_rejected() {
+    let Some((server, storage, root)) = start(ObjectServer::minio) else { return };
+    let faults = [Fault::DropResponse, Fault::Status(409), Fault::Status(412), Fault::Status(503)];
+    for (index, fault) in faults.into_iter().enumerate() {
+        let file = root.join(&index.to_string());
+        for expected in [Created::New, Created::Exists] {
+            server.proxy().inject("PUT", "", fault, 1);
+            assert_eq!(storage.put_if_absent(&file, b"same").unwrap(), expected, "{fault:?}");
+        }
+    }
+    server.proxy().inject("PUT", "", Fault::DropResponse, 4);
+    let outcomes = concurrently(&[(); 4], |()| storage.put_if_absent(&root.join("race"), b"same").unwrap());
+    assert_eq!(outcomes.iter().filter(|outcome| **outcome == Created::New).count(), 1);
+
+    server.proxy().inject_every(1, Fault::IgnoreConditions);
+    assert_eq!(storage.probe(&root.join("probe")).unwrap_err().code, Code::Unsupported);
+    assert_eq!(server.keys("t/probe").unwrap(), [""; 0]);
+}
+
+#[test]
+fn uploads_have_equal_parts_and_only_unfinished_ones_are_aborted() {
+    let Some((server, storage, root)) = start(ObjectServer::minio) else { return };
+    let data = large_data();
+    let mut writer = storage.create(&root.join("kept")).unwrap();
+    data.chunks(3_000_001).for_each(|chunk| writer.write_all(chunk).unwrap());
+    assert_eq!(writer.buffered_bytes(), data.len() - 2 * PART_BYTES);
+    // The marker remains, as after a crash that follows the completion.
+    server.proxy().inject("DELETE", ".upload", Fault::Status(403), 1);
+    writer.finish().unwrap_err();
+
+    let begin = |name: &str| {
+        let Location::Object(url) = root.join(name) else { unreachable!() };
+        Upload::start(&storage.requester, &url).unwrap()
+    };
+    let crashed = begin("below/.crashed");
+    assert_eq!(server.unfinished_uploads().unwrap(), 1);
+    assert_eq!(storage.abort_uploads(&root).unwrap(), 2);
+    assert_eq!(server.unfinished_uploads().unwrap(), 0);
+    crashed.complete().unwrap_err();
+    assert!(storage.read(&root.join("kept")).unwrap() == data);
+
+    drop(begin("dropped"));
+    let started = Instant::now();
+    while server.keys("").unwrap() != ["t/kept"] {
+        assert!(started.elapsed() < Duration::from_secs(120));
+    }
+    assert_eq!(server.unfinished_uploads().unwrap(), 0);
+}
+
+#[test]
+fn throttling_is_counted_a_stall_is_retried_and_a_replaced_object_is_detected() {
+    let Some((server, mut storage, root)) = start(ObjectServer::minio) else { return };
+    let recorder = PrometheusBuilder::new().build_recorder();
+    server.proxy().inject("PUT", "", Fault::Status(503), 2);
+    server.proxy().inject("PUT", "", Fault::Status(500), 1);
+    server.proxy().inject("PUT", "", Fault::Status(403), 1);
+    metrics::with_local_recorder(&recorder, || storage.put(&root, b"a")).unwrap_err();
+    let page = recorder.handle().render();
+    for (name, count) in [("requests", 4), ("retries", 3), ("throttled", 2)] {
+        assert!(page.contains(&format!("weir_object_store_{name}_total{{operation=\"put\"}} {count}\n")), "{page}");
+    }
+
+    storage.put(&root, b"a").unwrap();
+    let reader = storage.open(&root).unwrap();
+    storage.put(&root, b"b").unwrap();
+    assert!(reader.read_range(0..1).unwrap_err().message.contains("was replaced"));
+
+    storage.requester.timeout = Duration::from_secs(2);
+    server.proxy().inject("GET", "", Fault::Stall, 1);
+    assert_eq!(storage.read(&root).unwrap(), "b");
+}
+
+#[test]
+fn credentials_are_renewed_and_tables_have_only_their_own() {
+    let Some((server, storage, root)) = start(ObjectServer::minio) else { return };
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    let reference = format!("file:{}", secret.path().display());
+    let with = |key, value| server.settings().into_iter().chain([(key, value)]);
+    let config = StorageConfig::from_options(with("s3.secret-key", reference.as_str()));
+    let rotating = Storage::for_table(HostPolicy::default(), move || config.clone().resolve(Provider::S3, |_| None));
+    std::fs::write(&secret, "old").unwrap();
+    let mut writer = rotating.create(&root).unwrap();
+    assert_eq!(rotating.list(&root).unwrap_err().code, Code::Unauthenticated);
+    std::fs::write(&secret, StorageConfig::from_options(server.settings()).s3_secret_key.unwrap()).unwrap();
+    server.proxy().inject("PUT", "partNumber=2", Fault::ExpiredToken, 1);
+    writer.write_all(&vec![0; PART_BYTES + 1]).unwrap();
+    writer.finish().unwrap();
+
+    let error =
+        |key, value| Storage::from_settings(with(key, value), HostPolicy::default()).list(&root).unwrap_err().code;
+    assert_eq!(error("s3.secret-key", reference.as_str()), Code::Unauthenticated, "a table cannot read the file");
+    assert_eq!(storage.read(&"s3://missing/x".parse().unwrap()).unwrap_err().code, Code::FailedPrecondition);
+    let sent = server.proxy().requests().len();
+    assert_eq!(error("s3.region", "a/b"), Code::InvalidArgument);
+    assert_eq!(error("s3.access-key", "a\nb"), Code::InvalidArgument);
+    let restricted = Storage::from_settings(server.settings(), HostPolicy::parse(["other"]).unwrap());
+    assert_eq!(restricted.list(&root).unwrap_err().code, Code::PermissionDenied);
+    assert_eq!(server.proxy().requests().len(), sent);
+}

@@ -6,6 +6,7 @@ pub mod issuer;
 pub mod kafka;
 pub mod kill;
 pub mod network;
+pub mod object_store;
 pub mod port;
 pub mod programs;
 pub mod registry;

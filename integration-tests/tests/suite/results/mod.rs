@@ -1,5 +1,6 @@
 //! Tests that job output is exact, for windows, updating queries, real data and transactional sinks.
 
+mod buckets;
 mod commits;
 mod exactly_once;
 mod kafka;

@@ -1,0 +1,162 @@
+//! Tests file tables in object stores, with pyarrow as the independent writer and reader.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_testkit::object_store::{Fault, ObjectServer};
+
+use crate::support::{covering, drain, has_read, runs_after, submit};
+
+const BATCH: &str = "SET 'execution.runtime-mode' = 'batch'; SET 'table.dml-sync' = 'true';";
+
+fn minio() -> Option<ObjectServer> {
+    ObjectServer::is_installed().then(|| ObjectServer::minio().expect("MinIO starts"))
+}
+
+fn table(server: &ObjectServer, definition: &str, key: &str, options: &str) -> String {
+    let access = server.table_options();
+    format!(
+        "CREATE TABLE {definition} WITH ('connector' = 'filesystem', 'path' = '{}', {options}, {access});",
+        server.url(key)
+    )
+}
+
+fn python(server: &ObjectServer, lines: &[&str]) -> String {
+    server.pyarrow(&lines.join("\n")).unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// Runs a script in batch mode, and returns the rows that have the column `n`.
+fn query(cluster: &Cluster, script: &str) -> Vec<Value> {
+    let ran = cluster.weir(&["--json", "sql", "-f", &cluster.write("query.sql", &format!("{BATCH} {script}"))]);
+    assert_eq!(ran.code, 0, "{}{}", ran.stdout, ran.stderr);
+    let rows = serde_json::Deserializer::from_str(&ran.stdout).into_iter::<Value>().flatten();
+    rows.filter(|row| row.get("n").is_some()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn discovered_objects_are_copied_exactly_once_despite_crashes_and_lost_responses() {
+    let Some(server) = minio() else { return };
+    let put = |number: u32| {
+        python(
+            &server,
+            &[
+                &format!("with s3.open_output_stream('weir/in/{number}.csv.gz') as file:"),
+                &format!("  file.write(''.join(f'{{{number} * 100 + id}}\\n' for id in range(100)).encode())"),
+            ],
+        )
+    };
+    server.proxy().inject_every(13, Fault::DropResponse);
+    server.proxy().inject_every(17, Fault::Status(503));
+    let mut cluster = Cluster::start(3, 1);
+    let marked = "'format' = 'parquet', 'sink.partition-commit.policy.kind' = 'success-file'";
+    let script = table(&server, "ins (id INT)", "in/*.gz", "'format' = 'csv', 'source.monitor-interval' = '200 ms'")
+        + &table(&server, "outs (id INT, p INT) PARTITIONED BY (p)", "out", marked)
+        + "SET 'execution.checkpointing.interval' = '1 h'; INSERT INTO outs SELECT id, id % 2 FROM ins;";
+    let job = submit(&cluster, &script, &["-p", "2"]);
+    put(0);
+    has_read(&cluster, &job, 100).await;
+
+    // The commit copies files to their visible names, but the JobManager dies before it can delete the hidden ones.
+    server.proxy().inject("DELETE", ".prepared-", Fault::Status(503), usize::MAX);
+    let mut checkpoint = cluster.weir_in_background(&["checkpoint", &job]);
+    let is_deletion = |request: &String| request.starts_with("DELETE") && request.contains(".prepared-");
+    let deadline = Instant::now() + DEADLINE;
+    while !server.proxy().requests().iter().any(is_deletion) {
+        assert!(Instant::now() < deadline, "no commit has begun");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    cluster.kill("jobmanager");
+    checkpoint.kill().expect("it is a child");
+    checkpoint.wait().expect("it is a child");
+    server.proxy().clear();
+    server.proxy().inject_every(13, Fault::DropResponse);
+    cluster.restart("jobmanager");
+    put(1);
+    covering(&cluster, &job, 200).await;
+
+    put(2);
+    let attempt = runs_after(&cluster, &job, 0).await;
+    let shown = cluster.weir_json(&["job", "show", &job]);
+    assert!(!shown.to_string().contains(server.settings()[2].1), "the secret key is masked");
+    cluster.kill(shown["chains"][0]["subtasks"][0]["task_manager"].as_str().expect("a name"));
+    runs_after(&cluster, &job, attempt).await;
+    covering(&cluster, &job, 300).await;
+    drain(&cluster, &job).await;
+
+    python(
+        &server,
+        &[
+            "rows = pa.dataset.dataset('weir/out', filesystem=s3, partitioning='hive').to_table().sort_by('id').to_pylist()",
+            "assert rows == [{'id': id, 'p': id % 2} for id in range(300)], rows",
+        ],
+    );
+    let mut others = server.keys("out/").expect("a listing");
+    others.retain(|key| !key.contains("/part-") && !key.contains("/.beacon-"));
+    assert_eq!(others, ["out/p=0/_SUCCESS", "out/p=1/_SUCCESS"]);
+}
+
+#[test]
+fn only_the_needed_columns_and_row_groups_of_a_parquet_object_are_fetched() {
+    let Some(server) = minio() else { return };
+    python(
+        &server,
+        &[
+            "ids = range(20000)",
+            "rows = pa.table({'id': pa.array(ids, 'int32'), 'name': [f'ä{id:05}' for id in ids],",
+            "  'ts': pa.array([id * 10**6 for id in ids], pa.timestamp('us')), 'wide': [f'{id:200}' for id in ids]})",
+            "pa.parquet.write_table(rows, 'weir/t.parquet', filesystem=s3, row_group_size=1000, compression='none')",
+        ],
+    );
+    let cluster = Cluster::start(1, 1);
+    let definition =
+        table(&server, "t (id BIGINT, name STRING, ts TIMESTAMP(3), wide STRING)", "t.parquet", "'format' = 'parquet'");
+    for (select, expected) in [
+        ("COUNT(id) AS n FROM t WHERE id = 5 OR name > 'ä19997'", 3),
+        ("COUNT(wide) AS n FROM t WHERE id BETWEEN 4999 AND 5000", 2),
+        ("COUNT(wide) AS n FROM t WHERE name IN ('ä07000', 'ä08999')", 2),
+        ("COUNT(wide) AS n FROM t WHERE ts <= TIMESTAMP '1970-01-01 00:16:40'", 1001),
+        ("COUNT(wide) AS n FROM t WHERE id < -1", 0),
+    ] {
+        let before = server.proxy().response_bytes();
+        assert_eq!(query(&cluster, &format!("{definition} SELECT {select};")), [json!({"n": expected})], "{select}");
+        let fetched = server.proxy().response_bytes() - before;
+        assert!(fetched < 1 << 20, "{select}: {fetched} bytes of more than 4 MB");
+    }
+}
+
+#[test]
+fn a_csv_object_with_quoted_line_breaks_is_read_in_ranges() {
+    let Some(server) = minio() else { return };
+    python(
+        &server,
+        &[
+            r#"records = ''.join(f'{id},"' + '7,""x""\n' * 100 + '"\n' for id in range(3000))"#,
+            r"with s3.open_output_stream('weir/t.csv') as file: file.write(('id,s\n' + records).encode())",
+        ],
+    );
+    let cluster = Cluster::start(1, 2);
+    let options = "'format' = 'csv', 'csv.ignore-first-line' = 'true', 'source.split-size' = '1 mb'";
+    let script = table(&server, "t (id INT, s STRING)", "t.csv", options)
+        + "SET 'parallelism.default' = '2'; SELECT COUNT(*) AS n, COUNT(DISTINCT id) AS ids, COUNT(DISTINCT s) AS texts FROM t;";
+    assert_eq!(query(&cluster, &script), [json!({"n": 3000, "ids": 3000, "texts": 1})]);
+}
+
+#[test]
+fn tables_in_azure_are_written_overwritten_and_read_in_every_kind_of_file() {
+    if !ObjectServer::is_installed() {
+        return;
+    }
+    let server = ObjectServer::azurite().expect("Azurite starts");
+    let cluster = Cluster::start(1, 2);
+    let protobuf = r#", 'protobuf.schema' = 'syntax = "proto3"; message R { int32 id = 1; }', 'protobuf.message-class-name' = 'R'"#;
+    for (format, options) in [("json", ""), ("avro", ""), ("parquet", ""), ("protobuf", protobuf)] {
+        let script = table(
+            &server,
+            "t (id INT, p STRING) PARTITIONED BY (p)",
+            format,
+            &format!("'format' = '{format}'{options}"),
+        ) + "INSERT INTO t VALUES (1, 'a:b'), (20, 'c'); INSERT OVERWRITE t VALUES (300, 'a:b'); SELECT SUM(id) AS n FROM t;";
+        assert_eq!(query(&cluster, &script), [json!({"n": 320})], "{format}");
+    }
+}
