@@ -35,7 +35,8 @@ pub(crate) async fn list(global: &Global, running: bool, scheduled: bool, all: b
 pub(crate) async fn job(global: &Global, command: JobCommand) -> Result<()> {
     let JobCommand::Show { job, namespace } = command;
     let namespace = Identity::load(global)?.namespace(&namespace)?;
-    let request = pb::JobRequest { request_id: connect::request_id(), job, namespace, force: false };
+    let request =
+        pb::JobRequest { request_id: connect::request_id(), job, namespace, force: false, history_since_ms: None };
     let detail =
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.describe_job(request).await })
             .await?;
@@ -51,7 +52,7 @@ const SINKS_WAIT: Duration = Duration::from_secs(60);
 /// `weir cancel`.
 pub(crate) async fn cancel(global: &Global, job: String, namespace: &NamespaceArgs, force: bool) -> Result<()> {
     let namespace = Identity::load(global)?.namespace(namespace)?;
-    let request = pb::JobRequest { request_id: connect::request_id(), job, namespace, force };
+    let request = pb::JobRequest { request_id: connect::request_id(), job, namespace, force, history_since_ms: None };
     let detail =
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.cancel_job(request).await })
             .await?;

@@ -299,7 +299,7 @@ impl Leader {
             evict_oldest,
         } = request;
         let annotations = Annotations { name, note, labels, pinned };
-        let job = pb::JobRequest { request_id, job, namespace, force: false };
+        let job = pb::JobRequest { request_id, job, namespace, force: false, history_since_ms: None };
         let parts = Wanted { job, directory, timeout_ms, owner, annotations, evict: evict_oldest };
         self.want_snapshot(parts, kind, Trigger::User, to);
     }
@@ -307,7 +307,7 @@ impl Leader {
     fn stop(&mut self, request: pb::StopJobRequest, to: Answer<pb::Snapshot>) {
         let pb::StopJobRequest { request_id, job, drain, directory, timeout_ms, owner, namespace } = request;
         let mode = if drain { StopMode::Drain } else { StopMode::Suspend };
-        let job = pb::JobRequest { request_id, job, namespace, force: false };
+        let job = pb::JobRequest { request_id, job, namespace, force: false, history_since_ms: None };
         let parts = Wanted { job, directory, timeout_ms, owner, annotations: Annotations::default(), evict: false };
         self.want_snapshot(parts, SnapshotKind::Savepoint, Trigger::Stop(mode), to);
     }

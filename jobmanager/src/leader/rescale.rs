@@ -27,8 +27,13 @@ impl Leader {
 
     fn parse_rescale(&mut self, wanted: &pb::RescaleJobRequest) -> Result<Rescale> {
         let pb::RescaleJobRequest { request_id: id, job, namespace, parallelism } = wanted;
-        let asked =
-            pb::JobRequest { request_id: id.clone(), job: job.clone(), namespace: namespace.clone(), force: false };
+        let asked = pb::JobRequest {
+            request_id: id.clone(),
+            job: job.clone(),
+            namespace: namespace.clone(),
+            force: false,
+            history_since_ms: None,
+        };
         let request = request_id(id)?;
         Ok(Rescale { request, job: self.wanted(&asked)?, to: Parallelism::new(*parallelism)?, tries_again: false })
     }

@@ -148,6 +148,7 @@ impl Leader {
             parallelism_min: record.graph.options.parallelism_min.map_or(0, Parallelism::get),
             waiting_for: Vec::new(),
             checkpoints: None,
+            activity: None,
         }
     }
 
@@ -180,6 +181,7 @@ impl Leader {
                 fallback: record.fallback.as_ref().map(Into::into),
                 failures: failures_view(record, &chains),
                 failures_total: record.failures.total,
+                diagnosis: None,
                 chains,
             })
         })
@@ -209,6 +211,9 @@ impl Leader {
                     state_bytes: progress.map_or(0, |progress| progress.state_bytes),
                     spill: progress.map(|progress| progress.spill.into()),
                     lag: progress.and_then(|progress| progress.lag),
+                    measurements: None,
+                    busy_us: 0,
+                    backpressured_us: 0,
                     splits: progress.iter().flat_map(|progress| &progress.splits).map(Into::into).collect(),
                     warnings: progress.iter().flat_map(|progress| &progress.warnings).map(Into::into).collect(),
                 });

@@ -275,9 +275,11 @@ impl Node {
         if let Stage::Operator(operator) = &mut self.stage
             && operator.timer_ms().is_some_and(|timer| timer <= now_ms)
         {
+            let span = flow.call.enter();
             let mut out = Emitter::in_time(&mut self.links, flow);
             let result = guarded(|| operator.on_clock(now_ms, &mut out));
             let failed_below = out.failed_below;
+            flow.call.leave(span, &mut self.counters);
             let progress = result.map_err(|error| if failed_below { error } else { named(&self.name, error) })?;
             self.account_state()?;
             if progress == Progress::More {
