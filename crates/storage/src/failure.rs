@@ -51,7 +51,7 @@ impl Failure {
         match self {
             Self::Other(error) => error.code,
             Self::Rejected { status, reason } => match (status, reason.as_str()) {
-                (_, "NoSuchBucket" | "ContainerNotFound" | "AuthorizationHeaderMalformed") | (300..400, _) => {
+                (_, "NoSuchBucket" | "ContainerNotFound" | "AuthorizationHeaderMalformed") | (300..=399, _) => {
                     Code::FailedPrecondition
                 }
                 (_, "ExpiredToken" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "AuthenticationFailed")

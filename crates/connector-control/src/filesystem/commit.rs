@@ -104,7 +104,7 @@ fn rename_all(table: &Directory, family: &str, files: Vec<String>, progress: &Co
             unrenamed.push(hidden.clone());
         }
     }
-    let describe = |hidden: &DirectoryBuf| format!("file {hidden} was deleted");
+    let describe = |hidden: &String| format!("file {hidden} was deleted");
     let mut lost: Vec<String> = unrenamed.iter().map(describe).collect();
     let mut failure = None;
     let commit = |hidden: &String| rename(table, family, hidden);
