@@ -39,6 +39,7 @@ impl TemporaryCluster {
             taskmanagers: 1,
             slots,
             port: 0,
+            snapshots: None,
             unsecured: false,
             exit_with_parent: true,
         };
