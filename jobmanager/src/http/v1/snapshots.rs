@@ -1,7 +1,6 @@
 //! The routes that take snapshots and manage the catalogue.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use axum::http::Method;
 use serde::Deserialize;
