@@ -5,7 +5,6 @@
 //! sinks discard their uncommitted output, like sinks that commit with snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 

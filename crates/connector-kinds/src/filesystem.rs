@@ -221,7 +221,10 @@ impl Connector for Files {
         let skips_header = table.text("csv.ignore-first-line").is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let warning =
             "files are written without a header, so reading them with 'csv.ignore-first-line' skips their first row";
-        skips_header.then(|| warning.to_owned()).into_iter().collect()
+        let has_wildcards = table.text("path").is_some_and(|path| path.contains(['*', '?']));
+        let literal =
+            "a sink does not expand wildcards, so the files are written to a directory with that literal name";
+        skips_header.then_some(warning).into_iter().chain(has_wildcards.then_some(literal)).map(str::to_owned).collect()
     }
 
     /// Output is always transactional, because files become visible only at checkpoints.

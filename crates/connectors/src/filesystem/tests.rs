@@ -16,9 +16,11 @@ use weir_connector_control::Handle as _;
 use weir_connector_control::filesystem::commit::PreparedFiles;
 use weir_connector_control::filesystem::directory::Directory;
 use weir_connector_control::filesystem::{marker, parts};
-use weir_connector_kinds::filesystem::{KIND, is_visible_file};
+use weir_connector_kinds::filesystem::{KIND, is_visible_file, text_ranges};
+use weir_connector_kinds::row_group_filter::ROW_GROUP_FILTER;
 use weir_dataflow::element::Batch;
 use weir_dataflow::source::SourceEvent;
+use weir_testkit::object_store::{Fault, ObjectServer};
 use weir_types::Code;
 use weir_types::ids::{Attempt, BarrierId, ChainId};
 use weir_types::output::{CommitMark, END_OF_INPUT, Settlement};
@@ -404,4 +406,66 @@ async fn the_checks_of_change_events_remember_the_rows_of_earlier_files() {
     let warnings = source.warnings().unwrap().current();
     assert_eq!(warnings.len(), 1, "the retracted value was never added: {warnings:?}");
     assert!(warnings[0].detail.as_ref().unwrap().contains("2.json"), "{warnings:?}");
+}
+
+#[tokio::test]
+async fn the_ranges_of_a_text_file_resume_at_their_own_positions() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = "id,s\n0,\"\n7,\"\n1,\"\n7,\"\n2,\"\n7,\"\n3,\"\n7,\"\n";
+    fs::write(directory.path().join("a"), text).unwrap();
+    let table = table(directory.path(), &[("format", "csv"), ("csv.ignore-first-line", "true")]);
+    let mut splits = text_ranges(&files(&["a"])[0], text.len() as u64, 2);
+    assert_eq!(ids(&table.read(splits.clone(), 9).await.unwrap().rows(&table.schema)), [0, 1, 2, 3]);
+    splits.iter_mut().for_each(|split| split.offset = 1);
+    assert_eq!(ids(&table.read(splits, 9).await.unwrap().rows(&table.schema)), [1, 3]);
+}
+
+#[tokio::test]
+async fn positions_in_a_parquet_file_include_the_skipped_row_groups() {
+    let directory = tempfile::tempdir().unwrap();
+    let table = table(directory.path(), &[("format", "parquet"), (ROW_GROUP_FILTER, "0:0:9")]);
+    let file = fs::File::create(directory.path().join("a")).unwrap();
+    let mut writer = parquet::arrow::ArrowWriter::try_new(file, rows(0..0).schema(), None).unwrap();
+    for first in [50, 2, 60, 6, 70] {
+        writer.write(&rows(first..first + 2)).unwrap();
+        writer.flush().unwrap();
+    }
+    writer.close().unwrap();
+    for start in 0..=10 {
+        let mut split = files(&["a"]);
+        split[0].offset = start;
+        let read = table.read(split, 1).await.unwrap();
+        let found: Vec<_> = read.batches.iter().map(|(_, rows, next)| (ids(rows)[0] as u64, *next)).collect();
+        let expected = [2, 3, 6, 7].into_iter().filter(|id| *id >= start).map(|id| (id, id + 1));
+        assert_eq!(found, expected.collect::<Vec<_>>());
+    }
+}
+
+#[tokio::test]
+async fn a_rollback_aborts_the_upload_of_a_replaced_writer_and_keeps_all_of_a_prepared_file() {
+    if !ObjectServer::is_installed() {
+        return;
+    }
+    let server = ObjectServer::minio().unwrap();
+    let table = table(server.url("out").as_ref(), &[server.settings(), vec![("format", "csv")]].concat());
+    let directory = Directory::of(&table.connector).unwrap();
+    let texts = Arc::new(StringArray::from(vec!["x".repeat(1 << 20); 9]));
+    let large = RecordBatch::try_new(Arc::clone(&table.schema), vec![Arc::clone(&rows(0..9)["id"]), texts]).unwrap();
+    let mut sink = table.sink(1, 0).unwrap();
+    sink.write(&batch(large.clone())).unwrap();
+    sink.prepare(&barrier(1)).unwrap().await.unwrap();
+    drop(sink);
+    let mut replaced = directory.storage.create(&directory.file(".part-job0-sink_1__-1-0-1.csv.inprogress")).unwrap();
+    server.proxy().inject("PUT", "partNumber", Fault::Status(403), usize::MAX);
+    replaced.write_all(&vec![0; 9 << 20]).unwrap();
+    assert_eq!(server.unfinished_uploads().unwrap(), 1);
+
+    let commit = Some(CommitMark { writers: Attempt(1).into(), barrier: BarrierId(1) });
+    let settlement = Settlement { commit, below: Some(Attempt(2).into()) };
+    parts::resolve_output(&directory, "job0-sink_1__", ChainId(0), &settlement).unwrap();
+    assert_eq!(server.unfinished_uploads().unwrap(), 0);
+    assert_eq!(server.keys("").unwrap(), ["out/part-job0-sink_1__-1-0-0.csv"]);
+    let listings = server.proxy().requests().into_iter().filter(|request| request.contains("list-type"));
+    listings.for_each(|request| assert!(request.contains("prefix=out%2F."), "committed files are listed: {request}"));
+    assert!(table.read(files(&["part-job0-sink_1__-1-0-0.csv"]), 9).await.unwrap().rows(&table.schema) == large);
 }
