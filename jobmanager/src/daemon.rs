@@ -277,6 +277,7 @@ impl LeadershipLoop {
         metrics::gauge!("weir_jobs_live").set(0.0);
         metrics::gauge!("weir_jobs_unhealthy").set(0.0);
         weir_service::metrics::set_transient_gauges(Vec::new());
+        weir_service::metrics::set_collector(None);
         // A deposed leader first sees an error from the log, so wait for the status to confirm the cause.
         if led.is_err() && tokio::time::timeout(DEPOSED_TIMEOUT, deposed(&mut status, term)).await.is_err() {
             return led;

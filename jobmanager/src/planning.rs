@@ -397,6 +397,10 @@ async fn script(
         Error::new(Code::InvalidSql, "the script has nothing to run")
             .with_hint("A job is made from the INSERT INTO statements of a script; EXPLAIN only shows plans.")
     })?;
+    if planned.restore.snapshot.is_some() && request.restore_from.is_none() && !planned.is_query {
+        return Err(Error::invalid("the option that names the snapshot to restore is not spelt literally")
+            .with_hint("Write 'execution.savepoint.path' without escapes or invisible characters."));
+    }
     graph.validate()?;
     planner.node.read(|machine| reach.check_owners(&machine.0, &planned.tables))?;
     reach.confine(&mut graph).await?;

@@ -6,6 +6,7 @@
 
 pub mod checkpoint;
 mod deadlines;
+pub mod diagnosis;
 pub mod leader;
 pub mod liveness;
 pub mod metadata;

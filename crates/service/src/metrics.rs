@@ -5,7 +5,7 @@
 //! process-wide, by the design of the `metrics` crate.
 
 use std::fmt::Write as _;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use weir_types::{Error, Result};
@@ -19,6 +19,19 @@ const TICKS_PER_SECOND: f64 = 100.0;
 static RECORDER: OnceLock<std::result::Result<PrometheusHandle, String>> = OnceLock::new();
 
 static TRANSIENT: Mutex<Vec<TransientGauge>> = Mutex::new(Vec::new());
+
+static COLLECTOR: Mutex<Option<Arc<dyn Collector>>> = Mutex::new(None);
+
+/// A source of many series, which are formatted only when the process is scraped.
+pub trait Collector: Send + Sync {
+    /// Appends complete metric families in the Prometheus text format.
+    fn render(&self, text: &mut String);
+}
+
+/// Replaces or removes the collector of the process.
+pub fn set_collector(collector: Option<Arc<dyn Collector>>) {
+    *COLLECTOR.lock().unwrap_or_else(PoisonError::into_inner) = collector;
+}
 
 /// A gauge for a short-lived entity, such as a job. The `metrics` crate would keep its series until the process exits.
 #[derive(Clone, Debug)]
@@ -75,6 +88,10 @@ impl Metrics {
     pub fn render(&self) -> String {
         let mut text = self.0.render();
         render_transient(&mut text);
+        let collector = COLLECTOR.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(collector) = collector {
+            collector.render(&mut text);
+        }
         if let Some(usage) = ProcessUsage::read(std::process::id()) {
             let ProcessUsage { resident_bytes, peak_resident_bytes, cpu_seconds } = usage;
             for (name, kind, value) in [

@@ -100,6 +100,20 @@ pub(crate) fn text(graph: &JobGraph, reasons: &Reasons) -> String {
     out
 }
 
+/// Updates the text of a plan to the parallelism of `graph`. The text cannot be rendered again after a rescale, because
+/// the graph does not record the reasons for its join order.
+pub fn with_current_parallelism(plan: &str, graph: &JobGraph) -> String {
+    let chains = graph.chain_of_each();
+    let update = |line: &str| {
+        let (id, _) = line.trim_start().strip_prefix('[')?.split_once(']')?;
+        let (_, parallelism) = chains.get(&OperatorId(id.parse().ok()?))?;
+        let (operator, rest) = line.rsplit_once(" parallelism=")?;
+        let exchange = rest.trim_start_matches(|character: char| character.is_ascii_digit());
+        Some(format!("{operator} parallelism={parallelism}{exchange}"))
+    };
+    plan.split_inclusive('\n').map(|line| update(line).unwrap_or_else(|| line.to_owned())).collect()
+}
+
 fn tree(
     wiring: &Wiring<'_>,
     operator: &Operator,

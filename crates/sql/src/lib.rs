@@ -48,9 +48,11 @@ mod show;
 // The entry point, which plans a script statement by statement.
 mod planner;
 
+pub use explain::with_current_parallelism;
 pub use optimize::Joins;
 pub use planner::{PlanContext, PlanStep, Planned, Presentation, TableUse, plan, plan_step};
 pub use settings::names as setting_names;
-pub use settings::{LEGACY_TYPES, WORKING_DIRECTORY};
+pub use settings::{LEGACY_TYPES, RESTORE_PATHS, RestoreOptions, WORKING_DIRECTORY};
+pub use syntax::jobs::JobStatement;
 pub use syntax::masking::without_secrets;
 pub use tables::inferred::FileSchemas;

@@ -4,6 +4,7 @@ mod batch;
 mod declare;
 mod describe;
 mod inherited;
+mod job_control;
 mod jobs;
 mod limits;
 mod presentation;
@@ -31,7 +32,8 @@ use crate::error::{invalid, nearest, placed, start};
 use crate::optimize::Joins;
 use crate::query::Binder;
 use crate::relations::{Column, Kind, Origin, Rel, Table, column};
-use crate::settings::{LEGACY_TYPES, Settings};
+use crate::settings::{LEGACY_TYPES, RestoreOptions, Settings};
+use crate::syntax::jobs::JobStatement;
 use crate::syntax::table_hints::all_taken;
 use crate::syntax::{
     Insert, Show, Shown, Statement, StatementKind, create_function, legacy, script, table_like, temporary,
@@ -98,6 +100,10 @@ pub struct Planned {
     pub statements: usize,
     /// Whether a restored job takes ownership of its snapshot.
     pub claim_mode: ClaimMode,
+    /// The snapshot that the options name for the job.
+    pub restore: RestoreOptions,
+    /// The statement that the JobManager must execute, if the script is `SHOW JOBS` or `STOP JOB`.
+    pub job_statement: Option<JobStatement>,
     /// Whether a restored job keeps the join order of its snapshot.
     pub keeps_joins: bool,
     /// Whether the job is a query whose rows a client waits for.
@@ -139,6 +145,8 @@ struct Write {
     at: Location,
     /// Whether batch mode was set for the statement.
     is_batch: bool,
+    /// The restore options that were set for the statement.
+    restore: RestoreOptions,
 }
 
 /// Plans a script.
@@ -195,6 +203,7 @@ fn plan_after(
     let database = places.current().to_owned();
     let own = script::parse(script, places)?;
     let count = own.len();
+    let job_statement = job_control::statement(&own, context)?;
     let mut statements = inherited.statements();
     let before = statements.len();
     for statement in temporary::resolve(own) {
@@ -219,7 +228,7 @@ fn plan_after(
         planner.statement(&kind, location)?;
         all_taken(&planner.catalog.hints)?;
     }
-    planner.finish(count, script::is_temporary(script))
+    Ok(Planned { job_statement, ..planner.finish(count, script::is_temporary(script))? })
 }
 
 struct Planner<'a> {
@@ -283,7 +292,7 @@ impl<'a> Planner<'a> {
             StatementKind::DropFunction(function) => {
                 self.catalog.functions.retain(|name, _| !name.eq_ignore_ascii_case(&function.name.value));
             }
-            StatementKind::Nothing => {}
+            StatementKind::Nothing | StatementKind::Job(_) => {}
             StatementKind::AlterTable(alter) => self.alter_table(alter, at)?,
             StatementKind::RenameView { from, to } => self.rename_view(from, to)?,
             StatementKind::Swap(name) => self.swap(name),
@@ -419,14 +428,14 @@ impl<'a> Planner<'a> {
             connector.options.insert(SinkSpec::DROPPED_NULLS.to_owned(), dropped_nulls.join("\n"));
         }
         let rel = Arc::new(Rel { kind: Kind::Calc { input: query, predicate: None, exprs }, columns });
-        Ok(Write { table, rel, at, is_batch: self.settings.is_batch })
+        Ok(Write { table, rel, at, is_batch: self.settings.is_batch, restore: self.settings.restore.clone() })
     }
 
     /// Plans a standalone query as an INSERT into an implicit result table.
     fn result(&self, query: &Query, at: Location) -> Result<Write> {
         let rel = self.as_shown(self.written_query(query, at)?, at)?;
         let table = Arc::new(explain::result_table(&rel.columns, at));
-        Ok(Write { table, rel, at, is_batch: self.settings.is_batch })
+        Ok(Write { table, rel, at, is_batch: self.settings.is_batch, restore: self.settings.restore.clone() })
     }
 
     /// Plans a query whose rows go to a client. The client sorts them unless the job sorts them by event time.
@@ -437,7 +446,13 @@ impl<'a> Planner<'a> {
         self.presentation = presentation;
         let mut table = explain::result_table(&rel.columns, at);
         table.connector = weir_connector_kinds::to_client(self.context.client.as_deref().unwrap_or_default());
-        Ok(Write { table: Arc::new(table), rel, at, is_batch: self.settings.is_batch })
+        Ok(Write {
+            table: Arc::new(table),
+            rel,
+            at,
+            is_batch: self.settings.is_batch,
+            restore: self.settings.restore.clone(),
+        })
     }
 
     /// Plans a query whose rows the TaskManagers print. From the second query on, rows are prefixed with their table's
@@ -469,6 +484,7 @@ impl<'a> Planner<'a> {
     }
 
     fn finish(self, statements: usize, is_temporary: bool) -> Result<Planned> {
+        let restore = self.restore_options();
         let (session, changes) = self.session_and_changes(is_temporary);
         let stored_tables = self.stored_tables(&changes)?;
         let session_tables = self.session_tables(&session);
@@ -513,6 +529,8 @@ impl<'a> Planner<'a> {
             is_explain,
             warnings,
             statements,
+            restore,
+            job_statement: None,
             claim_mode,
             keeps_joins,
             is_query,

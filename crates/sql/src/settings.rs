@@ -40,8 +40,22 @@ pub(crate) struct Settings {
     pub(crate) is_batch: bool,
     /// See [`WORKING_DIRECTORY`].
     pub(crate) working_directory: Option<String>,
+    /// The snapshot from which the job starts.
+    pub(crate) restore: RestoreOptions,
     restart: restart::Restart,
 }
+
+/// The options that start a job from a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RestoreOptions {
+    /// The id, name or directory of the snapshot.
+    pub snapshot: Option<String>,
+    /// Whether state that matches no operator is dropped.
+    pub allow_non_restored_state: bool,
+}
+
+/// The older and the newer key of the option that names the snapshot to restore.
+pub const RESTORE_PATHS: [&str; 2] = ["execution.savepoint.path", "execution.state-recovery.path"];
 
 /// The option that makes each statement wait until the job of the preceding INSERT has finished.
 const DML_SYNC: &str = "table.dml-sync";
@@ -119,6 +133,10 @@ const TEXTS: &[TextKey] = &[
         settings.plans_anew = value.eq_ignore_ascii_case("PLAN_ANEW");
         is_one_of(value, &["KEEP", "PLAN_ANEW"])
     }),
+    (RESTORE_PATHS[0], SNAPSHOT, restore_path),
+    (RESTORE_PATHS[1], SNAPSHOT, restore_path),
+    ("execution.savepoint.ignore-unclaimed-state", "'true' or 'false'", ignore_unclaimed_state),
+    ("execution.state-recovery.ignore-unclaimed-state", "'true' or 'false'", ignore_unclaimed_state),
     ("execution.state-recovery.claim-mode", CLAIM_MODES, claim_mode),
     ("execution.savepoint-restore-mode", CLAIM_MODES, claim_mode),
     ("execution.runtime-mode", "'streaming' or 'batch'", |settings, value| {
@@ -303,6 +321,18 @@ fn retained(settings: &mut Settings, value: &str) -> Option<()> {
     Some(())
 }
 
+const SNAPSHOT: &str = "the id, name or directory of a snapshot; RESET removes the option";
+
+fn restore_path(settings: &mut Settings, value: &str) -> Option<()> {
+    settings.restore.snapshot = Some(value.to_owned());
+    (!value.is_empty()).then_some(())
+}
+
+fn ignore_unclaimed_state(settings: &mut Settings, value: &str) -> Option<()> {
+    settings.restore.allow_non_restored_state = value.to_lowercase().parse().ok()?;
+    Some(())
+}
+
 const CLAIM_MODES: &str = "'NO_CLAIM' or 'CLAIM'";
 
 fn claim_mode(settings: &mut Settings, value: &str) -> Option<()> {
@@ -359,9 +389,6 @@ impl Settings {
             return Ok(());
         }
         let error = Error::invalid(format!("unknown option '{key}'"));
-        if ["execution.savepoint.path", "execution.state-recovery.path"].contains(&key) {
-            return Err(error.with_hint("Restore a job with `weir run -s SNAPSHOT`."));
-        }
         Err(match nearest(key, texts().map(|(known, ..)| *known).chain(spans().map(|(known, ..)| *known))) {
             Some(near) => error.with_hint(format!("Did you mean '{near}'?")),
             None => error.with_hint("docs/sql/options.md lists the options."),

@@ -17,6 +17,7 @@ use crate::access::{self, AccessScope};
 use crate::disconnect::{Disconnect, WaitingCalls};
 use crate::event::{Answer, Event, RefusedRestore, Request};
 use crate::planning;
+use crate::tables::duplicates;
 
 /// The maximum number of submissions in progress. Each holds a plan, and may wait for the systems that its tables name.
 const SUBMISSIONS_MAX: usize = 256;
@@ -42,7 +43,9 @@ impl Leader {
             Request::Submit(request, reach, disconnect, to) => self.submit(*request, reach, disconnect, to),
             Request::PlanRestore(request, reach, disconnect, to) => self.plan_restore(*request, reach, disconnect, to),
             Request::Jobs(request, to) => answer(to, Ok(self.jobs_view(&request))),
-            Request::Job(wanted, to) => answer(to, self.wanted(&wanted).and_then(|job| self.job_view(&job))),
+            Request::Job(wanted, to) => {
+                answer(to, self.wanted(&wanted).and_then(|job| self.job_view(&job, wanted.history_since_ms)))
+            }
             Request::Watch(wanted, to) => answer(to, self.wanted(&wanted).map(|job| self.watch(job))),
             Request::Cancel(wanted, to) => match self.wanted(&wanted) {
                 Ok(job) if wanted.force => {
@@ -157,7 +160,8 @@ impl Leader {
         planned: Result<(Box<NewJob>, Vec<String>)>,
     ) {
         match planned {
-            Ok((job, warnings)) => {
+            Ok((job, mut warnings)) => {
+                warnings.extend(self.state(|state| duplicates::warning(state, &job)));
                 let id = job.id.clone();
                 self.planning.entry(request.clone()).or_default().warnings.clone_from(&warnings);
                 self.commit(Command::CreateJob(job), Then::Submitted(request, id, warnings, to));
@@ -266,7 +270,7 @@ impl Leader {
         }
         self.tell(Decide::Committed(leader::Then::Changed(job.clone()), reply));
         if self.record(&job).is_some_and(|record| record.state.is_terminal()) {
-            answer(to, self.job_view(&job));
+            answer(to, self.job_view(&job, None));
         } else {
             self.cancel(job, to);
         }
@@ -277,7 +281,7 @@ impl Leader {
     pub(super) fn answer_cancels(&mut self, job: &JobId) {
         let Some(known) = self.state(|state| state.jobs.get(job).and_then(cancellation)) else { return };
         for to in self.cancels.remove(job).unwrap_or_default() {
-            answer(to, known.clone().and_then(|()| self.job_view(job)));
+            answer(to, known.clone().and_then(|()| self.job_view(job, None)));
             failpoint::reach("job.cancelled");
         }
     }

@@ -16,10 +16,12 @@ mod catalogue;
 mod clock;
 mod commits;
 mod confirmations;
+mod diagnosis;
 mod effects;
 mod explain;
 mod health;
 mod imports;
+mod job_metrics;
 mod jobs;
 mod policies;
 mod prepare;
@@ -39,6 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use weir_coordination::diagnosis::SAMPLE_INTERVAL_MS;
 use weir_coordination::leader::{self, Core, Now, RestoreId};
 use weir_coordination::metadata::{Command, JobRecord, Reply, SnapshotEntry, State};
 use weir_proto::pb::client::v1 as pb;
@@ -63,6 +66,7 @@ use crate::snapshots::stoppable::Stopper;
 use clock::Clock;
 use commits::Commits;
 use confirmations::AwaitedSnapshot;
+use diagnosis::JobSamples;
 use imports::Examination;
 use jobs::Submission;
 use sessions::Session;
@@ -140,6 +144,8 @@ pub(crate) struct Leader {
     garbage: Arc<Notify>,
     /// The TaskManagers on which attempts have run.
     hosts: Hosts,
+    /// The sampled diagnoses of each job.
+    samples: BTreeMap<JobId, JobSamples>,
     /// The running verifications, with their waiting clients.
     verifying: BTreeMap<SnapshotId, Verifying>,
 }
@@ -152,10 +158,11 @@ impl Leader {
     pub(crate) async fn lead(mut self, mut inbox: mpsc::Receiver<Event>, shutdown: Shutdown) -> Result<()> {
         tracing::info!(cluster = %self.cluster, term = %self.term, jobs = self.core.jobs().count(), "leading");
         let mut health_due = self.clock.now();
+        let mut sample_due = self.clock.now();
         loop {
             self.commits.start(&self.node);
             let deadline = self.next_examination_deadline().into_iter().fold(self.core.next_deadline(), Ord::min);
-            let due = self.clock.instant_of(deadline);
+            let due = self.clock.instant_of(deadline.min(sample_due));
             tokio::select! {
                 biased;
                 () = shutdown.requested() => break,
@@ -177,6 +184,10 @@ impl Leader {
                 self.tell(leader::Event::Tick);
             }
             self.expire_examinations(self.clock.now());
+            if sample_due <= self.clock.now() {
+                sample_due = self.clock.now().plus(SAMPLE_INTERVAL_MS);
+                self.sample_jobs();
+            }
             if health_due <= self.clock.now() {
                 health_due = self.clock.now().plus(health::PUBLISH_INTERVAL_MS);
                 self.publish_health();

@@ -106,6 +106,7 @@ impl Leader {
             deletions: BTreeMap::new(),
             garbage: Default::default(),
             hosts: Hosts::default(),
+            samples: BTreeMap::new(),
             verifying: BTreeMap::new(),
             node,
             config,

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use weir_coordination::checkpoint::Coordinator;
+use weir_coordination::diagnosis::Diagnosis;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, State};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::graph::OperatorSpec;
 use weir_types::ids::{JobId, Parallelism, SnapshotId, SubtaskId, SubtaskIndex};
 use weir_types::job::{JobChange, JobFailure, JobState};
+use weir_types::load::SubtaskLoad;
 use weir_types::release::{self, RELEASE};
 use weir_types::snapshot::SnapshotState;
 use weir_types::{Error, Result};
@@ -83,7 +85,7 @@ impl Leader {
     }
 
     /// Returns the reasons why a job is not running or not making progress.
-    fn waiting_for(&self, record: &JobRecord) -> Vec<String> {
+    pub(super) fn waiting_for(&self, record: &JobRecord) -> Vec<String> {
         if record.output.ending.is_some() {
             return vec![self.output_wait(record)];
         }
@@ -122,6 +124,7 @@ impl Leader {
         pb::JobSummary {
             waiting_for: self.waiting_for(record),
             checkpoints: health_view(state, record),
+            activity: self.activity_view(record),
             ..Self::summary(record)
         }
     }
@@ -152,10 +155,11 @@ impl Leader {
         }
     }
 
-    pub(super) fn job_view(&self, job: &JobId) -> Result<pb::JobDetail> {
+    pub(super) fn job_view(&self, job: &JobId, history_since_ms: Option<u64>) -> Result<pb::JobDetail> {
         self.state(|state| {
             let record = state.job(job)?;
-            let chains = self.chains_view(record);
+            let diagnosis = self.diagnose(state, record);
+            let chains = self.chains_view(record, &diagnosis);
             let chain_of = record.graph.chain_of_each();
             let sum = |wanted: fn(&OperatorSpec) -> bool, count: fn(&pb::Subtask) -> u64| {
                 let operators = record.graph.operators.iter().filter(|operator| wanted(&operator.spec));
@@ -176,18 +180,18 @@ impl Leader {
                     .take(RECENT_SNAPSHOTS)
                     .map(|entry| self.view(state, entry))
                     .collect(),
-                plan: record.plan.clone(),
+                plan: weir_sql::with_current_parallelism(&record.plan, &record.graph),
                 waiting_for: self.waiting_for(record),
                 fallback: record.fallback.as_ref().map(Into::into),
                 failures: failures_view(record, &chains),
                 failures_total: record.failures.total,
-                diagnosis: None,
+                diagnosis: Some(self.diagnosis_view(record, diagnosis, history_since_ms)),
                 chains,
             })
         })
     }
 
-    fn chains_view(&self, record: &JobRecord) -> Vec<pb::Chain> {
+    fn chains_view(&self, record: &JobRecord, diagnosis: &Diagnosis) -> Vec<pb::Chain> {
         let counters = self.core.counters(&record.id);
         let placed: BTreeMap<_, _> = record.placements.iter().map(|at| ((at.chain, at.index), at)).collect();
         let mut chains = Vec::new();
@@ -200,6 +204,7 @@ impl Leader {
                 let progress = counters
                     .and_then(|counters| counters.get(&(chain.id, index)))
                     .filter(|progress| progress.subtask.attempt == record.attempt);
+                let load = progress.and_then(|progress| progress.load.as_ref());
                 subtasks.push(pb::Subtask {
                     index: index.0,
                     task_manager_id: placement.map(|p| p.task_manager.to_string()).unwrap_or_default(),
@@ -211,9 +216,9 @@ impl Leader {
                     state_bytes: progress.map_or(0, |progress| progress.state_bytes),
                     spill: progress.map(|progress| progress.spill.into()),
                     lag: progress.and_then(|progress| progress.lag),
-                    measurements: None,
-                    busy_us: 0,
-                    backpressured_us: 0,
+                    measurements: diagnosis.subtasks.get(&(chain.id, index)).copied().map(Into::into),
+                    busy_us: load.map_or(0, |load| load.busy_us),
+                    backpressured_us: load.map_or(0, SubtaskLoad::backpressured_us),
                     splits: progress.iter().flat_map(|progress| &progress.splits).map(Into::into).collect(),
                     warnings: progress.iter().flat_map(|progress| &progress.warnings).map(Into::into).collect(),
                 });

@@ -54,11 +54,12 @@ impl Service {
     /// Authorises a request with a script, and forwards it to the leader with the caller's access scope.
     async fn ask_to_plan<T: Made>(
         &self,
-        request: Request<pb::SubmitRequest>,
+        mut request: Request<pb::SubmitRequest>,
         asked: fn(Box<pb::SubmitRequest>, AccessScope, Disconnect, Answer<T>) -> Asked,
     ) -> Result<Response<T>, Status> {
         let authorizer = self.authorizer.clone();
         let call_context = CallContext::of(&request).map_err(status)?;
+        Box::pin(self.statements.resolve_script_restore(&call_context, request.get_mut())).await.map_err(status)?;
         let (_connected, disconnect) = disconnect::signal();
         self.ask(request, move |request, answer| {
             let reach = authorizer.reach(&call_context, &request.namespace);

@@ -3,6 +3,7 @@
 
 mod client;
 mod coordinator;
+mod job_statements;
 mod results;
 mod statements;
 mod tokens;

@@ -92,6 +92,13 @@ impl Statements {
             Ok(planned)
         });
         let mut planned = self.authorizer.audit_denial(&call_context, &subject, planned).await?;
+        if let Some(statement) = planned.job_statement.take() {
+            let done = Box::pin(self.control_jobs(&call_context, statement, submission)).await?;
+            return Ok(replies(vec![Said::Done(done)]));
+        }
+        if planned.graph.is_some() && !planned.is_explain && !planned.is_query {
+            Box::pin(self.resolve_session_restore(&call_context, &mut planned, &mut submission)).await?;
+        }
         let changes = std::mem::take(&mut planned.changes);
         if !changes.is_empty() {
             let namespace = submission.namespace.clone();
@@ -106,9 +113,8 @@ impl Statements {
             warnings: planned.warnings.clone(),
             rows: planned.shown_rows.iter().map(ToString::to_string).collect(),
         };
-        let done = Said::Done(done);
         if planned.graph.is_none() || planned.is_explain {
-            return Ok(replies(vec![done]));
+            return Ok(replies(vec![Said::Done(done)]));
         }
         let is_query = planned.is_query;
         if is_query {
@@ -123,8 +129,9 @@ impl Statements {
         let mut job = started(&planned);
         let is_sorted_at_end = !job.order.is_empty() && !planned.presentation.is_in_time_order && job.limit.is_none();
         let kept = self.planner.keep(&submission.request_id, planned);
-        let (submitted, query) =
-            self.submit((call_context, subject), submission, kept, waiting, is_query.then(|| done.clone())).await?;
+        let (submitted, query) = self
+            .submit((call_context, subject), submission, kept, waiting, is_query.then(|| Said::Done(done.clone())))
+            .await?;
         // The submission repeats the planner's warnings, and adds those of the connectors.
         job.warnings.retain(|warning| !submitted.warnings.contains(warning));
         job.warnings.extend(submitted.warnings);
@@ -134,7 +141,8 @@ impl Statements {
         }
         (job.job_id, job.name) = (submitted.job_id, submitted.name);
         if !is_query {
-            return Ok(replies(vec![Said::Job(job), done]));
+            let done = pb::StatementDone { warnings: job.warnings.clone(), ..done };
+            return Ok(replies(vec![Said::Job(job), Said::Done(done)]));
         }
         Ok(Box::pin(replies(vec![Said::Job(job)]).chain(stream::unfold(query, Query::next))))
     }

@@ -8,6 +8,7 @@ pub mod control;
 pub mod data;
 pub mod declared;
 pub mod deployment;
+mod diagnosis;
 pub mod diagnostics;
 pub mod error;
 mod failure;

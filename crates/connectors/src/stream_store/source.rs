@@ -62,6 +62,8 @@ struct Partition {
     id: PartitionId,
     position: u64,
     end: Option<u64>,
+    /// The partition's end as the store last reported it, or `None` before the first response.
+    store_end: Option<u64>,
     finished: bool,
     reported: bool,
     /// Whether all remaining records up to the end offset are in the queue.
@@ -131,6 +133,7 @@ impl StreamSource {
                 id: splits::parse_partition(&split.split)?,
                 position: split.offset,
                 end: split.end,
+                store_end: None,
                 finished: split.finished || split.end.is_some_and(|end| split.offset >= end),
                 reported: false,
                 complete: false,
@@ -184,11 +187,17 @@ impl StreamSource {
                 };
                 self.queued_bytes += block.block.payload().len();
                 partition.caught_up = block.next_offset() >= block.end;
+                partition.store_end = Some(block.end.0);
                 partition.queue.push_back(Queued { block, taken: 0, rows: None });
             }
             Arrived::Step(Step::CaughtUp(caught_up)) => {
                 for partition in &mut self.partitions {
                     partition.caught_up = caught_up.contains(&partition.id);
+                    if partition.caught_up {
+                        // Any offsets after the last received record belong to aborted records.
+                        let received = partition.queue.back().map(|queued| queued.block.next_offset().0);
+                        partition.store_end = Some(received.unwrap_or(partition.position));
+                    }
                 }
             }
             Arrived::End => self.partitions.iter_mut().for_each(|partition| {
@@ -270,6 +279,11 @@ impl StreamSource {
 impl Source for StreamSource {
     fn warnings(&self) -> Option<&SourceWarnings> {
         Some(&self.warnings)
+    }
+
+    fn lag(&self, split: usize) -> Option<u64> {
+        let partition = self.partitions.get(split)?;
+        Some(partition.end.or(partition.store_end)?.saturating_sub(partition.position))
     }
 
     async fn next(&mut self) -> Result<SourceEvent> {

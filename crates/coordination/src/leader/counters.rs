@@ -8,6 +8,7 @@ use weir_types::control::SubtaskProgress;
 use weir_types::ids::{Attempt, JobId, SubtaskId, SubtaskIndex};
 
 use crate::checkpoint::SubtaskKey;
+use crate::diagnosis::JobTracker;
 
 /// The number of ended jobs whose final counters are kept.
 const ENDED_JOBS: usize = 100;
@@ -24,6 +25,8 @@ pub(super) struct Counters {
     live: BTreeMap<JobId, JobCounters>,
     /// The final counters of the most recently ended jobs, oldest first.
     ended: VecDeque<(JobId, JobCounters)>,
+    /// The rates and totals of the jobs in `live` and `ended`.
+    trackers: BTreeMap<JobId, JobTracker>,
 }
 
 impl Counters {
@@ -40,6 +43,7 @@ impl Counters {
             let SubtaskId { job, chain, index, attempt } = progress.subtask.clone();
             if newest(&job) == Some(attempt) {
                 let now = reached(&progress);
+                self.trackers.entry(job.clone()).or_default().record(&progress);
                 let counters = self.live.entry(job.clone()).or_default();
                 inherit_losses(counters, &mut progress);
                 let before = counters.insert((chain, index), progress);
@@ -52,10 +56,16 @@ impl Counters {
     /// Moves a job's counters to the list of ended jobs.
     pub(super) fn end(&mut self, job: &JobId) {
         let Some(last) = self.live.remove(job) else { return };
-        if self.ended.len() == ENDED_JOBS {
-            self.ended.pop_front();
+        if self.ended.len() == ENDED_JOBS
+            && let Some((evicted, _)) = self.ended.pop_front()
+        {
+            self.trackers.remove(&evicted);
         }
         self.ended.push_back((job.clone(), last));
+    }
+
+    pub(super) fn tracker(&self, job: &JobId) -> Option<&JobTracker> {
+        self.trackers.get(job)
     }
 
     pub(super) fn of(&self, job: &JobId) -> Option<&JobCounters> {

@@ -62,6 +62,7 @@ use weir_types::{Error, Result};
 
 use crate::checkpoint::{self, Coordinator};
 use crate::deadlines::Deadlines;
+use crate::diagnosis::JobTracker;
 use crate::metadata::{Reply, State};
 pub use crate::restore::Prepared;
 use crate::scheduler::{self, Scheduler};
@@ -364,6 +365,11 @@ impl Core {
     /// Returns the latest progress reports of a job's subtasks.
     pub fn counters(&self, job: &JobId) -> Option<&JobCounters> {
         self.counters.of(job)
+    }
+
+    /// Returns the rates and row totals of a job that has [counters](Self::counters).
+    pub fn tracker(&self, job: &JobId) -> Option<&JobTracker> {
+        self.counters.tracker(job)
     }
 
     /// Returns the time since a TaskManager's last message.

@@ -144,6 +144,9 @@ impl Reader<'_> {
         if self.word("USE") {
             return self.use_place();
         }
+        if self.word("STOP") {
+            return self.stop_job().map(StatementKind::Job);
+        }
         if self.word("SHOW") {
             return self.show(location);
         }
@@ -158,8 +161,8 @@ impl Reader<'_> {
             return Ok(StatementKind::Describe(self.table_name_or_path()?));
         }
         let known = [
-            "ANALYZE", "ADD", "REMOVE", "LOAD", "UNLOAD", "DELETE", "UPDATE", "TRUNCATE", "CALL", "STOP", "MERGE",
-            "COMPILE", "REFRESH",
+            "ANALYZE", "ADD", "REMOVE", "LOAD", "UNLOAD", "DELETE", "UPDATE", "TRUNCATE", "CALL", "MERGE", "COMPILE",
+            "REFRESH",
         ];
         let word = self.parser.peek_token_ref().token.to_string().to_uppercase();
         if known.contains(&word.as_str()) {

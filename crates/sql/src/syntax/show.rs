@@ -3,17 +3,20 @@
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
+use super::jobs::JobStatement;
 use super::places::{apart, prefix};
 use super::reader::Reader;
 use super::statement::{NamePattern, Show, Shown, StatementKind};
 use crate::error::unsupported;
 
-const KNOWN: &str =
-    "SHOW supports TABLES, VIEWS, COLUMNS, CREATE TABLE, CREATE VIEW, DATABASES, CATALOGS, MODULES and FUNCTIONS.";
+const KNOWN: &str = "SHOW supports TABLES, VIEWS, COLUMNS, CREATE TABLE, CREATE VIEW, DATABASES, CATALOGS, MODULES, JOBS and FUNCTIONS.";
 
 impl Reader<'_> {
     /// Parses the rest of the statement after `SHOW`.
     pub(super) fn show(&mut self, location: Location) -> Result<StatementKind> {
+        if self.word("JOBS") {
+            return Ok(StatementKind::Job(JobStatement::Show));
+        }
         let what = if self.word("TABLES") {
             self.tables(true)?
         } else if self.word("VIEWS") {

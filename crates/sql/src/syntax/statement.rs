@@ -8,6 +8,7 @@ use sqlparser::tokenizer::Location;
 use weir_types::access::Secret;
 
 use super::data_type::SqlType;
+use super::jobs::JobStatement;
 use super::places::Places;
 
 /// A statement with its location in the script.
@@ -55,6 +56,7 @@ pub(crate) enum StatementKind {
         places: Places,
     },
     Show(Show),
+    Job(JobStatement),
     /// A statement that has no effect in Weir.
     Nothing,
     Describe(Ident),
@@ -86,6 +88,7 @@ impl StatementKind {
             | Self::Places(_)
             | Self::DropDatabase { .. }
             | Self::Show(_)
+            | Self::Job(_)
             | Self::Describe(_)
             | Self::Nothing => {}
         }

@@ -1,0 +1,143 @@
+//! Finds out why a job has no output, or less than expected.
+
+use std::collections::BTreeSet;
+
+use weir_types::ids::OperatorId;
+
+use super::finding::{duration, percent};
+use super::speed::BLOCKED;
+use super::{Evidence, Finding, FindingKind, OperatorDiagnosis, OperatorKind};
+
+/// The fraction of late rows from which they are reported.
+const LATE: f64 = 0.05;
+
+pub(super) fn findings(evidence: &Evidence<'_>) -> Vec<Finding> {
+    let feeds_event_time = upstream_of(evidence, |operator| operator.node.uses_event_time);
+    let feeds_idle_sink = upstream_of(evidence, |operator| {
+        operator.node.kind == OperatorKind::Sink && operator.measurements.rows_in_per_second == 0.0
+    });
+    let mut findings = Vec::new();
+    for operator in &evidence.operators {
+        let id = operator.node.id;
+        let mut finding = unavailable(evidence, operator).or_else(|| late_rows(operator));
+        if operator.node.kind == OperatorKind::Source && feeds_event_time.contains(&id) {
+            finding = finding.or_else(|| silent_partition(evidence, operator));
+        }
+        let has_ended =
+            evidence.subtasks_of(operator.node.chain).all(|subtask| subtask.progress.watermark_ms == i64::MAX);
+        if feeds_idle_sink.contains(&id) && !has_ended && operator.measurements.backpressured < BLOCKED {
+            finding = finding.or_else(|| no_output(operator)).or_else(|| no_input(evidence, operator));
+        }
+        findings.extend(finding);
+    }
+    findings
+}
+
+/// Returns the operators whose results reach an operator for which `is_target` holds.
+fn upstream_of(evidence: &Evidence<'_>, is_target: fn(&OperatorDiagnosis) -> bool) -> BTreeSet<OperatorId> {
+    let mut upstream = BTreeSet::new();
+    for operator in evidence.operators.iter().rev() {
+        if is_target(operator) || upstream.contains(&operator.node.id) {
+            upstream.extend(operator.node.inputs.iter().copied());
+        }
+    }
+    upstream
+}
+
+fn unavailable(evidence: &Evidence<'_>, OperatorDiagnosis { node, .. }: &OperatorDiagnosis) -> Option<Finding> {
+    if node.kind != OperatorKind::Source {
+        return None;
+    }
+    evidence.subtasks_of(node.chain).find_map(|subtask| {
+        let outage = subtask.progress.warnings.iter().find(|warning| warning.code.is_retryable())?;
+        let message = format!("A subtask of {} cannot reach its input ({}).", node.name, outage.code);
+        let advice = "The subtask's warning has the cause. Reading resumes when the input is available again.";
+        Some(
+            Finding::new(FindingKind::SourceUnavailable, message, advice)
+                .at(node.id, Some(subtask.progress.subtask.index)),
+        )
+    })
+}
+
+fn silent_partition(evidence: &Evidence<'_>, source: &OperatorDiagnosis) -> Option<Finding> {
+    let reports = evidence.subtasks_of(source.node.chain).map(|subtask| subtask.progress);
+    let splits = reports.flat_map(|report| report.splits.iter().map(move |split| (report.subtask.index, split)));
+    let (index, slowest) = splits.min_by_key(|(_, split)| (split.watermark_ms, split.silent_ms.is_none()))?;
+    let silent_ms = slowest.silent_ms?;
+    // An idle timeout helps only if another partition is ahead, possibly in another source.
+    let is_behind = evidence.subtasks.values().any(|subtask| {
+        let watermarks = subtask.progress.splits.iter().map(|split| split.watermark_ms);
+        watermarks.chain([subtask.progress.watermark_ms]).any(|ms| ms > slowest.watermark_ms && ms < i64::MAX)
+    });
+    if !is_behind && source.measurements.rows_in_per_second == 0.0 {
+        return None;
+    }
+    let message = format!(
+        "Event time is held back by {} of {}, which has delivered no records for {}.",
+        slowest.split,
+        source.node.name,
+        duration(silent_ms)
+    );
+    let advice =
+        "To advance without silent partitions, start again after `SET 'table.exec.source.idle-timeout' = '10 s'`.";
+    Some(Finding::new(FindingKind::SilentPartition, message, advice).at(source.node.id, Some(index)))
+}
+
+fn late_rows(OperatorDiagnosis { node, measurements, .. }: &OperatorDiagnosis) -> Option<Finding> {
+    let late = measurements.late_rows_per_second;
+    if late == 0.0 || late < measurements.rows_in_per_second * LATE {
+        return None;
+    }
+    let share = percent((late / measurements.rows_in_per_second).min(1.0));
+    let message = format!("{share} of the rows reach {} after the watermark has passed them.", node.name);
+    let advice = "Increase the delay in `WATERMARK FOR`, and check the input for timestamps in the future.";
+    Some(Finding::new(FindingKind::LateRows, message, advice).at(node.id, None))
+}
+
+fn no_output(OperatorDiagnosis { node, measurements, totals }: &OperatorDiagnosis) -> Option<Finding> {
+    let absorbs_now = measurements.rows_in_per_second > 0.0 && measurements.rows_out_per_second == 0.0;
+    let has_absorbed_all = totals.rows_in > 0 && totals.rows_out == 0;
+    if !absorbs_now && !has_absorbed_all {
+        return None;
+    }
+    let name = &node.name;
+    if node.uses_event_time {
+        let message = match measurements.watermark_delay_ms {
+            Some(ms) => {
+                format!("{name} has no result up to its watermark, which is {} behind the clock.", duration(ms))
+            }
+            None => format!("{name} has received rows, but no watermark yet."),
+        };
+        let advice = "Event time advances only when every partition delivers rows with later timestamps.";
+        return Some(Finding::new(FindingKind::AwaitingWatermark, message, advice).at(node.id, None));
+    }
+    let advice = match node.kind {
+        OperatorKind::Source | OperatorKind::Calc => {
+            "Check the WHERE or HAVING condition. A misspelt field is read as NULL."
+        }
+        OperatorKind::Join | OperatorKind::LookupJoin => "Check that both inputs have rows, and that their keys match.",
+        OperatorKind::WindowAggregate => "A processing-time window emits its result when the clock passes its end.",
+        _ => "The rows do not change its result, or it emits the result when its input ends.",
+    };
+    let message = format!("{name} (operator {}) has received rows, but emits none.", node.id);
+    Some(Finding::new(FindingKind::NoOutput, message, advice).at(node.id, None))
+}
+
+fn no_input(
+    evidence: &Evidence<'_>,
+    OperatorDiagnosis { node, measurements, totals }: &OperatorDiagnosis,
+) -> Option<Finding> {
+    let has_input = measurements.rows_in_per_second > 0.0 || measurements.lag.is_some_and(|lag| lag > 0);
+    if node.kind != OperatorKind::Source
+        || has_input
+        || evidence.subtasks_of(node.chain).any(|subtask| subtask.rates.busy >= BLOCKED)
+    {
+        return None;
+    }
+    let (state, advice) = if totals.rows_in == 0 {
+        ("has not read any records", "Check that the input has committed records after the start position.")
+    } else {
+        ("has no new records to read", "If you expect more records, check their producer.")
+    };
+    Some(Finding::new(FindingKind::NoInput, format!("{} {state}.", node.name), advice).at(node.id, None))
+}

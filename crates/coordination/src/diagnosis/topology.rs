@@ -1,0 +1,123 @@
+//! Reduces a job graph to the properties that a diagnosis needs.
+
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, Output, OverMode};
+use weir_types::ids::{ChainId, OperatorId};
+
+/// An operator and its position in the job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperatorNode {
+    /// The operator's id.
+    pub id: OperatorId,
+    /// The chain that contains the operator.
+    pub chain: ChainId,
+    /// The display name.
+    pub name: String,
+    /// The kind of operator.
+    pub kind: OperatorKind,
+    /// The number of subtasks.
+    pub parallelism: u32,
+    /// Whether a rescale can give the operator more subtasks.
+    pub can_scale: bool,
+    /// Whether the operator waits for the watermark to emit results or to evict state.
+    pub uses_event_time: bool,
+    /// The operators whose results it receives. Inputs of late rows are omitted.
+    pub inputs: Vec<OperatorId>,
+}
+
+/// The kind of an operator, without its parameters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the variants are those of OperatorSpec")]
+pub enum OperatorKind {
+    Source,
+    Calc,
+    WindowAggregate,
+    LocalAggregate,
+    GroupAggregate,
+    Rank,
+    Over,
+    Pattern,
+    Join,
+    LookupJoin,
+    Unnest,
+    Sink,
+}
+
+impl OperatorNode {
+    /// Returns the operators of `graph` in topological order.
+    pub fn all(graph: &JobGraph) -> Vec<Self> {
+        let inputs = graph.inputs_of_each();
+        let mut nodes = Vec::with_capacity(graph.operators.len());
+        for chain in graph.chains() {
+            let can_scale = graph.parallelism_max(&chain.operators).is_none_or(|max| max > chain.parallelism);
+            for Operator { id, name, spec, .. } in chain.operators.iter().filter_map(|id| graph.operator(*id)) {
+                let edges = inputs.get(id).into_iter().flatten().filter(|edge| edge.output == Output::Main);
+                nodes.push(Self {
+                    id: *id,
+                    chain: chain.id,
+                    name: name.clone(),
+                    kind: OperatorKind::of(spec),
+                    parallelism: chain.parallelism.get(),
+                    can_scale,
+                    uses_event_time: uses_event_time(spec),
+                    inputs: edges.map(|edge| edge.from).collect(),
+                });
+            }
+        }
+        nodes.sort_by_key(|node| node.id);
+        nodes
+    }
+}
+
+impl OperatorKind {
+    fn of(spec: &OperatorSpec) -> Self {
+        match spec {
+            OperatorSpec::Source(_) => Self::Source,
+            OperatorSpec::Calc(_) => Self::Calc,
+            OperatorSpec::WindowAggregate(_) => Self::WindowAggregate,
+            OperatorSpec::LocalAggregate(_) => Self::LocalAggregate,
+            OperatorSpec::GroupAggregate(_) => Self::GroupAggregate,
+            OperatorSpec::Rank(_) => Self::Rank,
+            OperatorSpec::Over(_) => Self::Over,
+            OperatorSpec::Pattern(_) => Self::Pattern,
+            OperatorSpec::Join(_) => Self::Join,
+            OperatorSpec::LookupJoin(_) => Self::LookupJoin,
+            OperatorSpec::Unnest(_) => Self::Unnest,
+            OperatorSpec::Sink(_) => Self::Sink,
+        }
+    }
+
+    /// Returns the name that clients see.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Source => "Source",
+            Self::Calc => "Calc",
+            Self::WindowAggregate => "WindowAggregate",
+            Self::LocalAggregate => "LocalAggregate",
+            Self::GroupAggregate => "GroupAggregate",
+            Self::Rank => "Rank",
+            Self::Over => "Over",
+            Self::Pattern => "Pattern",
+            Self::Join => "Join",
+            Self::LookupJoin => "LookupJoin",
+            Self::Unnest => "Unnest",
+            Self::Sink => "Sink",
+        }
+    }
+}
+
+fn uses_event_time(spec: &OperatorSpec) -> bool {
+    match spec {
+        OperatorSpec::WindowAggregate(window) => window.time_column.is_some(),
+        OperatorSpec::GroupAggregate(group) => group.window_end.is_some(),
+        OperatorSpec::Rank(rank) => rank.window_end.is_some(),
+        OperatorSpec::Over(over) => over.mode == OverMode::EventTime,
+        OperatorSpec::Pattern(pattern) => !pattern.order.is_empty(),
+        OperatorSpec::Join(join) => join.bounds.is_some(),
+        OperatorSpec::Source(_)
+        | OperatorSpec::Calc(_)
+        | OperatorSpec::LocalAggregate(_)
+        | OperatorSpec::LookupJoin(_)
+        | OperatorSpec::Unnest(_)
+        | OperatorSpec::Sink(_) => false,
+    }
+}

@@ -1,0 +1,38 @@
+//! The statements that list and stop jobs. The planner only parses them, and the JobManager executes them.
+
+use weir_types::Result;
+
+use super::reader::Reader;
+use crate::error::invalid;
+
+/// A statement about the jobs of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobStatement {
+    /// `SHOW JOBS`
+    Show,
+    /// `STOP JOB 'job'`, which ends the job without a savepoint.
+    Cancel(String),
+    /// `STOP JOB 'job' WITH SAVEPOINT [WITH DRAIN]`
+    Stop {
+        /// The job's id or name.
+        job: String,
+        /// Whether all windows are closed before the savepoint.
+        drain: bool,
+    },
+}
+
+impl Reader<'_> {
+    /// Parses the rest of the statement after `STOP`.
+    pub(super) fn stop_job(&mut self) -> Result<JobStatement> {
+        self.expect_word("JOB")?;
+        let job = self.text("the job's id or name in single quotes")?;
+        if self.words(&["WITH", "SAVEPOINT"]) {
+            return Ok(JobStatement::Stop { job, drain: self.words(&["WITH", "DRAIN"]) });
+        }
+        let at = self.here();
+        if self.words(&["WITH", "DRAIN"]) {
+            return Err(invalid(at, "WITH DRAIN requires a savepoint").with_hint("Write WITH SAVEPOINT WITH DRAIN."));
+        }
+        Ok(JobStatement::Cancel(job))
+    }
+}

@@ -1,0 +1,107 @@
+//! Samples the diagnosis of all jobs for lists, charts and metrics, and builds its client representation.
+
+use std::sync::Arc;
+
+use weir_coordination::diagnosis::{Diagnosis, History, JobStatus, OperatorDiagnosis, OperatorNode, diagnose};
+use weir_coordination::metadata::{CheckpointProblem, JobRecord, State};
+use weir_proto::pb::client::v1 as pb;
+use weir_types::job::JobState;
+use weir_types::time::Millis;
+
+use super::Leader;
+use super::job_metrics::{JobMetrics, JobSeries};
+use crate::cluster::metadata;
+
+/// The time for which a failure is reported as a finding.
+const RECENT_FAILURE_MS: u64 = 60_000;
+
+/// The latest sample of a job, and the earlier ones.
+#[derive(Default)]
+pub(super) struct JobSamples {
+    latest: Arc<Diagnosis>,
+    history: History,
+}
+
+impl Leader {
+    /// Diagnoses a job from the latest heartbeats.
+    pub(super) fn diagnose(&self, state: &State, job: &JobRecord) -> Diagnosis {
+        let now = metadata::now();
+        let failure = job.failures.newest.iter().next_back();
+        let failure = failure.filter(|failure| !job.state.is_terminal() && now.since(failure.at) < RECENT_FAILURE_MS);
+        let problem = state.checkpoint_health(job, now).and_then(|health| health.problem);
+        let status = JobStatus {
+            now,
+            running: matches!(job.state, JobState::Running | JobState::Stopping).then_some(job.attempt),
+            placements: &job.placements,
+            waiting_for: self.waiting_for(job),
+            recent_failure: failure.map(|failure| failure.error.code),
+            checkpoint_problem: problem
+                .map(|(CheckpointProblem::Failing(cause) | CheckpointProblem::Stalled(cause))| cause.code),
+        };
+        diagnose(OperatorNode::all(&job.graph), &status, self.core.counters(&job.id).zip(self.core.tracker(&job.id)))
+    }
+
+    /// Samples every job that has not ended. The history of an ended job is kept as long as its counters are.
+    pub(super) fn sample_jobs(&mut self) {
+        let now = metadata::now();
+        let mut all = std::mem::take(&mut self.samples);
+        all.retain(|job, _| self.core.snapshots_of(job).is_some() || self.core.tracker(job).is_some());
+        let mut series = Vec::new();
+        self.state(|state| {
+            let mut jobs: Vec<_> = self.core.jobs().filter_map(|(job, _)| state.jobs.get(job)).collect();
+            jobs.sort_by_key(|job| job.submitted_at);
+            for job in jobs.into_iter().filter(|job| !job.state.is_terminal()) {
+                let samples = all.entry(job.id.clone()).or_default();
+                samples.latest = Arc::new(self.diagnose(state, job));
+                samples.history.record(now, &samples.latest);
+                // Interactive queries are short-lived, and each would leave new series in Prometheus.
+                if !job.graph.is_query() {
+                    series.push(JobSeries::new(job, Arc::clone(&samples.latest)));
+                }
+            }
+        });
+        self.samples = all;
+        weir_service::metrics::set_collector(Some(Arc::new(JobMetrics(series))));
+    }
+
+    /// Returns the latest sample of a job that has not ended.
+    pub(super) fn activity_view(&self, job: &JobRecord) -> Option<pb::JobActivity> {
+        if job.state.is_terminal() {
+            return None;
+        }
+        self.samples.get(&job.id).map(|samples| pb::JobActivity::from(&*samples.latest))
+    }
+
+    /// Returns a diagnosis for clients, with the samples that are newer than `history_since_ms` if that is set.
+    pub(super) fn diagnosis_view(
+        &self,
+        job: &JobRecord,
+        diagnosis: Diagnosis,
+        history_since_ms: Option<u64>,
+    ) -> pb::JobDiagnosis {
+        let no_history = History::default();
+        let (history, since) = match self.samples.get(&job.id).zip(history_since_ms) {
+            Some((samples, since_ms)) => (&samples.history, Millis(since_ms)),
+            None => (&no_history, Millis(0)),
+        };
+        let operator = |(index, OperatorDiagnosis { node, measurements, totals })| pb::OperatorDiagnosis {
+            id: node.id.0,
+            chain: node.chain.0,
+            name: node.name,
+            kind: node.kind.as_str().to_owned(),
+            uid: job.graph.operator(node.id).and_then(|operator| operator.uid.clone()),
+            parallelism: node.parallelism,
+            measurements: Some(measurements.into()),
+            totals: Some(totals.into()),
+            history: history.of_operator(index, since).map(Into::into).collect(),
+        };
+        pb::JobDiagnosis {
+            measurements: Some(diagnosis.measurements.into()),
+            totals: Some(diagnosis.totals.into()),
+            findings: diagnosis.findings.iter().map(Into::into).collect(),
+            operators: diagnosis.operators.into_iter().enumerate().map(operator).collect(),
+            edges: job.graph.edges.iter().map(Into::into).collect(),
+            history: history.of_job(since).map(Into::into).collect(),
+        }
+    }
+}
