@@ -3,6 +3,7 @@
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, SchemaRef};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
+use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 use weir_functions::calendar;
 use weir_service::escape::one_line;
 use weir_types::{Error, Result};
@@ -88,7 +89,7 @@ impl Aligned {
         let rows = std::mem::take(&mut self.waiting);
         for row in std::iter::once(&self.names).chain(&rows) {
             for (width, cell) in self.widths.iter_mut().zip(row) {
-                *width = cell.chars().count().max(*width);
+                *width = cell.width().max(*width);
             }
         }
         let is_wide = |most| self.widths.iter().sum::<usize>() + GAP.len() * self.widths.len() > most + GAP.len();
@@ -99,7 +100,7 @@ impl Aligned {
         let mut text = String::new();
         for row in header.into_iter().chain(&rows) {
             let cells = row.iter().zip(&self.widths).zip(&self.numeric).map(|((cell, width), numeric)| {
-                let blanks = " ".repeat(width - cell.chars().count());
+                let blanks = " ".repeat(width - cell.width());
                 if *numeric { format!("{blanks}{cell}") } else { format!("{cell}{blanks}") }
             });
             text += cells.collect::<Vec<_>>().join(GAP).trim_end();
@@ -110,17 +111,27 @@ impl Aligned {
 
     /// Formats rows that are too wide for the terminal, with one line per column.
     fn records(&mut self, rows: &[Vec<String>]) -> String {
-        let width = self.names.iter().map(|name| name.chars().count()).max().unwrap_or_default();
+        let width = self.names.iter().map(|name| name.width()).max().unwrap_or_default();
         let mut text = String::new();
         for row in rows {
             self.recorded += 1;
             text += &format!("-- {} --\n", self.recorded);
             for (name, cell) in self.names.iter().zip(row) {
-                text += &format!("{name}{}{GAP}{cell}\n", " ".repeat(width - name.chars().count()));
+                text += &format!("{name}{}{GAP}{cell}\n", " ".repeat(width - name.width()));
             }
         }
         text
     }
+}
+
+/// Returns the longest prefix of `line` that fits into `width` terminal cells.
+pub(crate) fn truncate(line: &str, width: usize) -> &str {
+    let mut used = 0;
+    let overflow = line.find(|character: char| {
+        used += character.width().unwrap_or(0);
+        used > width
+    });
+    &line[..overflow.unwrap_or(line.len())]
 }
 
 /// The column separator.
@@ -133,6 +144,16 @@ mod tests {
     use arrow::array::{ArrayRef, Int64Array, StringArray};
 
     use super::*;
+
+    #[test]
+    fn wide_characters_take_two_cells() {
+        let cities: ArrayRef = Arc::new(StringArray::from(vec!["東京", "Kyiv"]));
+        let rows = RecordBatch::try_from_iter([("a", cities.clone()), ("b", cities)]).unwrap();
+        let mut table = Aligned::new(rows.schema_ref());
+        table.add(&rows).unwrap();
+        assert_eq!(table.text(), "a     b\n東京  東京\nKyiv  Kyiv\n");
+        assert_eq!([3, 4].map(|width| truncate("東京", width)), ["東", "東京"]);
+    }
 
     #[test]
     fn rows_that_are_too_wide_have_a_line_for_each_column() {

@@ -71,7 +71,7 @@ pub(crate) enum SnapshotsCommand {
     #[command(after_help = examples(&["weir snapshots import /backup/savepoint-1422dc62-1 --name migrated"]))]
     Import(ImportArgs),
     /// Delete snapshots and their files
-    #[command(after_help = examples(&["weir snapshots delete sp-1422dc62-1 sp-1422dc62-2"]))]
+    #[command(after_help = examples(&["weir snapshots delete sp-1422dc62-1 sp-1422dc62-2", "weir snapshots delete --job clicks --dry-run"]))]
     Delete(DeleteArgs),
     /// Remove the files of failed snapshots, orphaned files and stale stream pins
     #[command(after_help = examples(&["weir snapshots gc --dry-run"]))]
@@ -154,8 +154,14 @@ pub(crate) struct ImportArgs {
 #[derive(Debug, ClapArgs)]
 pub(crate) struct DeleteArgs {
     /// Snapshot ids, names or directories
-    #[arg(required = true, value_name = "SNAPSHOT")]
+    #[arg(required_unless_present = "job", value_name = "SNAPSHOT")]
     pub snapshots: Vec<String>,
+    /// Delete all snapshots of this job; a name selects every job that has had it
+    #[arg(long, conflicts_with = "snapshots", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub job: Option<String>,
+    /// Show what would be deleted and what would be kept, without deleting anything
+    #[arg(long)]
+    pub dry_run: bool,
     /// Delete a snapshot even if it is pinned or is its job's last usable one
     #[arg(long)]
     pub force: bool,

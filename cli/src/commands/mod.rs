@@ -4,6 +4,7 @@
 mod access;
 pub(crate) mod certificates;
 mod cluster;
+pub(crate) mod diagnosis;
 mod group;
 mod jobs;
 mod policy;

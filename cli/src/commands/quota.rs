@@ -98,10 +98,13 @@ async fn list(global: &Global, namespace: Option<String>) -> Result<()> {
     if global.json {
         return output::print_json(&json!(reply.quotas.iter().map(Quota::from).collect::<Vec<_>>()));
     }
+    if reply.quotas.iter().all(|quota| limits(quota.limits) == QuotaLimits::default()) {
+        return output::print("No limits are set. `weir quota show LEVEL` shows the usage of a level.\n");
+    }
     output::print(&limits_table(&reply.quotas, false))
 }
 
-/// Formats one row per level and dimension. Unless `all` is set, omits dimensions that have neither usage nor a limit.
+/// Formats one row per level and dimension. Unless `all` is set, omits dimensions that have no limit.
 fn limits_table(quotas: &[pb::Quota], all: bool) -> String {
     let bars = std::io::stdout().is_terminal();
     let mut rows = Vec::new();
@@ -110,7 +113,7 @@ fn limits_table(quotas: &[pb::Quota], all: bool) -> String {
         for dimension in dimensions(quota) {
             let used = used(quota, dimension);
             let limit = limits.get(dimension);
-            if !all && limit.is_none() && used.is_none_or(|used| used == 0) {
+            if !all && limit.is_none() {
                 continue;
             }
             let limit_of = limit.filter(|limit| *limit != QuotaLimits::UNLIMITED);

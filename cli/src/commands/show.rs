@@ -6,6 +6,7 @@ use weir_proto::pb::client::v1 as pb;
 use weir_service::escape::one_line;
 use weir_types::Error;
 
+use crate::commands::diagnosis::{findings_text, operators_table, percent};
 use crate::commands::snapshots::view::snapshots_table;
 use crate::output::{self, bytes, count};
 use crate::time;
@@ -122,7 +123,7 @@ fn failures_text(job: &pb::JobDetail) -> String {
 const CHAIN_WIDTH: usize = 60;
 
 /// Abbreviates a long chain name to its first and last operators.
-fn chain_name(name: &str) -> String {
+pub(super) fn chain_name(name: &str) -> String {
     if name.chars().count() <= CHAIN_WIDTH {
         return name.to_owned();
     }
@@ -164,7 +165,9 @@ fn splits_text(chains: &[pb::Chain]) -> String {
     let mut splits: Vec<_> =
         running.flat_map(|(chain, subtask)| subtask.splits.iter().map(move |split| (chain, subtask, split))).collect();
     splits.sort_by_key(|(.., split)| (split.silent_ms.is_none(), Reverse(split.lag.unwrap_or(0)), split.watermark_ms));
-    let Some((.., worst)) = splits.first() else { return String::new() };
+    if splits.is_empty() {
+        return String::new();
+    }
     let rows = splits.iter().take(SPLITS_MAX).map(|(chain, subtask, split)| {
         vec![
             chain.name.split(" → ").next().unwrap_or_default().to_owned(),
@@ -180,16 +183,13 @@ fn splits_text(chains: &[pb::Chain]) -> String {
     if splits.len() > SPLITS_MAX {
         text += "… and more; use --json to see all.\n";
     }
-    if worst.silent_ms.is_some() {
-        text += "Silent partitions are holding back the watermark. To advance without them: SET \
-             'table.exec.source.idle-timeout' = '10 s'.\n";
-    }
     text
 }
 
 /// Formats a job's details as text.
 pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     let mut text = jobs_table(job.summary.as_slice());
+    text.extend(job.diagnosis.as_ref().map(findings_text));
     text += &health_text(job);
     text += &failures_text(job);
     text += &warnings_text(&job.chains);
@@ -202,12 +202,15 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     for reason in &job.waiting_for {
         text += &format!("\nWaiting: {reason}\n");
     }
+    // Servers of earlier releases report only the counters of the current attempt.
+    let totals = job.diagnosis.as_ref().and_then(|diagnosis| diagnosis.totals).unwrap_or_default();
     text += &format!(
         "\nRead {} rows, wrote {}, late {}.\n\n",
-        count(job.rows_in),
-        count(job.rows_out),
-        count(job.late_rows)
+        count(totals.rows_in.max(job.rows_in)),
+        count(totals.rows_out.max(job.rows_out)),
+        count(totals.late_rows.max(job.late_rows))
     );
+    text.extend(job.diagnosis.as_ref().map(operators_table));
     let rows = job.chains.iter().flat_map(|chain| {
         chain.subtasks.iter().map(|subtask| {
             vec![
@@ -221,12 +224,27 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
                 subtask.lag.map(count).unwrap_or_default(),
                 time::watermark(subtask.watermark_ms),
                 bytes(subtask.state_bytes),
+                subtask.measurements.map(|current| percent(current.busy)).unwrap_or_default(),
+                subtask.measurements.map(|current| percent(current.backpressured)).unwrap_or_default(),
             ]
         })
     });
     text += &output::table(
-        &["chain", "subtask", "taskmanager", "state", "rows in", "rows out", "late", "lag", "watermark", "memory"],
-        &[1, 4, 5, 6, 7, 9],
+        &[
+            "chain",
+            "subtask",
+            "taskmanager",
+            "state",
+            "rows in",
+            "rows out",
+            "late",
+            "lag",
+            "watermark",
+            "memory",
+            "busy",
+            "backpressured",
+        ],
+        &[1, 4, 5, 6, 7, 9, 10, 11],
         rows,
     );
     text += &spill_text(&job.chains);
@@ -269,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silent_partitions_are_listed_before_lagging_ones_with_a_hint() {
+    fn silent_partitions_are_listed_before_lagging_ones() {
         let shown = |state: &str, splits: &[(&str, u64, Option<u64>)]| {
             let split =
                 |(split, lag, silent_ms): &(&str, u64, Option<u64>)| weir_proto::pb::common::v1::SplitProgress {
@@ -288,7 +306,6 @@ mod tests {
         assert_eq!(shown("RUNNING", &splits[..2]), ["Source(a) 0 t-1 70 -", "Source(a) 0 t-0 5 -"]);
         let all = shown("RUNNING", &splits);
         assert_eq!(all[0], "Source(a) 0 t-2 0 - 12 s");
-        assert!(all[3].contains("'table.exec.source.idle-timeout'"), "{all:?}");
         assert!(shown("CANCELLED", &splits).is_empty());
     }
 

@@ -1,17 +1,18 @@
-//! Tab completion of keywords, function names, table names, column names and option keys in the SQL shell.
+//! Tab completion of keywords, function names, table names, column names, connectors and options in the SQL shell.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::options;
 use super::statements::split;
 
 /// The SQL keywords, separated by spaces.
 const KEYWORDS: &str = "\
     ALTER AND ARRAY AS ASC BEGIN BETWEEN BIGINT BOOLEAN BY CASE CAST COMMENT CREATE CUMULATE DATABASE DATABASES \
-    DATE DECIMAL DESC DESCRIBE DESCRIPTOR DISTINCT DOUBLE DROP ELSE END EXCEPT EXECUTE EXISTS EXIT EXPLAIN FALSE \
+    DATE DECIMAL DESC DESCRIBE DESCRIPTOR DISTINCT DOUBLE DRAIN DROP ELSE END EXCEPT EXECUTE EXISTS EXIT EXPLAIN FALSE \
     FETCH FILTER FLOAT FOR FROM FULL FUNCTION FUNCTIONS GROUP HAVING HELP HOP IF IN INNER INSERT INT INTERSECT \
-    INTERVAL INTO IS JOIN KEY LATERAL LEFT LIKE LIMIT MAP METADATA NOT NULL OFFSET ON OR ORDER OUTER OVER \
-    PARTITION PARTITIONED PRIMARY QUIT RENAME REPLACE RESET RIGHT ROW ROWS SELECT SESSION SET SHOW STATEMENT \
-    STRING SYSTEM_TIME TABLE TABLES TEMPORARY THEN TIMESTAMP TIMESTAMP_LTZ TO TRUE TUMBLE UNION UNNEST USE VALUES \
+    INTERVAL INTO IS JOB JOBS JOIN KEY LATERAL LEFT LIKE LIMIT MAP METADATA NOT NULL OFFSET ON OR ORDER OUTER OVER \
+    PARTITION PARTITIONED PRIMARY QUIT RENAME REPLACE RESET RIGHT ROW ROWS SAVEPOINT SELECT SESSION SET SHOW STATEMENT \
+    STOP STRING SYSTEM_TIME TABLE TABLES TEMPORARY THEN TIMESTAMP TIMESTAMP_LTZ TO TRUE TUMBLE UNION UNNEST USE VALUES \
     VARCHAR VIEW VIEWS WATERMARK WHEN WHERE WITH";
 
 /// Iterates over the keywords.
@@ -29,8 +30,6 @@ pub(super) struct Names {
     pub(super) tables: BTreeMap<String, Vec<String>>,
     /// The built-in functions, in upper case.
     pub(super) functions: BTreeSet<&'static str>,
-    /// Keys of `WITH (…)` and of `SET`.
-    pub(super) options: BTreeSet<String>,
 }
 
 impl Names {
@@ -57,8 +56,8 @@ pub(super) fn complete(text: &str, names: &Names) -> (usize, Vec<String>) {
     if statement.matches('\'').count() % 2 == 1 {
         // The cursor is inside a string literal.
         let begun = text.rsplit('\'').next().unwrap_or_default();
-        let found = names.options.iter().filter(|option| option.starts_with(begun));
-        return (begun.len(), found.take(OFFERED_MAX).cloned().collect());
+        let found = options::candidates(statement).into_iter().filter(|option| option.starts_with(begun));
+        return (begun.len(), found.take(OFFERED_MAX).map(str::to_owned).collect());
     }
     let begun = &text[text.rfind(|letter| !is_part(letter)).map_or(0, |end| end + next_letter(&text[end..]))..];
     if let Some(of) = text[..text.len() - begun.len()].strip_suffix('.') {
@@ -116,11 +115,7 @@ mod tests {
 
     fn names() -> Names {
         let tables = Names::described("clicks\n  page STRING\n  at TIMESTAMP(3), event time\n\npages\n  id BIGINT\n");
-        Names {
-            tables,
-            functions: ["CAST", "UPPER"].into(),
-            options: ["connector".to_owned(), "format".to_owned()].into(),
-        }
+        Names { tables, functions: ["CAST", "UPPER"].into() }
     }
 
     fn offered(text: &str) -> Vec<String> {
@@ -153,6 +148,11 @@ mod tests {
     #[test]
     fn within_quotes_options_are_meant() {
         assert_eq!(complete("CREATE TABLE t (a INT) WITH ('conn", &names()), (4, vec!["connector".to_owned()]));
+        assert_eq!(offered("CREATE TABLE t WITH ('connector' = 'fi"), ["filesystem"]);
+        assert_eq!(offered("CREATE TABLE t WITH ('connector' = 'filesystem', 'format' = 'pa"), ["parquet"]);
+        assert_eq!(offered("CREATE TABLE t WITH ('connector' = 'datagen', 'top"), [""; 0]);
+        assert_eq!(offered("CREATE TABLE t WITH ('json.ignore-parse-errors' = 't"), ["true"]);
+        assert_eq!(offered("SET 'table.exec.source.i"), ["table.exec.source.idle-timeout"]);
         assert_eq!(offered("SET 'conn "), [""; 0]);
         assert_eq!(offered("SET 'a' = 'b"), [""; 0]);
     }

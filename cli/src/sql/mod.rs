@@ -2,10 +2,12 @@
 
 mod complete;
 mod editor;
+mod options;
 mod paint;
 mod prompt;
 mod rows;
 mod session;
+mod stall;
 mod statements;
 mod table;
 mod temporary;

@@ -1,7 +1,7 @@
 //! The interactive SQL prompt, which reads semicolon-terminated statements and executes them in order. An error aborts
 //! a statement and Ctrl-C cancels a query, but neither exits the prompt.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use weir_service::report;
@@ -17,7 +17,9 @@ const HELP: &str = "\
 A statement ends with a semicolon and may span several lines.
 
   SELECT …                      Run a query; Ctrl-C stops it
-  INSERT INTO t SELECT …        Start a background job (see `weir list`)
+  INSERT INTO t SELECT …        Start a background job
+  SHOW JOBS                     List the jobs
+  STOP JOB 'j' WITH SAVEPOINT   Take a savepoint and stop a job
   CREATE TABLE|VIEW|FUNCTION …  Create an object that the cluster stores
   CREATE TEMPORARY …            Create an object for this session only
   SHOW TABLES|VIEWS|FUNCTIONS   List objects
@@ -38,7 +40,7 @@ const DESCRIBED_MAX: usize = 200;
 /// Reads and executes statements until the user quits.
 pub(super) async fn run(mut session: Session) -> Result<()> {
     let functions = weir_sql::reference::names().collect();
-    let mut editor = Editor::open(Names { functions, options: options(), ..Names::default() })?;
+    let mut editor = Editor::open(Names { functions, ..Names::default() })?;
     output::print("Statements end with a semicolon. Tab completes names. Type HELP or QUIT.\n")?;
     editor.set_tables(tables(&session).await);
     loop {
@@ -69,15 +71,6 @@ async fn tables(session: &Session) -> BTreeMap<String, Vec<String>> {
     let asked: String = names.lines().take(DESCRIBED_MAX).map(describe).collect();
     let described = if asked.is_empty() { String::new() } else { session.ask(&asked).await.unwrap_or(names) };
     Names::described(&described)
-}
-
-/// Returns the option keys of `WITH (…)` and `SET` that can be completed.
-fn options() -> BTreeSet<String> {
-    let of_tables = weir_connector_kinds::nameable().flat_map(|kind| kind.descriptor().options);
-    let of_formats = weir_connector_kinds::formats::ALL.iter().flat_map(|format| format.options);
-    let keys = of_tables.chain(of_formats).map(|option| option.key);
-    let keys = keys.chain(["connector", "format"]).chain(weir_sql::setting_names());
-    keys.filter(|key| !key.contains('#')).map(str::to_owned).collect()
 }
 
 /// Returns whether the input is complete: every statement ends with a semicolon or is a shell command.

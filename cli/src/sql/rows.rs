@@ -7,14 +7,16 @@ use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use arrow::ipc::reader::StreamReader;
 use bytes::Bytes;
+use unicode_width::UnicodeWidthStr;
 use weir_inspect::export::{Format as Written, RowWriter};
 use weir_proto::pb::client::v1 as pb;
+use weir_service::report;
 use weir_types::{Error, Result};
 
 use super::table::FinalTable;
 use crate::args::sql::Format;
 use crate::output::{self, Stdout};
-use crate::rows::Aligned;
+use crate::rows::{Aligned, truncate};
 
 /// The symbols of the change kinds, indexed by their numeric codes.
 pub(super) const CHANGES: [&str; 4] = ["+I", "-U", "+U", "-D"];
@@ -92,8 +94,8 @@ pub(super) struct Shown {
     /// The number of rows shown.
     pub(super) count: u64,
     screen: Option<(usize, usize)>,
-    /// The number of lines of the live table on the terminal. `is_old` is set when they need redrawing.
-    drawn: usize,
+    /// The width of each line of the live table on the terminal. `is_old` is set when they need redrawing.
+    drawn: Vec<usize>,
     is_old: bool,
 }
 
@@ -106,7 +108,7 @@ impl Shown {
     /// Creates a printer. `screen` is the terminal's width and height, if stdout is a terminal.
     pub(super) fn new(view: View, format: Format, limit: Option<u64>, screen: Option<(usize, usize)>) -> Self {
         let left = limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        Self { view, format, out: None, hidden_columns: 0, left, count: 0, screen, drawn: 0, is_old: false }
+        Self { view, format, out: None, hidden_columns: 0, left, count: 0, screen, drawn: Vec::new(), is_old: false }
     }
 
     /// Hides the given number of trailing columns.
@@ -150,17 +152,35 @@ impl Shown {
 
     /// Redraws the live table in place.
     fn draw(&mut self) -> Result<()> {
-        let (View::Live(table), Some((width, lines))) = (&mut self.view, self.screen) else { return Ok(()) };
+        let (View::Live(table), Some((width, lines))) = (&mut self.view, screen()) else { return Ok(()) };
         let (rows, count) = table.first(lines.saturating_sub(4).max(1))?;
         let rows = self.visible(&rows)?;
         let mut text = Aligned::new(rows.schema_ref());
         text.add(&rows)?;
-        let text = text.text() + &format!("({count} rows; Ctrl-C ends the query)\n");
-        let cut = |line: &str| line.chars().take(width).chain(['\n']).collect::<String>();
-        let text: String = text.lines().map(cut).collect();
-        let back = if self.drawn > 0 { format!("\x1b[{}F\x1b[J", self.drawn) } else { String::new() };
-        (self.drawn, self.is_old, self.count) = (text.lines().count(), false, count as u64);
-        output::print_unescaped((back + &text).as_bytes())
+        let part =
+            if rows.num_rows() < count { format!(", the first {} shown", rows.num_rows()) } else { String::new() };
+        let text = text.text() + &format!("({count} rows{part}; Ctrl-C ends the query)\n");
+        let text: String = text.lines().flat_map(|line| [truncate(line, width), "\n"]).collect();
+        let erasure = self.take_erasure();
+        self.drawn = text.lines().map(UnicodeWidthStr::width).collect();
+        self.is_old = false;
+        self.count = count as u64;
+        output::print_unescaped((erasure + &text).as_bytes())
+    }
+
+    /// Returns the terminal sequence that erases the live table. Its lines have wrapped if the terminal became narrower.
+    fn take_erasure(&mut self) -> String {
+        let width = screen().map_or(usize::MAX, |(width, _)| width.max(1));
+        let lines: usize = self.drawn.drain(..).map(|line| line.div_ceil(width).max(1)).sum();
+        if lines > 0 { format!("\x1b[{lines}F\x1b[J") } else { String::new() }
+    }
+
+    /// Prints a message on stderr. A live table is drawn again below it.
+    pub(super) fn say(&mut self, message: &str) -> Result<()> {
+        self.is_old |= !self.drawn.is_empty();
+        output::print_unescaped(self.take_erasure().as_bytes())?;
+        report::say(message);
+        self.flush()
     }
 
     /// Prints the remaining output at the end of the query, and returns the number of rows shown.
@@ -202,6 +222,12 @@ impl Shown {
         self.left = self.left.map(|left| left - wanted);
         Ok(self.left != Some(0))
     }
+}
+
+/// Returns the terminal's width and height, if stdout is a terminal.
+pub(super) fn screen() -> Option<(usize, usize)> {
+    let (width, height) = terminal_size::terminal_size_of(std::io::stdout())?;
+    Some((usize::from(width.0), usize::from(height.0)))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The client side of a SQL session, which holds the session state, executes statements and displays their results.
 
 use std::collections::BTreeMap;
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -13,7 +14,8 @@ use weir_types::error::Facts;
 use weir_types::options::parse_boolean;
 use weir_types::{Error, Result};
 
-use super::rows::{Batch, Shown, View};
+use super::rows::{Batch, Shown, View, screen};
+use super::stall::StallWatch;
 use super::statements::{Statement, words};
 use super::table::FinalTable;
 use crate::args::Global;
@@ -26,8 +28,6 @@ use crate::output;
 const PAUSE: Duration = Duration::from_millis(20);
 /// The flush interval while rows keep arriving.
 const LATE: Duration = Duration::from_millis(250);
-/// The delay after which the user is told why a query has not started.
-const PATIENCE: Duration = Duration::from_secs(1);
 /// The setting that selects whether the shell shows changes (`changelog`, `tableau`) or the materialised result
 /// (`table`).
 const RESULT_MODE: &str = "sql-client.execution.result-mode";
@@ -106,11 +106,10 @@ impl Session {
     }
 
     async fn follow(&mut self, mut replies: Streaming<pb::ExecuteReply>) -> Result<Next> {
-        let mut shown = None;
+        let mut shown: Option<Shown> = None;
         let mut flushed = Instant::now();
         let mut unread = std::pin::pin!(output::closed());
-        // The job id of a query that has not started yet.
-        let mut waits: Option<String> = None;
+        let mut stall: Option<StallWatch> = None;
         // The job id of an INSERT.
         let mut inserting = None;
         let mut warned = Vec::new();
@@ -129,8 +128,8 @@ impl Session {
                     flushed = Instant::now();
                     continue;
                 }
-                () = tokio::time::sleep(PATIENCE), if waits.is_some() => {
-                    self.say_why(&waits.take().unwrap_or_default()).await;
+                Some(hint) = async { Some(stall.as_mut()?.next_hint(&self.global).await) } => {
+                    shown.as_mut().map(|shown| shown.say(&hint)).transpose()?;
                     continue;
                 }
             };
@@ -142,13 +141,13 @@ impl Session {
             match reply.and_then(|reply| reply.event) {
                 Some(Event::Job(job)) if job.is_query => {
                     self.separate()?;
-                    waits = Some(job.job_id.clone());
+                    stall = Some(StallWatch::new(job.job_id.clone(), std::io::stderr().is_terminal()));
                     let view = self.view(&job);
                     // For an unbounded query, the JobManager issues the ORDER BY warning.
                     if matches!(view, View::Changes) && !job.is_endless && !job.order.is_empty() {
                         output::warn(&[UNSORTED_CHANGES.to_owned()]);
                     }
-                    let rows = Shown::new(view, self.format, self.limit_of(&job), self.screen());
+                    let rows = Shown::new(view, self.format, self.limit_of(&job), screen());
                     shown = Some(rows.hiding(job.hidden_columns));
                     output::warn(&job.warnings);
                     warned = job.warnings;
@@ -160,7 +159,6 @@ impl Session {
                     warned = job.warnings;
                 }
                 Some(Event::Rows(rows)) => {
-                    waits = None;
                     let batch = Batch::decode(rows)?;
                     if !shown.as_mut().map_or(Ok(true), |shown| shown.add(&batch))? {
                         // Dropping the call cancels the query.
@@ -209,17 +207,6 @@ impl Session {
         }
     }
 
-    /// Prints the reason why a query has not started.
-    async fn say_why(&self, job: &str) {
-        let request = pb::JobRequest { job: job.to_owned(), ..pb::JobRequest::default() };
-        let describe = |mut jobmanager: JobManager, request| async move { jobmanager.describe_job(request).await };
-        // Ignore errors here, because the query reports its own failure.
-        let Ok(detail) = connect::ask(&self.global, request, describe).await else { return };
-        if !detail.waiting_for.is_empty() {
-            report::say(&format!("The query is waiting for {}; Ctrl-C cancels it\n", detail.waiting_for.join("; ")));
-        }
-    }
-
     fn on_done(&mut self, done: pb::StatementDone) -> Result<()> {
         let pb::StatementDone { session, text, warnings, rows } = done;
         self.said = session.unwrap_or_default();
@@ -240,14 +227,14 @@ impl Session {
     /// Chooses the display mode. Outside the live table, retracted rows can be omitted only if the query is bounded.
     fn view(&self, job: &pb::StatementJob) -> View {
         let mode = self.said.settings.get(RESULT_MODE).map(|mode| mode.to_lowercase());
-        let is_live = self.is_prompt && self.format == Format::Table && self.screen().is_some();
+        let is_live = self.is_prompt && self.format == Format::Table && screen().is_some();
         if is_live
             && job.is_endless
             && job.has_changes
             && matches!(mode.as_deref(), None | Some("table"))
             && !self.changelog
         {
-            return View::Live(Box::new(FinalTable::new(job)));
+            return View::Live(Box::new(FinalTable::stable(job)));
         }
         if wants_changes(job, self.changelog, mode.as_deref()) || (job.is_endless && job.has_changes) {
             return View::Changes;
@@ -256,12 +243,6 @@ impl Session {
             return View::Rows;
         }
         View::Final(Box::new(FinalTable::new(job)))
-    }
-
-    /// Returns the terminal's width and height, if stdout is a terminal.
-    fn screen(&self) -> Option<(usize, usize)> {
-        let (width, height) = terminal_size::terminal_size_of(std::io::stdout())?;
-        Some((usize::from(width.0), usize::from(height.0)))
     }
 
     /// Prints a blank line between consecutive tables.

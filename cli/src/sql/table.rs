@@ -29,6 +29,12 @@ pub(super) struct FinalTable {
     places: HashMap<Vec<u8>, RowGroup>,
     held: usize,
     there: usize,
+    /// The number of rows that have been added.
+    added: u64,
+    /// Whether an updated row stays in its place instead of moving to the end.
+    is_stable: bool,
+    /// The rank of the row that the previous change retracted.
+    vacated: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -41,18 +47,20 @@ struct RowGroup {
 struct StoredRow {
     /// The batch index and the row index within that batch.
     position: (usize, usize),
+    /// The row's place in the table, unless `ORDER BY` decides it.
+    rank: u64,
     /// The encoded values of the volatile columns.
     volatile: Vec<u8>,
 }
 
 impl RowGroup {
-    /// Removes the row with these volatile values, or else the oldest. Returns whether there was a row.
-    fn retract(&mut self, volatile: &[u8]) -> bool {
+    /// Removes the row with these volatile values, or else the oldest. Returns its rank, if there was a row.
+    fn retract(&mut self, volatile: &[u8]) -> Option<u64> {
         if self.rows.is_empty() {
-            return false;
+            return None;
         }
-        self.rows.remove(self.rows.iter().rposition(|row| row.volatile == volatile).unwrap_or(0));
-        true
+        let index = self.rows.iter().rposition(|row| row.volatile == volatile).unwrap_or(0);
+        Some(self.rows.remove(index).rank)
     }
 }
 
@@ -68,7 +76,15 @@ impl FinalTable {
             places: HashMap::new(),
             held: 0,
             there: 0,
+            added: 0,
+            is_stable: false,
+            vacated: None,
         }
+    }
+
+    /// Creates a table for repeated display, in which an updated row keeps its place.
+    pub(super) fn stable(job: &pb::StatementJob) -> Self {
+        Self { is_stable: true, ..Self::new(job) }
     }
 
     pub(super) fn add(&mut self, batch: &Batch) -> Result<()> {
@@ -87,14 +103,22 @@ impl FinalTable {
             }
             let place = self.places.entry(key.clone()).or_default();
             let adds = matches!(batch.change(row), 0 | 2);
+            let vacated = self.vacated.take();
             match adds {
                 true if place.missing > 0 => place.missing -= 1,
                 true => {
-                    place.rows.push(StoredRow { position: (index, row), volatile });
+                    self.added += 1;
+                    let rank = if self.is_stable { vacated.unwrap_or(self.added) } else { self.added };
+                    place.rows.push(StoredRow { position: (index, row), rank, volatile });
                     self.there += 1;
                 }
-                false if place.retract(&volatile) => self.there -= 1,
-                false => place.missing += 1,
+                false => {
+                    self.vacated = place.retract(&volatile);
+                    match self.vacated {
+                        Some(_) => self.there -= 1,
+                        None => place.missing += 1,
+                    }
+                }
             }
             if place.rows.is_empty() && place.missing == 0 {
                 self.places.remove(&key);
@@ -123,13 +147,12 @@ impl FinalTable {
 
     /// Compacts the live rows into one batch, dropping all others.
     fn gather(&mut self) -> Result<()> {
-        let rows = self.places.values_mut().flat_map(|place| &mut place.rows);
-        let mut places: Vec<&mut (usize, usize)> = rows.map(|row| &mut row.position).collect();
-        places.sort_unstable();
-        let wanted: Vec<(usize, usize)> = places.iter().map(|place| **place).collect();
+        let mut rows: Vec<_> = self.places.values_mut().flat_map(|place| &mut place.rows).collect();
+        rows.sort_unstable_by_key(|row| row.rank);
+        let wanted: Vec<(usize, usize)> = rows.iter().map(|row| row.position).collect();
         let batches: Vec<&RecordBatch> = self.batches.iter().collect();
         let gathered = interleave_record_batch(&batches, &wanted).map_err(unshown)?;
-        places.into_iter().enumerate().for_each(|(row, place)| *place = (0, row));
+        rows.into_iter().enumerate().for_each(|(index, row)| row.position = (0, index));
         self.held = gathered.num_rows();
         self.batches = vec![gathered];
         Ok(())
@@ -153,7 +176,7 @@ impl FinalTable {
         if self.order.is_empty() {
             return Ok(rows);
         }
-        let columns: Vec<SortColumn> = self
+        let mut columns: Vec<SortColumn> = self
             .order
             .iter()
             .filter_map(|sort| {
@@ -164,6 +187,11 @@ impl FinalTable {
             .collect();
         if columns.is_empty() {
             return Ok(rows);
+        }
+        if self.is_stable {
+            // Break ties by rank, which is the present order of the rows.
+            let values = Arc::new(UInt32Array::from_iter_values(0..rows.num_rows() as u32));
+            columns.push(SortColumn { values, options: None });
         }
         let places: UInt32Array = lexsort_to_indices(&columns, None).map_err(unshown)?;
         take_record_batch(&rows, &places).map_err(unshown)
@@ -196,6 +224,15 @@ mod tests {
     fn values(table: FinalTable) -> Vec<i64> {
         let rows = table.rows().unwrap();
         rows.iter().flat_map(|rows| rows.column(0).as_primitive::<Int64Type>().values().to_vec()).collect()
+    }
+
+    #[test]
+    fn an_updated_row_keeps_its_place_in_a_stable_table() {
+        let mut table = FinalTable::stable(&pb::StatementJob::default());
+        table.add(&batch(&[(0, 30), (0, 10), (0, 20), (1, 10), (2, 11), (1, 30)])).unwrap();
+        table.first(1).unwrap();
+        table.add(&batch(&[(2, 31), (0, 5)])).unwrap();
+        assert_eq!(values(table), [31, 11, 20, 5]);
     }
 
     #[test]

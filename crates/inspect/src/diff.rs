@@ -65,6 +65,8 @@ pub struct TableDiff {
 pub struct OperatorDiff {
     /// The operator's uid.
     pub operator: OperatorUid,
+    /// The operator's display name, or `None` in a snapshot of an earlier release.
+    pub name: Option<String>,
     /// The watermark in the first snapshot, in milliseconds, or `None` if the operator is absent.
     pub watermark_from_ms: Option<i64>,
     /// The watermark in the second snapshot, in milliseconds, or `None` if the operator is absent.
@@ -137,6 +139,7 @@ fn operators(from: &Snapshot, to: &Snapshot) -> Vec<OperatorDiff> {
     let uids: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     let shown = |uid: &OperatorUid| OperatorDiff {
         operator: uid.clone(),
+        name: [to, from].into_iter().find_map(|snapshot| snapshot.manifest().operator_names.get(uid)).cloned(),
         watermark_from_ms: old.get(uid).copied(),
         watermark_to_ms: new.get(uid).copied(),
     };

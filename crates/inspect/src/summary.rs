@@ -62,6 +62,8 @@ pub struct Summary {
 pub struct OperatorSummary {
     /// The operator's uid.
     pub uid: OperatorUid,
+    /// The operator's display name, or `None` in a snapshot of an earlier release.
+    pub name: Option<String>,
     /// The operator's watermark at the barrier in milliseconds, or -2⁶³ before the first watermark.
     pub watermark_ms: i64,
     /// The number of subtasks that contributed to the snapshot.
@@ -130,6 +132,7 @@ pub fn summarise(snapshot: &Snapshot, depth: Depth) -> Result<Summary> {
     for part in &manifest.operators {
         let operator = operators.entry(&part.uid).or_insert_with(|| OperatorSummary {
             uid: part.uid.clone(),
+            name: manifest.operator_names.get(&part.uid).cloned(),
             watermark_ms: part.watermark_ms,
             subtasks: 0,
             prepared_bytes: 0,

@@ -124,6 +124,7 @@ fn manifest(operators: Vec<OperatorSnapshot>, nonce: &str) -> Manifest {
         query: Some("INSERT …".to_owned()),
         table_rows: Default::default(),
         table_operators: Vec::new(),
+        operator_names: Default::default(),
         lineage: Default::default(),
         operators,
     }

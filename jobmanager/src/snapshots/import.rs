@@ -220,6 +220,7 @@ mod tests {
             query: None,
             table_rows: Default::default(),
             table_operators: Vec::new(),
+            operator_names: Default::default(),
             lineage: Default::default(),
             operators: vec![OperatorSnapshot { uid: "aa".to_owned(), ..OperatorSnapshot::default() }],
         }

@@ -78,6 +78,12 @@ pub(crate) fn manifest(cluster: ClusterId, job: &JobRecord, entry: &SnapshotEntr
         query: Some(job.sql.clone()),
         table_rows: job.graph.options.table_rows(),
         table_operators: super::aliases::table_operators(&job.graph),
+        operator_names: job
+            .graph
+            .operators
+            .iter()
+            .filter_map(|operator| Some((operator.uid.clone()?, operator.name.clone())))
+            .collect(),
         lineage: job.graph.options.state_lineage.clone(),
         operators: contents.operators,
     }

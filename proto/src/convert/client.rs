@@ -169,6 +169,8 @@ impl From<&SnapshotEntry> for pb::Snapshot {
             damage: entry.verified.as_ref().and_then(|verified| verified.damage.as_ref()).map(Into::into),
             unrestorable: entry.unrestorable.clone().unwrap_or_default(),
             deletion: entry.deletion.as_ref().map(Into::into),
+            deletion_refusal: None,
+            deletion_can_be_forced: false,
             holders: Vec::new(),
             evicted: Vec::new(),
             claim: entry.claim.as_ref().map(Into::into),

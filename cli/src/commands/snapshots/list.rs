@@ -38,7 +38,7 @@ pub(super) async fn list(global: &Global, args: ListArgs) -> Result<()> {
 }
 
 /// Fetches the full list, which is streamed because it may not fit into one message.
-async fn listed(
+pub(super) async fn listed(
     mut jobmanager: JobManager,
     request: pb::ListSnapshotsRequest,
 ) -> Result<Response<Vec<pb::Snapshot>>, Status> {

@@ -106,6 +106,11 @@ impl State {
         Ok(Applied { snapshot: Some(snapshot.clone()), ..Applied::default() })
     }
 
+    /// Returns the error with which a user's request to delete a snapshot would be rejected now.
+    pub fn deletion_refusal(&self, entry: &SnapshotEntry, force: bool) -> Option<Error> {
+        self.check_deletable(entry, if force { Care::Forced } else { Care::Asked }).err()
+    }
+
     /// Checks that a snapshot may be deleted under the protections of `care`.
     ///
     /// # Errors

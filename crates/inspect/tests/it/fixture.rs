@@ -82,6 +82,7 @@ pub(crate) fn write(directory: &Path, id: &str, state: &State, subtasks: u32, re
         query: None,
         table_rows: Default::default(),
         table_operators: Vec::new(),
+        operator_names: Default::default(),
         lineage: Default::default(),
         operators,
     };

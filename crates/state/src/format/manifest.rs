@@ -7,6 +7,7 @@
 //! write can recognise its own manifest. A deletion removes the manifest first, then the files, then the directory. An
 //! interrupted deletion therefore leaves nothing that looks like a snapshot, and can be repeated.
 
+use std::collections::BTreeMap;
 use std::io::BufReader;
 
 use serde::{Deserialize, Serialize};
@@ -69,6 +70,9 @@ pub struct Manifest {
     /// The operators of tables whose brokers or topics may be edited before a restore. Earlier releases did not record them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub table_operators: Vec<TableOperator>,
+    /// The display names of the operators. Earlier releases did not record them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub operator_names: BTreeMap<OperatorUid, String>,
     /// The lineage of the job's state. Earlier releases did not record it.
     #[serde(default, skip_serializing_if = "JobLineage::is_empty")]
     pub lineage: JobLineage,

@@ -28,9 +28,10 @@ pub(super) fn summary(summary: &Summary) -> String {
             count(operator.tables.len() as u64),
             count(operator.splits.len() as u64),
             bytes(operator.prepared_bytes),
+            operator.name.clone().unwrap_or_default(),
         ]
     });
-    let header = ["operator", "watermark", "subtasks", "tables", "splits", "prepared"];
+    let header = ["operator", "watermark", "subtasks", "tables", "splits", "prepared", "name"];
     text += &table(&header, &[2, 3, 4, 5], rows);
     let tables: Vec<(String, &TableSummary)> = summary
         .operators
@@ -142,9 +143,14 @@ pub(super) fn diff(diff: &Diff) -> String {
     let absent = || "absent".to_owned();
     let rows = diff.operators.iter().map(|operator| {
         let shown = |ms: Option<i64>| ms.map_or_else(absent, time::watermark);
-        vec![operator.operator.clone(), shown(operator.watermark_from_ms), shown(operator.watermark_to_ms)]
+        vec![
+            operator.operator.clone(),
+            shown(operator.watermark_from_ms),
+            shown(operator.watermark_to_ms),
+            operator.name.clone().unwrap_or_default(),
+        ]
     });
-    text += &format!("\n{}", table(&["operator", "watermark before", "watermark after"], &[], rows));
+    text += &format!("\n{}", table(&["operator", "watermark before", "watermark after", "name"], &[], rows));
     if !diff.sources.is_empty() {
         let rows = diff.sources.iter().map(|split| {
             let offset = |at: &Option<weir_types::snapshot::SplitPosition>| {

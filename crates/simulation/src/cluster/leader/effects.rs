@@ -404,6 +404,7 @@ fn manifest(record: &JobRecord, entry: &SnapshotEntry, contents: Contents) -> Ma
         query: None,
         table_rows: Default::default(),
         table_operators: Vec::new(),
+        operator_names: Default::default(),
         lineage: Default::default(),
         operators: contents.operators,
     }

@@ -51,6 +51,7 @@ fn manifest(files: Vec<StateFile>) -> Manifest {
         query: None,
         table_rows: Default::default(),
         table_operators: Vec::new(),
+        operator_names: Default::default(),
         operators: vec![OperatorSnapshot { files, ..OperatorSnapshot::default() }],
     }
 }
