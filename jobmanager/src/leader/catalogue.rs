@@ -88,6 +88,8 @@ impl Leader {
             let mut view = self.view(state, entry);
             view.query = state.jobs.get(&entry.job).map(|job| job.sql.clone());
             view.evicted = evicted_for(state, &entry.id);
+            view.deletion_refusal = state.deletion_refusal(entry, false).as_ref().map(Into::into);
+            view.deletion_can_be_forced = state.deletion_refusal(entry, true).is_none();
             if entry.state == SnapshotState::Completed {
                 view.holders = state.holders(&entry.id);
             }

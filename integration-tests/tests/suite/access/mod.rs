@@ -6,6 +6,7 @@ mod calls;
 mod declarations;
 mod hosts;
 mod http;
+mod job_statements;
 mod leaks;
 mod logins;
 mod namespaces;

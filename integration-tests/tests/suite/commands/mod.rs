@@ -2,6 +2,7 @@
 
 mod cancels;
 mod command_line;
+mod diagnosis;
 mod file_queries;
 mod identity;
 mod local_cluster;

@@ -155,10 +155,7 @@ async fn the_retained_checkpoint_limit_excludes_superseded_checkpoints() {
     let lines: Vec<Vec<&str>> = list.lines().map(cells).collect();
     assert_eq!(lines[0], ["LEVEL", "DIMENSION", "USED", "LIMIT", "%", "FROM"]);
     assert_eq!(lines[1], ["cluster", "retained_checkpoints", "1", "1", "100", "set"]);
-    let levels: Vec<&str> = lines[1..].iter().map(|line| line[0]).collect();
-    for level in ["cluster", "namespace:default", "owner:default", "job:default/job"] {
-        assert!(levels.contains(&level), "{list}");
-    }
+    assert!(lines.iter().all(|line| line[3] != "-"), "only limits are listed: {list}");
     assert_eq!(attempt(&cluster, &job), 1);
 }
 
