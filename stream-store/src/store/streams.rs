@@ -187,10 +187,14 @@ fn missing(name: &StreamName) -> Error {
 /// Rejects the deletion of a stream that has an active pin or an undecided transaction.
 fn check_free(stream: &StreamState, pins: &Pins) -> Result<()> {
     let name = &stream.name;
-    if let Some(holder) = pins.holder() {
+    let mut holders = pins.holders();
+    if let Some(holder) = holders.next() {
         warn!(stream = %name, %holder, "deletion refused: pinned");
-        return Err(Error::new(Code::FailedPrecondition, format!("stream {name} is pinned by {holder}"))
-            .with_hint("Delete those snapshots or pins first, or use --force."));
+        let mut error = Error::new(Code::FailedPrecondition, format!("stream {name} is pinned by {holder}"));
+        if holders.next().is_some() {
+            error = error.with_detail(format!("it has other pins too; `weir stream pins {name}` lists them all"));
+        }
+        return Err(error.with_hint("Delete those snapshots or pins first, or use --force."));
     }
     if let Some(transaction) = stream.pending_transaction() {
         let what = format!("stream {name} has a pending transaction, {transaction}");

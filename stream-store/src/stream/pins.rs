@@ -48,9 +48,9 @@ impl Pins {
         self.by_holder.values().filter(|pin| pin.holds())
     }
 
-    /// Returns the holder of the first pin that is not broken.
-    pub(crate) fn holder(&self) -> Option<&PinHolder> {
-        self.holding().next().map(|pin| &pin.holder)
+    /// Returns the holders of the pins that are not broken.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = &PinHolder> {
+        self.holding().map(|pin| &pin.holder)
     }
 
     /// Loads the pins of the stream in `dir`.

@@ -7,7 +7,7 @@ pub mod exchange;
 pub mod grants;
 pub mod input_gate;
 pub mod late;
-pub mod load;
+pub(crate) mod load;
 pub mod memory;
 pub mod metrics;
 pub mod plan;
