@@ -1,0 +1,108 @@
+/** @file The resources that pages read, with their types and refresh intervals. */
+
+/** @import * as Api from "./types.js" */
+/** @import {Resource} from "./polling.js" */
+/** @import {Parameters} from "../core/route.js" */
+
+import { encodePath } from "../core/route.js";
+import { request } from "./client.js";
+import { poll } from "./polling.js";
+
+const FAST_MS = 2000;
+const NORMAL_MS = 5000;
+const SLOW_MS = 30_000;
+const ONCE = Infinity;
+const HISTORY_SAMPLES_MAX = 120;
+
+/**
+ * @template T
+ * @param {number} intervalMs
+ * @param {string[]} path
+ * @param {Parameters} [filter]
+ * @returns {Resource<T>}
+ */
+function get(intervalMs, path, filter) {
+  const url = encodePath(path, filter);
+  return poll(url, intervalMs, (signal) => request(url, { signal }));
+}
+
+/** @type {() => Resource<Api.Identity>} */
+export const identity = () => get(NORMAL_MS, ["whoami"]);
+/** @type {() => Resource<Api.Overview>} */
+export const overview = () => get(NORMAL_MS, ["overview"]);
+/** @type {() => Resource<Api.Cluster>} */
+export const cluster = () => get(NORMAL_MS, ["cluster"]);
+/** @type {() => Resource<Api.List<Api.Member>>} */
+export const members = () => get(NORMAL_MS, ["members"]);
+/** @type {(filter: Parameters) => Resource<Api.List<Api.Job>>} */
+export const jobs = (filter) => get(NORMAL_MS, ["jobs"], filter);
+/** @type {(id: string) => Resource<Api.JobDetail>} */
+export const jobOnce = (id) => get(ONCE, ["jobs", id]);
+/** @type {(filter: Parameters) => Resource<Api.List<Api.Snapshot>>} */
+export const snapshots = (filter) => get(NORMAL_MS, ["snapshots"], filter);
+/** @type {(id: string) => Resource<Api.Snapshot>} */
+export const snapshot = (id) => get(NORMAL_MS, ["snapshots", id]);
+/** @type {(id: string) => Resource<Api.List<Api.StateTable>>} */
+export const stateTables = (id) => get(ONCE, ["snapshots", id, "tables"]);
+/** @type {(filter: Parameters) => Resource<Api.List<Api.Quota>>} */
+export const quotas = (filter) => get(SLOW_MS, ["quotas"], filter);
+/** @type {(filter: Parameters) => Resource<Api.List<Api.Stream>>} */
+export const streams = (filter) => get(NORMAL_MS, ["streams"], filter);
+/** @type {(name: string) => Resource<Api.Stream>} */
+export const stream = (name) => get(NORMAL_MS, ["streams", ...name.split("/")]);
+/** @type {(name: string) => Resource<Api.List<Api.Pin>>} */
+export const pins = (name) => get(SLOW_MS, ["streams", ...name.split("/"), "pins"]);
+/** @type {(filter: Parameters) => Resource<Api.List<Api.Group>>} */
+export const groups = (filter) => get(NORMAL_MS, ["groups"], filter);
+
+/**
+ * Lists the declared tables, again whenever `version` changes.
+ * @param {Parameters} filter
+ * @param {number} version
+ * @returns {Resource<Api.List<{name: string}>>}
+ */
+export function tables(filter, version) {
+  const url = encodePath(["tables"], filter);
+  return poll(`${url} ${version}`, ONCE, (signal) => request(url, { signal }));
+}
+
+/**
+ * Explains a snapshot. This queries every process, so it is not repeated for a snapshot that has ended.
+ * @param {Api.Snapshot} subject
+ * @returns {Resource<Api.Explanation>}
+ */
+export function explanation({ id, state, ended_at_ms }) {
+  const url = encodePath(["snapshots", id, "explanation"]);
+  return poll(`${url} ${state}`, ended_at_ms ? ONCE : NORMAL_MS, (signal) => request(url, { signal }));
+}
+
+/**
+ * Describes a job with its history. Only new samples are fetched.
+ * @param {string} id
+ */
+export function job(id) {
+  return poll(`job ${id}`, FAST_MS, async (signal, /** @type {Api.JobDetail | undefined} */ previous) => {
+    const known = previous?.diagnosis;
+    const since = String(known?.history.at(-1)?.at_ms ?? 0);
+    /** @type {Api.JobDetail} */
+    const detail = await request(encodePath(["jobs", previous?.job.id ?? id], { history_since_ms: since }), { signal });
+    if (detail.diagnosis && known) {
+      prependHistory(detail.diagnosis, known);
+      for (const operator of detail.diagnosis.operators) {
+        prependHistory(
+          operator,
+          known.operators.find((other) => other.id === operator.id),
+        );
+      }
+    }
+    return detail;
+  });
+}
+
+/**
+ * @param {{history: Api.Sample[]}} current
+ * @param {{history: Api.Sample[]}} [previous]
+ */
+function prependHistory(current, previous) {
+  current.history = [...(previous?.history ?? []), ...current.history].slice(-HISTORY_SAMPLES_MAX);
+}
