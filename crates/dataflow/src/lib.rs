@@ -22,7 +22,7 @@ pub mod warnings;
 
 pub use operators::{calc, group, join, local_aggregate, lookup, over, pattern, portion, rank, ttl, watermark, window};
 pub use runtime::{
-    chain, channel, exchange, grants, input_gate, late, memory, metrics, plan, source_reader, spill, subtask,
+    chain, channel, exchange, grants, in_flight, input_gate, late, memory, metrics, plan, source_reader, spill, subtask,
 };
 use weir_types::Result;
 

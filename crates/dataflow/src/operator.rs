@@ -15,6 +15,7 @@ use weir_types::graph::Output;
 
 use crate::element::{Batch, Watermark};
 use crate::operators::portion::Portion;
+use crate::runtime::in_flight::InFlightRows;
 
 /// Receives an operator's output and forwards it to the next operators of the chain and to the exchanges.
 pub trait Collector {
@@ -61,6 +62,8 @@ pub struct Frozen {
     pub spilled: Vec<FrozenSpill>,
     /// The rest of the state, if the barrier has arrived during a lazy restore.
     pub unrestored: Option<Unrestored>,
+    /// The rows that the barrier has overtaken. The task loop adds them as a part of their own.
+    pub in_flight: Vec<InFlightRows>,
 }
 
 /// The part of an operator's state that is still only in the snapshot from which it is being restored.

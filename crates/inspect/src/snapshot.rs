@@ -38,7 +38,7 @@ impl Snapshot {
         let store: Arc<dyn SnapshotStore> = Arc::from(open_store(location)?);
         let manifest = read_manifest(store.as_ref())?;
         let mut parts: BTreeMap<(OperatorUid, String), Vec<OperatorSnapshot>> = BTreeMap::new();
-        for part in &manifest.operators {
+        for part in manifest.operators.iter().filter(|part| !part.is_in_flight()) {
             for name in table_names(std::slice::from_ref(part)) {
                 let files = part.files.iter().filter(|file| file.table == name).cloned().collect();
                 let own = OperatorSnapshot { files, splits: Vec::new(), prepared: None, ..part.clone() };
@@ -56,6 +56,16 @@ impl Snapshot {
         &self.manifest
     }
 
+    /// Returns a warning if the state tables do not reflect all rows before the sources' positions.
+    pub fn in_flight_warning(&self) -> Option<String> {
+        let rows = self.manifest.in_flight()?.rows;
+        Some(format!(
+            "checkpoint {} is unaligned: its state tables do not include {rows} rows that were in flight; a savepoint \
+             has no such rows",
+            self.manifest.snapshot
+        ))
+    }
+
     /// Returns the state tables, sorted by operator and name.
     pub fn tables(&self) -> &[Arc<Table>] {
         &self.tables
@@ -63,7 +73,8 @@ impl Snapshot {
 
     /// Returns the distinct operator uids in sorted order.
     pub fn operators(&self) -> Vec<&OperatorUid> {
-        let mut uids: Vec<_> = self.manifest.operators.iter().map(|operator| &operator.uid).collect();
+        let parts = self.manifest.operators.iter().filter(|part| !part.is_in_flight());
+        let mut uids: Vec<_> = parts.map(|operator| &operator.uid).collect();
         uids.sort_unstable();
         uids.dedup();
         uids

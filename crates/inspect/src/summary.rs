@@ -11,6 +11,7 @@ use arrow::datatypes::UInt64Type;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use serde::Serialize;
 use weir_state::columns::Role;
+use weir_state::manifest::Totals;
 use weir_types::ids::{OperatorUid, Parallelism};
 use weir_types::key_range::{KeyRange, subtask_of};
 use weir_types::snapshot::{SnapshotKind, SplitPosition};
@@ -53,6 +54,9 @@ pub struct Summary {
     pub rows: u64,
     /// The total size of the state files.
     pub bytes: u64,
+    /// The in-flight rows of an unaligned checkpoint, which the other totals do not include.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_flight: Option<Totals>,
     /// The operators, sorted by uid.
     pub operators: Vec<OperatorSummary>,
 }
@@ -129,7 +133,7 @@ pub fn summarise(snapshot: &Snapshot, depth: Depth) -> Result<Summary> {
     }
     let ranges = Parallelism::new(ranges)?;
     let mut operators: BTreeMap<&str, OperatorSummary> = BTreeMap::new();
-    for part in &manifest.operators {
+    for part in manifest.operators.iter().filter(|part| !part.is_in_flight()) {
         let operator = operators.entry(&part.uid).or_insert_with(|| OperatorSummary {
             uid: part.uid.clone(),
             name: manifest.operator_names.get(&part.uid).cloned(),
@@ -173,6 +177,7 @@ pub fn summarise(snapshot: &Snapshot, depth: Depth) -> Result<Summary> {
         files,
         rows,
         bytes,
+        in_flight: manifest.in_flight(),
         operators: operators.into_values().collect(),
     })
 }

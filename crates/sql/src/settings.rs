@@ -42,6 +42,9 @@ pub(crate) struct Settings {
     pub(crate) working_directory: Option<String>,
     /// The snapshot from which the job starts.
     pub(crate) restore: RestoreOptions,
+    is_unaligned: bool,
+    /// The time for which an unaligned checkpoint tries to stay aligned.
+    aligned_timeout_ms: u64,
     restart: restart::Restart,
 }
 
@@ -97,6 +100,8 @@ const TEXTS: &[TextKey] = &[
         Some(())
     }),
     ("execution.checkpointing.incremental", "'true' or 'false'", incremental),
+    ("execution.checkpointing.unaligned.enabled", "'true' or 'false'", unaligned),
+    ("execution.checkpointing.unaligned", "'true' or 'false'", unaligned),
     ("state.backend.incremental", "'true' or 'false'", incremental),
     (IGNORE_LOST_OUTPUT, "'true' or 'false'", |settings, value| {
         if value.to_lowercase().parse().ok()? {
@@ -224,6 +229,14 @@ const SPANS: &[SpanKey] = &[
         settings.options.checkpoint_min_pause_ms = ms;
         Some(())
     }),
+    ("execution.checkpointing.aligned-checkpoint-timeout", "a duration such as '1 s'", |settings, ms| {
+        settings.aligned_timeout_ms = ms;
+        Some(())
+    }),
+    ("execution.checkpointing.alignment-timeout", "a duration such as '1 s'", |settings, ms| {
+        settings.aligned_timeout_ms = ms;
+        Some(())
+    }),
     ("execution.buffer-timeout", "a duration such as '10 ms'", |settings, ms| {
         settings.options.buffer_timeout_ms = ms;
         Some(())
@@ -266,7 +279,6 @@ const IGNORED: &[&str] = &[
     "table.dynamic-table-options.enabled",
     "pipeline.object-reuse",
     "pipeline.generic-types",
-    "execution.checkpointing.aligned-checkpoint-timeout",
     "pipeline.operator-chaining",
     "pipeline.operator-chaining.",
     "pipeline.auto-watermark-interval",
@@ -276,7 +288,6 @@ const IGNORED: &[&str] = &[
     "execution.checkpointing.storage",
     "state.backend",
     "state.backend.",
-    "execution.checkpointing.unaligned",
     "execution.checkpointing.unaligned.",
     "execution.checkpointing.max-concurrent-checkpoints",
     "execution.attached",
@@ -310,6 +321,11 @@ fn positive(value: u64) -> Option<u64> {
 
 fn incremental(settings: &mut Settings, value: &str) -> Option<()> {
     settings.options.checkpoints_incremental = value.to_lowercase().parse().ok()?;
+    Some(())
+}
+
+fn unaligned(settings: &mut Settings, value: &str) -> Option<()> {
+    settings.is_unaligned = value.to_lowercase().parse().ok()?;
     Some(())
 }
 
@@ -352,6 +368,9 @@ impl Settings {
             settings.apply(key, value)?;
         }
         settings.options.restart = settings.restart.strategy(&mut settings.warnings)?;
+        if settings.is_unaligned {
+            settings.options.set_unaligned_after_ms(settings.aligned_timeout_ms);
+        }
         let most = settings.options.parallelism;
         if let Some(least) = settings.options.parallelism_min.filter(|least| *least > most) {
             let message = format!("the job requires at least {least} subtasks, but its parallelism is {most}");

@@ -16,7 +16,7 @@ mod tables;
 
 pub use format::file::{self, delete_files, write_tables, write_tables_while};
 pub use format::reader::{self, FileReader};
-pub use format::{columns, manifest, schema};
+pub use format::{columns, in_flight, manifest, schema};
 pub use snapshot::budget::{Budgeted, Unlimited, WriteBudget};
 pub use snapshot::copies::{self, LocalCopies};
 pub use snapshot::horizon::Horizon;

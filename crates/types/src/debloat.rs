@@ -18,6 +18,9 @@ use std::time::{Duration, Instant};
 /// each batch, the exchange stays within the target, including the batches that its sender fills and its receiver processes.
 const BATCHES_PER_TARGET: u32 = 8;
 
+/// See [`DebloatTarget::with_short_queues`].
+const SHORT_QUEUES_PER_TARGET: u32 = 64;
+
 /// Throughput is averaged over this multiple of the time that a buffer may hold. While empty buffers fill, their upstream
 /// operator appears to be faster than it is; a long average keeps that error small.
 const AVERAGING_FACTOR: f64 = 4.0;
@@ -27,26 +30,36 @@ pub const CLIENT_BYTES_MIN: usize = 64 << 10;
 
 /// The time in which the rows that are buffered between two subtasks should be consumed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DebloatTarget(Duration);
+pub struct DebloatTarget {
+    time: Duration,
+    has_short_queues: bool,
+}
 
 impl DebloatTarget {
     /// Buffers are bounded only by their configured sizes.
-    pub const OFF: Self = Self(Duration::ZERO);
+    pub const OFF: Self = Self::new(Duration::ZERO);
 
     /// Returns a target of `time`. Zero disables debloating.
     pub const fn new(time: Duration) -> Self {
-        Self(time)
+        Self { time, has_short_queues: false }
+    }
+
+    /// Returns the target for the sinks of a job with unaligned checkpoints. No barrier can overtake a sink's queue, so
+    /// rows should wait before the sink instead.
+    #[must_use]
+    pub const fn with_short_queues(self) -> Self {
+        Self { has_short_queues: true, ..self }
     }
 
     /// Returns the debloater for a batch, or for one queue within a process.
     pub fn for_batches(self) -> Debloater {
-        Debloater::new(self.0 / BATCHES_PER_TARGET)
+        Debloater::new(self.time / if self.has_short_queues { SHORT_QUEUES_PER_TARGET } else { BATCHES_PER_TARGET })
     }
 
     /// Returns the debloater for the unacknowledged data of a client. It gets the whole target, because the data must cover the round
     /// trips to a server.
     pub fn for_client(self) -> Debloater {
-        Debloater::new(self.0)
+        Debloater::new(self.time)
     }
 }
 

@@ -406,6 +406,16 @@ pub struct OperatorSnapshot {
     pub prepared: Option<Vec<u8>>,
 }
 
+/// The uid of the parts of an unaligned checkpoint that hold in-flight rows. No operator can have this uid.
+pub const IN_FLIGHT_UID: &str = "$in-flight";
+
+impl OperatorSnapshot {
+    /// Returns whether the part holds rows that a barrier has overtaken, instead of an operator's state.
+    pub fn is_in_flight(&self) -> bool {
+        self.uid == IN_FLIGHT_UID
+    }
+}
+
 /// A subtask's acknowledgement that its part of a snapshot is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubtaskSnapshot {

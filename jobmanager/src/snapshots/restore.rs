@@ -168,6 +168,8 @@ pub(crate) async fn planned(
 ) -> Result<Planned, Unprepared> {
     let OpenedSnapshot { manifest, tables } = held;
     let extents = extents::extents(store, graph, &sources).await?;
+    let mut terms = restoring.terms.clone();
+    terms.refused.extend(super::in_flight::refusal(&manifest, graph));
     let held = restore::SnapshotContents {
         entry: restoring.record.snapshot.clone(),
         directory: restoring.record.directory.clone(),
@@ -185,7 +187,7 @@ pub(crate) async fn planned(
         names: restoring.names.clone(),
     };
     let wanted = Wanted { graph, tables: kept_tables(graph, &types::name), sources, extents, subscription };
-    Ok(plan(&held, wanted, restoring.terms.clone()))
+    Ok(plan(&held, wanted, terms))
 }
 
 #[cfg(test)]

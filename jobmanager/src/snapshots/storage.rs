@@ -74,7 +74,7 @@ pub(crate) fn manifest(cluster: ClusterId, job: &JobRecord, entry: &SnapshotEntr
         nonce: entry.nonce.clone(),
         created_at: now(),
         parallelism: entry.parallelism,
-        graph_hash: graph_hash(&job.graph),
+        graph_hash: super::in_flight::manifest_hash(&job.graph, &contents.operators),
         query: Some(job.sql.clone()),
         table_rows: job.graph.options.table_rows(),
         table_operators: super::aliases::table_operators(&job.graph),

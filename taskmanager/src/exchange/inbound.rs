@@ -5,6 +5,7 @@
 //! and fails if the peer exceeds its credits. A channel also fails if its stream ends before its end of input.
 
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -15,6 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
+use weir_dataflow::channel::Pause;
 use weir_dataflow::element::Element;
 use weir_dataflow::memory::{MemoryAccount, MemoryBudget};
 use weir_net::NodeName;
@@ -298,7 +300,9 @@ impl ChannelTask {
             Err(error) => return self.refuse(error).await,
         };
         let cancelled = target.channel.cancelled.clone();
+        let pauses = relay_pauses(Arc::clone(target.sender.pause()), self.number, self.credits.clone());
         let moved = tokio::select! {
+            never = pauses => match never {},
             moved = self.forward(&mut target) => moved,
             () = cancelled.cancelled() => Err(Error::new(Code::Cancelled, "the receiving subtask was cancelled")),
         };
@@ -377,5 +381,20 @@ impl ChannelTask {
     async fn answer(&self, body: pb::credit_frame::Body) {
         // Ignore a disconnected peer. The stream's read loop detects that.
         let _peer_gone = self.credits.send(Ok(pb::CreditFrame { channel: self.number, body: Some(body) })).await;
+    }
+}
+
+/// Tells the sender of a channel whenever the receiving subtask pauses or resumes it.
+async fn relay_pauses(
+    pause: Arc<Pause>,
+    channel: u32,
+    frames: mpsc::Sender<Result<pb::CreditFrame, Status>>,
+) -> Infallible {
+    let mut is_paused = false;
+    loop {
+        is_paused = !is_paused;
+        pause.until(is_paused).await;
+        let body = Some(pb::credit_frame::Body::Paused(is_paused));
+        let _peer_gone = frames.send(Ok(pb::CreditFrame { channel, body })).await;
     }
 }

@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tonic::Streaming;
-use weir_dataflow::channel::ChannelReceiver;
+use weir_dataflow::channel::{ChannelReceiver, Pause};
 use weir_dataflow::element::Element;
 use weir_net::{Dial, NodeName};
 use weir_proto::pb::data::v1 as pb;
@@ -108,6 +108,7 @@ struct Lane {
     credits: AtomicI64,
     ended: OnceLock<Error>,
     changed: Notify,
+    pause: Arc<Pause>,
 }
 
 impl Connection {
@@ -115,13 +116,13 @@ impl Connection {
         self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn open(&self) -> Result<(u32, Arc<Lane>)> {
+    fn open(&self, pause: Arc<Pause>) -> Result<(u32, Arc<Lane>)> {
         let mut lanes = self.lanes();
         if let Some(error) = &lanes.broken {
             return Err(error.clone());
         }
         let number = lanes.next;
-        let lane = Arc::new(Lane::default());
+        let lane = Arc::new(Lane { pause, ..Lane::default() });
         lanes.next =
             number.checked_add(1).ok_or_else(|| Error::unavailable("the exchange has run out of channel numbers"))?;
         lanes.open.insert(number, lane.clone());
@@ -148,6 +149,7 @@ impl Connection {
                 let add = |credits: i64| Some(credits.saturating_add(bytes));
                 let _always_added = lane.credits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
             }
+            Some(pb::credit_frame::Body::Paused(is_paused)) => lane.pause.set(is_paused),
             Some(pb::credit_frame::Body::Refused(error)) => {
                 let Peer { task_manager, address } = &self.peer;
                 let mut error = Error::from(error);
@@ -294,7 +296,7 @@ async fn send_channel(
     mut encoder: ipc::Encoder,
     mut receiver: ChannelReceiver,
 ) {
-    let (number, lane) = match connection.open() {
+    let (number, lane) = match connection.open(Arc::clone(receiver.pause())) {
         Ok(opened) => opened,
         Err(error) => return receiver.fail(error),
     };

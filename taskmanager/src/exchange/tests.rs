@@ -132,6 +132,20 @@ async fn elements_arrive_once_and_in_order_and_the_channel_ends() {
 }
 
 #[tokio::test]
+async fn a_pause_reaches_the_remote_sender_and_does_not_block_elements() {
+    let a = Node::start("a").await;
+    let b = Node::start("b").await;
+    let mut receiver = b.receive(attempt_channel(1, 0), ROOMY);
+    receiver.pause().set(true);
+    let mut sender = a.send(&b, attempt_channel(1, 0), ROOMY);
+    sender.pause().until(true).await;
+    sender.send(batch(0, 10, 1)).await.unwrap();
+    assert_eq!(first_and_rows(&receiver.recv().await.unwrap()), (0, 10));
+    receiver.pause().set(false);
+    sender.pause().until(false).await;
+}
+
+#[tokio::test]
 async fn final_elements_arrive_when_the_last_channel_closes() {
     let a = Node::start("a").await;
     let b = Node::start("b").await;
@@ -418,7 +432,7 @@ async fn a_peer_that_ignores_its_credits_loses_the_channel() {
     );
     let refused = loop {
         match impostor.credits.message().await.unwrap().unwrap().body.unwrap() {
-            pb::credit_frame::Body::Bytes(_) => {}
+            pb::credit_frame::Body::Bytes(_) | pb::credit_frame::Body::Paused(_) => {}
             pb::credit_frame::Body::Refused(error) => break error,
         }
     };

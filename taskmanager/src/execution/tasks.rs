@@ -370,7 +370,10 @@ impl Tasks {
             let alive = alive.map(|(id, task)| (id.clone(), Arc::clone(&task.metrics)));
             running.loads = Some(Loads::begin(barrier.id, alive));
         }
-        let deaf = self.tell(job, attempt, &Control::Trigger(barrier.clone()), |task| task.source.is_some());
+        let trigger = Control::Trigger(barrier.clone());
+        // A subtask with inputs that misses the trigger only aligns the barrier.
+        self.tell(job, attempt, &trigger, |task| task.source.is_none());
+        let deaf = self.tell(job, attempt, &trigger, |task| task.source.is_some());
         let declined = deaf.into_iter().map(|(subtask, error)| {
             tracing::warn!(%subtask, snapshot = %barrier.snapshot, %error, "snapshot declined");
             let (barrier, snapshot) = (barrier.id, barrier.snapshot.clone());

@@ -61,7 +61,7 @@ pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>, is_own: boo
         }
         // Drop state that matches no operator, which the user allowed when restoring the job.
         let uids: BTreeSet<_> = job.graph.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
-        restore.operators.retain(|part| uids.contains(&part.uid));
+        restore.operators.retain(|part| uids.contains(&part.uid) || part.is_in_flight());
     }
     Ok(Prepared { splits, restore, transactions })
 }

@@ -201,7 +201,7 @@ fn operator_plan(
 fn dropped(held: &SnapshotContents, graph: &JobGraph) -> Vec<DroppedState> {
     let known = |uid: &OperatorUid| graph.operators.iter().any(|operator| operator.uid.as_ref() == Some(uid));
     let mut dropped: BTreeMap<&OperatorUid, DroppedState> = BTreeMap::new();
-    let parts = held.operators.iter().filter(|part| !known(&part.uid));
+    let parts = held.operators.iter().filter(|part| !known(&part.uid) && !part.is_in_flight());
     for part in parts.filter(|part| !part.files.is_empty() || !part.splits.is_empty()) {
         let state = dropped.entry(&part.uid).or_insert_with(|| DroppedState {
             uid: part.uid.clone(),

@@ -502,6 +502,16 @@ impl OperatorChain {
     /// If a receiver is gone or a sink has failed.
     pub async fn room(&mut self) -> Result<()> {
         poll_fn(|cx| self.meter.wait_if_pending(Activity::OutputWait, self.outputs.poll_room(cx))).await?;
+        self.operators_ready().await
+    }
+
+    /// Like [`OperatorChain::room`], but also waits while a receiver has paused the subtask.
+    pub(crate) async fn room_for_input(&mut self) -> Result<()> {
+        poll_fn(|cx| self.meter.wait_if_pending(Activity::OutputWait, self.outputs.poll_resumed(cx))).await?;
+        self.operators_ready().await
+    }
+
+    async fn operators_ready(&mut self) -> Result<()> {
         poll_fn(|cx| self.meter.wait_if_pending(Activity::StateWait, self.root.poll_ready(cx))).await;
         let meter = Arc::clone(&self.meter);
         let mut sinks = pin!(self.sinks_ready());

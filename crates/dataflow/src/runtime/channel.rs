@@ -13,6 +13,8 @@
 //! in several slices. It coalesces small queued batches, so that a lagging receiver pays its fixed cost per batch less
 //! often.
 
+mod pause;
+
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,6 +29,7 @@ use weir_types::{Error, Result};
 use crate::batch_size::{BatchSize, BatchSizer};
 use crate::element::{Batch, Element};
 use crate::runtime::memory::MemoryBudget;
+pub use pause::Pause;
 
 /// The minimum number of bytes charged for a batch, which bounds the number of tiny batches.
 const BATCH_BYTES_MIN: usize = 256;
@@ -65,6 +68,7 @@ pub fn debloated_channel(
         }),
         sender: AtomicWaker::new(),
         receiver: AtomicWaker::new(),
+        pause: Arc::default(),
         bytes_max: bytes_max.max(1),
         memory,
     });
@@ -75,6 +79,7 @@ struct Shared {
     queue: Mutex<Queue>,
     sender: AtomicWaker,
     receiver: AtomicWaker,
+    pause: Arc<Pause>,
     bytes_max: usize,
     batch_size: BatchSize,
     memory: Arc<MemoryBudget>,
@@ -190,6 +195,17 @@ impl Queue {
         Some(Popped { element, following, cost, is_slice })
     }
 
+    /// Removes the next element for a receiver that reads ahead. Such rows are no measure of its throughput.
+    fn pop_whole(&mut self) -> Option<Popped> {
+        let (element, cost) = self.elements.pop_front()?;
+        match element.batch() {
+            Some(batch) => self.rows -= batch.len(),
+            None => self.controls -= 1,
+        }
+        self.bytes -= cost;
+        Some(Popped { element, following: Vec::new(), cost, is_slice: std::mem::take(&mut self.is_head_sliced) })
+    }
+
     /// Removes the next element if it is a batch of at most `rows_max` rows with the same lateness watermark as
     /// `previous`.
     fn pop_batch_like(&mut self, previous: &Element, rows_max: usize) -> Option<(Batch, usize)> {
@@ -241,6 +257,11 @@ impl ChannelSender {
             Err(_) => self.shared.memory.sub(cost as u64),
         }
         pushed
+    }
+
+    /// Returns the channel's pause signal.
+    pub fn pause(&self) -> &Arc<Pause> {
+        &self.shared.pause
     }
 
     /// Returns the number of rows that the receiver currently takes as one batch.
@@ -328,6 +349,11 @@ impl ChannelReceiver {
         self.total_load = Some(total_load);
     }
 
+    /// Returns the channel's pause signal.
+    pub fn pause(&self) -> &Arc<Pause> {
+        &self.shared.pause
+    }
+
     /// Polls for the next element.
     ///
     /// # Errors
@@ -342,7 +368,8 @@ impl ChannelReceiver {
 
     fn recv_now(&mut self) -> Option<Result<Element>> {
         let mut queue = self.shared.lock();
-        let Some(popped) = queue.pop(self.total_load) else {
+        let popped = if self.shared.pause.is_set() { queue.pop_whole() } else { queue.pop(self.total_load) };
+        let Some(popped) = popped else {
             return match &queue.tail {
                 Tail::Open => None,
                 Tail::Ended => Some(Err(Error::internal("a channel was read after its end"))),

@@ -284,6 +284,16 @@ impl InputGate {
         self.total_load += load;
     }
 
+    /// Returns the time for which the subtask has been busy or backpressured.
+    pub(crate) fn total_load(&self) -> Duration {
+        self.total_load
+    }
+
+    /// Pauses or resumes all sending subtasks.
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.receivers.iter().for_each(|receiver| receiver.pause().set(is_paused));
+    }
+
     /// As [`GateState::cancel`].
     pub fn cancel(&mut self, barrier: BarrierId) {
         self.state.cancel(barrier);
@@ -297,7 +307,7 @@ impl InputGate {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<GateEvent>> {
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<GateEvent>> {
         loop {
             if let Some(event) = self.state.next_event() {
                 return Poll::Ready(Ok(event));

@@ -100,7 +100,7 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
             NodeKind::Correlate(each) => (correlate::spec(each, &schemas[&index])?, each.name()),
             NodeKind::Sink(SinkNode { table, .. }) => (sink_spec(table)?, format!("Sink({})", table.name)),
         };
-        let edges = edges(&nodes, index, &ids, &mut single, graph.options.parallelism);
+        let edges = edges(&nodes, index, &ids, &mut single, &graph.options);
         let parallelism_max = is_single(&node.kind).then_some(Parallelism::ONE).or(sink_parallelism(&node.kind));
         let schema = Arc::clone(&schemas[&index]);
         graph.operators.push(Operator { id: ids[&index], uid: node.uid.clone(), name, spec, schema, parallelism_max });
@@ -225,7 +225,7 @@ fn edges(
     index: usize,
     ids: &BTreeMap<usize, OperatorId>,
     single: &mut BTreeSet<usize>,
-    parallelism: Parallelism,
+    options: &JobOptions,
 ) -> Vec<Edge> {
     let node = &nodes[index];
     let alone = node.inputs.len() == 1;
@@ -233,7 +233,7 @@ fn edges(
     for Input { from, output, number } in &node.inputs {
         // A node with several inputs never has a forward edge from a single-subtask node, because the job may be
         // rescaled.
-        let narrow = single.contains(from) && (!alone || parallelism != Parallelism::ONE);
+        let narrow = single.contains(from) && (!alone || options.has_parallel_plan());
         let exchange = match &node.kind {
             // The sink may have fewer subtasks than its input. Preserve the order per key, and the total order of
             // keyless updates.
@@ -249,6 +249,19 @@ fn edges(
             NodeKind::Sink(sink) if !sink.updating && narrow && !(alone && is_sorted(nodes, *from)) => {
                 match sink.record_key(&node.columns) {
                     keys if keys.is_empty() => Exchange::Rebalance,
+                    keys => Exchange::Hash { keys },
+                }
+            }
+            // Barriers overtake rows only in exchanges, so the results of a window or a join must reach a slow sink
+            // through one. Restored in-flight rows keep their order per key only in a hash exchange.
+            NodeKind::Sink(sink)
+                if options.unaligned_after_ms().is_some()
+                    && !sink.updating
+                    && !narrow
+                    && (!alone || follows_keyed_node(nodes, *from)) =>
+            {
+                match sink.record_key(&node.columns) {
+                    keys if keys.is_empty() => Exchange::Forward,
                     keys => Exchange::Hash { keys },
                 }
             }
@@ -273,6 +286,12 @@ fn edges(
         single.insert(index);
     }
     edges
+}
+
+/// Returns whether a node has keyed state, or is chained to a node that has.
+fn follows_keyed_node(nodes: &[Node], index: usize) -> bool {
+    let mut upstream = std::iter::successors(Some(&nodes[index]), |node| Some(&nodes[node.inputs.first()?.from]));
+    upstream.any(|node| node.kind.keys(0).is_some())
 }
 
 /// Returns whether a node runs as one subtask regardless of the job's parallelism.

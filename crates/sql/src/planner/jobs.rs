@@ -158,7 +158,7 @@ impl Planner<'_> {
             batch::remove_watermarks(&mut graph);
         }
         // By default, use one phase at parallelism 1, where pre-aggregation would only add work.
-        let two_phases = settings.two_phases.unwrap_or(graph.options.parallelism > Parallelism::ONE);
+        let two_phases = settings.two_phases.unwrap_or(graph.options.has_parallel_plan());
         let graph = if two_phases { graph::phases::in_two_phases(&graph)? } else { graph };
         for warning in warnings::of_connectors(&graph) {
             self.catalog.remark(warning);

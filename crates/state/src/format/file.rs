@@ -35,7 +35,7 @@ pub(crate) const BLOCK_ROWS: usize = 32 * 1024;
 /// The approximate uncompressed size of a block.
 pub(crate) const BLOCK_BYTES: usize = 2 << 20;
 /// The size of the file's magic bytes with their padding. The schema message follows.
-const MAGIC_BYTES: u64 = 8;
+pub(crate) const MAGIC_BYTES: u64 = 8;
 
 /// Writes each non-empty table to `<prefix>-<table>.state.arrow`. This is the asynchronous part of a snapshot. On
 /// success all files are durable; on failure the files written by this call are deleted.

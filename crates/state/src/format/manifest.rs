@@ -28,6 +28,8 @@ use crate::snapshot::verify::verify;
 pub const MANIFEST: &str = "manifest.json";
 /// Version of the manifest's layout.
 pub const FORMAT_VERSION: u32 = 1;
+/// The version of a manifest that lists in-flight rows. Releases that would ignore those rows reject it.
+const IN_FLIGHT_VERSION: u32 = 2;
 /// The maximum size of an abort marker. This much of the storage charged to a snapshot is reserved for the marker.
 pub const ABORT_MARKER_BYTES_MAX: u64 = 512;
 /// The maximum size of a manifest file that is accepted.
@@ -59,7 +61,7 @@ pub struct Manifest {
     pub created_at: Millis,
     /// The job's parallelism at the time.
     pub parallelism: Parallelism,
-    /// Hash of the job graph that ran, as 16 hex digits.
+    /// Hash of the job graph that ran, as 16 hex digits. With in-flight rows, it omits the name and all options.
     pub graph_hash: String,
     /// The job's script, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,6 +102,17 @@ pub struct Totals {
     pub rows: u64,
 }
 
+impl Totals {
+    fn of<'a>(files: impl Iterator<Item = &'a StateFile>) -> Self {
+        files.fold(Self::default(), |totals, file| Self {
+            files: totals.files + 1,
+            // A manifest is untrusted input, so its values could overflow.
+            bytes: totals.bytes.saturating_add(file.bytes),
+            rows: totals.rows.saturating_add(file.rows),
+        })
+    }
+}
+
 impl Manifest {
     /// Returns all state files.
     pub fn files(&self) -> impl Iterator<Item = &StateFile> {
@@ -108,12 +121,13 @@ impl Manifest {
 
     /// Returns the totals over all state files.
     pub fn totals(&self) -> Totals {
-        self.files().fold(Totals::default(), |totals, file| Totals {
-            files: totals.files + 1,
-            // A manifest is untrusted input, so its values could overflow.
-            bytes: totals.bytes.saturating_add(file.bytes),
-            rows: totals.rows.saturating_add(file.rows),
-        })
+        Totals::of(self.files())
+    }
+
+    /// Returns the totals over the files of in-flight rows, or `None` if no barrier has overtaken a row.
+    pub fn in_flight(&self) -> Option<Totals> {
+        let parts = self.operators.iter().filter(|part| part.is_in_flight());
+        Some(Totals::of(parts.flat_map(|part| &part.files))).filter(|totals| totals.files > 0)
     }
 
     /// Returns the parts that the subtasks of one operator contributed.
@@ -279,6 +293,10 @@ fn aborted(place: &str, marker: Option<AbortMarker>) -> Error {
 fn encode(content: &Content) -> Result<Vec<u8>> {
     let failed =
         |error: serde_json::Error| Error::internal("could not encode a manifest").with_detail(error.to_string());
+    let version = match content {
+        Content::Manifest(manifest) if manifest.in_flight().is_some() => IN_FLIGHT_VERSION,
+        Content::Manifest(_) | Content::Aborted(_) => FORMAT_VERSION,
+    };
     let content = serde_json::to_value(content).map_err(failed)?;
     let compact = serde_json::to_vec(&content).map_err(failed)?;
     if compact.len() as u64 > CONTENT_BYTES_MAX {
@@ -291,7 +309,7 @@ fn encode(content: &Content) -> Result<Vec<u8>> {
     }
     let crc = crc32c::crc32c(&compact);
     let file = serde_json::json!({
-        "weir_snapshot": FORMAT_VERSION,
+        "weir_snapshot": version,
         "crc32c": format!("{crc:08x}"),
         "content": content,
     });
@@ -354,10 +372,11 @@ fn read_large(file: &dyn StoredFile, len: u64, place: &str) -> Result<Content> {
 /// Checks the version of a manifest, and that its content has the checksum `crc`.
 fn check_envelope(file: &Value, crc: u32, place: &str) -> Result<()> {
     match file.get("weir_snapshot").and_then(Value::as_u64) {
-        Some(version) if version == u64::from(FORMAT_VERSION) => {}
+        Some(version) if [FORMAT_VERSION, IN_FLIGHT_VERSION].map(u64::from).contains(&version) => {}
         Some(version) => {
-            return Err(Error::new(Code::Unsupported, format!("{place} has format version {version}"))
-                .with_hint(format!("This version of Weir reads format version {FORMAT_VERSION}.")));
+            return Err(Error::new(Code::Unsupported, format!("{place} has format version {version}")).with_hint(
+                format!("This version of Weir reads format versions {FORMAT_VERSION} and {IN_FLIGHT_VERSION}."),
+            ));
         }
         None => return Err(damaged(place, "it has no format version".to_owned())),
     }

@@ -4,6 +4,7 @@ mod admit;
 pub(crate) mod block;
 pub mod columns;
 pub mod file;
+pub mod in_flight;
 pub mod manifest;
 mod outline;
 pub mod reader;

@@ -39,7 +39,7 @@ pub fn held_tables(
 ) -> Result<BTreeMap<OperatorUid, Vec<StateTable>>> {
     let mut seen = BTreeSet::new();
     let mut samples = Vec::new();
-    for operator in operators {
+    for operator in operators.iter().filter(|operator| !operator.is_in_flight()) {
         // Skip tombstone files, which have only the key columns.
         for file in operator.files.iter().filter(|file| !file.deletes) {
             if seen.insert((&operator.uid, &file.table)) {

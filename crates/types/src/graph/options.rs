@@ -94,7 +94,26 @@ pub type TableRows = BTreeMap<String, u64>;
 /// The key prefix under which table row counts are stored in [`JobOptions::other`].
 const TABLE_ROWS: &str = "$rows.";
 
+/// The key in [`JobOptions::other`] that enables unaligned checkpoints. Its value is the alignment timeout in ms.
+const UNALIGNED_AFTER_MS: &str = "$unaligned-after-ms";
+
 impl JobOptions {
+    /// Returns the time after which the barriers of a checkpoint overtake rows, or `None` if they never do.
+    pub fn unaligned_after_ms(&self) -> Option<u64> {
+        self.other.get(UNALIGNED_AFTER_MS)?.parse().ok()
+    }
+
+    /// Enables unaligned checkpoints. See [`JobOptions::unaligned_after_ms`].
+    pub fn set_unaligned_after_ms(&mut self, ms: u64) {
+        self.other.insert(UNALIGNED_AFTER_MS.to_owned(), ms.to_string());
+    }
+
+    /// Returns whether the job is planned for several subtasks per operator. That is always so with unaligned
+    /// checkpoints, because in-flight rows need the same plan at every parallelism.
+    pub fn has_parallel_plan(&self) -> bool {
+        self.parallelism > Parallelism::ONE || self.unaligned_after_ms().is_some()
+    }
+
     /// Returns the table sizes that influenced the job's join order. Snapshots store them, so that the same plan can be
     /// reproduced.
     pub fn table_rows(&self) -> TableRows {

@@ -51,7 +51,9 @@ fn looked_up(error: Error) -> Error {
 }
 
 async fn open(global: &Global, snapshot: Named) -> Result<Snapshot> {
-    Snapshot::open(&directory(global, snapshot).await?)
+    let snapshot = Snapshot::open(&directory(global, snapshot).await?)?;
+    output::warn(snapshot.in_flight_warning().as_slice());
+    Ok(snapshot)
 }
 
 /// `weir snapshots inspect`.

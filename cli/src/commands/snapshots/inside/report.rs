@@ -20,6 +20,9 @@ pub(super) fn summary(summary: &Summary) -> String {
         count(summary.rows),
         bytes(summary.bytes)
     );
+    if let Some(in_flight) = summary.in_flight {
+        text += &format!("In flight: {} rows, {}\n\n", count(in_flight.rows), bytes(in_flight.bytes));
+    }
     let rows = summary.operators.iter().map(|operator| {
         vec![
             operator.uid.clone(),

@@ -25,7 +25,7 @@ use weir_types::{Error, Result};
 
 use crate::element::{Batch, Element, Watermark};
 use crate::runtime::channel::ChannelSender;
-use partition::Partitioner;
+pub(crate) use partition::Partitioner;
 use target::Target;
 
 /// The minimum interval between watermarks, except when one must be sent immediately.
@@ -219,6 +219,13 @@ impl Outputs {
             }
         }
         room
+    }
+
+    /// Like [`Outputs::poll_room`], but also waits while a receiver has [paused](crate::channel::Pause) the subtask.
+    pub(crate) fn poll_resumed(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        std::task::ready!(self.poll_room(cx))?;
+        let mut targets = self.edges.iter().flat_map(|edge| &edge.targets);
+        if targets.all(|target| target.poll_resumed(cx).is_ready()) { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
     fn edge(&mut self, edge: usize) -> Result<&mut EdgeOutput> {

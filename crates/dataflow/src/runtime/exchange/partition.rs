@@ -18,7 +18,7 @@ use crate::select::take_rows;
 
 /// Routes by key hash; keeps its scratch space between batches.
 #[derive(Debug)]
-pub(super) struct Partitioner {
+pub(crate) struct Partitioner {
     keys: Vec<usize>,
     parallelism: Parallelism,
     hashes: Vec<u64>,
@@ -27,12 +27,12 @@ pub(super) struct Partitioner {
 }
 
 impl Partitioner {
-    pub(super) fn new(keys: Vec<usize>, parallelism: Parallelism) -> Self {
+    pub(crate) fn new(keys: Vec<usize>, parallelism: Parallelism) -> Self {
         Self { keys, parallelism, hashes: Vec::new(), owners: Vec::new(), ends: Vec::new() }
     }
 
     /// Calls `part` with each subtask index and the rows that it owns, in subtask order. Skips subtasks without rows.
-    pub(super) fn partition(&mut self, batch: &Batch, mut part: impl FnMut(usize, Batch) -> Result<()>) -> Result<()> {
+    pub(crate) fn partition(&mut self, batch: &Batch, mut part: impl FnMut(usize, Batch) -> Result<()>) -> Result<()> {
         if self.keys.is_empty() || self.parallelism == Parallelism::ONE {
             return part(0, batch.clone());
         }

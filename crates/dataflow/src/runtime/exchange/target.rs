@@ -92,6 +92,10 @@ impl Target {
         self.sender.push(element)
     }
 
+    pub(super) fn poll_resumed(&self, cx: &Context<'_>) -> Poll<()> {
+        self.sender.pause().poll_resumed(cx)
+    }
+
     pub(super) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
         self.sender.poll_room(cx)
     }

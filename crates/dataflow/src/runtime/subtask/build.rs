@@ -16,7 +16,8 @@ use weir_types::changelog::Changelog;
 use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
 use weir_types::graph::{Exchange, Operator, OperatorSpec, SourceSpec};
-use weir_types::ids::OperatorId;
+use weir_types::ids::{OperatorId, OperatorUid};
+use weir_types::snapshot::IN_FLIGHT_UID;
 use weir_types::{Error, Result};
 
 use super::deferred_watermark::DeferredWatermark;
@@ -34,9 +35,11 @@ use crate::operators::watermark::WatermarkGenerator;
 use crate::runtime::chain::{Link, Node, OperatorChain, Stage, named};
 use crate::runtime::channel::ChannelSender;
 use crate::runtime::exchange::{BatchLimits, Outputs};
+use crate::runtime::in_flight::InputEdges;
 use crate::runtime::input_gate::InputGate;
 use crate::runtime::late::Borders;
 use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
+use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
 use crate::runtime::source_reader::{ReaderRules, SourceReader};
 use crate::runtime::spill::{Make, Spilling, StoredState};
@@ -75,6 +78,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     };
     let head = builder.head()?;
     let root = builder.node(head).await?;
+    let input_edges = InputEdges::of(&plan)?;
     let input = match &head.spec {
         OperatorSpec::Source(spec) => Input::Source(builder.reader(head, spec, limits)?),
         _ => {
@@ -82,7 +86,8 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
             let edge = |channel: &ChannelId| plan.graph.edges.get(channel.edge as usize);
             let inputs = receivers.iter().map(|(channel, _)| edge(channel).map_or(0, |edge| edge.input)).collect();
             let receivers = receivers.into_iter().map(|(_, receiver)| receiver).collect();
-            Input::Gate(InputGate::new(receivers).of(plan.id.clone(), inputs))
+            let aligned = InputGate::new(receivers).of(plan.id.clone(), inputs);
+            Input::Gate(builder.gate(head, aligned, &input_edges).await?)
         }
     };
     let chain = OperatorChain::new(root, builder.outputs);
@@ -92,6 +97,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     Ok(Subtask {
         id: plan.id,
         input,
+        input_edges,
         chain,
         limits,
         control,
@@ -228,7 +234,10 @@ impl<'a> Builder<'a> {
                 replaces_all: self.plan.replaces_all,
                 has_marker: self.plan.markers,
                 has_checkpoints: self.plan.graph.options.checkpoint_interval_ms.is_some(),
-                debloat: self.debloat,
+                debloat: match self.plan.graph.options.unaligned_after_ms() {
+                    Some(_) => self.debloat.with_short_queues(),
+                    None => self.debloat,
+                },
             })?),
         })
     }
@@ -260,7 +269,7 @@ impl<'a> Builder<'a> {
     async fn keyed_node(&self, operator: &Operator, make: Make) -> Result<Node> {
         let node = |stage| Node::new(&operator.name, operator.uid.clone(), Stage::Operator(stage), self.memory);
         let first = make().map_err(|error| named(&operator.name, error))?;
-        let mut stored = self.stored(operator).await?;
+        let mut stored = self.stored(operator.uid.clone()).await?;
         let mut node = match self.memory.spill().filter(|_| !first.key_columns(0).is_empty()) {
             None => node(first),
             Some(space) => {
@@ -288,8 +297,8 @@ impl<'a> Builder<'a> {
     }
 
     /// Returns the location of an operator's state, if the job starts from a snapshot that has state for it.
-    async fn stored(&self, operator: &Operator) -> Result<Option<StoredState>> {
-        let Some((restore, uid)) = self.plan.restore.as_ref().zip(operator.uid.clone()) else { return Ok(None) };
+    async fn stored(&self, uid: Option<OperatorUid>) -> Result<Option<StoredState>> {
+        let Some((restore, uid)) = self.plan.restore.as_ref().zip(uid) else { return Ok(None) };
         let parts: Vec<_> = restore.operators.iter().filter(|snapshot| snapshot.uid == uid).cloned().collect();
         if parts.is_empty() {
             return Ok(None);
@@ -336,6 +345,26 @@ impl<'a> Builder<'a> {
             elapsed_ms = started.elapsed().as_millis() as u64, "state restored"
         );
         Ok(())
+    }
+
+    /// Builds the input of a subtask without a source, and restores its in-flight rows.
+    async fn gate(&self, head: &Operator, aligned: InputGate, edges: &InputEdges) -> Result<OvertakingGate> {
+        let timeout = match self.plan.graph.options.unaligned_after_ms() {
+            Some(ms) if edges.can_store(self.plan) => Some(Duration::from_millis(ms)),
+            _ => None,
+        };
+        let sizer = BatchSizer::new(self.debloat, BatchLimits::default().rows, 1);
+        let memory = SnapshotAccount::new(Arc::clone(self.memory), &head.name);
+        let mut gate = OvertakingGate::new(aligned, timeout, sizer, memory);
+        if let Some(stored) = self.stored(Some(IN_FLIGHT_UID.to_owned())).await? {
+            let edges = edges.clone();
+            let reading =
+                tokio::task::spawn_blocking(move || edges.restore(&stored).map_err(|error| stored.blame(error)));
+            for event in reading.await.unwrap_or_else(|error| Err(cut_short(&error)))? {
+                gate.push(event);
+            }
+        }
+        Ok(gate)
     }
 
     fn reader(&self, operator: &Operator, spec: &SourceSpec, limits: BatchLimits) -> Result<SourceReader> {

@@ -46,9 +46,11 @@ use crate::runtime::chain::OperatorChain;
 use crate::runtime::channel::{ChannelReceiver, ChannelSender};
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::grants::SnapshotGrants;
-use crate::runtime::input_gate::{AlignedBarrier, InputGate};
+use crate::runtime::in_flight::InputEdges;
+use crate::runtime::input_gate::AlignedBarrier;
 use crate::runtime::memory::MemoryBudget;
 use crate::runtime::metrics::SubtaskMetrics;
+use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::source_reader::SourceReader;
 use deferred_watermark::DeferredWatermark;
@@ -58,7 +60,8 @@ use snapshot::Snapshots;
 /// A command to a subtask.
 #[derive(Clone, Debug)]
 pub enum Control {
-    /// Injects a barrier. Only sources handle this; other subtasks receive barriers through their inputs.
+    /// Starts a snapshot. A source injects the barrier. Other subtasks receive it through their inputs, and read ahead
+    /// for it if the checkpoint is unaligned.
     Trigger(Barrier),
     /// A snapshot has ended.
     Outcome {
@@ -135,6 +138,7 @@ pub struct SubtaskContext<'a> {
 pub struct Subtask {
     id: SubtaskId,
     input: Input,
+    input_edges: InputEdges,
     chain: OperatorChain,
     limits: BatchLimits,
     control: mpsc::Receiver<Control>,
@@ -148,9 +152,8 @@ pub struct Subtask {
 }
 
 /// The input of a chain.
-#[expect(clippy::large_enum_variant, reason = "a subtask has one, and asks it for every batch")]
 enum Input {
-    Gate(InputGate),
+    Gate(OvertakingGate),
     Source(SourceReader),
 }
 

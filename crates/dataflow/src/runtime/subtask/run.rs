@@ -16,7 +16,7 @@ use weir_types::ids::BarrierId;
 use weir_types::snapshot::{Barrier, StopMode};
 use weir_types::{Code, Error, Result};
 
-use super::snapshot::{micros, with_splits};
+use super::snapshot::{micros, with_in_flight, with_splits};
 use super::{Control, Input, Outcome, Phase, Subtask, SubtaskEvent, Work};
 use crate::clock::Clock;
 use crate::element::{Batch, Watermark};
@@ -31,6 +31,8 @@ const TIMER_MS_MAX: i64 = 60_000;
 enum Wake {
     Control(Option<Control>),
     SnapshotEnded,
+    /// Reading ahead has found a barrier.
+    BarrierFound,
     Room,
     Gate(GateEvent),
     Reader(ReaderEvent),
@@ -88,6 +90,7 @@ impl Subtask {
                 stepped_at = Instant::now();
                 tokio::task::yield_now().await;
                 scheduled_at = Instant::now();
+                self.admit_barriers();
             }
             match self.wake(room).await? {
                 Wake::Control(control) => {
@@ -95,7 +98,7 @@ impl Subtask {
                         return Ok(Outcome::Cancelled);
                     }
                 }
-                Wake::SnapshotEnded => {}
+                Wake::SnapshotEnded | Wake::BarrierFound => {}
                 Wake::Room => {
                     room = true;
                     self.count_wait(stepped_at, scheduled_at);
@@ -134,17 +137,39 @@ impl Subtask {
                 None => std::future::pending().await,
             }
         };
+        // A pause must not stop work that has begun, because a barrier may be waiting behind it.
+        let has_work = !self.work.is_empty() || matches!(&self.input, Input::Source(reader) if reader.is_between());
+        let (input, blocked_gate) = match &mut self.input {
+            Input::Gate(gate) if !listening => (None, Some(gate)),
+            input => (Some(input), None),
+        };
         let input = async {
-            match &mut self.input {
-                Input::Gate(gate) => gate.next().await.map(Wake::Gate),
-                Input::Source(reader) => reader.next().await.map(Wake::Reader),
+            match input {
+                Some(Input::Gate(gate)) => gate.next().await.map(Wake::Gate),
+                Some(Input::Source(reader)) => reader.next().await.map(Wake::Reader),
+                None => std::future::pending().await,
             }
         };
-        let chain = async { if room { Err(self.chain.broken().await) } else { self.chain.room().await } };
+        let read_ahead = async {
+            match blocked_gate {
+                Some(gate) => gate.read_ahead().await,
+                None => std::future::pending().await,
+            }
+        };
+        let chain = async {
+            if room {
+                Err(self.chain.broken().await)
+            } else if has_work {
+                self.chain.room().await
+            } else {
+                self.chain.room_for_input().await
+            }
+        };
         tokio::select! {
             biased;
             control = self.control.recv() => Ok(Wake::Control(control)),
             ended = self.snapshots.ended(), if !self.snapshots.is_empty() => ended.map(|()| Wake::SnapshotEnded),
+            found = read_ahead => found.map(|()| Wake::BarrierFound),
             ready = chain => ready.map(|()| Wake::Room),
             () = timer => Ok(Wake::Timer),
             wake = input, if listening => wake,
@@ -191,7 +216,7 @@ impl Subtask {
         self.work.push_back(match event {
             GateEvent::Rows { channel, batch, passed } => {
                 self.rows_in += batch.len() as u64;
-                let input = if let Input::Gate(gate) = &self.input { gate.input_of(channel) } else { 0 };
+                let input = if let Input::Gate(gate) = &self.input { gate.aligned.input_of(channel) } else { 0 };
                 Work::Rows { input, batch, passed }
             }
             GateEvent::Watermark(watermark) => Work::Watermark(watermark),
@@ -271,8 +296,11 @@ impl Subtask {
         self.chain.outputs().barrier(barrier, now)?;
         match frozen {
             Ok(mut frozen) => {
-                if let Input::Source(reader) = &self.input {
-                    with_splits(&mut frozen, reader.positions());
+                match &self.input {
+                    Input::Source(reader) => with_splits(&mut frozen, reader.positions()),
+                    Input::Gate(gate) => {
+                        with_in_flight(&mut frozen, self.input_edges.collect(gate.backlog()), self.chain.watermark())
+                    }
                 }
                 self.snapshots.start(aligned, frozen, open, now.elapsed());
             }
@@ -281,12 +309,15 @@ impl Subtask {
         Ok(())
     }
 
-    /// Queues the next triggered barrier of a source, after all rows read so far.
+    /// Queues the next triggered barrier of a source, after all rows read so far, or a barrier that overtakes rows.
     fn admit_barriers(&mut self) {
         if !self.work.is_empty() {
             return;
         }
-        let Input::Source(reader) = &mut self.input else { return };
+        let reader = match &mut self.input {
+            Input::Source(reader) => reader,
+            Input::Gate(gate) => return self.work.extend(gate.take_barrier().map(Work::Barrier)),
+        };
         if reader.is_between() {
             return;
         }
@@ -316,7 +347,9 @@ impl Subtask {
             // later.
             None | Some(Control::Cancel) => return Ok(Turn::Cancel),
             Some(Control::Trigger(barrier)) => {
-                if matches!(self.input, Input::Source(_)) {
+                if let Input::Gate(gate) = &mut self.input {
+                    gate.on_trigger(&barrier);
+                } else {
                     debug!(subtask = %self.id, snapshot = %barrier.snapshot, "barrier triggered");
                     self.outlive_stop(barrier.id)?;
                     self.triggers.push_back(barrier);
@@ -400,7 +433,8 @@ impl Subtask {
     /// Logs how far this subtask had progressed with a snapshot that failed.
     fn log_unfinished(&self, barrier: BarrierId) {
         if let Input::Gate(gate) = &self.input
-            && let Some((aligning, arrived, inputs)) = gate.aligning().filter(|(aligning, ..)| aligning.id == barrier)
+            && let Some((aligning, arrived, inputs)) =
+                gate.aligned.aligning().filter(|(aligning, ..)| aligning.id == barrier)
         {
             info!(snapshot = %aligning.snapshot, subtask = %self.id, arrived, inputs, "was still aligning");
         }
@@ -465,7 +499,7 @@ impl Subtask {
 
     fn add_load(&mut self, load: Duration) {
         match &mut self.input {
-            Input::Gate(gate) => gate.add_load(load),
+            Input::Gate(gate) => gate.aligned.add_load(load),
             Input::Source(reader) => reader.add_load(load),
         }
     }

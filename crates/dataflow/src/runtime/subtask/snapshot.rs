@@ -34,16 +34,18 @@ use weir_state::{
 use weir_types::control::SnapshotDeclined;
 use weir_types::ids::{BarrierId, SnapshotId, SubtaskId};
 use weir_types::snapshot::{
-    Barrier, OperatorSnapshot, SnapshotKind, SnapshotTimings, SplitPosition, StateFile, SubtaskSnapshot, shared_path,
-    state_file_prefix,
+    Barrier, IN_FLIGHT_UID, OperatorSnapshot, SnapshotKind, SnapshotTimings, SplitPosition, StateFile, SubtaskSnapshot,
+    shared_path, state_file_prefix,
 };
 use weir_types::{Code, Error, Result};
 
 use super::SubtaskEvent;
 use super::lineage::{ChainRuns, Lineage};
+use crate::element::Watermark;
 use crate::operator::{Frozen, Settled, Unrestored};
 use crate::runtime::chain::FrozenOperator;
 use crate::runtime::grants::{SnapshotGrants, Writer};
+use crate::runtime::in_flight::InFlightRows;
 use crate::runtime::input_gate::AlignedBarrier;
 use crate::runtime::memory::SnapshotAccount;
 
@@ -296,6 +298,11 @@ impl SnapshotPart {
         let bytes: u64 = written.map(|file| file.bytes).sum();
         let runs = self.base.is_some().then(|| Arc::new(runs));
         let Self { subtask, barrier, timings, .. } = self;
+        if let Some(part) = operators.iter().find(|part| part.is_in_flight()) {
+            let in_flight_rows: u64 = part.files.iter().map(|file| file.rows).sum();
+            let in_flight_bytes: u64 = part.files.iter().map(|file| file.bytes).sum();
+            info!(%subtask, snapshot = %barrier.snapshot, in_flight_rows, in_flight_bytes, "in-flight rows written");
+        }
         info!(
             %subtask, snapshot = %barrier.snapshot, bytes,
             start_delay_us = timings.start_delay_us, alignment_us = timings.alignment_us,
@@ -321,11 +328,16 @@ impl SnapshotPart {
     /// Writes an operator's state, including the keys that a lazy restore has not reached. Returns the files that the snapshot consists of.
     async fn write_files(&self, place: usize, mut state: Frozen, draft: &Draft) -> Result<(Vec<StateFile>, Runs)> {
         let unrestored = state.unrestored.take();
+        let in_flight = std::mem::take(&mut state.in_flight);
         let (mut files, runs) = self.write_tables(place, state, draft).await?;
+        let prefix = state_file_prefix(&self.subtask, place);
+        let prefix = if self.base.is_some() { shared_path(&self.barrier.snapshot, &prefix) } else { prefix };
+        for rows in in_flight {
+            let prefix = prefix.clone();
+            files.extend(draft.write(move |store, wanted| Ok([rows.write(store, &prefix, wanted)?])).await?);
+        }
         if let Some(Unrestored { keys, restore_ended }) = unrestored {
             if let Some(keys) = keys {
-                let prefix = state_file_prefix(&self.subtask, place);
-                let prefix = if self.base.is_some() { shared_path(&self.barrier.snapshot, &prefix) } else { prefix };
                 files.extend(draft.write(move |store, wanted| keys.write(store, &prefix, wanted)).await?);
             }
             restore_ended.await.map_err(|_| Error::new(Code::Cancelled, "the subtask ended before it was restored"))?;
@@ -480,6 +492,21 @@ fn lock(written: &Mutex<DraftFiles>) -> MutexGuard<'_, DraftFiles> {
 pub(super) fn with_splits(frozen: &mut [FrozenOperator], splits: Vec<SplitPosition>) {
     if let Some(source) = frozen.first_mut() {
         source.splits = splits;
+    }
+}
+
+/// Adds the rows that the barrier has overtaken, if any, as a part after those of the operators.
+pub(super) fn with_in_flight(frozen: &mut Vec<FrozenOperator>, in_flight: Vec<InFlightRows>, watermark: Watermark) {
+    if !in_flight.is_empty() {
+        frozen.push(FrozenOperator {
+            uid: IN_FLIGHT_UID.to_owned(),
+            watermark,
+            released: Vec::new(),
+            state: Frozen { in_flight, ..Frozen::default() },
+            prepared: None,
+            splits: Vec::new(),
+            memory: None,
+        });
     }
 }
 
