@@ -111,6 +111,7 @@ fn ack(words: &[&str]) -> SubtaskSnapshot {
 
 fn request(words: &[&str]) -> Request {
     let trigger = match value(words, "stop") {
+        None if words.contains(&"rescale") => Trigger::Rescale,
         None => Trigger::User,
         Some("drain") => Trigger::Stop(StopMode::Drain),
         Some(_) => Trigger::Stop(StopMode::Suspend),

@@ -14,6 +14,10 @@ const SMALLEST_BATCH_ROWS: usize = 32;
 /// Batches of wide rows may shrink until they have about this size.
 const SMALLEST_BATCH_BYTES: usize = 4 << 10;
 
+/// A batch has at most one in this many of all rows consumed so far. At the start of a job, a consumer appears to be fast
+/// until the buffers after it are full, and batches must not grow large during that time.
+const SLOW_START_BATCHES: usize = 8;
+
 /// The maximum number of rows in the next batch. Clones share the value, so a source's reader threads can follow it too.
 #[derive(Clone, Debug)]
 pub struct BatchSize {
@@ -47,17 +51,20 @@ pub struct BatchSizer {
     fan_out: usize,
     /// The consumer's total load when it took the previous batch.
     previous_load: Duration,
+    /// The number of rows consumed so far, or `None` without debloating.
+    total_rows: Option<usize>,
 }
 
 impl BatchSizer {
     /// Returns a sizer for batches of up to `rows_max` rows. If each batch is divided among several channels, `fan_out` is their
-    /// number: the smallest batch then has enough rows for all of them.
+    /// number: once the width of the rows is known, the smallest batch has enough rows for all of them.
     pub fn new(target: DebloatTarget, rows_max: usize, fan_out: usize) -> Self {
         let sizer = Self {
             size: BatchSize::fixed(rows_max),
             debloater: target.for_batches(),
             fan_out: fan_out.max(1),
             previous_load: Duration::ZERO,
+            total_rows: (target != DebloatTarget::OFF).then_some(0),
         };
         sizer.publish(SMALLEST_BATCH_ROWS);
         sizer
@@ -73,12 +80,25 @@ impl BatchSizer {
     pub fn record(&mut self, rows: usize, bytes: usize, total_load: Option<Duration>, now: Instant) {
         let load = total_load.map(|total| total.saturating_sub(std::mem::replace(&mut self.previous_load, total)));
         self.debloater.record(rows, load, now.into_std());
+        self.total_rows = self.total_rows.map(|total| total.saturating_add(rows));
+        self.publish_for_width(rows, bytes);
+    }
+
+    /// Adjusts the size to the width of a batch that is waiting, if none has been consumed yet.
+    pub fn preview(&self, rows: usize, bytes: usize) {
+        if self.total_rows == Some(0) {
+            self.publish_for_width(rows, bytes);
+        }
+    }
+
+    fn publish_for_width(&self, rows: usize, bytes: usize) {
         let rows_min = SMALLEST_BATCH_BYTES.saturating_mul(rows).checked_div(bytes).unwrap_or(SMALLEST_BATCH_ROWS);
-        self.publish(rows_min.clamp(1, SMALLEST_BATCH_ROWS));
+        self.publish(rows_min.clamp(1, SMALLEST_BATCH_ROWS).saturating_mul(self.fan_out));
     }
 
     fn publish(&self, rows_min: usize) {
-        let rows = self.debloater.limit(rows_min.saturating_mul(self.fan_out), self.size.rows_max);
+        let slow_start = self.total_rows.map_or(usize::MAX, |total| (total / SLOW_START_BATCHES).max(rows_min));
+        let rows = self.debloater.limit(rows_min, self.size.rows_max.min(slow_start));
         self.size.rows.store(rows, Ordering::Relaxed);
     }
 }
@@ -101,7 +121,28 @@ mod tests {
 
     #[test]
     fn the_smallest_batch_has_rows_for_every_channel() {
-        assert_eq!(BatchSizer::new(TARGET, 8192, 16).size().rows(), 512);
-        assert_eq!(BatchSizer::new(TARGET, 8192, 1000).size().rows(), 8192);
+        for (channels, expected) in [(16, 512), (1000, 8192)] {
+            let mut sizer = BatchSizer::new(TARGET, 8192, channels);
+            assert_eq!(sizer.size().rows(), 32, "the width of the rows is unknown");
+            sizer.record(32, 256, None, Instant::now());
+            assert_eq!(sizer.size().rows(), expected);
+        }
+    }
+
+    #[test]
+    fn wide_rows_shrink_the_first_batch() {
+        let sizer = BatchSizer::new(TARGET, 8192, 1);
+        sizer.preview(8, 8 << 10);
+        assert_eq!(sizer.size().rows(), 4);
+    }
+
+    #[test]
+    fn batches_grow_gradually_after_the_start() {
+        let mut sizer = BatchSizer::new(TARGET, 8192, 1);
+        let now = Instant::now();
+        for (rows, expected) in [(256, 32), (744, 125), (64_536, 8192)] {
+            sizer.record(rows, rows, Some(Duration::ZERO), now);
+            assert_eq!(sizer.size().rows(), expected);
+        }
     }
 }

@@ -50,6 +50,16 @@ impl Topology {
         reached
     }
 
+    /// Returns the subtask at which the backpressure on `subtask` originates. `saturated` has the load of each subtask
+    /// that was mostly busy or waiting. The origin is the most loaded one that has no saturated subtask after it.
+    pub(super) fn origin(&self, subtask: SubtaskKey, saturated: &BTreeMap<SubtaskKey, u64>) -> Option<SubtaskKey> {
+        let chains: BTreeSet<ChainId> = saturated.keys().map(|(chain, _)| *chain).collect();
+        let mut last = self.downstream(subtask.0);
+        last.retain(|chain| self.downstream(*chain).is_disjoint(&chains));
+        let candidates = saturated.iter().filter(|((chain, _), _)| last.contains(chain));
+        candidates.max_by_key(|(_, load)| **load).map(|(origin, _)| *origin)
+    }
+
     /// The ranges of the subtasks that send to `subtask`.
     fn inputs(&self, (chain, index): SubtaskKey) -> impl Iterator<Item = std::ops::RangeInclusive<SubtaskKey>> {
         self.links.iter().filter(move |link| link.to == chain).map(move |link| match link.is_forward {
@@ -117,6 +127,15 @@ mod tests {
             (key(2, 1), 9_200, 0, 0),
         ];
         assert_eq!(longest(&timings), Some((key(1, 1), 8_850)));
+    }
+
+    #[test]
+    fn backpressure_originates_at_the_last_saturated_subtask() {
+        let mut saturated = BTreeMap::from([(key(0, 0), 100), (key(1, 0), 99), (key(1, 1), 70)]);
+        assert_eq!(pipeline().origin(key(0, 0), &saturated), Some(key(1, 0)));
+        saturated.insert(key(2, 0), 80);
+        assert_eq!(pipeline().origin(key(0, 0), &saturated), Some(key(2, 0)));
+        assert_eq!(pipeline().origin(key(2, 0), &saturated), None);
     }
 
     #[test]

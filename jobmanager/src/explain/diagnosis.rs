@@ -48,6 +48,7 @@ pub(super) fn diagnose(subject: &Subject, timeline: &Timeline) -> Diagnosis {
         hints.extend(slowest_part(entry, &names));
         hints.extend(entry.failure.iter().filter_map(|failure| failure.hint.clone()));
     }
+    hints.extend(in_flight(timeline));
     hints.extend(unfinished(subject, timeline, &names));
     hints.extend(loads(timeline, &names));
     Diagnosis { summary, hints, steps: steps(timeline) }
@@ -194,14 +195,14 @@ fn barrier_delays(subject: &Subject, entry: &SnapshotEntry, timeline: &Timeline,
         let placement = record.placements.iter().find(|place| place.chain == chain && place.index == index);
         placement.is_some_and(|place| timeline.iter().any(|(node, _)| node == place.task_manager.as_str()))
     };
-    let reason = |subtask| delay_reason(subtask, &topology, timeline, names);
+    let hint = |subtask, action: &str| {
+        let (cause, reason) = delay_cause(subtask, &topology, timeline, names);
+        format!("subtask {} {action}: {reason}", names.subtask(cause))
+    };
     let holders = topology.holders(&waiting).filter(has_answered).take(ALIKE_MAX);
-    let mut hints: Vec<String> = holders
-        .map(|subtask| format!("subtask {} held up the barrier: {}", names.subtask(subtask), reason(subtask)))
-        .collect();
+    let mut hints: Vec<String> = holders.map(|subtask| hint(subtask, "held up the barrier")).collect();
     if let Some((subtask, us)) = topology.longest_delay(&passed).filter(|(_, us)| *us >= SLOW_US) {
-        let name = names.subtask(subtask);
-        hints.push(format!("subtask {name} delayed the barrier by {} ms: {}", us / 1_000, reason(subtask)));
+        hints.push(hint(subtask, &format!("delayed the barrier by {} ms", us / 1_000)));
     }
     hints
 }
@@ -221,25 +222,51 @@ fn barrier_timings(entry: &SnapshotEntry, timeline: &Timeline) -> BTreeMap<Subta
     logged.chain(entry.shares.iter().map(|share| ((share.chain, share.index), share.timings))).collect()
 }
 
-/// Describes why the barrier waited at a subtask, and follows back pressure to its origin.
-fn delay_reason(subtask: SubtaskKey, topology: &Topology, timeline: &Timeline, names: &Names<'_>) -> String {
+/// Returns the subtask because of which the barrier waited at `subtask`, and the reason. Back pressure is followed to its
+/// origin.
+fn delay_cause(
+    subtask: SubtaskKey,
+    topology: &Topology,
+    timeline: &Timeline,
+    names: &Names<'_>,
+) -> (SubtaskKey, String) {
+    const BLOCKED: &str = "waited for its sink or for spilled state";
     let queue = if topology.is_source(subtask.0) { "that the source had read" } else { "queued at its inputs" };
     let reason = format!("the barrier waited behind rows {queue}");
-    let percents = |name: &'static str| {
-        timeline.iter().filter_map(move |(_, event)| Some((subtask_of(event)?, number(event, name)?)))
+    let at_least = |name: &str, threshold: u64| -> BTreeMap<SubtaskKey, u64> {
+        let percents = timeline.iter().filter_map(|(_, event)| Some((subtask_of(event)?, number(event, name)?)));
+        percents.filter(|(_, percent)| *percent >= threshold).collect()
     };
-    if !percents("backpressured_percent").any(|(of, percent)| of == subtask && percent >= BACKPRESSURED) {
-        return reason;
+    let backpressured = at_least("backpressured_percent", BACKPRESSURED);
+    if !backpressured.contains_key(&subtask) {
+        return (subtask, reason);
     }
-    let downstream = topology.downstream(subtask.0);
-    let busy = percents("busy_percent").filter(|(of, percent)| downstream.contains(&of.0) && *percent >= BUSY);
-    match busy.max_by_key(|(_, percent)| *percent) {
-        Some((origin, _)) => format!("{reason}, under back pressure from subtask {}", names.subtask(origin)),
-        None if downstream.is_empty() => {
-            format!("{reason}, while the subtask waited for its sink or for spilled state")
+    let mut saturated = at_least("busy_percent", BUSY);
+    saturated.extend(&backpressured);
+    let is_last = |of: SubtaskKey| topology.downstream(of.0).is_empty();
+    match topology.origin(subtask, &saturated) {
+        Some(origin) => {
+            let activity = match (backpressured.contains_key(&origin), is_last(origin)) {
+                (false, _) => "was busy",
+                (true, true) => BLOCKED,
+                (true, false) => "waited for its outputs or for spilled state",
+            };
+            (
+                origin,
+                format!("it {activity}, and its back pressure kept the barrier at subtask {}", names.subtask(subtask)),
+            )
         }
-        None => format!("{reason}, under back pressure"),
+        None if is_last(subtask) => (subtask, format!("{reason}, while the subtask {BLOCKED}")),
+        None => (subtask, format!("{reason}, under back pressure")),
     }
+}
+
+/// Describes the rows that the barriers of an unaligned checkpoint overtook, if any.
+fn in_flight(timeline: &Timeline) -> Option<String> {
+    let total = |name| timeline.iter().filter_map(|(_, event)| number(event, name)).reduce(u64::saturating_add);
+    let rows = total("in_flight_rows")?;
+    let bytes = total("in_flight_bytes")?;
+    Some(format!("the checkpoint is unaligned: its barriers overtook {rows} in-flight rows, stored in {bytes} bytes"))
 }
 
 fn number(event: &LogEvent, field: &str) -> Option<u64> {

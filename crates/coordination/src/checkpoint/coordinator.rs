@@ -27,9 +27,9 @@ use super::{
 /// The maximum number of queued requests.
 const QUEUE_MAX: usize = 64;
 
-/// A stop waits this long for a periodic checkpoint, counted from the checkpoint's start, and then cancels it. Most checkpoints
+/// A stop or a rescale waits this long for a periodic checkpoint, counted from its start, and then cancels it. Most checkpoints
 /// complete sooner, and cancelling them would only leave failed entries in the job's history.
-const STOP_PATIENCE_MS: u64 = 1000;
+const PREEMPT_AFTER_MS: u64 = 1000;
 
 /// The state machine that coordinates the snapshots of one job.
 #[derive(Debug)]
@@ -152,7 +152,7 @@ impl Coordinator {
             Event::Aborted(snapshot) => self.aborted(now, &snapshot, &mut out),
             Event::Tick => self.tick(now, &mut out),
         }
-        self.preempt_for_stop(now, &mut out);
+        self.preempt(now, &mut out);
         self.start_next(now, &mut out);
         out
     }
@@ -554,19 +554,21 @@ impl Coordinator {
         }
     }
 
-    /// Returns when the periodic checkpoint in flight is cancelled in favour of a waiting stop.
+    /// Returns when the periodic checkpoint in flight is cancelled in favour of a waiting stop or rescale.
     fn preemption_due(&self) -> Option<Millis> {
         let flight = self.in_flight.as_ref().filter(|flight| flight.can_be_given_up())?;
         let Reservation { trigger, triggered_at_ms, .. } = flight.reservation;
-        let is_stop_waiting = self.waiting().any(|request| matches!(request.trigger, Trigger::Stop(_)));
-        (is_stop_waiting && trigger == Trigger::Periodic).then(|| Millis(triggered_at_ms).plus(STOP_PATIENCE_MS))
+        let is_urgent = self.waiting().any(|request| matches!(request.trigger, Trigger::Stop(_) | Trigger::Rescale));
+        (is_urgent && trigger == Trigger::Periodic).then(|| Millis(triggered_at_ms).plus(PREEMPT_AFTER_MS))
     }
 
-    /// The savepoint of a stop supersedes a periodic checkpoint, so the stop does not queue behind a slow one.
-    fn preempt_for_stop(&mut self, now: Millis, out: &mut Vec<Action>) {
+    /// The snapshot of a stop or a rescale supersedes a periodic checkpoint, so it does not queue behind a slow one.
+    fn preempt(&mut self, now: Millis, out: &mut Vec<Action>) {
         if self.preemption_due().is_some_and(|due| due <= now) {
-            let error = Error::new(Code::Cancelled, "the checkpoint was cancelled because the job is being stopped");
-            self.cancel(None, error, out);
+            let stops = self.waiting().any(|request| matches!(request.trigger, Trigger::Stop(_)));
+            let action = if stops { "stopped" } else { "rescaled" };
+            let message = format!("the checkpoint was cancelled because the job is being {action}");
+            self.cancel(None, Error::new(Code::Cancelled, message), out);
         }
     }
 

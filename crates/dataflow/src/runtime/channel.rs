@@ -157,7 +157,11 @@ impl Queue {
                 self.controls += 1;
             }
             self.bytes += cost;
-            self.rows += element.batch().map_or(0, Batch::len);
+            let rows = element.batch().map_or(0, Batch::len);
+            if cost > BATCH_BYTES_MIN {
+                self.sizer.preview(rows, cost);
+            }
+            self.rows += rows;
             self.elements.push_back((element, cost));
         }
         Ok(())

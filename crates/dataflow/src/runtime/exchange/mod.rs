@@ -10,6 +10,10 @@
 //! Rows are sent when a batch is full, when the buffer timeout expires, and before a barrier or the end of input. Only
 //! the latest watermark is sent, at most once per [`WATERMARK_INTERVAL`]. It is sent immediately when the input becomes
 //! idle or ends, before late rows, and before a barrier. The caller passes in the current time.
+//!
+//! With buffer debloating, a watermark is also sent once the channels have carried as many rows as they may hold. An
+//! event-time operator accepts rows without backpressure until a watermark makes it emit. It would otherwise absorb a
+//! backlog at full speed, and the next barrier would wait for all of the resulting output.
 
 mod partition;
 mod target;
@@ -62,6 +66,7 @@ struct EdgeOutput {
     watermark: Watermark,
     watermark_due: bool,
     watermark_sent: Option<Instant>,
+    rows_since_watermark: usize,
     idle: bool,
 }
 
@@ -99,6 +104,7 @@ impl Outputs {
             watermark: Watermark::MIN,
             watermark_due: false,
             watermark_sent: None,
+            rows_since_watermark: 0,
             idle: false,
         });
         Ok(self.edges.len() - 1)
@@ -121,6 +127,7 @@ impl Outputs {
             // downstream too.
             edge.send_watermark(now)?;
         }
+        edge.rows_since_watermark = edge.rows_since_watermark.saturating_add(batch.len());
         edge.route((batch, passed), &limits, now)
     }
 
@@ -137,7 +144,9 @@ impl Outputs {
         edge.watermark = edge.watermark.max(watermark);
         edge.watermark_due = true;
         let waited = edge.watermark_sent.is_none_or(|sent| now.duration_since(sent) >= WATERMARK_INTERVAL);
-        if std::mem::take(&mut edge.idle) || waited || watermark == Watermark::MAX {
+        let capacity = edge.targets.iter().map(Target::capacity_rows).fold(0, usize::saturating_add);
+        let is_overdue = waited || edge.rows_since_watermark >= capacity;
+        if std::mem::take(&mut edge.idle) || is_overdue || watermark == Watermark::MAX {
             edge.send_watermark(now)?;
         }
         Ok(())
@@ -268,6 +277,7 @@ impl EdgeOutput {
         self.targets.iter_mut().try_for_each(Target::flush)?;
         if std::mem::take(&mut self.watermark_due) {
             self.watermark_sent = Some(now);
+            self.rows_since_watermark = 0;
             self.send_all(&Element::Watermark(self.watermark))?;
         }
         Ok(())

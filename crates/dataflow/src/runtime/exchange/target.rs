@@ -24,6 +24,11 @@ impl Target {
         Self { sender, waiting: Vec::new(), passed: Watermark::MIN, rows: 0, bytes: 0, since: None }
     }
 
+    /// Returns the number of rows that the channel may currently hold.
+    pub(super) fn capacity_rows(&self) -> usize {
+        self.sender.batch_rows()
+    }
+
     /// Returns the time at which the oldest buffered row was added, or `None` if the buffer is empty.
     pub(super) fn since(&self) -> Option<Instant> {
         self.since

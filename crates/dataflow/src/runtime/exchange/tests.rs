@@ -7,13 +7,14 @@ use futures::FutureExt;
 use futures::task::noop_waker;
 use proptest::prelude::*;
 use weir_state::key_hash::hash_keys;
+use weir_types::debloat::DebloatTarget;
 use weir_types::ids::SubtaskIndex;
 use weir_types::key_range::KeyRange;
 
 use super::*;
 use crate::element::RowOp;
 use crate::fixtures::{barrier, batch, values};
-use crate::runtime::channel::{ChannelReceiver, channel};
+use crate::runtime::channel::{ChannelReceiver, channel, debloated_channel};
 use crate::runtime::memory::MemoryBudget;
 
 fn outputs(exchange: &Exchange, targets: usize, limits: BatchLimits) -> (Outputs, Vec<ChannelReceiver>) {
@@ -103,6 +104,22 @@ fn watermarks_are_merged_and_follow_their_rows() {
     assert_eq!(seen(&mut receivers[0]), ["rows [3]", "watermark 3"]);
     outputs.watermark(0, Watermark(3), at(200)).unwrap();
     assert_eq!(outputs.deadline(), None, "the same watermark is not sent again");
+}
+
+#[test]
+fn a_debloated_channel_gets_a_watermark_after_as_many_rows_as_it_holds() {
+    let target = DebloatTarget::new(Duration::from_secs(1));
+    let (sender, mut receiver) = debloated_channel(1 << 20, target, MemoryBudget::unlimited());
+    let capacity = sender.batch_rows();
+    let mut outputs = Outputs::new(BatchLimits::default());
+    outputs.add(&Exchange::Forward, vec![sender]).unwrap();
+    for (rows, watermark) in [(1, 1), (capacity - 1, 2), (1, 3), (1, 4)] {
+        outputs.emit(0, batch(&vec![(1, 0); rows]), Watermark::MIN, at(0)).unwrap();
+        outputs.watermark(0, Watermark(watermark), at(0)).unwrap();
+    }
+    let mut watermarks = seen(&mut receiver);
+    watermarks.retain(|element| element.starts_with("watermark"));
+    assert_eq!(watermarks, ["watermark 1", "watermark 3"]);
 }
 
 #[test]
