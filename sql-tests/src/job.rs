@@ -100,6 +100,8 @@ pub struct Output {
     tables: BTreeMap<String, TableOutput>,
     /// The row counts of the last attempt.
     pub work: Work,
+    /// The number of in-flight rows that attempts restored from unaligned checkpoints.
+    pub restored_in_flight: u64,
 }
 
 /// The row counts of an attempt after it has fully processed its input.
@@ -153,7 +155,7 @@ fn run_paced(script: &str, legs: &[Leg], seed: Option<u64>) -> Result<Output> {
             for leg in legs {
                 job.leg(leg).await?;
             }
-            Ok(Output { tables: job.observed.written(), work: job.work })
+            Ok(Output { tables: job.observed.written(), work: job.work, restored_in_flight: job.restored_in_flight })
         };
         timeout(DEADLINE, legs).await.unwrap_or_else(|_| Err(Error::internal("the job does not end")))
     })
@@ -181,6 +183,7 @@ struct Job {
     /// Source subtasks of this attempt that have read everything.
     drained: BTreeSet<SubtaskId>,
     work: Work,
+    restored_in_flight: u64,
 }
 
 impl Job {
@@ -199,6 +202,7 @@ impl Job {
             splits: BTreeMap::new(),
             drained: BTreeSet::new(),
             work: Work::default(),
+            restored_in_flight: 0,
         })
     }
 
@@ -208,6 +212,9 @@ impl Job {
         self.observed.roll_back(self.committed().map(|mark| mark.barrier));
         self.resolve_output(self.committed(), Some(self.attempt))?;
         let deployment = self.deployment(leg.parallelism)?;
+        let parts = self.completed.iter().flat_map(|completed| &completed.operators);
+        let files = parts.filter(|part| part.is_in_flight()).flat_map(|part| &part.files);
+        self.restored_in_flight += files.map(|file| file.rows).sum::<u64>();
         self.observed.begin(0);
         let disk = SpillDisk::new(self.snapshots.path(), u64::MAX);
         let memory = MemoryBudget::spilling(u64::MAX, SpillSpace::new(leg.memory, disk, Handle::current()));

@@ -19,6 +19,7 @@ mod settled;
 mod statements;
 mod tables;
 mod tpc;
+mod unaligned;
 mod versions;
 mod volatile;
 mod watermarks;

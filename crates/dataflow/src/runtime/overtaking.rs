@@ -200,3 +200,6 @@ impl Drop for OvertakingGate {
         self.memory.sub(self.bytes);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_types::graph::{JobGraph, JobOptions, Operator};
-use weir_types::ids::{NAME_BYTES_MAX, Parallelism, check_length, truncated};
+use weir_types::ids::{NAME_BYTES_MAX, check_length, truncated};
 use weir_types::{Error, Result};
 
 use super::{Planner, TableUse, Write, batch, warnings};

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::jobs::job_in_state;
+use weir_proto::pb::client::v1::JobState;
 
-use crate::support::{has_read, read, submit};
+use crate::support::{has_read, read, runs_after, submit};
 
 const ROWS_OF_A: u64 = 10_000;
 
@@ -32,13 +34,59 @@ async fn a_join_with_many_matches_is_checkpointed_rescaled_and_stopped_with_exac
     cluster.weir_json(&["checkpoint", &job]);
     cluster.weir_json(&["rescale", &job, "-p", "1"]);
     cluster.weir_json(&["stop", &job]);
+    assert_exact(&cluster);
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn in_flight_rows_survive_a_kill_a_rescale_and_a_restore_into_the_same_plan_only() {
+    let script = format!(
+        "SET 'execution.checkpointing.unaligned.enabled' = 'true';
+         SET 'execution.checkpointing.externalized-checkpoint-retention' = 'RETAIN_ON_CANCELLATION'; {}",
+        SCRIPT.replace("'1 s'", "'10 min'")
+    );
+    let mut cluster = Cluster::start(2, 2);
+    let job = submit(&cluster, &script, &["-p", "3"]);
+    has_read(&cluster, &job, ROWS_OF_A).await;
+    checkpoint_with_in_flight_rows(&cluster, &job);
+    cluster.kill("tm-1");
+    cluster.restart("tm-1");
+    let attempt = runs_after(&cluster, &job, 1).await;
+    cluster.weir_json(&["rescale", &job, "-p", "4"]);
+    runs_after(&cluster, &job, attempt).await;
+    let checkpoint = checkpoint_with_in_flight_rows(&cluster, &job);
+    cluster.weir_json(&["snapshots", "verify", &checkpoint]);
+    assert!(cluster.weir(&["snapshots", "explain", &checkpoint]).stdout.contains("the checkpoint is unaligned"));
+    cluster.weir_json(&["cancel", &job]);
+    job_in_state(&cluster, &job, JobState::Cancelled).await;
+
+    let changed = cluster.write("changed.sql", &script.replace("b.id > 0", "b.id > 1"));
+    let refused = cluster.weir(&["run", "-d", "-s", &checkpoint, "--allow-non-restored-state", &changed]);
+    assert!(refused.stderr.contains("cannot be restored into a different plan"), "{}", refused.stderr);
+    let job = submit(&cluster, &script, &["-p", "1", "-s", &checkpoint]);
+    let savepoint = cluster.weir_json(&["stop", &job]);
+    assert!(!has_in_flight_rows(&cluster, savepoint["id"].as_str().unwrap()));
+    assert_exact(&cluster);
+}
+
+fn has_in_flight_rows(cluster: &Cluster, snapshot: &str) -> bool {
+    cluster.weir_json(&["snapshots", "inspect", snapshot]).get("in_flight").is_some()
+}
+
+/// Takes checkpoints until one has overtaken rows. The first one after a start can precede all rows.
+fn checkpoint_with_in_flight_rows(cluster: &Cluster, job: &str) -> String {
+    let checkpoint = |_| cluster.weir_json(&["checkpoint", job])["id"].as_str().expect("an id").to_owned();
+    (0..100).map(checkpoint).find(|id| has_in_flight_rows(cluster, id)).expect("a checkpoint with in-flight rows")
+}
+
+fn assert_exact(cluster: &Cluster) {
     // Counts only grow, so the greatest one is the final one.
     let mut counts = BTreeMap::<(String, u64), u64>::new();
-    for change in read(&cluster, "test/out").iter().filter(|change| change["op"] != "d") {
+    for change in read(cluster, "test/out").iter().filter(|change| change["op"] != "d") {
         let row = &change["after"];
-        let count = counts.entry((row["name"].as_str().unwrap().to_owned(), row["k"].as_u64().unwrap())).or_default();
-        *count = row["n"].as_u64().unwrap().max(*count);
+        let count = counts
+            .entry((row["name"].as_str().expect("a name").to_owned(), row["k"].as_u64().expect("a key")))
+            .or_default();
+        *count = row["n"].as_u64().expect("a count").max(*count);
     }
     for k in [0, 1] {
         let count = |name: &str| counts[&(name.to_owned(), k)];

@@ -405,7 +405,7 @@ impl Operator for Spilling {
         let has_no_base = std::mem::replace(&mut self.has_frozen_in_restore, unrestored.is_some());
         let since = if has_no_base || unrestored.is_some() { Since::Start } else { since };
         if let Some(spilled) = self.disk.freeze(since, memory) {
-            return Ok(Frozen { tables: Vec::new(), spilled, unrestored });
+            return Ok(Frozen { spilled, unrestored, ..Frozen::default() });
         }
         let knows_changes = match since {
             Since::Start => false,
