@@ -115,6 +115,7 @@ def test_bad_requests_get_json_errors():
         ("GET", "jobs?limit=1001", None, 400, "limit must be at most 1000"),
         ("GET", "jobs?nmespace=a", None, 400, "the query parameters are not valid"),
         ("POST", "jobs", '{"sql": "", "nme": ""}', 400, "the body is not valid"),
+        ("POST", "statements", '{"sql": "SELECT 1; SELECT 2"}', 400, "one request cannot run several queries or jobs"),
         ("POST", "jobs", " " * ((8 << 20) + 1), 400, "the body is larger than 8 MiB"),
     ):
         response = http(method, path, data=body)

@@ -54,11 +54,14 @@ pub(crate) fn resolve(snapshots: &[Named], parts: &[&str]) -> Result<Target> {
     }
 }
 
-/// Looks up a state table by `operator.table` or by a unique unqualified name.
+/// Looks up a state table by `operator.table`, by its [`quoted`] name, or by a unique unqualified name.
 ///
 /// # Errors
 /// `NOT_FOUND` with a list of similar names, or `INVALID_ARGUMENT` if the name is ambiguous.
 pub fn state_table(snapshot: &Snapshot, name: &str) -> Result<Arc<Table>> {
+    if let Some(table) = snapshot.tables().iter().find(|table| quoted(table) == name) {
+        return Ok(Arc::clone(table));
+    }
     match name.split_once('.') {
         Some((operator, table)) => of_operator(snapshot, operator, table),
         None => only(snapshot, name),

@@ -89,6 +89,7 @@ impl Statements {
         let reach = self.authorizer.reach(&call_context, &submission.namespace);
         let planned = self.planner.plan(&submission, &reach).await.and_then(|planned| {
             self.node.read(|machine| reach.check_owners(&machine.0, &planned.session_tables))?;
+            check_single_result(&planned)?;
             Ok(planned)
         });
         let mut planned = self.authorizer.audit_denial(&call_context, &subject, planned).await?;
@@ -230,6 +231,20 @@ impl Statements {
             Err(Error::internal("the submission of a statement was interrupted").with_detail(error.to_string()))
         })
     }
+}
+
+/// Rejects a request with several queries, whose rows would be mixed, or with several jobs, none of which would run.
+fn check_single_result(planned: &Planned) -> Result<()> {
+    let is_result = |operator: &&Operator| match &operator.spec {
+        OperatorSpec::Sink(sink) => sink.connector.kind == weir_connector_kinds::client::KIND,
+        _ => false,
+    };
+    let queries = planned.graph.iter().flat_map(|graph| &graph.operators).filter(is_result).count();
+    if !planned.is_explain && (queries > 1 || planned.jobs > 1) {
+        return Err(Error::invalid("one request cannot run several queries or jobs")
+            .with_hint("Send each query or INSERT in its own request."));
+    }
+    Ok(())
 }
 
 fn replies(said: Vec<Said>) -> Replies {

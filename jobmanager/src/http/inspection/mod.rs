@@ -55,6 +55,7 @@ impl Inspector {
             .env("TMPDIR", spill_directory.path())
             // The allocator's default reservation of 1 GiB would use up the memory limit.
             .env("MIMALLOC_ARENA_RESERVE", "64MiB")
+            .env("RUST_BACKTRACE", "0")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -89,13 +90,14 @@ async fn supervise(mut child: Child, task: &Task, output: &Output) -> Result<()>
     if status.success() {
         return Ok(());
     }
-    let detail = format!("{status}: {:.300}", String::from_utf8_lossy(&report).trim());
-    let error = match status.code() {
-        Some(_) => Error::internal("the snapshot worker failed"),
-        None => Error::new(Code::ResourceExhausted, "reading the snapshot exceeded the memory or disk limit")
-            .with_hint(LIMITS_HINT),
-    };
-    Err(error.with_detail(detail))
+    // A failed allocation ends the worker with a signal or a panic, depending on where it happens.
+    tracing::warn!(%status, output = %format_args!("{:.500}", String::from_utf8_lossy(&report).trim()), "snapshot worker crashed");
+    Err(Error::new(
+        Code::ResourceExhausted,
+        "the process that reads the snapshot ended early, probably at its memory limit",
+    )
+    .with_detail(status.to_string())
+    .with_hint(LIMITS_HINT))
 }
 
 /// Copies the worker's output. JSON is copied in whole lines, so that a heartbeat or an error can follow any chunk.
