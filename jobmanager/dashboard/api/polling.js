@@ -53,7 +53,9 @@ class Poller {
     if (stopped.aborted) return;
     this.resource = isTransient(next.error) ? { ...this.resource, ...next } : next;
     const delayMs = isTransient(next.error) ? RETRY_INTERVAL_MS : this.intervalMs;
-    if (Number.isFinite(delayMs)) this.#timer = setTimeout(() => this.refresh(), delayMs);
+    // Every denied request is audited, so it is not repeated.
+    if (Number.isFinite(delayMs) && next.error?.code !== "PERMISSION_DENIED")
+      this.#timer = setTimeout(() => this.refresh(), delayMs);
     redraw();
   }
 

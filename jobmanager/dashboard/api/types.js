@@ -66,7 +66,7 @@
  *   operators: {name: string, start: string, tables: {rows: number}[]}[],
  *   dropped: {uid: string, name: string?, rows: number}[],
  *   sources: {table: string, splits: {split: string, offset: number, fate: string}[]}[]}} RestorePlan
- * @typedef {{table: string, rows: number, columns: [string, string][]}} StateTable
+ * @typedef {{table: string, rows: number?, columns: [string, string][]}} StateTable
  * @typedef {{level: string, dimensions: Record<string, {used: number?, limit: number?}>,
  *   consumers: {snapshot: string, bytes: number}[]}} Quota
  */

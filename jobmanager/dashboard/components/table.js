@@ -28,7 +28,7 @@ export function table(rows, columns, { key, ifEmpty } = {}) {
     h(
       "tr",
       { key: key?.(row) },
-      columns.map(([, cell, style]) => h("td", { class: style }, cell(row))),
+      columns.map(([title, cell, style]) => h("td", { class: style, "data-title": title }, cell(row))),
     ),
   );
   return h("div.scroll", {}, h("table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, body)));

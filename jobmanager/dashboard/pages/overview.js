@@ -75,14 +75,12 @@ function jobTable(jobs) {
     [
       [
         "Job",
-        (job) => [
-          link(["jobs", job.id], job.name),
-          h("small", {}, `${job.namespace} · ${job.owner} · ${job.id.slice(0, 8)}`),
-        ],
+        (job) => [link(["jobs", job.id], job.name), h("small", {}, `${job.id.slice(0, 8)} in ${job.namespace}`)],
         "prose",
       ],
       ["State", (job) => stateBadge(job.state)],
       ["Diagnosis", diagnosis, "prose"],
+      ["Owner", (job) => job.owner],
       ["Read", (job) => rate(job.activity?.measurements?.rows_in_per_second), "number"],
       ["Written", (job) => rate(job.activity?.measurements?.rows_out_per_second), "number"],
       ["Lag", (job) => compact(job.activity?.measurements?.lag), "number"],

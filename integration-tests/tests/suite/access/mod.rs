@@ -3,6 +3,7 @@
 
 mod audit;
 mod calls;
+mod dashboard;
 mod declarations;
 mod hosts;
 mod http;

@@ -26,7 +26,8 @@ export function jobPage(id, tabName = "dataflow") {
     ];
     const current = views.find(({ name }) => name === tabName) ?? views[0];
     const subtitle = [
-      `${job.namespace} · ${job.owner} · parallelism ${job.parallelism} · submitted ${timestamp(job.submitted_at_ms)}`,
+      `Namespace ${job.namespace} · owner ${job.owner} · parallelism ${job.parallelism}`,
+      ` · submitted ${timestamp(job.submitted_at_ms)}`,
       job.restored_from && h("span", {}, " · restored from ", link(["snapshots", job.restored_from])),
     ];
     return stack(
@@ -49,7 +50,9 @@ function findings({ job, diagnosis }) {
   if (job.ended_at_ms) return notice("neutral", `The job ended at ${timestamp(job.ended_at_ms)}.`);
   if (diagnosis?.findings.length) return diagnosis.findings.map(findingNotice);
   if (job.state !== "RUNNING") return notice("neutral", `The job is ${job.state.toLowerCase()}.`, ...job.waiting_for);
-  return diagnosis?.history.length ? notice("good", "No problems found.") : notice("neutral", "Collecting samples…");
+  return diagnosis?.history.length
+    ? notice("good", "No problems found in the dataflow.")
+    : notice("neutral", "Collecting samples…");
 }
 
 /** @param {JobDetail} detail */

@@ -16,26 +16,35 @@ import { phaseTimeline } from "./phases.js";
 
 const ANCESTORS_MAX = 5;
 
+/**
+ * A checkpoint is often replaced within seconds. Its page remains readable after that.
+ * @type {Snapshot | undefined}
+ */
+let lastSeen;
+
 /** @param {string} id */
 export function snapshotPage(id) {
   const resource = api.snapshot(id);
-  if (resource.error?.code === "NOT_FOUND") {
-    const advice = "It may have been deleted, or replaced by a newer checkpoint.";
-    return stack(
-      pageHeader(id),
-      notice("neutral", "This snapshot is not in the catalogue.", advice, link(["snapshots"], "Show all snapshots")),
+  if (resource.data) lastSeen = resource.data;
+  const isGone = resource.error?.code === "NOT_FOUND";
+  const gone =
+    isGone &&
+    notice(
+      "warn",
+      "This snapshot is not in the catalogue.",
+      "It may have been deleted, or replaced by a newer checkpoint.",
     );
-  }
-  return loaded(resource, (snapshot) => {
+  if (isGone && lastSeen?.id !== id) return stack(pageHeader(id), gone);
+  return loaded(isGone ? { data: lastSeen } : resource, (snapshot) => {
     const explanation = api.explanation(snapshot);
     const subtitle = [`${label(snapshot.kind)} ${snapshot.id} of `, link(["jobs", snapshot.job], snapshot.job_name)];
     return stack(
       pageHeader(snapshot.name || snapshot.id, {
-        status: snapshotStatus(snapshot),
+        status: !isGone && snapshotStatus(snapshot),
         subtitle,
-        actions: snapshotActions(snapshot),
+        actions: !isGone && snapshotActions(snapshot),
       }),
-      h("section.stack", { "aria-label": "Explanation" }, outcome(snapshot, explanation.data)),
+      h("section.stack", { "aria-label": "Explanation" }, gone, outcome(snapshot, explanation.data)),
       h(
         "div.columns",
         {},
@@ -54,6 +63,7 @@ export function snapshotPage(id) {
  * @param {Explanation | undefined} explanation
  */
 function outcome({ state, failure, verified, unrestorable }, explanation) {
+  if (failure && explanation) return notice("bad", explanation.summary, ...explanation.hints);
   const error = failure ?? verified?.damage;
   return [
     error && errorNotice(error),
@@ -113,10 +123,7 @@ function lineageCard(snapshot) {
 function ancestry({ id, name, kind, job, job_name, restored_from, origin }, depth) {
   const own = [`${label(kind)} `, link(["snapshots", id], name || id)];
   if (origin) return [`Imported from ${origin.snapshot} of cluster ${origin.cluster}`, own];
-  const steps = [
-    ["Job ", link(["jobs", job], job_name), restored_from ? " resumed from it" : " started without state"],
-    own,
-  ];
+  const steps = [["Job ", link(["jobs", job], job_name), restored_from && " resumed from it"], own];
   if (!restored_from) return steps;
   const parent = depth > 0 && api.snapshot(restored_from).data;
   return [...(parent ? ancestry(parent, depth - 1) : [`Snapshot ${restored_from}`]), ...steps];
@@ -138,7 +145,9 @@ function holderCard({ holders, pinned }) {
 
 /** @param {Snapshot} snapshot */
 function quotaCard({ namespace, owner, job_name }) {
-  const levels = [`job:${namespace}/${job_name}`, `owner:${owner}`, `namespace:${namespace}`, "cluster"];
+  const levels = [`job:${namespace}/${job_name}`, `namespace:${namespace}`];
+  if (api.identity().data?.roles.some((role) => role === "admin" || role.endsWith(":*")))
+    levels.push(`owner:${owner}`, "cluster");
   const quotas = levels.flatMap((level) => api.quotas({ level }).data?.items ?? []);
   const sections = quotas.flatMap((quota) => {
     const bars = quotaBars(quota, ["savepoints", "retained_checkpoints", "bytes", "age"]);

@@ -161,7 +161,7 @@ function stateTables({ snapshot }) {
           "div",
           {},
           tableButton(table, table),
-          h("small", {}, `${plural(rows, "row")}: ${columns.map(([name]) => name).join(", ")}`),
+          h("small", {}, rows !== null && `${plural(rows, "row")}: `, columns.map(([name]) => name).join(", ")),
         ),
       ),
     ),

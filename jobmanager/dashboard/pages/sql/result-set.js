@@ -81,7 +81,7 @@ export class ResultSet {
 
 /** @param {ResultColumn} column */
 export function isNumeric({ type }) {
-  return /^((TINY|SMALL|BIG)?INT|DECIMAL|FLOAT|DOUBLE)\b/.test(type);
+  return /^((TINY|SMALL|BIG)?INT|DECIMAL|FLOAT|DOUBLE|UInt\d+)\b/.test(type);
 }
 
 /** @param {unknown} value */

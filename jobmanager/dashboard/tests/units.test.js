@@ -1,0 +1,62 @@
+/** @file Tests the modules that need no browser. */
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { test } from "node:test";
+
+import { poll, refreshAll } from "../api/polling.js";
+import { quote } from "../core/format.js";
+import { layOut } from "../pages/job/graph-layout.js";
+import { ResultSet } from "../pages/sql/result-set.js";
+
+test("a shell reads quoted words unchanged", () => {
+  for (const word of ["plain", "two words", "it's", "'$HOME'", '`user` "x"', "a\\b\n*; !"]) {
+    assert.equal(execFileSync("sh", ["-c", `printf %s ${quote(word)}`], { encoding: "utf8" }), word);
+  }
+});
+
+test("an update keeps its position and a deletion removes one duplicate", () => {
+  const result = new ResultSet([{ type: "STRING" }]);
+  for (const change of ["+Ia", "+Ib", "+Ib", "-Ua", "+Uc", "-Db"]) result.apply([change[2]], change.slice(0, 2));
+  assert.deepEqual(result.rows().flat(), ["c", "b"]);
+});
+
+test("large numbers are sorted exactly", () => {
+  const sorted = [null, "9007199254740993.0", "9007199254740992.9", "10.0", "9.5", "-0.5"];
+  const result = new ResultSet([{ type: "DECIMAL(20, 1)" }], {
+    order: [{ column: 0, descending: true, nulls_first: true }],
+  });
+  for (const value of [...sorted].reverse()) result.apply([value], "+I");
+  assert.deepEqual(result.rows().flat(), sorted);
+});
+
+test("a link that skips a column passes beside its box", () => {
+  const links = [
+    { from: 0, to: 1 },
+    { from: 1, to: 2 },
+    { from: 0, to: 2 },
+  ];
+  const { boxes, lanes } = layOut(new Map([0, 1, 2].map((id) => [id, 100])), links);
+  assert.deepEqual(
+    [boxes[1], ...lanes.flat()].map(({ column, y }) => `${column} ${y}`),
+    ["1 0", "1 122"],
+  );
+});
+
+test("polling waits for each response and pauses in a hidden tab", async (context) => {
+  const timers = [];
+  const requests = [];
+  context.mock.method(globalThis, "setTimeout", (callback) => void timers.push(callback));
+  globalThis.document = { hidden: false };
+  const redrawn = new Promise((resolve) => (globalThis.requestAnimationFrame = resolve));
+  poll("resource", 1000, () => new Promise((respond) => requests.push(respond)));
+  assert.deepEqual([requests.length, timers.length], [1, 0]);
+  requests[0]({});
+  await redrawn;
+  document.hidden = true;
+  timers.pop()();
+  assert.deepEqual([requests.length, timers.length], [1, 0]);
+  document.hidden = false;
+  refreshAll();
+  assert.equal(requests.length, 2);
+});
