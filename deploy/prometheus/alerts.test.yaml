@@ -54,7 +54,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations:
-              summary: "A job has failed on a."
+              summary: "A job or an interactive query has failed, according to a."
               description: "Check with `weir list -a` whether it has restarted."
   - interval: 1m
     input_series:

@@ -31,7 +31,7 @@ groups:
           or (weir_job_failures_total > 0 unless weir_job_failures_total offset 10m)
         labels: { severity: warning }
         annotations:
-          summary: "A job has failed on {{ $labels.instance }}."
+          summary: "A job or an interactive query has failed, according to {{ $labels.instance }}."
           description: "Check with `weir list -a` whether it has restarted."
       - alert: WeirJobWaiting
         expr: weir_job_finding{kind="WAITING"} == 1
