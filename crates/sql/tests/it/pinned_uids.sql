@@ -202,3 +202,30 @@ INSERT INTO found SELECT m FROM t MATCH_RECOGNIZE (PARTITION BY k ORDER BY ts ME
 
 INSERT INTO keyed SELECT COUNT(*), k FROM t GROUP BY k;
 -- 47ef6956e89a4345 9e9a3e70b1e88a99 c7cd1c78fd8e823c
+
+INSERT INTO found WITH c0 AS (SELECT k FROM t),
+    c1 AS (SELECT k + k * k AS k FROM c0),
+    c2 AS (SELECT k + k * k AS k FROM c1),
+    c3 AS (SELECT k + k * k AS k FROM c2),
+    c4 AS (SELECT k + k * k AS k FROM c3),
+    c5 AS (SELECT k + k * k AS k FROM c4),
+    c6 AS (SELECT k + k * k AS k FROM c5),
+    c7 AS (SELECT k + k * k AS k FROM c6),
+    c8 AS (SELECT k + k * k AS k FROM c7),
+    c9 AS (SELECT k + k * k AS k FROM c8)
+    SELECT COUNT(*) FROM c9 GROUP BY k;
+-- 6f93fc97a94ea634 c21ea85d1f79d660 c7cd1c78fd8e823c
+
+INSERT INTO found WITH c0 AS (SELECT k FROM t),
+    c1 AS (SELECT k + k * k AS k FROM c0),
+    c2 AS (SELECT k + k * k AS k FROM c1),
+    c3 AS (SELECT k + k * k AS k FROM c2),
+    c4 AS (SELECT k + k * k AS k FROM c3),
+    c5 AS (SELECT k + k * k AS k FROM c4),
+    c6 AS (SELECT k + k * k AS k FROM c5),
+    c7 AS (SELECT k + k * k AS k FROM c6),
+    c8 AS (SELECT k + k * k AS k FROM c7),
+    c9 AS (SELECT k + k * k AS k FROM c8),
+    c10 AS (SELECT k + k * k AS k FROM c9)
+    SELECT COUNT(*) FROM c10 GROUP BY k;
+-- 00c092408eb0139b 6f93fc97a94ea634 c7cd1c78fd8e823c
