@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_completion_replaces_the_prefix_before_the_cursor() {
-        let names = Names { options: ["scan.bounded.mode".to_owned()].into(), ..Names::default() };
+        let names = Names::default();
         let text = "CREATE TABLE ä (a INT)\nWITH ('scan.bo')";
         let history = FileHistory::new();
         let completed = SqlHelper { names }.complete(text, text.len() - 2, &Context::new(&history)).unwrap();

@@ -83,8 +83,8 @@ impl LoadMeter {
         collect(operators);
     }
 
-    /// Returns the measurements up to the present, or `None` if the subtask does not run yet.
-    pub fn report(&self) -> Option<SubtaskLoad> {
+    /// Returns the measurements up to `now`, or `None` if the subtask does not run yet.
+    pub fn report(&self, now: Instant) -> Option<SubtaskLoad> {
         let state = self.state();
         let (activity, since) = state.current?;
         let mut operators = state.operators.clone();
@@ -93,7 +93,7 @@ impl LoadMeter {
             head.busy_us += micros(state.spent[Activity::Busy as usize]).saturating_sub(attributed_us);
         }
         let mut spent = state.spent;
-        spent[activity as usize] += since.elapsed();
+        spent[activity as usize] += now.saturating_duration_since(since);
         let [_, busy_us, output_wait_us, state_wait_us, sink_wait_us] = spent.map(micros);
         let elapsed_us = micros(spent.iter().sum());
         let started_in = state.started_in?;
@@ -109,16 +109,17 @@ pub(crate) fn micros(duration: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_wait_is_reported_before_it_ends() {
+    #[test]
+    fn a_wait_is_reported_before_it_ends() {
         let meter = LoadMeter::default();
-        assert_eq!(meter.report(), None);
+        assert_eq!(meter.report(Instant::now()), None);
         meter.start(Attempt(1));
-        for (poll, expected) in [(Poll::Pending, (3_000, 3_000)), (Poll::Ready(()), (6_000, 3_000))] {
+        for (poll, expected_us) in [(Poll::Pending, 3_000), (Poll::Ready(()), 0)] {
             assert_eq!(meter.measure(|| meter.wait_if_pending(Activity::SinkWait, poll)), poll);
-            tokio::time::advance(Duration::from_millis(3)).await;
-            let load = meter.report().unwrap();
-            assert_eq!((load.elapsed_us, load.sink_wait_us), expected);
+            let now = Instant::now();
+            let [before, after] = [now, now + Duration::from_millis(3)].map(|at| meter.report(at).unwrap());
+            assert_eq!(after.elapsed_us - before.elapsed_us, 3_000);
+            assert_eq!(after.sink_wait_us - before.sink_wait_us, expected_us);
         }
     }
 }

@@ -88,7 +88,7 @@ impl SubtaskMetrics {
             lag: (lag != u64::MAX && !is_cut_off).then_some(lag),
             splits: self.splits.noteworthy(Instant::now()),
             warnings,
-            load: self.load.report(),
+            load: self.load.report(Instant::now()),
         }
     }
 }
