@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn a_completion_replaces_the_prefix_before_the_cursor() {
         let names = Names::default();
-        let text = "CREATE TABLE ä (a INT)\nWITH ('scan.bo')";
+        let text = "CREATE TABLE ä (a INT)\nWITH ('scan.bounded.m')";
         let history = FileHistory::new();
         let completed = SqlHelper { names }.complete(text, text.len() - 2, &Context::new(&history)).unwrap();
         assert_eq!(completed, (text.find("scan").unwrap(), vec!["scan.bounded.mode".to_owned()]));
