@@ -31,6 +31,7 @@ async fn a_filter_that_drops_all_rows_is_named_and_totals_survive_a_rescale() {
     until("the filter is named", async || show()["diagnosis"]["findings"][0]["kind"] == "NO_OUTPUT").await;
 
     cluster.weir_json(&["rescale", &job, "-p", "2"]);
+    runs_after(&cluster, &job, 1).await;
     append(&cluster, "test/in", &[json!({"k": 101, "sensor": 1})]);
     let series = format!(r#"weir_job_rows_out_total{{job_id="{job}",job_name="job",job_namespace="default"}}"#);
     until("the row is counted", async || metric(&cluster, "jobmanager", &series).await == Some(1.0)).await;
