@@ -17,7 +17,7 @@ fn minio() -> Option<ObjectServer> {
 fn table(server: &ObjectServer, definition: &str, key: &str, options: &str) -> String {
     let access = server.table_options();
     format!(
-        "CREATE TABLE {definition} WITH ('connector' = 'filesystem', 'path' = '{}', {options}, {access});",
+        "CREATE TEMPORARY TABLE {definition} WITH ('connector' = 'filesystem', 'path' = '{}', {options}, {access});",
         server.url(key)
     )
 }
