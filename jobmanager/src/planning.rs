@@ -287,6 +287,7 @@ pub(crate) async fn new_job(
     let home = if graph.has_streams() { store.identity().await? } else { None };
     let store = &store.only(home.as_ref())?;
     let snapshot = restoring.as_ref().map(|(_, held)| held.manifest.operators.as_slice());
+    output::check_new(store, &graph, snapshot.is_some()).await?;
     let (mut sources, mut source_warnings) =
         sources::enumerate(store, &id, &graph, Names::TakeOver(ended), snapshot).await?;
     let mut restore = None;

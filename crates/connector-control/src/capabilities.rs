@@ -166,6 +166,11 @@ pub trait PositionCommitter: Send + Sync {
 /// ```
 #[async_trait]
 pub trait OutputCommitter: Send + Sync {
+    /// Checks a sink when its job is submitted. An error that is not retryable rejects the job.
+    async fn check_new(&self, _sink: &CommittedSink, _is_restored: bool) -> Result<()> {
+        Ok(())
+    }
+
     /// Checks or marks the destination before an attempt writes to it, so that it cannot be confused with another one.
     async fn mark(&self, _job: &JobRecord, _sink: &CommittedSink) -> Result<()> {
         Ok(())

@@ -15,7 +15,7 @@ use weir_types::output::{CommittedSink, OutputTarget, Settlement};
 use weir_types::transaction::{PreparedTransaction, SinkTransaction};
 use weir_types::{Code, Error, Result};
 
-/// How long the submission of a restore waits for a sink. A sink that is unreachable does not prevent the submission.
+/// How long the submission of a job waits for a sink. A sink that is unreachable does not prevent the submission.
 const LOOKUP_WITHIN: Duration = Duration::from_secs(12);
 
 /// Executes the commits and aborts of `settlement` in all sinks of a job. An unavailable sink does not delay the
@@ -64,6 +64,21 @@ pub(crate) async fn commit_restored(
         }
     }
     combine(results)
+}
+
+/// Checks the sinks of a job that is being submitted.
+///
+/// # Errors
+/// The first error that a retry would not resolve.
+pub(crate) async fn check_new(store: &StoreClient, graph: &JobGraph, is_restored: bool) -> Result<()> {
+    let checks = CommittedSink::of(graph).into_iter().map(async |sink| {
+        let Some(connector) = of(store, sink.table.kind).output else { return Ok(()) };
+        match timeout(LOOKUP_WITHIN, connector.check_new(&sink, is_restored)).await {
+            Ok(Err(error)) if !error.code.is_retryable() => Err(error),
+            _ => Ok(()),
+        }
+    });
+    futures::future::join_all(checks).await.into_iter().collect()
 }
 
 /// Returns a warning for each sink of a new job that cannot tell whether the restored transactions are committed.

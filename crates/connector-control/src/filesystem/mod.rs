@@ -99,9 +99,26 @@ impl SplitEnumerator for Files {
 
 #[async_trait]
 impl OutputCommitter for Files {
+    /// Tries the credentials of a bucket, because a job with the wrong ones would restart forever.
+    async fn check_new(&self, sink: &CommittedSink, is_restored: bool) -> Result<()> {
+        const PROBE: &str = ".write-check";
+        if is_restored {
+            overwrite::check_restore(sink)?;
+        }
+        let directory = Directory::of(&sink.table)?;
+        if directory.location.is_local() {
+            return Ok(());
+        }
+        blocking(move || {
+            directory.names(PROBE)?;
+            directory.storage.put(&directory.file(PROBE), &[])?;
+            directory.delete_file(PROBE)
+        })
+        .await
+    }
+
     async fn mark(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
         let (path, family) = directory(job, sink)?;
-        overwrite::check_not_restored(job, sink)?;
         let attempt = job.attempt;
         let bounds = Bounds::of(&sink.table);
         blocking(move || {

@@ -20,8 +20,8 @@ pub(super) struct Replacement {
 }
 
 /// Rejects a restored job, which would delete the part of the result that its predecessor has committed.
-pub(super) fn check_not_restored(job: &JobRecord, sink: &CommittedSink) -> Result<()> {
-    if sink.table.text(OVERWRITE).is_some() && job.restore.is_some() {
+pub(super) fn check_restore(sink: &CommittedSink) -> Result<()> {
+    if sink.table.text(OVERWRITE).is_some() {
         return Err(Error::new(Code::Unsupported, "INSERT OVERWRITE cannot be restored from a snapshot")
             .with_hint("Run the statement again from the beginning."));
     }

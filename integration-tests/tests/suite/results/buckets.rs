@@ -160,3 +160,18 @@ fn tables_in_azure_are_written_overwritten_and_read_in_every_kind_of_file() {
         assert_eq!(query(&cluster, &script), [json!({"n": 320})], "{format}");
     }
 }
+
+#[test]
+fn a_table_without_keys_is_rejected_at_once_and_does_not_borrow_those_of_the_server() {
+    let Some(server) = minio() else { return };
+    let mut cluster = Cluster::start(1, 1);
+    let environment: Vec<_> = server.environment().into_iter().map(|(name, value)| (name, value.to_owned())).collect();
+    cluster.terminate("jobmanager");
+    cluster.restart_with("jobmanager", &environment);
+    let endpoint = format!("'s3.endpoint' = 'http://{}'", server.proxy().address());
+    let definition = table(&server, "t (id INT)", "t", "'format' = 'csv'").replace(&server.table_options(), &endpoint);
+    for statement in ["SELECT * FROM t", "INSERT INTO t VALUES (1)"] {
+        let ran = cluster.weir(&["sql", "-e", &format!("{definition} {statement}")]);
+        assert!(ran.stderr.contains("[PERMISSION_DENIED]: could not list s3://weir/t"), "{}", ran.stderr);
+    }
+}
