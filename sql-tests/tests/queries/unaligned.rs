@@ -1,7 +1,7 @@
 //! Tests that crashes and rescales from unaligned checkpoints give the results of an undisturbed run.
 
+use weir_sql_tests::job::{Leg, Output, run, run_at_random};
 use weir_sql_tests::rows::{counted, difference};
-use weir_sql_tests::{Leg, Output, run, run_at_random};
 
 /// One row in 13 is late by more than a window.
 const EVENTS: &str = "

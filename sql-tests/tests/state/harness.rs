@@ -252,7 +252,7 @@ impl Checkpoints {
     /// Takes a checkpoint, on which the next one builds if it `completes`.
     pub(crate) async fn take(&mut self, operator: &mut dyn Operator, completes: bool) -> OperatorSnapshot {
         finish(operator, |operator| operator.prepare_freeze()).await;
-        let Frozen { tables, spilled, unrestored } = operator.freeze(self.since, &uncounted()).expect("no failure");
+        let Frozen { tables, spilled, unrestored, .. } = operator.freeze(self.since, &uncounted()).expect("no failure");
         self.taken += 1;
         let store = self.store();
         let prefix = format!("../shared/{}", self.taken);
