@@ -14,9 +14,8 @@ const EVENTS: &str = "
 
 fn assert_exact(query: &str) {
     let script = format!("{EVENTS} CREATE TABLE found WITH ('connector' = 'print') AS {query};");
-    // Folding fails if a retraction precedes its row.
     let rows = |output: &Output| {
-        counted(&output.table("found").expect("the table").folded().expect("an ordered changelog")).expect("rows")
+        counted(&output.table("found").expect("the table").folded().expect("a valid changelog")).expect("rows")
     };
     let expected = rows(&run(&script, &[Leg::to_the_end(1)]).expect("the undisturbed run"));
     let unaligned = format!("SET 'execution.checkpointing.unaligned.enabled' = 'true'; {script}");
