@@ -8,6 +8,7 @@ import argparse
 import json
 import os
 import pathlib
+import re
 import shlex
 import statistics
 import subprocess
@@ -20,16 +21,15 @@ from contextlib import contextmanager
 from typing import Any
 
 SINK_BYTES_PER_SECOND = 100_000
-WARM_UP_SECONDS = 10
 SETTINGS = "SET 'parallelism.default' = '2'; SET 'execution.checkpointing.interval' = '5 s';"
-FLINK_SETTINGS = "SET 'execution.checkpointing.unaligned.enabled' = 'true';"
+UNALIGNED = "SET 'execution.checkpointing.unaligned.enabled' = 'true';"
 JOBS = {
     # The standard output of each TaskManager is a pipe that is read slowly.
     "slow-sink": """
         CREATE TABLE events (id BIGINT, k INT, payload STRING) WITH (
             'connector' = 'datagen', 'rows-per-second' = '1000000', 'fields.payload.length' = '60');
-        CREATE TABLE found (k INT, n BIGINT, payload STRING) WITH ('connector' = 'print');
-        INSERT INTO found SELECT k, COUNT(*), MAX(payload) FROM events GROUP BY k;
+        CREATE TABLE results (k INT, n BIGINT, payload STRING) WITH ('connector' = 'print');
+        INSERT INTO results SELECT k, COUNT(*), MAX(payload) FROM events GROUP BY k;
     """,
     # Every row of b has 50,000 matches in a.
     "many-matches": """
@@ -38,19 +38,19 @@ JOBS = {
             'fields.id.min' = '0', 'fields.id.max' = '1000000');
         CREATE TABLE b (id BIGINT, k AS MOD(id, 2)) WITH (
             'connector' = 'datagen', 'rows-per-second' = '20000', 'fields.id.min' = '0', 'fields.id.max' = '1000000');
-        CREATE TABLE found (m BIGINT, n BIGINT) WITH ('connector' = 'blackhole');
-        INSERT INTO found SELECT MOD(a.id + b.id, 10), COUNT(*) FROM a JOIN b ON a.k = b.k GROUP BY MOD(a.id + b.id, 10);
+        CREATE TABLE results (m BIGINT, n BIGINT) WITH ('connector' = 'blackhole');
+        INSERT INTO results SELECT MOD(a.id + b.id, 10), COUNT(*) FROM a JOIN b ON a.k = b.k GROUP BY MOD(a.id + b.id, 10);
     """,
 }
 
 
-def read_slowly(pipe: pathlib.Path) -> None:
-    """Consumes a named pipe at the sink's rate, in a thread that ends with the pipe's last writer."""
+def read_slowly(pipe: pathlib.Path, sinks: int = 1) -> None:
+    """Consumes a named pipe at the rate of that many sink subtasks, in a thread that ends with the pipe's last writer."""
 
     def consume() -> None:
         with pipe.open("rb", buffering=0) as source:
             while chunk := source.read(SINK_BYTES_PER_SECOND // 50):
-                time.sleep(len(chunk) / SINK_BYTES_PER_SECOND)
+                time.sleep(len(chunk) / (sinks * SINK_BYTES_PER_SECOND))
 
     threading.Thread(target=consume, daemon=True).start()
 
@@ -97,7 +97,7 @@ def weir_cluster(programs: str, limit: float) -> Iterator[tuple[Weir, pathlib.Pa
             weir.call("cluster", "stop")
 
 
-def measure_weir(programs: str, script: str, limit: float) -> dict[str, float]:
+def measure_weir(programs: str, script: str, limit: float, warm_up: float) -> dict[str, float]:
     """Times each operation once. The operations after one that exceeds the limit are left out."""
     with weir_cluster(programs, limit) as (weir, directory):
         file = directory / "job.sql"
@@ -111,7 +111,7 @@ def measure_weir(programs: str, script: str, limit: float) -> dict[str, float]:
         }
         seconds = {}
         for name, arguments in operations.items():
-            time.sleep(WARM_UP_SECONDS)
+            time.sleep(warm_up)
             seconds[name] = weir.seconds(*arguments)
             if seconds[name] == float("inf"):
                 weir.call("cancel", "--force", job)
@@ -130,7 +130,7 @@ class Flink:
     def call(self, method: str, path: str, body: dict[str, str] | None = None) -> Any:
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.rest + path, data, {"Content-Type": "application/json"}, method=method)
-        with urllib.request.urlopen(request) as response:
+        with urllib.request.urlopen(request, timeout=self.limit) as response:
             return json.load(response)
 
     def take_snapshot(self, path: str, body: dict[str, str]) -> None:
@@ -143,16 +143,31 @@ class Flink:
         if "failure-cause" in answer["operation"]:
             raise RuntimeError(answer["operation"]["failure-cause"]["stack-trace"])
 
-    def measure(self, script: str) -> dict[str, float]:
+    def await_tasks(self, job: str) -> None:
+        """Waits until all tasks have started, because Flink rejects snapshots until then."""
+        deadline = time.monotonic() + self.limit
+        while time.monotonic() < deadline:
+            states = {vertex["status"] for vertex in self.call("GET", f"/jobs/{job}")["vertices"]}
+            if states and states <= {"RUNNING", "FINISHED"}:
+                return
+            time.sleep(0.2)
+        raise RuntimeError(f"the tasks of Flink job {job} did not start")
+
+    def measure(self, script: str, warm_up: float) -> dict[str, float]:
         with tempfile.TemporaryDirectory() as directory:
             file = pathlib.Path(directory) / "job.sql"
-            file.write_text((SETTINGS + FLINK_SETTINGS + script).replace(";", ";\n"))
-            subprocess.run([*shlex.split(self.submit), str(file)], check=True, stdout=subprocess.DEVNULL)
-            (job,) = (job["id"] for job in self.call("GET", "/jobs")["jobs"] if job["status"] in ("INITIALIZING", "CREATED", "RUNNING"))
+            file.write_text((SETTINGS + UNALIGNED + script).replace(";", ";\n"))
+            output = subprocess.run([*shlex.split(self.submit), str(file)], check=True, stdout=subprocess.PIPE, text=True).stdout
+            # The SQL client exits with status 0 even if it has rejected a statement.
+            submitted = re.search(r"Job ID: ([0-9a-f]{32})", output)
+            if not submitted:
+                raise RuntimeError(f"Flink did not start the job:\n{output}")
+            job = submitted[1]
             try:
-                time.sleep(WARM_UP_SECONDS)
+                self.await_tasks(job)
+                time.sleep(warm_up)
                 checkpoint = timed(lambda: self.take_snapshot(f"/jobs/{job}/checkpoints", {}), self.limit)
-                time.sleep(WARM_UP_SECONDS)
+                time.sleep(warm_up)
                 target = {"target-directory": f"file://{directory}"}
                 savepoint = timed(lambda: self.take_snapshot(f"/jobs/{job}/savepoints", target), self.limit)
                 return {"checkpoint": checkpoint, "savepoint": savepoint}
@@ -165,7 +180,7 @@ class Flink:
 def report(job: str, engine: str, runs: list[dict[str, float]]) -> None:
     for operation in runs[0]:
         seconds = [run[operation] for run in runs if operation in run]
-        print(f"{job:14}{engine:7}{operation:12}median {statistics.median(seconds):6.2f} s   maximum {max(seconds):6.2f} s", flush=True)
+        print(f"{job:14}{engine:17}{operation:12}median {statistics.median(seconds):6.2f} s   maximum {max(seconds):6.2f} s", flush=True)
 
 
 def main() -> None:
@@ -174,18 +189,27 @@ def main() -> None:
     parser.add_argument("jobs", nargs="*", help=f"some of {', '.join(JOBS)}; default: all")
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--limit", type=float, default=60, help="seconds after which an operation is reported as infinite")
+    parser.add_argument("--warm-up", type=float, default=10, help="seconds for which the job runs before each operation")
     parser.add_argument("--flink-rest", metavar="URL", help="the REST address of a Flink cluster with two free slots")
     parser.add_argument("--flink-submit", metavar="COMMAND", help="submits a SQL file, which is appended, to that cluster")
+    parser.add_argument("--flink-stdout", metavar="PIPE", type=pathlib.Path, help="the named pipe to which its TaskManager prints")
     arguments = parser.parse_args()
     if unknown := set(arguments.jobs) - set(JOBS):
         parser.error(f"unknown jobs: {', '.join(sorted(unknown))}")
     if bool(arguments.flink_rest) != bool(arguments.flink_submit):
         parser.error("--flink-rest and --flink-submit must be given together")
-    for job in arguments.jobs or JOBS:
-        report(job, "Weir", [measure_weir(arguments.programs, JOBS[job], arguments.limit) for _ in range(arguments.runs)])
+    jobs = arguments.jobs or JOBS
+    if arguments.flink_rest and "slow-sink" in jobs:
+        if not (arguments.flink_stdout and arguments.flink_stdout.is_fifo()):
+            parser.error("slow-sink on Flink needs --flink-stdout with a named pipe")
+        read_slowly(arguments.flink_stdout, sinks=2)
+    runs = range(arguments.runs)
+    for job in jobs:
+        for engine, script in (("Weir", JOBS[job]), ("Weir unaligned", UNALIGNED + JOBS[job])):
+            report(job, engine, [measure_weir(arguments.programs, script, arguments.limit, arguments.warm_up) for _ in runs])
         if arguments.flink_rest:
             flink = Flink(arguments.flink_rest, arguments.flink_submit, arguments.limit)
-            report(job, "Flink", [flink.measure(JOBS[job]) for _ in range(arguments.runs)])
+            report(job, "Flink unaligned", [flink.measure(JOBS[job], arguments.warm_up) for _ in runs])
 
 
 if __name__ == "__main__":
