@@ -8,9 +8,10 @@ use weir_proto::pb::client::v1::JobState;
 
 use crate::support::{has_read, read, runs_after, submit};
 
-const ROWS_OF_A: u64 = 10_000;
+/// The number of rows after which the join is much slower than its sources.
+const WARM_UP_ROWS: u64 = 2_000;
 
-/// Every row of the endless table `b` has 5,000 matches. If channels were bounded only in bytes, they would hold billions of pairs,
+/// Every row of the endless table `b` has up to 5,000 matches. If channels were bounded only in bytes, they would hold billions of pairs,
 /// and no barrier would arrive before the test's deadline.
 const SCRIPT: &str = "
     SET 'execution.checkpointing.interval' = '1 s';
@@ -30,7 +31,7 @@ const SCRIPT: &str = "
 async fn a_join_with_many_matches_is_checkpointed_rescaled_and_stopped_with_exact_results() {
     let cluster = Cluster::start(2, 1);
     let job = submit(&cluster, SCRIPT, &["-p", "2"]);
-    has_read(&cluster, &job, ROWS_OF_A).await;
+    has_read(&cluster, &job, WARM_UP_ROWS).await;
     cluster.weir_json(&["checkpoint", &job]);
     cluster.weir_json(&["rescale", &job, "-p", "1"]);
     cluster.weir_json(&["stop", &job]);
@@ -46,7 +47,7 @@ async fn in_flight_rows_survive_a_kill_a_rescale_and_a_restore_into_the_same_pla
     );
     let mut cluster = Cluster::start(2, 2);
     let job = submit(&cluster, &script, &["-p", "3"]);
-    has_read(&cluster, &job, ROWS_OF_A).await;
+    has_read(&cluster, &job, WARM_UP_ROWS).await;
     checkpoint_with_in_flight_rows(&cluster, &job);
     cluster.kill("tm-1");
     cluster.restart("tm-1");
