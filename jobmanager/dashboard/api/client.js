@@ -3,16 +3,17 @@
 /** @import {ErrorInfo, ResultEvent} from "./types.js" */
 /** @typedef {{method?: string, body?: object, key?: string, signal?: AbortSignal}} RequestOptions */
 
-const TOKEN_KEY = `weir.token:${location.pathname}`;
+/** Several clusters can share an origin behind a proxy, so each path has its own token. */
+const tokenKey = () => `weir.token:${location.pathname}`;
 
 export function hasToken() {
-  return sessionStorage.getItem(TOKEN_KEY) !== null;
+  return sessionStorage.getItem(tokenKey()) !== null;
 }
 
 /** @param {string | null} token */
 export function setToken(token) {
-  if (token === null) sessionStorage.removeItem(TOKEN_KEY);
-  else sessionStorage.setItem(TOKEN_KEY, token);
+  if (token === null) sessionStorage.removeItem(tokenKey());
+  else sessionStorage.setItem(tokenKey(), token);
 }
 
 /** An error that the server reported. */
@@ -53,7 +54,7 @@ export function newKey() {
  */
 async function send(path, { body, method = body ? "POST" : "GET", key, signal }) {
   const headers = new Headers();
-  if (hasToken()) headers.set("Authorization", `Bearer ${sessionStorage.getItem(TOKEN_KEY)}`);
+  if (hasToken()) headers.set("Authorization", `Bearer ${sessionStorage.getItem(tokenKey())}`);
   if (method !== "GET") {
     headers.set("Content-Type", "application/json");
     headers.set("Idempotency-Key", key ?? newKey());
