@@ -379,6 +379,11 @@ impl Settings {
         Ok(settings)
     }
 
+    /// Returns whether the user has chosen or configured a restart strategy.
+    pub(crate) fn has_restart_strategy(&self) -> bool {
+        self.restart.is_set()
+    }
+
     fn apply(&mut self, key: &str, value: &str) -> Result<()> {
         let texts = || TEXTS.iter().chain(restart::TEXTS);
         let spans = || SPANS.iter().chain(restart::SPANS);

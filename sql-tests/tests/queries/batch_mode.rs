@@ -3,6 +3,7 @@
 use arrow::util::display::array_value_to_string;
 use weir_sql::{PlanContext, plan};
 use weir_sql_tests::job::{Leg, run};
+use weir_types::restart::RestartStrategy;
 
 const BATCH: &str = "SET 'execution.runtime-mode' = 'batch';";
 
@@ -80,4 +81,14 @@ fn a_batch_job_shares_no_uids_with_its_streaming_form() {
         graph.operators.into_iter().filter_map(|operator| operator.uid).collect::<Vec<_>>()
     });
     assert!(batch.iter().all(|uid| !streaming.contains(uid)));
+}
+
+#[test]
+fn restarts_are_limited_unless_the_script_chooses_a_strategy() {
+    let strategy = |setting: &str| {
+        let script = format!("{BATCH}{setting}{TABLES} INSERT INTO shown SELECT n FROM t");
+        plan(&script, &PlanContext::default()).unwrap().graph.unwrap().options.restart
+    };
+    assert_eq!(strategy(""), RestartStrategy::FixedDelay { attempts_max: Some(3), delay_ms: 5_000 });
+    assert_eq!(strategy("SET 'restart-strategy.type' = 'exponential-delay';"), RestartStrategy::default());
 }

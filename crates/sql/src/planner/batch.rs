@@ -8,6 +8,7 @@ use sqlparser::tokenizer::Location;
 use weir_connector_kinds::filesystem;
 use weir_connector_kinds::overwrite::OVERWRITE;
 use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, OperatorSpec};
+use weir_types::restart::RestartStrategy;
 use weir_types::{Code, Error, Result};
 
 use super::{Planner, TableUse, Write};
@@ -15,6 +16,10 @@ use crate::error::{invalid, unsupported};
 use crate::lower::{Node, NodeKind};
 use crate::query::Binder;
 use crate::relations::{Rel, Table};
+use crate::settings::Settings;
+
+/// The default restart strategy. It is limited, because a batch job must end even if every attempt fails.
+const RESTART_STRATEGY: RestartStrategy = RestartStrategy::FixedDelay { attempts_max: Some(3), delay_ms: 5_000 };
 
 impl Planner<'_> {
     /// Binds a query whose rows go to a table. In batch mode, they are written in the order of its ORDER BY.
@@ -87,7 +92,10 @@ fn is_within(table: &ConnectorSpec, outer: &ConnectorSpec) -> bool {
 
 /// Disables state TTL and idle sources, which would make the result depend on the speed of the job. A job that
 /// overwrites a table also takes no periodic checkpoints, because they would publish new files beside the old ones.
-pub(super) fn adjust_options(options: &mut JobOptions, writes: &[Write]) {
+pub(super) fn adjust_options(options: &mut JobOptions, settings: &Settings, writes: &[Write]) {
+    if !settings.has_restart_strategy() {
+        options.restart = RESTART_STRATEGY;
+    }
     if writes.iter().any(|write| write.table.connector.options.contains_key(OVERWRITE)) {
         options.checkpoint_interval_ms = None;
     }

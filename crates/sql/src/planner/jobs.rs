@@ -139,7 +139,7 @@ impl Planner<'_> {
         options.source_idle_timeout_ms = common_idle_timeout_ms(read, options.source_idle_timeout_ms)?;
         if is_batch {
             batch::check_tables(&nodes)?;
-            batch::adjust_options(&mut options, writes);
+            batch::adjust_options(&mut options, settings, writes);
         }
         for warning in changelog::infer(&mut nodes)? {
             self.catalog.remark(warning);

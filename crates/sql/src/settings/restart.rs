@@ -79,6 +79,11 @@ impl Restart {
         })
     }
 
+    /// Returns whether any option selects or configures a strategy.
+    pub(super) fn is_set(&self) -> bool {
+        self.chosen.is_some() || !self.touched.is_empty()
+    }
+
     fn choose(&mut self, value: &str) -> Option<()> {
         self.chosen = Some(match value.to_lowercase().as_str() {
             "none" | "off" | "disable" => "none",
