@@ -36,7 +36,7 @@ impl Loads {
     pub(crate) fn begin(barrier: BarrierId, subtasks: impl Iterator<Item = (SubtaskId, Arc<SubtaskMetrics>)>) -> Self {
         let begun = |(id, metrics): (SubtaskId, Arc<SubtaskMetrics>)| {
             let busy_us = metrics.busy_us.load(Ordering::Relaxed);
-            let backpressured_us = metrics.backpressured_us.load(Ordering::Relaxed);
+            let backpressured_us = waited_us(&metrics);
             (id, Begun { metrics, busy_us, backpressured_us })
         };
         Self { barrier, since: Instant::now(), begun: subtasks.map(begun).collect() }
@@ -58,11 +58,17 @@ impl Loads {
         let percent = |now_us: u64, begun_us: u64| (now_us.saturating_sub(begun_us) * 100 / elapsed_us).min(100);
         Load {
             busy_percent: percent(begun.metrics.busy_us.load(Ordering::Relaxed), begun.busy_us),
-            backpressured_percent: percent(
-                begun.metrics.backpressured_us.load(Ordering::Relaxed),
-                begun.backpressured_us,
-            ),
+            backpressured_percent: percent(waited_us(&begun.metrics), begun.backpressured_us),
         }
+    }
+}
+
+/// Returns the time for which a subtask has been backpressured. For a running subtask, that includes the current wait,
+/// which may last longer than the snapshot.
+fn waited_us(metrics: &SubtaskMetrics) -> u64 {
+    match metrics.load.report() {
+        Some(load) => load.output_wait_us + load.state_wait_us + load.sink_wait_us,
+        None => metrics.backpressured_us.load(Ordering::Relaxed),
     }
 }
 
