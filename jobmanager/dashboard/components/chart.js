@@ -10,7 +10,10 @@ import { card, empty } from "./layout.js";
 import { legend } from "./status.js";
 
 /** @typedef {{name: string, tone: string, field: keyof Sample}} Series */
-/** @typedef {{title: string, series: Series[], format: (value: Measurement) => string, top?: number}} ChartSpec */
+/**
+ * @typedef {{title: string, series: Series[], format: (value: Measurement) => string,
+ *   axisTop?: (peak: number) => number}} ChartSpec
+ */
 
 /**
  * The time of the sample under the cursor.
@@ -29,15 +32,14 @@ function moveCursor(sample) {
  * @param {ChartSpec} spec
  * @param {Sample[]} history
  */
-export function chart({ title, series, format, top }, history) {
+export function chart({ title, series, format, axisTop = roundUp }, history) {
   const samples = history.filter((sample) => sample[series[0].field] !== null);
   if (samples.length === 0) return null;
   if (samples.length === 1) return card(title, null, empty("Collecting samples…"));
   const first = samples[0];
   const last = samples[samples.length - 1];
   const shown = samples.find((sample) => sample.at_ms === cursorMs) ?? last;
-  const maximum =
-    top ?? roundUp(Math.max(...series.flatMap(({ field }) => samples.map((sample) => sample[field] ?? 0))));
+  const maximum = axisTop(Math.max(...series.flatMap(({ field }) => samples.map((sample) => sample[field] ?? 0))));
   const x = (/** @type {Sample} */ sample) => (sample.at_ms - first.at_ms) / (last.at_ms - first.at_ms || 1);
   const lines = series.map(({ tone, field }) => {
     const d = `M${samples.map((sample) => `${x(sample)} ${1 - (sample[field] ?? 0) / maximum}`).join("L")}`;

@@ -100,12 +100,12 @@ async function editorShowsLiveAndExactResults() {
   await append("b");
   await seeRow("Result", /^b2$/);
   assert.deepEqual((await region("Result").locator("tbody tr").allTextContents()).sort(), [`${MARKUP}1`, "b2"]);
-  await button("Stop").click();
+  await button("Stop").press("Enter");
   await see("Stopped", region("Result"));
   await runSql(
     `SET 'pipeline.name' = 'counts'; SET 'execution.checkpointing.interval' = '1 h'; ${SOURCE} ${SINK} INSERT INTO totals ${COUNT}`,
   );
-  await region("Result").getByRole("link", { name: "counts" }).click();
+  await region("Result").getByRole("link", { name: "counts" }).press("Enter");
   [job] = (await api("GET", "jobs?search=counts")).items;
 }
 
@@ -118,11 +118,11 @@ async function jobShowsItsGraphAndCharts() {
 
 async function retriedActionIsPerformedOnce() {
   proxy.losesResponse = ({ method }) => method === "POST";
-  await button("Take savepoint").click();
-  await button("Take savepoint", dialog).click();
+  await button("Take savepoint").press("Enter");
+  await button("Take savepoint", dialog).press("Enter");
   await see("cannot be reached", dialog);
   proxy.losesResponse = () => false;
-  await button("Take savepoint", dialog).click();
+  await button("Take savepoint", dialog).press("Enter");
   await see("The savepoint is complete", dialog);
   await closeDialog();
   assert.equal((await savepoints()).length, 1);
@@ -131,7 +131,7 @@ async function retriedActionIsPerformedOnce() {
 async function rejectedSavepointIsExplained() {
   await api("PATCH", "quotas/namespace:default", { limits: { savepoints: 1 } });
   await act("Take savepoint", `weir savepoint ${job.id} --name=second`, "QUOTA_EXCEEDED", "second");
-  await page.getByRole("link", { name: "Explain" }).click();
+  await page.getByRole("link", { name: "Explain" }).press("Enter");
   await see("has reached its limit of savepoints", region("Explanation"));
   await open("quotas");
   await page.getByRole("img", { name: "Savepoints: 1 of 1" }).waitFor();
@@ -158,7 +158,7 @@ async function snapshotsCanBeExaminedAndDeleted() {
   const [{ id }] = await savepoints();
   await api("PATCH", `snapshots/${id}`, { note: MARKUP });
   await open("snapshots?kind=savepoint");
-  await page.getByRole("link", { name: id, exact: true }).click();
+  await page.getByRole("link", { name: id, exact: true }).press("Enter");
   await see(MARKUP, region("Details"));
   await see("counts", region("Lineage"));
   await act("Verify", `weir snapshots verify ${id}`, "The snapshot is intact");
@@ -213,16 +213,16 @@ async function outageShowsOneNoticeAndKeepsTheData() {
 
 async function actionsRequireTheirRole() {
   await open(`jobs/${job.id}`);
-  await button("Log out").click();
+  await button("Log out").press("Enter");
   await logIn(WEIR_TEST_VIEWER_TOKEN);
   await act("Cancel job", `weir cancel ${job.id}`, "PERMISSION_DENIED");
-  await button("Log out").click();
+  await button("Log out").press("Enter");
   await logIn(WEIR_TEST_TOKEN);
   await act("Cancel job", `weir cancel ${job.id}`, "The job is cancelled");
 }
 
 async function themeCanBeSwitched() {
-  await button("Switch theme").click();
+  await button("Switch theme").press("Enter");
   assert.equal(await page.evaluate(() => getComputedStyle(document.body).colorScheme), "dark");
 }
 

@@ -10,7 +10,8 @@ const PREFIX = "/tools/weir/";
 export async function startProxy(origin) {
   const proxy = { url: "", losesResponse: () => false };
   const server = createServer((incoming, outgoing) => {
-    const { url, method, headers } = incoming;
+    const { url, method } = incoming;
+    const headers = { ...incoming.headers, "x-forwarded-for": incoming.socket.remoteAddress };
     if (!url.startsWith(PREFIX)) return outgoing.writeHead(404).end();
     const forwarded = request(
       `${origin}/${url.slice(PREFIX.length)}`,

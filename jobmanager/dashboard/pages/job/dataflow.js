@@ -26,7 +26,7 @@ const CHARTS = [
   {
     title: "Load",
     format: percent,
-    top: 1,
+    axisTop: () => 1,
     series: [
       { name: "Busy", tone: "accent", field: "busy" },
       { name: "Backpressured", tone: "amber", field: "backpressured" },
@@ -34,7 +34,12 @@ const CHARTS = [
   },
   { title: "Lag", format: compact, series: [{ name: "Records", tone: "accent", field: "lag" }] },
   { title: "Watermark", format: duration, series: [{ name: "Delay", tone: "accent", field: "watermark_delay_ms" }] },
-  { title: "State", format: bytes, series: [{ name: "Size", tone: "accent", field: "state_bytes" }] },
+  {
+    title: "State",
+    format: bytes,
+    axisTop: (peak) => 2 ** Math.ceil(Math.log2(Math.max(peak, 1024))),
+    series: [{ name: "Size", tone: "accent", field: "state_bytes" }],
+  },
 ];
 
 /** @type {Column<{measurements: Measurements?}>[]} */
