@@ -23,7 +23,7 @@ pub(crate) async fn run(global: &Global, command: ClusterCommand) -> Result<()> 
                 return output::print_json(&json!(file));
             }
             output::print(&format!(
-                "Cluster ready in {:.0?}: JobManager {}, {} TaskManagers, store {}.\nREST API and metrics at \
+                "Cluster ready in {:.0?}: JobManager {}, {} TaskManagers, store {}.\nDashboard and API at \
                  http://{}, logs in {}.\n",
                 begun.elapsed(),
                 file.jobmanager,
