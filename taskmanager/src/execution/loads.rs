@@ -66,7 +66,7 @@ impl Loads {
 /// Returns the time for which a subtask has been backpressured. For a running subtask, that includes the current wait,
 /// which may last longer than the snapshot.
 fn waited_us(metrics: &SubtaskMetrics) -> u64 {
-    match metrics.load.report() {
+    match metrics.load.report(tokio::time::Instant::now()) {
         Some(load) => load.output_wait_us + load.state_wait_us + load.sink_wait_us,
         None => metrics.backpressured_us.load(Ordering::Relaxed),
     }
