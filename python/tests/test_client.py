@@ -53,7 +53,10 @@ def test_records_flow_through_a_job_and_its_savepoint():
     client.cancel(job)
     with raises("CANCELLED"):
         client.wait(job)
-    client.delete_snapshot(first)
+    # It is the job's only verified snapshot.
+    with raises("FAILED_PRECONDITION"):
+        client.delete_snapshot(first)
+    admin.delete_snapshot(first, force=True)
     with raises("NOT_FOUND"):
         client.snapshot(first)
 
