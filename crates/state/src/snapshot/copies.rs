@@ -50,7 +50,14 @@ struct Root {
     directory: PathBuf,
     bytes_max: u64,
     /// The lock file, which keeps other processes from claiming the directory while it is open.
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for Root {
+    fn drop(&mut self) {
+        // Closing the file is not enough: a child process that is being started shares it until `exec`.
+        let _released_on_close = self.lock.unlock();
+    }
 }
 
 /// The copies of one job. Files are identified by their paths relative to the job's directory.
@@ -130,7 +137,7 @@ impl LocalCopies {
     pub fn open(root: &Path, bytes_max: u64) -> Result<Arc<Self>> {
         let (directory, lock) = claim(root)
             .map_err(|error| Error::io(format!("cannot keep copies of state in {}", root.display()), &error))?;
-        Ok(Arc::new(Self { root: Some(Root { directory, bytes_max, _lock: lock }), ..Self::default() }))
+        Ok(Arc::new(Self { root: Some(Root { directory, bytes_max, lock }), ..Self::default() }))
     }
 
     /// Returns whether copying is enabled.
