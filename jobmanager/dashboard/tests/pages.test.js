@@ -56,6 +56,11 @@ async function logIn(token) {
   await page.keyboard.press("Enter");
 }
 
+/** Waits for the reload, because the old document can show the login form before it is replaced. */
+async function logOut() {
+  await Promise.all([page.waitForEvent("load"), button("Log out").press("Enter")]);
+}
+
 async function closeDialog() {
   await button("Close", dialog).press("Enter");
   await dialog.waitFor({ state: "detached" });
@@ -213,10 +218,10 @@ async function outageShowsOneNoticeAndKeepsTheData() {
 
 async function actionsRequireTheirRole() {
   await open(`jobs/${job.id}`);
-  await button("Log out").press("Enter");
+  await logOut();
   await logIn(WEIR_TEST_VIEWER_TOKEN);
   await act("Cancel job", `weir cancel ${job.id}`, "PERMISSION_DENIED");
-  await button("Log out").press("Enter");
+  await logOut();
   await logIn(WEIR_TEST_TOKEN);
   await act("Cancel job", `weir cancel ${job.id}`, "The job is cancelled");
 }

@@ -6,6 +6,7 @@ use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_in_state;
 use weir_proto::pb::client::v1::JobState;
 
+use crate::support::usage::explained;
 use crate::support::{has_read, read, runs_after, submit};
 
 /// The number of rows after which the join is much slower than its sources.
@@ -56,7 +57,8 @@ async fn in_flight_rows_survive_a_kill_a_rescale_and_a_restore_into_the_same_pla
     runs_after(&cluster, &job, attempt).await;
     let checkpoint = checkpoint_with_in_flight_rows(&cluster, &job);
     cluster.weir_json(&["snapshots", "verify", &checkpoint]);
-    assert!(cluster.weir(&["snapshots", "explain", &checkpoint]).stdout.contains("the checkpoint is unaligned"));
+    let hints = explained(&cluster, &checkpoint, &[])["hints"].to_string();
+    assert!(hints.contains("the checkpoint is unaligned"), "{hints}");
     cluster.weir_json(&["cancel", &job]);
     job_in_state(&cluster, &job, JobState::Cancelled).await;
 
