@@ -120,3 +120,14 @@ def test_bad_requests_get_json_errors():
     ):
         response = http(method, path, data=body)
         assert (response.status_code, response.json()["error"]["message"]) == (status, message)
+
+
+def test_an_idempotency_key_can_be_quoted():
+    admin.create_stream("quoted/keys")
+    for key in ['"load"', "load"]:
+        admin.request("POST", "streams/quoted/keys/records", {"records": [{"value": "x"}]}, idempotency_key=key)
+    assert [record.value for record in admin.read("quoted/keys")] == [b"x"]
+
+
+def test_an_asterisk_matches_every_entity_tag():
+    assert http("GET", "whoami", headers={"If-None-Match": "*"}).status_code == 304

@@ -125,6 +125,15 @@ def test_a_repeated_append_adds_its_records_once():
     assert len(list(admin.read("records/once"))) == 62
 
 
+@pytest.mark.parametrize(
+    ("order", "expected"), [("DESC NULLS LAST", ["NaN", "3", "1", None]), ("NULLS FIRST", [None, "1", "3", "NaN"])]
+)
+def test_nan_is_sorted_above_all_numbers(order, expected):
+    values = "VALUES ('1'), ('NaN'), (CAST(NULL AS STRING)), ('3')"
+    result = admin.query(f"SELECT s FROM ({values}) AS t (s) ORDER BY CAST(s AS DOUBLE) {order}")
+    assert result.to_arrow()["s"].to_pylist() == expected
+
+
 def test_tls_requires_the_clusters_ca():
     url = f"https://{ADDRESSES[0]}"
     client = weir.Client(url, token=ADMIN_TOKEN, ca=os.environ["WEIR_TEST_CA"])

@@ -21,6 +21,18 @@ test("an update keeps its position and a deletion removes one duplicate", () => 
   assert.deepEqual(result.rows().flat(), ["c", "b"]);
 });
 
+test("a retraction cancels a row that arrives later", () => {
+  const result = new ResultSet([{ type: "STRING" }]);
+  for (const change of ["-Ua", "-Da", "+Ub", "+Ia", "+Ia", "+Ia"]) result.apply([change[2]], change.slice(0, 2));
+  assert.deepEqual(result.rows().flat(), ["b", "a"]);
+});
+
+test("a retraction removes the row with the same volatile values, or else the oldest", () => {
+  const result = new ResultSet([{ type: "STRING" }], { volatile_columns: [0] });
+  for (const change of ["+Ia", "+Ib", "+Ic", "-Db", "-Dx"]) result.apply([change[2]], change.slice(0, 2));
+  assert.deepEqual(result.rows().flat(), ["c"]);
+});
+
 test("large numbers are sorted exactly", () => {
   const sorted = [null, "9007199254740993.0", "9007199254740992.9", "10.0", "9.5", "-0.5"];
   const result = new ResultSet([{ type: "DECIMAL(20, 1)" }], {

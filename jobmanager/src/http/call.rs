@@ -145,8 +145,7 @@ impl ApiCall {
         let Path(path) = Path::<BTreeMap<String, String>>::from_request_parts(head, &())
             .await
             .map_err(|rejection| Error::invalid("the path is not valid").with_detail(rejection.body_text()))?;
-        let key = head.headers.get("idempotency-key").map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned());
-        let idempotency_key = key.map(RequestId::new).transpose()?;
+        let idempotency_key = head.headers.get("idempotency-key").map(|key| parse_key(key.as_bytes())).transpose()?;
         Ok(Self { api, context, peer, token, other_leader, path, idempotency_key })
     }
 
@@ -265,6 +264,13 @@ pub(super) fn access_rule(method: &str) -> Option<&'static calls::Call> {
 /// Returns the error for a request that exceeds a limit on concurrent `work`.
 pub(super) fn busy(work: &str) -> Error {
     Error::new(Code::ResourceExhausted, format!("too many {work} are in progress")).with_hint("Try again in a moment.")
+}
+
+/// Parses an idempotency key, which clients send either bare or as a quoted string.
+fn parse_key(header: &[u8]) -> Result<RequestId> {
+    let text = String::from_utf8_lossy(header).into_owned();
+    let unquoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    RequestId::new(unquoted.unwrap_or(&text))
 }
 
 fn connect(leader: &str) -> Result<ClientClient<Channel>> {

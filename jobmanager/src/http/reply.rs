@@ -49,7 +49,7 @@ impl Reply for EncodedJson {
     fn respond(self, if_none_match: Option<&HeaderValue>) -> Result<Response> {
         let etag = format!("\"{:016x}\"", xxh3_64(&self.0));
         let headers = [(header::CONTENT_TYPE, JSON), (header::ETAG, etag.as_str())];
-        if if_none_match.and_then(|tags| tags.to_str().ok()).is_some_and(|tags| tags.contains(&etag)) {
+        if if_none_match.and_then(|tags| tags.to_str().ok()).is_some_and(|tags| tags == "*" || tags.contains(&etag)) {
             return Ok((StatusCode::NOT_MODIFIED, headers).into_response());
         }
         Ok((headers, self.0).into_response())

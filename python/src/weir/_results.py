@@ -51,7 +51,6 @@ class Result:
     def to_arrow(self) -> pyarrow.Table:
         """Waits for the query to end, and returns its sorted rows with all updates and deletions applied."""
         import pyarrow
-        import pyarrow.compute
 
         has_changes = self._job.get("has_changes", False)
         ends_at_limit = self._job.get("limit") is not None and not has_changes
@@ -68,12 +67,7 @@ class Result:
             table = table.take(pyarrow.array(live, pyarrow.int64()))
         # The sort is stable, so sorting by the last key first gives each key its own placement of nulls.
         for key in reversed(self._job.get("order", [])):
-            indices = pyarrow.compute.array_sort_indices(
-                table.column(key["column"]).combine_chunks(),
-                order="descending" if key["descending"] else "ascending",
-                null_placement="at_start" if key["nulls_first"] else "at_end",
-            )
-            table = table.take(indices)
+            table = table.take(_sort_indices(table.column(key["column"]).combine_chunks(), key))
         return self._visible(table)
 
     def to_pandas(self) -> pandas.DataFrame:
@@ -109,6 +103,22 @@ def report_warnings(response: JsonObject) -> None:
     """Passes the cluster's warnings to Python's warning system."""
     for warning in response.get("warnings", []):
         warnings.warn(warning, stacklevel=3)
+
+
+def _sort_indices(values: pyarrow.Array, key: JsonObject) -> pyarrow.Array:
+    """Returns the indices of a stable sort by one key of ORDER BY."""
+    import pyarrow.compute
+
+    options = pyarrow.compute.ArraySortOptions(
+        order="descending" if key["descending"] else "ascending",
+        null_placement="at_start" if key["nulls_first"] else "at_end",
+    )
+    indices = pyarrow.compute.array_sort_indices(values, options=options)
+    if pyarrow.types.is_floating(values.type):
+        # Arrow places NaN next to the nulls, but in SQL it is greater than every other number.
+        is_nan = pyarrow.compute.is_nan(values.take(indices))
+        indices = indices.take(pyarrow.compute.array_sort_indices(is_nan, options=options))
+    return indices
 
 
 def _live_rows(table: pyarrow.Table, kinds: list[str], volatile_columns: list[int]) -> list[int]:

@@ -13,6 +13,11 @@ export class ResultSet {
    * @type {Map<string, number[]>}
    */
   #matches = new Map();
+  /**
+   * The number of retractions that arrived before their rows, with the same keys as `#matches`.
+   * @type {Map<string, number>}
+   */
+  #earlyRetractions = new Map();
   #nextNumber = 0;
   /**
    * The number of the row that the previous change retracted for an update.
@@ -42,7 +47,12 @@ export class ResultSet {
   apply(row, change) {
     const key = JSON.stringify(row.filter((_, column) => !this.volatileColumns.includes(column)));
     const numbers = this.#matches.get(key) ?? [];
-    if (change.startsWith("+")) {
+    const early = this.#earlyRetractions.get(key) ?? 0;
+    if (change.startsWith("+") && early > 0) {
+      this.#updatedNumber = undefined;
+      if (early > 1) this.#earlyRetractions.set(key, early - 1);
+      else this.#earlyRetractions.delete(key);
+    } else if (change.startsWith("+")) {
       // An updated row keeps its position.
       const number = this.#updatedNumber ?? this.#nextNumber++;
       this.#updatedNumber = undefined;
@@ -50,9 +60,13 @@ export class ResultSet {
       numbers.push(number);
       this.#matches.set(key, numbers);
     } else {
-      const number = numbers.pop();
+      // Remove a row whose volatile values match too, or else the oldest row.
+      const text = JSON.stringify(row);
+      const exact = numbers.findLastIndex((candidate) => JSON.stringify(this.#rows.get(candidate)) === text);
+      const number = numbers.splice(Math.max(exact, 0), 1).pop();
       this.#updatedNumber = change === "-U" ? number : undefined;
-      if (number !== undefined) this.#rows.delete(number);
+      if (number === undefined) this.#earlyRetractions.set(key, early + 1);
+      else this.#rows.delete(number);
       if (numbers.length === 0) this.#matches.delete(key);
     }
   }

@@ -105,16 +105,25 @@ fn execute(task: Task) -> Result<()> {
             out.flush().map_err(worker_error)
         }
         Action::Query { sql, others, encoding, max_rows } => {
-            let others = others.into_iter().map(|(name, other)| Ok((name, other.open()?))).collect::<Result<_>>()?;
+            let others: Vec<(String, Snapshot)> =
+                others.into_iter().map(|(name, other)| Ok((name, other.open()?))).collect::<Result<_>>()?;
+            let snapshots = std::iter::once(&snapshot).chain(others.iter().map(|(_, other)| other));
+            let warnings: Vec<String> = snapshots.filter_map(Snapshot::in_flight_warning).collect();
             let queries =
                 Queries::new(snapshot, others, query::MEMORY_BYTES_DEFAULT)?.with_spill_limit(SPILL_BYTES_MAX);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(worker_error)?;
-            runtime.block_on(run_query(&queries, &sql, encoding, max_rows.unwrap_or(usize::MAX)))
+            runtime.block_on(run_query(&queries, &sql, encoding, max_rows.unwrap_or(usize::MAX), warnings))
         }
     }
 }
 
-async fn run_query(queries: &Queries, sql: &str, encoding: RowEncoding, mut rows_left: usize) -> Result<()> {
+async fn run_query(
+    queries: &Queries,
+    sql: &str,
+    encoding: RowEncoding,
+    mut rows_left: usize,
+    warnings: Vec<String>,
+) -> Result<()> {
     let mut rows = Box::pin(queries.run(sql)).await?;
     write(&encoding.header(rows.schema())?)?;
     let mut truncated = false;
@@ -126,7 +135,7 @@ async fn run_query(queries: &Queries, sql: &str, encoding: RowEncoding, mut rows
         rows_left -= count;
         truncated = count < batch.num_rows();
     }
-    write(&json_line(&Event::Done(Completion { truncated, ..Completion::default() }))?)
+    write(&json_line(&Event::Done(Completion { warnings, truncated, ..Completion::default() }))?)
 }
 
 impl SnapshotLocation {
