@@ -61,6 +61,16 @@ impl Directory {
         self.storage.sync_directory(&self.location)
     }
 
+    /// Rejects the path of a file. A bucket would accept objects below it, but a source would read only the file.
+    pub(super) fn check_not_file(&self) -> Result<()> {
+        // An empty object may stand for a directory, and the permission may cover only the objects below it.
+        if matches!(self.storage.stat(&self.location), Ok(Some(file)) if file.bytes > 0) {
+            return Err(Error::invalid(format!("cannot write to {self}, because it is a file"))
+                .with_hint("The 'path' of a sink must be a directory."));
+        }
+        Ok(())
+    }
+
     pub(super) fn has_file(&self, relative: &str) -> Result<bool> {
         Ok(self.storage.stat(&self.file(relative))?.is_some())
     }

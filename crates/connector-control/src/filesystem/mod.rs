@@ -12,6 +12,7 @@ mod looks;
 pub mod marker;
 mod order;
 mod overwrite;
+pub mod partition_names;
 pub mod parts;
 mod splits;
 pub mod staged;
@@ -23,6 +24,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use weir_connector_kinds::filesystem::{monitor_interval, path, text_split_bytes, whole_file};
+use weir_connector_kinds::overwrite::OVERWRITE;
 use weir_coordination::metadata::JobRecord;
 use weir_types::connector::SECRET;
 use weir_types::graph::ConnectorSpec;
@@ -106,11 +108,16 @@ impl OutputCommitter for Files {
             overwrite::check_restore(sink)?;
         }
         let directory = Directory::of(&sink.table)?;
+        if sink.table.text(OVERWRITE).is_some() {
+            let target = directory.clone();
+            blocking(move || overwrite::check_target(&target)).await?;
+        }
         if directory.location.is_local() {
             return Ok(());
         }
         blocking(move || {
             directory.names(PROBE)?;
+            directory.check_not_file()?;
             directory.storage.put(&directory.file(PROBE), &[])?;
             directory.delete_file(PROBE)
         })

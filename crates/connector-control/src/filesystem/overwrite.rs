@@ -3,6 +3,9 @@
 //! Invariant: no file is deleted before all output of the finished job is visible. The files to delete follow from the
 //! directory alone, so an interrupted deletion can be repeated.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
 use weir_connector_kinds::filesystem::is_visible_file;
 use weir_connector_kinds::overwrite::OVERWRITE;
 use weir_coordination::metadata::JobRecord;
@@ -11,12 +14,33 @@ use weir_types::output::{CommittedSink, END_OF_INPUT, Settlement};
 use weir_types::{Code, Error, Result, partition};
 
 use super::directory::Directory;
+use super::partition_names::{DEFAULT_NAME, is_null_partition, unescape};
 
 /// The deletion that follows the last commit of a sink.
 pub(super) struct Replacement {
     /// The common prefix of the job's files. Several of its sinks may write to the same table.
     new_prefix: String,
-    is_partitioned: bool,
+    /// Whether each partition column is an integer, in the order of the directory levels.
+    is_integer: Vec<bool>,
+    /// The value in a directory name that stands for NULL.
+    default_name: String,
+}
+
+/// The normalized name and value of each partition column. An unpartitioned table has one partition, with an empty key.
+type PartitionKey = Vec<(String, Option<String>)>;
+
+/// Rejects a file, and any directory that contains the working directory, where a local cluster keeps its own data.
+pub(super) fn check_target(table: &Directory) -> Result<()> {
+    if let Some(path) = table.location.as_local()
+        && let Ok(working_directory) = Path::new(".").canonicalize()
+        && let Ok(target) = working_directory.join(path).canonicalize()
+        && working_directory.starts_with(&target)
+    {
+        return Err(Error::invalid(format!("cannot overwrite {}", target.display()))
+            .with_detail("It is or contains the working directory of the servers.")
+            .with_hint("INSERT OVERWRITE deletes all files below 'path'. Give the table a directory of its own."));
+    }
+    table.check_not_file()
 }
 
 /// Rejects a restored job, which would delete the part of the result that its predecessor has committed.
@@ -36,23 +60,51 @@ impl Replacement {
         }
         let operator = job.graph.operators.iter().find(|operator| operator.uid.as_ref() == Some(&sink.uid))?;
         let OperatorSpec::Sink(spec) = &operator.spec else { return None };
-        let is_partitioned = spec.metadata.values().any(|key| partition::parse_key(key).is_some());
-        Some(Self { new_prefix: format!("part-{}-", job.id), is_partitioned })
+        let mut levels = BTreeMap::new();
+        for (column, key) in &spec.metadata {
+            if let Some((level, _)) = partition::parse_key(key) {
+                let field = operator.schema.fields().get(*column);
+                levels.insert(level, field.is_some_and(|field| field.data_type().is_integer()));
+            }
+        }
+        Some(Self {
+            new_prefix: format!("part-{}-", job.id),
+            is_integer: levels.into_values().collect(),
+            default_name: sink.table.text("partition.default-name").unwrap_or(DEFAULT_NAME).to_owned(),
+        })
+    }
+
+    /// Returns the partition that contains a directory. Other writers may spell it differently, as in `m=01` for `m=1`.
+    fn partition_of(&self, relative: &str) -> Option<PartitionKey> {
+        let mut directories = relative.split('/');
+        let mut key = PartitionKey::new();
+        for is_integer in &self.is_integer {
+            let (name, value) = directories.next()?.split_once('=')?;
+            let value = unescape(value)?;
+            let value = match value.parse::<i64>() {
+                _ if is_null_partition(&value, &self.default_name) => None,
+                Ok(integer) if *is_integer => Some(integer.to_string()),
+                _ => Some(value),
+            };
+            key.push((unescape(name)?.to_lowercase(), value));
+        }
+        Some(key)
     }
 
     /// Deletes the visible files of other writers: all of them, or those in the partitions that the job has written.
     pub(super) fn apply(&self, table: &Directory) -> Result<()> {
-        let mut replaced = (!self.is_partitioned).then(String::new);
-        // The subdirectories of a directory directly follow it.
-        for (relative, files) in table.storage.tree(&table.location)? {
-            let (new, old): (Vec<_>, Vec<_>) = files.iter().partition(|file| file.name.starts_with(&self.new_prefix));
-            if !replaced.as_ref().is_some_and(|replaced| relative.starts_with(replaced)) {
-                if new.is_empty() {
-                    continue;
-                }
-                replaced = Some(relative.clone());
+        let tree = table.storage.tree(&table.location)?;
+        let is_new = |name: &str| name.starts_with(&self.new_prefix);
+        let written: BTreeSet<PartitionKey> = tree
+            .iter()
+            .filter(|(_, files)| files.iter().any(|file| is_new(&file.name)))
+            .filter_map(|(relative, _)| self.partition_of(relative))
+            .collect();
+        for (relative, files) in tree {
+            if !self.partition_of(&relative).is_some_and(|key| key.is_empty() || written.contains(&key)) {
+                continue;
             }
-            let paths = old.iter().map(|file| format!("{relative}{}", file.name));
+            let paths = files.iter().filter(|file| !is_new(&file.name)).map(|file| format!("{relative}{}", file.name));
             let visible: Vec<_> = paths.filter(|path| is_visible_file(path)).map(|path| table.file(&path)).collect();
             if !visible.is_empty() {
                 table.storage.delete_many(&visible)?;
@@ -67,18 +119,48 @@ impl Replacement {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_written_partitions_or_the_whole_table_are_replaced() {
+    /// Returns the files that remain after job `j` has overwritten a table.
+    fn remaining(names: &[&str], is_integer: Vec<bool>) -> Vec<String> {
         let directory = tempfile::tempdir().unwrap();
         let table = Directory::local(directory.path());
-        for name in ["d=1/_SUCCESS", "d=1/old", "d=1/part-j-u", "d=1/x/old", "d=10/old"] {
+        for name in names {
             table.storage.put(&table.file(name), b"").unwrap();
         }
-        let remaining = |is_partitioned| -> Vec<String> {
-            Replacement { new_prefix: "part-j-".to_owned(), is_partitioned }.apply(&table).unwrap();
-            table.storage.list_recursive(&table.location).unwrap().into_iter().map(|file| file.name).collect()
-        };
-        assert_eq!(remaining(true), ["d=1/_SUCCESS", "d=1/part-j-u", "d=10/old"]);
-        assert_eq!(remaining(false), ["d=1/_SUCCESS", "d=1/part-j-u"]);
+        let replacement =
+            Replacement { new_prefix: "part-j-".to_owned(), is_integer, default_name: DEFAULT_NAME.to_owned() };
+        replacement.apply(&table).unwrap();
+        table.storage.list_recursive(&table.location).unwrap().into_iter().map(|file| file.name).collect()
+    }
+
+    #[test]
+    fn the_written_partitions_or_the_whole_table_are_replaced() {
+        let names = ["d=1/_SUCCESS", "d=1/old", "d=1/part-j-u", "d=1/x/old", "d=10/old"];
+        assert_eq!(remaining(&names, vec![true]), ["d=1/_SUCCESS", "d=1/part-j-u", "d=10/old"]);
+        assert_eq!(remaining(&names, Vec::new()), ["d=1/_SUCCESS", "d=1/part-j-u"]);
+    }
+
+    #[test]
+    fn other_spellings_of_a_written_partition_are_replaced() {
+        for (old, new) in [
+            ("City=New%20York/old", "city=New York/part-j-u"),
+            ("d=__HIVE_DEFAULT_PARTITION__/old", "d=__DEFAULT_PARTITION__/part-j-u"),
+        ] {
+            assert_eq!(remaining(&[old, new], vec![false]), [new]);
+        }
+        let months = ["m=01/old", "m=1/part-j-u"];
+        assert_eq!(remaining(&months, vec![true]), ["m=1/part-j-u"]);
+        assert_eq!(remaining(&months, vec![false]), months);
+    }
+
+    #[test]
+    fn files_and_the_working_directory_cannot_be_overwritten() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("a.csv");
+        std::fs::write(&file, "1").unwrap();
+        for path in [Path::new(""), Path::new("."), Path::new("/"), file.as_path()] {
+            assert_eq!(check_target(&Directory::local(path)).unwrap_err().code, Code::InvalidArgument);
+        }
+        check_target(&Directory::local(directory.path())).unwrap();
+        check_target(&Directory::local(&directory.path().join("new"))).unwrap();
     }
 }

@@ -24,9 +24,7 @@ use weir_types::{Code, Error, Result};
 
 use self::column_type::{ColumnType, Fields, OnConflict};
 use self::sample::{Sample, SampledFile};
-
-/// The directory names that stand for a NULL partition value.
-const NULL_PARTITIONS: [&str; 3] = ["", "__DEFAULT_PARTITION__", "__HIVE_DEFAULT_PARTITION__"];
+use crate::filesystem::partition_names::{DEFAULT_NAME, is_null_partition, unescape};
 
 /// Infers the schema of a table, whose options may omit the format. This call blocks.
 ///
@@ -124,15 +122,15 @@ fn partition_columns(paths: &[String], stored: &Fields) -> Vec<(String, String)>
         let mut column_type = ColumnType::Unknown;
         for path in paths {
             let (_, value) = partition_values(path).find(|(other, _)| *other == name)?;
-            if !NULL_PARTITIONS.contains(&value) {
+            if !value.is_empty() && !is_null_partition(value, DEFAULT_NAME) {
                 column_type.merge(scalars::of_text(value), OnConflict::UseString).ok()?;
             }
         }
         let is_supported = matches!(column_type, ColumnType::Integer { .. } | ColumnType::Boolean | ColumnType::Date);
-        Some((name.to_owned(), if is_supported { column_type } else { ColumnType::String }.to_string()))
+        Some((unescape(name)?, if is_supported { column_type } else { ColumnType::String }.to_string()))
     };
     let names = paths.iter().take(1).flat_map(|path| partition_values(path)).map(|(name, _)| name);
-    names.filter(|name| !name.is_empty() && !stored.contains(name)).filter_map(column).collect()
+    names.filter_map(column).filter(|(name, _)| !name.is_empty() && !stored.contains(name)).collect()
 }
 
 fn partition_values(path: &str) -> impl Iterator<Item = (&str, &str)> {

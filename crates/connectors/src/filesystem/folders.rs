@@ -5,21 +5,11 @@ use std::fmt::Write as _;
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::cast;
 use arrow_schema::DataType;
+use weir_connector_control::filesystem::partition_names::{DEFAULT_NAME, unescape};
 use weir_functions::types;
 use weir_types::{Code, Error, Result, partition};
 
 use crate::format::parquet::equals_ignoring_case;
-
-/// The partition name for NULL and empty values, unless `partition.default-name` overrides it.
-pub(super) const DEFAULT_NAME: &str = "__DEFAULT_PARTITION__";
-
-/// The name that Hive, Spark, pyarrow, pandas, Polars and DuckDB give the partition of NULL.
-const HIVE_DEFAULT_NAME: &str = "__HIVE_DEFAULT_PARTITION__";
-
-/// Returns whether a value in a directory name means NULL, given the table's `partition.default-name`.
-pub(super) fn is_null_partition(value: &str, default_name: &str) -> bool {
-    value == default_name || value == HIVE_DEFAULT_NAME
-}
 
 /// Rejects a partition value that the cast to its column's type would turn into NULL. `column` repeats the value of the
 /// metadata `key` for the rows of one file.
@@ -83,26 +73,6 @@ pub(super) fn value_in(path: &str, name: &str) -> Result<String> {
             "The table is PARTITIONED BY this column, so its files must be in directories named {name}=VALUE."
         ))
     })
-}
-
-fn unescape(text: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        let escaped = after.get(..2).filter(|_| *first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
-        match escaped.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &after[2..];
-            }
-            // A percent sign without a valid escape sequence is literal.
-            None => {
-                bytes.push(*first);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]

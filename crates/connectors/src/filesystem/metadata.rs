@@ -5,13 +5,14 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::compute::cast;
 use arrow_schema::{Schema, SchemaRef};
+use weir_connector_control::filesystem::partition_names::{DEFAULT_NAME, is_null_partition};
 use weir_dataflow::calc::Expr;
 use weir_storage::{FileInfo, Location};
 use weir_types::graph::SourceSpec;
 use weir_types::{Error, Result, partition};
 
 use super::failed;
-use super::folders::{DEFAULT_NAME, is_null_partition, value_in};
+use super::folders::value_in;
 use crate::format::layout::is_format_metadata;
 
 /// A file of a table.

@@ -7,6 +7,7 @@ use arrow::array::{ArrayRef, AsArray, StringArray, UInt32Array};
 use arrow::compute::{SortColumn, cast, lexsort_to_indices, partition, take, take_record_batch};
 use arrow::datatypes::UInt8Type;
 use arrow_schema::{ArrowError, DataType, TimeUnit};
+use weir_connector_control::filesystem::partition_names::DEFAULT_NAME;
 use weir_dataflow::element::Batch;
 use weir_functions::pattern::Pattern;
 use weir_functions::time::{instant, parse_timestamp, zone};
@@ -14,7 +15,7 @@ use weir_types::graph::{ConnectorSpec, SinkSpec};
 use weir_types::partition::parse_key;
 use weir_types::{Error, Result};
 
-use super::folders::{DEFAULT_NAME, push_directory};
+use super::folders::push_directory;
 
 /// A batch with more than this many runs of same-partition rows is sorted by partition first.
 const RUNS_MAX: usize = 16;

@@ -1,6 +1,5 @@
 //! The rules of batch mode: bounded input, results that do not depend on timing, ORDER BY and `INSERT OVERWRITE`.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use sqlparser::ast::Query;
@@ -8,6 +7,7 @@ use sqlparser::tokenizer::Location;
 use weir_connector_kinds::filesystem;
 use weir_connector_kinds::overwrite::OVERWRITE;
 use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, OperatorSpec};
+use weir_types::location::Location as FileLocation;
 use weir_types::restart::RestartStrategy;
 use weir_types::{Code, Error, Result};
 
@@ -86,8 +86,14 @@ pub(super) fn check_tables(nodes: &[Node]) -> Result<()> {
 
 /// Returns whether the path of `table` is the path of `outer` or is below it.
 fn is_within(table: &ConnectorSpec, outer: &ConnectorSpec) -> bool {
-    let paths = filesystem::path(table).ok().zip(filesystem::path(outer).ok());
-    paths.is_some_and(|(path, outer)| Path::new(path).starts_with(outer))
+    absolute_location(table).zip(absolute_location(outer)).is_some_and(|(path, outer)| path.starts_with(&outer))
+}
+
+/// Returns a table's path in a form that can be compared, without accessing its files.
+fn absolute_location(table: &ConnectorSpec) -> Option<FileLocation> {
+    let location = filesystem::location(filesystem::path(table).ok()?).ok()?;
+    let absolute = location.as_local().and_then(|path| std::path::absolute(path).ok());
+    Some(absolute.map_or(location, FileLocation::Local))
 }
 
 /// Disables state TTL and idle sources, which would make the result depend on the speed of the job. A job that
@@ -110,5 +116,22 @@ pub(super) fn remove_watermarks(graph: &mut JobGraph) {
         if let OperatorSpec::Source(source) = &mut operator.spec {
             source.watermark = None;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn overlapping_paths_are_detected_in_different_spellings() {
+        let table = |path: &str| ConnectorSpec {
+            kind: filesystem::KIND,
+            options: [("path".to_owned(), path.to_owned())].into(),
+        };
+        let absolute = std::env::current_dir().unwrap().join("data/a.csv").display().to_string();
+        assert!(is_within(&table(&absolute), &table("./data")));
+        assert!(is_within(&table("s3a://lake/data/a.csv"), &table("s3://lake/data")));
+        assert!(!is_within(&table("s3://lake/data2"), &table("s3://lake/data")));
     }
 }

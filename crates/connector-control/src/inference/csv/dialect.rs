@@ -98,6 +98,15 @@ impl Dialect {
                 "several delimiters fit the file, and '{delimiter}' is used; set '{DELIMITER}' to decide"
             ));
         }
+        let mut body = prefix.text.lines().skip_while(|line| line.starts_with('#') || line.trim().is_empty());
+        if dialect.has_comments
+            && !given.has_comments
+            && body.any(|line| line.starts_with('#') && line.contains(dialect.delimiter))
+        {
+            schema.warnings.push(format!(
+                "lines that begin with # are skipped as comments, but some may be data; set '{COMMENTS}' to decide"
+            ));
+        }
         let options = [
             (dialect.delimiter != ',', DELIMITER, delimiter.as_str()),
             (dialect.escape.is_some(), ESCAPE, "\\"),

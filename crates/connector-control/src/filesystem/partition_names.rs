@@ -1,0 +1,33 @@
+//! Decodes the names of partition directories, for reading, schema inference and overwriting.
+
+/// The partition name for NULL and empty values, unless `partition.default-name` overrides it.
+pub const DEFAULT_NAME: &str = "__DEFAULT_PARTITION__";
+
+/// The name that Hive, Spark, pyarrow, pandas, Polars and DuckDB give the partition of NULL.
+const HIVE_DEFAULT_NAME: &str = "__HIVE_DEFAULT_PARTITION__";
+
+/// Returns whether a value in a directory name means NULL, given the table's `partition.default-name`.
+pub fn is_null_partition(value: &str, default_name: &str) -> bool {
+    value == default_name || value == HIVE_DEFAULT_NAME
+}
+
+/// Decodes `%XX` sequences. Returns `None` if the result is not UTF-8.
+pub fn unescape(text: &str) -> Option<String> {
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
+    while let Some((first, after)) = rest.split_first() {
+        let escaped = after.get(..2).filter(|_| *first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
+        match escaped.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+            Some(byte) => {
+                bytes.push(byte);
+                rest = &after[2..];
+            }
+            // A percent sign without a valid escape sequence is literal.
+            None => {
+                bytes.push(*first);
+                rest = after;
+            }
+        }
+    }
+    String::from_utf8(bytes).ok()
+}
