@@ -129,5 +129,12 @@ def test_an_idempotency_key_can_be_quoted():
     assert [record.value for record in admin.read("quoted/keys")] == [b"x"]
 
 
+def test_a_reused_idempotency_key_does_not_discard_other_records():
+    admin.create_stream("reused/keys")
+    for value in ["x", "y", "x"]:
+        admin.append("reused/keys", [value], idempotency_key="load")
+    assert [record.value for record in admin.read("reused/keys")] == [b"x", b"y"]
+
+
 def test_an_asterisk_matches_every_entity_tag():
     assert http("GET", "whoami", headers={"If-None-Match": "*"}).status_code == 304

@@ -1,7 +1,7 @@
 //! The routes that append and read the records of a stream.
 //!
 //! An append writes one block to each partition that it affects. With an idempotency key, each block is the first block
-//! of a producer that is named after the key, so the store recognises a retry through any JobManager.
+//! of a producer that is named after the key and the records, so the store recognises a retry through any JobManager.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,7 +44,7 @@ pub(super) fn register(routes: &mut Routes) {
     routes.add(Method::GET, &format!("{STREAM}/records"), "Read", "Read records", read_records);
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct AppendRequest {
     records: Vec<NewRecord>,
@@ -54,7 +54,7 @@ struct AppendRequest {
 }
 
 /// A record to append.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct NewRecord {
     /// The record as a string. For a table in the format `json`, it contains a JSON object.
@@ -91,8 +91,9 @@ async fn append_records(call: ApiCall, _: Empty, body: AppendRequest) -> Result<
     // A retry must choose the same partition for records without a key.
     let keyless = partition_of(call.request_id().as_bytes(), partition_count);
     let records = body.records.len();
-    let blocks = encode(move || build_blocks(body, partition_count, keyless)).await?;
-    let stamp = &producer_stamp(&call)?;
+    let (content, blocks) =
+        encode(move || Ok((fingerprint(&body)?, build_blocks(body, partition_count, keyless)?))).await?;
+    let stamp = &producer_stamp(&call, content)?;
     let appends = futures::stream::iter(blocks).map(|(partition, block)| async move {
         let appended = store.append(stream, partition, &block, stamp.as_ref()).await?;
         Ok::<_, Error>(AppendedBlock {
@@ -138,11 +139,17 @@ fn existing_partition(partition: u32, count: u32) -> Result<PartitionId> {
     Ok(PartitionId(partition))
 }
 
-/// Derives the producer from the idempotency key and the user, so that the keys of two users cannot collide.
-fn producer_stamp(call: &ApiCall) -> Result<Option<ProducerStamp>> {
+fn fingerprint(request: &AppendRequest) -> Result<u128> {
+    let canonical = serde_json::to_vec(request).map_err(|error| Error::internal(error.to_string()))?;
+    Ok(xxhash_rust::xxh3::xxh3_128(&canonical))
+}
+
+/// Derives the producer from the idempotency key. The user and the content are included, so that a key that is used
+/// again for other records cannot make the store discard them.
+fn producer_stamp(call: &ApiCall, content: u128) -> Result<Option<ProducerStamp>> {
     let Some(key) = &call.idempotency_key else { return Ok(None) };
     let user = call.caller().owner().unwrap_or_default();
-    let hash = String::from(tokens::hash(&Secret::new(format!("{user} {key}"))));
+    let hash = String::from(tokens::hash(&Secret::new(format!("{user} {key} {content}"))));
     let producer = ProducerId::new(format!("{REQUEST_PRODUCER_PREFIX}{hash:.32}"))?;
     Ok(Some(ProducerStamp { producer, epoch: Epoch(0), sequence: 0, transaction: None }))
 }
