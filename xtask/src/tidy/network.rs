@@ -26,7 +26,9 @@ const OPENERS: [&str; 16] = [
 const OUTSIDE: [&str; 5] = ["benches/", "crates/testkit/", "integration-tests/", "stream-store/examples/", "xtask/"];
 
 /// The files that may use one of the openers. Connections for tables have no exception: they use `weir_net::outbound`.
-const EXCEPTIONS: [(&str, &str); 4] = [
+const EXCEPTIONS: [(&str, &str); 5] = [
+    // This speaks HTTP over a connection that `weir_net::outbound` has checked and opened.
+    ("crates/storage/src/transport.rs", "client::conn"),
     // These check whether a server of the cluster is listening.
     ("cli/src/connect.rs", "connect_plain"),
     ("jobmanager/src/cluster/presence.rs", "connect_plain"),

@@ -99,7 +99,7 @@ async fn files_are_read_once_unless_asked_otherwise() {
 async fn a_table_that_is_not_there_fails_with_its_name() {
     let spec = spec("'connector' = 'filesystem', 'path' = '/nonexistent/t', 'format' = 'json'");
     let error = open(spec, "").recv().await.unwrap().err().unwrap();
-    assert_eq!(error.message, "lookup table t: cannot read /nonexistent/t");
+    assert_eq!(error.message, "lookup table t: could not read /nonexistent/t");
 }
 
 #[tokio::test]
