@@ -41,5 +41,8 @@ fn only_conditions_before_an_operator_belong_to_its_lineage() {
 #[test]
 fn fingerprints_are_pinned() {
     let top = lineage("SELECT k, v FROM (SELECT k, UPPER(a) || 'x' v FROM t WHERE b = 'y') ORDER BY k LIMIT 2");
-    assert_eq!([top.columns, top.filters.into_keys().collect()].concat().join(" "), "PINNED");
+    assert_eq!(
+        [top.columns, top.filters.into_keys().collect()].concat().join(" "),
+        "4a7e40d1cbadc6d4 6a430716153e022e 52ab06da985435ab"
+    );
 }
