@@ -26,8 +26,9 @@ const OPENERS: [&str; 16] = [
 const OUTSIDE: [&str; 5] = ["benches/", "crates/testkit/", "integration-tests/", "stream-store/examples/", "xtask/"];
 
 /// The files that may use one of the openers. Connections for tables have no exception: they use `weir_net::outbound`.
-const EXCEPTIONS: [(&str, &str); 5] = [
-    // This speaks HTTP over a connection that `weir_net::outbound` has checked and opened.
+const EXCEPTIONS: [(&str, &str); 6] = [
+    // This implements the connector trait of object_store over connections that `weir_net::outbound` opens.
+    ("crates/storage/src/transport.rs", "HttpConnector"),
     ("crates/storage/src/transport.rs", "client::conn"),
     // These check whether a server of the cluster is listening.
     ("cli/src/connect.rs", "connect_plain"),
