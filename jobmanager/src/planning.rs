@@ -107,21 +107,21 @@ impl Planner {
             .with_hint("Read files with the same columns through one pattern, such as 'data/*.csv'."))
     }
 
-    /// Returns the plan of the script that best matches the snapshot. `anew`, the plan for a new job, is one of the
+    /// Returns the plan of the script that best matches the snapshot. `fresh`, the plan for a new job, is one of the
     /// candidates.
     async fn fitted(
         &self,
         held: &restore::OpenedSnapshot,
         request: &pb::SubmitRequest,
-        mut anew: (Planned, JobGraph),
+        mut fresh: (Planned, JobGraph),
         uid_aliases: UidAliases,
     ) -> Result<(Planned, JobGraph)> {
-        let schemas = &anew.0.file_schemas.clone();
+        let schemas = &fresh.0.file_schemas.clone();
         if !uid_aliases.is_empty() {
-            let sizes = anew.1.options.table_rows();
+            let sizes = fresh.1.options.table_rows();
             let mut planned = self.plan_with(request, Joins::Anew, sizes, uid_aliases.clone(), schemas).await?;
             let graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
-            anew = (planned, graph);
+            fresh = (planned, graph);
         }
         let has_chosen_types = request.options.contains_key(LEGACY_TYPES) || request.sql.contains(LEGACY_TYPES);
         let plan = |joins: Joins, has_legacy_types: bool| {
@@ -130,7 +130,7 @@ impl Planner {
             let uid_aliases = uid_aliases.clone();
             async move { self.plan_with(&request, joins, held.manifest.table_rows.clone(), uid_aliases, schemas).await }
         };
-        Ok(fit::fitted(held, anew, has_chosen_types, plan).await)
+        Ok(fit::fitted(held, fresh, has_chosen_types, plan).await)
     }
 
     /// Returns the snapshot's uids for the tables of `graph` whose brokers or topics were edited.

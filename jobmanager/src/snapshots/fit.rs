@@ -28,7 +28,7 @@ type Tables = BTreeMap<OperatorUid, Vec<StateTable>>;
 /// its flag is set.
 pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     held: &OpenedSnapshot,
-    anew: (Planned, JobGraph),
+    fresh: (Planned, JobGraph),
     has_chosen_types: bool,
     plan: impl Fn(Joins, bool) -> Planning,
 ) -> (Planned, JobGraph) {
@@ -39,12 +39,12 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
         Some(lost(&held.tables, &kept)).filter(|lost| *lost > 0 || !kept.keys().all(|uid| uids.contains(uid)))
     };
     let joins = [Joins::Anew, Joins::Like(uids.clone()), Joins::AsWritten];
-    let joins = &joins[..if anew.0.keeps_joins { joins.len() } else { 1 }];
+    let joins = &joins[..if fresh.0.keeps_joins { joins.len() } else { 1 }];
     let types = &[false, true][..if has_chosen_types { 1 } else { 2 }];
-    let has_same_sizes = anew.1.options.table_rows() == held.manifest.table_rows;
-    let tried = usize::from(has_same_sizes || !anew.0.keeps_joins);
-    let mut least = misfit(&anew.1);
-    let mut best = anew;
+    let has_same_sizes = fresh.1.options.table_rows() == held.manifest.table_rows;
+    let tried = usize::from(has_same_sizes || !fresh.0.keeps_joins);
+    let mut least = misfit(&fresh.1);
+    let mut best = fresh;
     let earlier: Vec<_> =
         types.iter().flat_map(|legacy| joins.iter().map(|joins| (joins, *legacy))).skip(tried).collect();
     for (joins, has_legacy_types) in earlier {
