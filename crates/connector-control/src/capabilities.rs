@@ -171,6 +171,11 @@ pub trait OutputCommitter: Send + Sync {
         Ok(())
     }
 
+    /// Checks that a new job's commits would not destroy its `inputs`. Every error rejects the job.
+    async fn check_inputs(&self, _sink: &CommittedSink, _inputs: &[ConnectorSpec]) -> Result<()> {
+        Ok(())
+    }
+
     /// Checks or marks the destination before an attempt writes to it, so that it cannot be confused with another one.
     async fn mark(&self, _job: &JobRecord, _sink: &CommittedSink) -> Result<()> {
         Ok(())

@@ -22,9 +22,10 @@ enum Segment {
 }
 
 /// Splits a path into the directory before its first wildcard and the pattern below that directory. Returns `None` if
-/// it has no wildcard.
-pub fn split(path: &str) -> Option<(&str, &str)> {
-    Some(match path[..path.find(WILDCARDS)?].rfind('/') {
+/// it has no wildcard after its first `literal_bytes`.
+pub fn split(path: &str, literal_bytes: usize) -> Option<(&str, &str)> {
+    let wildcard = literal_bytes + path.get(literal_bytes..)?.find(WILDCARDS)?;
+    Some(match path[..wildcard].rfind('/') {
         Some(slash) => (&path[..slash.max(1)], &path[slash + 1..]),
         None => (".", path),
     })

@@ -8,7 +8,6 @@ pub mod file_schema;
 pub mod formats;
 pub mod generated;
 pub mod glob;
-pub mod overwrite;
 pub mod row_group_filter;
 pub mod secrets;
 

@@ -26,6 +26,9 @@ pub const EXACTLY_ONCE: &str = "exactly-once";
 /// The [`DELIVERY_GUARANTEE`] for output that is visible immediately and is written again after a failure.
 pub const AT_LEAST_ONCE: &str = "at-least-once";
 
+/// The internal sink option that `INSERT OVERWRITE` sets to `true`. Table definitions cannot set it.
+pub const OVERWRITE: &str = "$overwrite";
+
 /// The maximum number of characters of a uid that are used in a name.
 const UID_LENGTH_MAX: usize = 64;
 
@@ -153,6 +156,11 @@ pub struct CommittedSink {
 }
 
 impl CommittedSink {
+    /// Returns whether the sink replaces the contents of its table.
+    pub fn overwrites(&self) -> bool {
+        self.table.text(OVERWRITE).is_some()
+    }
+
     /// Returns the sinks in `graph` whose output is committed with snapshots.
     pub fn of(graph: &JobGraph) -> Vec<Self> {
         let chains = graph.chains();

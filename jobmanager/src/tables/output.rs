@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use weir_connector_control::{OutputCommitter, of};
 use weir_coordination::metadata::JobRecord;
 use weir_store_client::StoreClient;
-use weir_types::graph::JobGraph;
+use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::OperatorUid;
 use weir_types::output::{CommittedSink, OutputTarget, Settlement};
 use weir_types::transaction::{PreparedTransaction, SinkTransaction};
@@ -71,11 +71,17 @@ pub(crate) async fn commit_restored(
 /// # Errors
 /// The first error that a retry would not resolve.
 pub(crate) async fn check_new(store: &StoreClient, graph: &JobGraph, is_restored: bool) -> Result<()> {
+    let inputs = graph.operators.iter().filter_map(|operator| match &operator.spec {
+        OperatorSpec::Source(source) => Some(source.connector.clone()),
+        OperatorSpec::LookupJoin(join) => Some(join.table.connector.clone()),
+        _ => None,
+    });
+    let inputs: Vec<_> = inputs.collect();
     let checks = CommittedSink::of(graph).into_iter().map(async |sink| {
         let Some(connector) = of(store, sink.table.kind).output else { return Ok(()) };
         match timeout(LOOKUP_WITHIN, connector.check_new(&sink, is_restored)).await {
             Ok(Err(error)) if !error.code.is_retryable() => Err(error),
-            _ => Ok(()),
+            _ => connector.check_inputs(&sink, &inputs).await,
         }
     });
     futures::future::join_all(checks).await.into_iter().collect()

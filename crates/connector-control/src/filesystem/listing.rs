@@ -29,7 +29,7 @@ pub struct TableFiles {
 }
 
 impl TableFiles {
-    /// Interprets a table's path. A local path that exists is taken literally, even if it has wildcard characters.
+    /// Interprets a table's path. The part of a local path that exists is literal, even with wildcard characters.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the path is malformed; `PERMISSION_DENIED` if it is outside the permitted roots.
@@ -38,11 +38,9 @@ impl TableFiles {
         let path = location(text)?;
         let bounds = Bounds::of(table);
         bounds.check_location(&path)?;
-        let (root, glob) = match glob::split(text) {
-            Some((root, pattern)) if !path.as_local().is_some_and(Path::exists) => {
-                (location(root)?, Glob::parse(pattern)?)
-            }
-            _ => (path.clone(), Glob::default()),
+        let (root, glob) = match glob::split(text, existing_prefix_bytes(text)) {
+            Some((root, pattern)) => (location(root)?, Glob::parse(pattern)?),
+            None => (path.clone(), Glob::default()),
         };
         Ok(Self {
             storage: storage_of(table)?,
@@ -181,6 +179,12 @@ impl TableFiles {
     }
 }
 
+/// Returns the length of the longest prefix of `path` that names an existing local file or directory.
+fn existing_prefix_bytes(path: &str) -> usize {
+    let exists = |end: &usize| location(&path[..*end]).is_ok_and(|prefix| prefix.as_local().is_some_and(Path::exists));
+    path.match_indices('/').map(|(slash, _)| slash).chain([path.len()]).rfind(exists).unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -206,6 +210,9 @@ mod tests {
         }
         assert_eq!(visible_files(&dir.path().join("*[1-3]")).unwrap(), ["a1", "a2"]);
         assert_eq!(visible_files(&dir.path().join("a[1]")).unwrap(), ["a[1]"]);
+        std::fs::create_dir(dir.path().join("d[1]")).unwrap();
+        std::fs::write(dir.path().join("d[1]/x.csv"), "").unwrap();
+        assert_eq!(visible_files(&dir.path().join("d[1]/*.csv")).unwrap(), ["x.csv"]);
         assert_eq!(visible_files(&dir.path().join("b*")).unwrap_err().code, Code::NotFound);
         assert!(visible_files(Path::new("missing")).unwrap_err().detail.unwrap().contains("resolved against /"));
         let outside = visible_files_within(&Bounds::new([dir.path().join("a")]), &dir.path().join("a*"));

@@ -24,7 +24,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use weir_connector_kinds::filesystem::{monitor_interval, path, text_split_bytes, whole_file};
-use weir_connector_kinds::overwrite::OVERWRITE;
 use weir_coordination::metadata::JobRecord;
 use weir_types::connector::SECRET;
 use weir_types::graph::ConnectorSpec;
@@ -108,7 +107,7 @@ impl OutputCommitter for Files {
             overwrite::check_restore(sink)?;
         }
         let directory = Directory::of(&sink.table)?;
-        if sink.table.text(OVERWRITE).is_some() {
+        if sink.overwrites() {
             let target = directory.clone();
             blocking(move || overwrite::check_target(&target)).await?;
         }
@@ -122,6 +121,15 @@ impl OutputCommitter for Files {
             directory.delete_file(PROBE)
         })
         .await
+    }
+
+    async fn check_inputs(&self, sink: &CommittedSink, inputs: &[ConnectorSpec]) -> Result<()> {
+        if !sink.overwrites() {
+            return Ok(());
+        }
+        let directory = Directory::of(&sink.table)?;
+        let inputs = inputs.to_vec();
+        looks::look(path(&sink.table)?.into(), LOOK_WITHIN, move || overwrite::check_inputs(&directory, &inputs)).await
     }
 
     async fn mark(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {

@@ -6,14 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use weir_connector_kinds::filesystem::is_visible_file;
-use weir_connector_kinds::overwrite::OVERWRITE;
+use weir_connector_kinds::filesystem::{KIND, is_visible_file};
 use weir_coordination::metadata::JobRecord;
-use weir_types::graph::OperatorSpec;
+use weir_storage::Location;
+use weir_types::graph::{ConnectorSpec, OperatorSpec};
 use weir_types::output::{CommittedSink, END_OF_INPUT, Settlement};
+use weir_types::splits::SPLITS_MAX;
 use weir_types::{Code, Error, Result, partition};
 
 use super::directory::Directory;
+use super::listing::TableFiles;
 use super::partition_names::{DEFAULT_NAME, is_null_partition, unescape};
 
 /// The deletion that follows the last commit of a sink.
@@ -43,9 +45,30 @@ pub(super) fn check_target(table: &Directory) -> Result<()> {
     table.check_not_file()
 }
 
+/// Rejects a job that would delete its own input. Unlike the planner's check, this one resolves patterns and links.
+pub(super) fn check_inputs(table: &Directory, inputs: &[ConnectorSpec]) -> Result<()> {
+    let target = resolve_links(table.location.clone());
+    for input in inputs.iter().filter(|input| input.kind == KIND) {
+        let files = TableFiles::of(input)?;
+        for file in files.list(SPLITS_MAX)? {
+            let location = files.location(&file.name)?;
+            if resolve_links(location.clone()).starts_with(&target) {
+                return Err(Error::invalid(format!("the job overwrites {table}, but also reads its file {location}"))
+                    .with_hint("Write to another directory, or narrow the path of the input."));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the canonical form of a local path that exists, and any other location unchanged.
+fn resolve_links(location: Location) -> Location {
+    location.as_local().and_then(|path| path.canonicalize().ok()).map_or(location, Location::Local)
+}
+
 /// Rejects a restored job, which would delete the part of the result that its predecessor has committed.
 pub(super) fn check_restore(sink: &CommittedSink) -> Result<()> {
-    if sink.table.text(OVERWRITE).is_some() {
+    if sink.overwrites() {
         return Err(Error::new(Code::Unsupported, "INSERT OVERWRITE cannot be restored from a snapshot")
             .with_hint("Run the statement again from the beginning."));
     }
@@ -55,7 +78,7 @@ pub(super) fn check_restore(sink: &CommittedSink) -> Result<()> {
 impl Replacement {
     /// Returns the deletion that is due after `settlement`, if any.
     pub(super) fn after(job: &JobRecord, sink: &CommittedSink, settlement: &Settlement) -> Option<Self> {
-        if sink.table.text(OVERWRITE).is_none() || settlement.commit.as_ref()?.barrier != END_OF_INPUT {
+        if !sink.overwrites() || settlement.commit.as_ref()?.barrier != END_OF_INPUT {
             return None;
         }
         let operator = job.graph.operators.iter().find(|operator| operator.uid.as_ref() == Some(&sink.uid))?;

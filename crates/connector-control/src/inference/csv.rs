@@ -109,9 +109,22 @@ impl ColumnTypes<'_> {
             warnings.push(format!(
                 "the first line is read as a header, but may be data; set '{HAS_HEADER}' to 'true' or 'false' to decide"
             ));
+        } else if has_values && are_periods(first.iter().zip(&own).filter(|(_, own)| is_typed(own))) {
+            warnings.push(format!(
+                "the first line is read as data, but may be a header; set '{HAS_HEADER}' to 'true' or 'false' to decide"
+            ));
         }
         has_names || !has_values
     }
+}
+
+/// Returns whether all values are years or dates in ascending or descending order, as in the header of a pivot table.
+fn are_periods<'v>(values: impl Iterator<Item = (&'v String, &'v ColumnType)>) -> bool {
+    let periods = values.map(|(value, column)| {
+        let is_year = value.trim().parse::<u16>().is_ok_and(|year| (1000..3000).contains(&year));
+        (is_year || *column == ColumnType::Date).then_some(value.trim())
+    });
+    periods.collect::<Option<Vec<_>>>().is_some_and(|periods| periods.is_sorted() || periods.iter().rev().is_sorted())
 }
 
 fn type_of(value: &str, table: &ConnectorSpec) -> ColumnType {

@@ -73,6 +73,7 @@ fn csv_dialects_and_headers_are_detected() {
         assert!(schema.warnings.is_empty(), "{text}");
     }
     assert!(schema_of(&[("a", b"x,y\nz,w\n")]).unwrap().warnings[0].contains("may be data"));
+    assert!(schema_of(&[("a", b"country,2020,2021\nPeru,3,4\n")]).unwrap().warnings[0].contains("may be a header"));
     assert!(
         schema_of(&[("a", b"Sales\na,b\n1,2\n")])
             .unwrap_err()

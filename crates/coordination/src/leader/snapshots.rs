@@ -3,6 +3,7 @@
 
 use weir_types::control::{SnapshotOutcome, ToTaskManager, TriggerBarrier};
 use weir_types::ids::{BarrierId, JobId, Nonce, SnapshotId};
+use weir_types::output::CommittedSink;
 use weir_types::snapshot::{Barrier, SnapshotState};
 use weir_types::time::Millis;
 use weir_types::transaction::SinkTransaction;
@@ -19,6 +20,11 @@ use crate::scheduler;
 impl Core {
     /// Passes an event to a job's coordinator and executes the resulting actions.
     pub(super) fn coordinate(&mut self, turn: &mut Turn<'_>, job: &JobId, event: Step) {
+        if let Step::Requested(request) = &event
+            && let Err(error) = check_takes_snapshots(turn, job)
+        {
+            return self.answer(turn, request.id.clone(), Err(error));
+        }
         let is_news = self.jobs.get(job).is_none_or(|live| live.coordinator.is_news());
         log::step(job, &event, is_news);
         log::passed(turn, &event);
@@ -288,6 +294,18 @@ impl Core {
             self.sessions.send(turn, &task_manager, ToTaskManager::SnapshotOutcome(outcome.clone()));
         }
     }
+}
+
+/// Rejects snapshots of a job that overwrites a table, because they would commit part of its result.
+fn check_takes_snapshots(turn: &Turn<'_>, job: &JobId) -> Result<()> {
+    if turn.job(job).is_some_and(|job| CommittedSink::of(&job.graph).iter().any(CommittedSink::overwrites)) {
+        return Err(Error::new(
+            Code::FailedPrecondition,
+            format!("job {job} runs INSERT OVERWRITE and takes no snapshots"),
+        )
+        .with_hint("Let the job finish, or end it with `weir cancel`, which keeps the old files."));
+    }
+    Ok(())
 }
 
 fn start_groups(turn: &mut Turn<'_>, job: &JobId, snapshot: SnapshotId) {

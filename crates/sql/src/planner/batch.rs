@@ -5,9 +5,9 @@ use std::sync::Arc;
 use sqlparser::ast::Query;
 use sqlparser::tokenizer::Location;
 use weir_connector_kinds::filesystem;
-use weir_connector_kinds::overwrite::OVERWRITE;
 use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, OperatorSpec};
 use weir_types::location::Location as FileLocation;
+use weir_types::output::OVERWRITE;
 use weir_types::restart::RestartStrategy;
 use weir_types::{Code, Error, Result};
 

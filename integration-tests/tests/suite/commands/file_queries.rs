@@ -62,3 +62,37 @@ fn records_that_do_not_fit_a_stored_inferred_schema_fail_the_query() {
         assert!(ran.code != 0 && ran.stderr.contains(expected), "{text}: {}", ran.stderr);
     }
 }
+
+#[test]
+fn an_overwrite_neither_deletes_its_input_nor_publishes_part_of_its_result() {
+    let cluster = Cluster::start(1, 2);
+    let target = cluster.path("target");
+    fs::create_dir(&target).unwrap();
+    cluster.write("target/old.csv", "1\n");
+    std::os::unix::fs::symlink(&target, cluster.path("link")).unwrap();
+    let script = |input: &str| {
+        let script = format!(
+            "SET 'execution.runtime-mode' = 'batch';
+             CREATE TABLE numbers (n INT) WITH ({input});
+             CREATE TABLE totals (n INT) WITH ('connector' = 'filesystem', 'path' = '{target}', 'format' = 'csv');
+             INSERT OVERWRITE totals SELECT n FROM numbers;"
+        );
+        cluster.write("overwrite.sql", &script)
+    };
+    for path in ["tar*/*.csv", "link", "link/../target/old.csv"] {
+        let input = format!("'connector' = 'filesystem', 'path' = '{}', 'format' = 'csv'", cluster.path(path));
+        let ran = cluster.weir(&["run", &script(&input)]);
+        assert!(ran.stderr.contains("but also reads its file"), "{path}: {}", ran.stderr);
+    }
+
+    let slow = script("'connector' = 'datagen', 'rows-per-second' = '10', 'number-of-rows' = '1000000'");
+    let job = cluster.weir_json(&["run", "-d", &slow]);
+    let job = job["id"].as_str().unwrap();
+    for command in ["checkpoint", "savepoint", "stop"] {
+        let ran = cluster.weir(&[command, job]);
+        assert!(ran.stderr.contains("runs INSERT OVERWRITE and takes no snapshots"), "{command}: {}", ran.stderr);
+    }
+    assert_eq!(cluster.weir(&["cancel", job]).code, 0);
+    let rows = cluster.weir(&["sql", "--format", "csv", "-e", &format!("SELECT * FROM '{target}'")]);
+    assert_eq!(rows.stdout, "column0\n1\n", "{}", rows.stderr);
+}
