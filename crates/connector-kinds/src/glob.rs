@@ -147,7 +147,7 @@ mod tests {
             assert!(Glob::parse(malformed).is_err(), "{malformed}");
         }
         assert_eq!(
-            ["s3://b/x*/y", "/*", "*", "/x"].map(split),
+            ["s3://b/x*/y", "/*", "*", "/x"].map(|path| split(path, 0)),
             [Some(("s3://b", "x*/y")), Some(("/", "*")), Some((".", "*")), None]
         );
     }

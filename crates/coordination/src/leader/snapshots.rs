@@ -23,6 +23,9 @@ impl Core {
         if let Step::Requested(request) = &event
             && let Err(error) = check_takes_snapshots(turn, job)
         {
+            if matches!(request.trigger, Trigger::Stop(_)) {
+                self.act(turn, job, Action::AbandonStop);
+            }
             return self.answer(turn, request.id.clone(), Err(error));
         }
         let is_news = self.jobs.get(job).is_none_or(|live| live.coordinator.is_news());
