@@ -16,6 +16,7 @@ pub mod scan;
 pub mod shape;
 pub mod time;
 pub mod types;
+pub mod user;
 
 mod bound;
 mod coalesce;

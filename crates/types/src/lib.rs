@@ -5,6 +5,7 @@
 
 pub mod access;
 pub mod annotations;
+pub mod artifact;
 pub mod backoff;
 pub mod changelog;
 pub mod connector;
@@ -15,6 +16,7 @@ pub mod declared;
 pub mod deployment;
 pub mod error;
 pub mod event;
+pub mod function;
 pub mod graph;
 pub mod group;
 pub mod ids;

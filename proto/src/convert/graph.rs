@@ -14,6 +14,7 @@ use crate::pb::graph::v1 as pb;
 
 mod aggregate;
 mod each;
+mod function;
 mod join;
 mod options;
 mod pattern;
@@ -117,6 +118,7 @@ impl From<&Operator> for pb::Operator {
             OperatorSpec::Join(join) => pb::operator::Spec::Join(join.into()),
             OperatorSpec::LookupJoin(join) => pb::operator::Spec::LookupJoin(join.as_ref().into()),
             OperatorSpec::Unnest(unnest) => pb::operator::Spec::Unnest(unnest.into()),
+            OperatorSpec::Call(call) => pb::operator::Spec::Call(call.into()),
             OperatorSpec::Sink(sink) => pb::operator::Spec::Sink(sink.into()),
         };
         Self {
@@ -147,6 +149,7 @@ impl TryFrom<pb::Operator> for Operator {
             pb::operator::Spec::Join(join) => OperatorSpec::Join(join.try_into()?),
             pb::operator::Spec::LookupJoin(join) => OperatorSpec::LookupJoin(Box::new(join.try_into()?)),
             pb::operator::Spec::Unnest(unnest) => OperatorSpec::Unnest(unnest.into()),
+            pb::operator::Spec::Call(call) => OperatorSpec::Call(call.into()),
             pb::operator::Spec::Sink(sink) => OperatorSpec::Sink(sink.try_into()?),
         };
         Ok(Self {

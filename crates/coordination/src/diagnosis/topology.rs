@@ -39,6 +39,8 @@ pub enum OperatorKind {
     Join,
     LookupJoin,
     Unnest,
+    /// Calls of user-defined functions.
+    Call,
     Sink,
 }
 
@@ -82,6 +84,7 @@ impl OperatorKind {
             OperatorSpec::Join(_) => Self::Join,
             OperatorSpec::LookupJoin(_) => Self::LookupJoin,
             OperatorSpec::Unnest(_) => Self::Unnest,
+            OperatorSpec::Call(_) => Self::Call,
             OperatorSpec::Sink(_) => Self::Sink,
         }
     }
@@ -100,6 +103,7 @@ impl OperatorKind {
             Self::Join => "Join",
             Self::LookupJoin => "LookupJoin",
             Self::Unnest => "Unnest",
+            Self::Call => "Call",
             Self::Sink => "Sink",
         }
     }
@@ -118,6 +122,7 @@ fn uses_event_time(spec: &OperatorSpec) -> bool {
         | OperatorSpec::LocalAggregate(_)
         | OperatorSpec::LookupJoin(_)
         | OperatorSpec::Unnest(_)
+        | OperatorSpec::Call(_)
         | OperatorSpec::Sink(_) => false,
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, TimeUnit};
+use weir_functions::user::aggregate_state_fields;
 use weir_types::Result;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, Frame, GroupAggregateSpec, JobGraph, JoinSpec, OperatorSpec, OverMode, OverSpec,
@@ -78,6 +79,7 @@ pub fn kept_tables(graph: &JobGraph, describe: &dyn Fn(&DataType) -> String) -> 
             | OperatorSpec::LocalAggregate(_)
             | OperatorSpec::LookupJoin(_)
             | OperatorSpec::Unnest(_)
+            | OperatorSpec::Call(_)
             | OperatorSpec::Sink(_) => continue,
         };
         let kept = kept.into_iter();
@@ -254,7 +256,10 @@ fn aggregate_fields(
     let mut fields = Vec::new();
     for (index, call) in calls.iter().enumerate() {
         let name = outputs.get(index).map_or("", |field| given(field.name()));
-        let argument = call.argument.map_or(DataType::Null, |argument| type_of(input, argument));
+        let argument = match (call.function, outputs.get(index)) {
+            (AggregateFunction::User(_), Some(result)) => DataType::Struct(aggregate_state_fields(result.data_type())),
+            _ => call.argument.map_or(DataType::Null, |argument| type_of(input, argument)),
+        };
         let columns = call_columns(call.function, argument, retracting).into_iter();
         fields.extend(columns.map(|(part, suffix, data_type)| {
             let name = if name.is_empty() { String::new() } else { format!("{name}{suffix}") };
@@ -315,7 +320,7 @@ fn call_columns(
         ArrayAgg => vec![("values", "", DataType::Binary)],
         Min | Max | FirstValue | LastValue if float => vec![("value", "", DataType::Float64)],
         Min | Max | FirstValue | LastValue if text => vec![("value", "", DataType::Utf8)],
-        Min | Max | FirstValue | LastValue => vec![("value", "", argument)],
+        Min | Max | FirstValue | LastValue | AggregateFunction::User(_) => vec![("value", "", argument)],
     }
 }
 

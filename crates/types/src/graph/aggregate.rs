@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::validate::Columns;
 use crate::error::{Error, Result};
+use crate::function::FunctionId;
 
 /// An aggregation that updates its results as rows arrive. The output has the keys, followed by the aggregates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +93,8 @@ pub enum AggregateFunction {
     ArrayAgg,
     /// A function of row positions. Only valid in an `OVER` aggregation with updating results.
     Positional(Positional),
+    /// A user-defined function, whose argument is a row of its arguments. Only valid in a group aggregate.
+    User(FunctionId),
 }
 
 /// Window functions that depend on row positions instead of aggregating values. All except `NthValue` use the whole
@@ -110,7 +113,7 @@ pub enum Positional {
 }
 
 impl AggregateFunction {
-    /// All functions except the positional ones.
+    /// All functions except the positional and the user-defined ones.
     pub const ALL: [Self; 12] = [
         Self::Count,
         Self::Sum,
@@ -145,6 +148,7 @@ impl AggregateFunction {
             Self::Positional(Positional::CumeDist) => "CUME_DIST",
             Self::Positional(Positional::Ntile(_)) => "NTILE",
             Self::Positional(Positional::NthValue(_)) => "NTH_VALUE",
+            Self::User(_) => "USER_FUNCTION",
         }
     }
 }

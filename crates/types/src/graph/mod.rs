@@ -10,6 +10,7 @@
 
 mod aggregate;
 mod calc;
+mod call;
 mod chain;
 mod each;
 mod join;
@@ -33,6 +34,7 @@ use crate::ids::{OperatorId, OperatorUid, Parallelism};
 
 pub use aggregate::{AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalAggregateSpec, Positional, Slices};
 pub use calc::{CalcSpec, ScalarExpr};
+pub use call::{CallSpec, FunctionCall};
 pub use chain::Chain;
 pub use each::{LookupJoinSpec, UnnestSpec};
 pub use join::{JoinInput, JoinKind, JoinSpec, TimeBounds};
@@ -102,6 +104,8 @@ pub enum OperatorSpec {
     LookupJoin(Box<LookupJoinSpec>),
     /// Emits one row for each element of an array or map.
     Unnest(UnnestSpec),
+    /// Calls user-defined functions.
+    Call(CallSpec),
     /// Writes a table.
     Sink(SinkSpec),
 }
@@ -120,6 +124,7 @@ impl OperatorSpec {
             | OperatorSpec::Pattern(_)
             | OperatorSpec::LookupJoin(_)
             | OperatorSpec::Unnest(_)
+            | OperatorSpec::Call(_)
             | OperatorSpec::Sink(_) => 1,
             OperatorSpec::Join(_) => 2,
         }
@@ -264,7 +269,11 @@ impl JobGraph {
             }
             Some(OperatorSpec::Source(source)) => source.connector.brings(),
             Some(
-                OperatorSpec::Calc(_) | OperatorSpec::LookupJoin(_) | OperatorSpec::Unnest(_) | OperatorSpec::Sink(_),
+                OperatorSpec::Calc(_)
+                | OperatorSpec::LookupJoin(_)
+                | OperatorSpec::Unnest(_)
+                | OperatorSpec::Call(_)
+                | OperatorSpec::Sink(_),
             ) => input(),
             Some(OperatorSpec::GroupAggregate(group)) => group.changelog(),
             Some(OperatorSpec::Rank(rank)) => rank.changelog(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::function::JobFunctions;
 use crate::ids::{OperatorUid, Parallelism};
 use crate::job::JobState;
 use crate::lineage::JobLineage;
@@ -84,6 +85,9 @@ pub struct JobOptions {
     /// The lineage of the job's state, which the planner records. It is empty in jobs of earlier releases.
     #[serde(skip)]
     pub state_lineage: JobLineage,
+    /// The user-defined functions that the job calls.
+    #[serde(skip)]
+    pub functions: JobFunctions,
     /// All other settings, which individual operators can interpret.
     pub other: BTreeMap<String, String>,
 }
@@ -147,6 +151,7 @@ impl Default for JobOptions {
             state_ttl_ms: 0,
             state_ttls: BTreeMap::new(),
             state_lineage: JobLineage::new(),
+            functions: JobFunctions::new(),
             other: BTreeMap::new(),
         }
     }

@@ -105,6 +105,7 @@ impl JobGraph {
                 OperatorSpec::Join(join) => join.validate(&columns)?,
                 OperatorSpec::LookupJoin(join) => join.validate(&columns)?,
                 OperatorSpec::Unnest(unnest) => unnest.validate(&columns)?,
+                OperatorSpec::Call(call) => call.validate(&columns)?,
                 OperatorSpec::Sink(sink) => sink.validate(&columns)?,
             }
         }

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU64;
 
+use weir_types::function::FunctionId;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalAggregateSpec, Positional, Slices, WindowAggregateSpec,
     WindowColumn, WindowSpec,
@@ -146,6 +147,7 @@ impl From<&AggregateSpec> for pb::Aggregate {
         let AggregateSpec { function, argument, distinct, filter } = aggregate;
         let number = match function {
             AggregateFunction::Positional(Positional::Ntile(number) | Positional::NthValue(number)) => number.get(),
+            AggregateFunction::User(id) => id.0.into(),
             _ => 0,
         };
         let function = match function {
@@ -165,6 +167,7 @@ impl From<&AggregateSpec> for pb::Aggregate {
             AggregateFunction::Positional(Positional::CumeDist) => pb::aggregate::Function::CumeDist,
             AggregateFunction::Positional(Positional::Ntile(_)) => pb::aggregate::Function::Ntile,
             AggregateFunction::Positional(Positional::NthValue(_)) => pb::aggregate::Function::NthValue,
+            AggregateFunction::User(_) => pb::aggregate::Function::User,
         };
         Self {
             function: function.into(),
@@ -181,6 +184,7 @@ impl TryFrom<pb::Aggregate> for AggregateSpec {
 
     fn try_from(aggregate: pb::Aggregate) -> Result<Self> {
         let pb::Aggregate { function, argument, distinct, filter, number } = aggregate;
+        let id = u32::try_from(number).ok().map(FunctionId);
         let number = || required(NonZeroU64::new(number), "the number of a window function");
         let function = match pb::aggregate::Function::try_from(function) {
             Ok(pb::aggregate::Function::Count) => AggregateFunction::Count,
@@ -199,6 +203,7 @@ impl TryFrom<pb::Aggregate> for AggregateSpec {
             Ok(pb::aggregate::Function::CumeDist) => AggregateFunction::Positional(Positional::CumeDist),
             Ok(pb::aggregate::Function::Ntile) => AggregateFunction::Positional(Positional::Ntile(number()?)),
             Ok(pb::aggregate::Function::NthValue) => AggregateFunction::Positional(Positional::NthValue(number()?)),
+            Ok(pb::aggregate::Function::User) => AggregateFunction::User(required(id, "the id of a function")?),
             Ok(pb::aggregate::Function::Unspecified) | Err(_) => return Err(unknown("aggregate function")),
         };
         Ok(Self {

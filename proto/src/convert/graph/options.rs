@@ -1,5 +1,6 @@
 //! Converts job options.
 
+use weir_types::function::FunctionId;
 use weir_types::graph::{CheckpointRetention, JobOptions};
 use weir_types::ids::Parallelism;
 use weir_types::lineage::StateLineage;
@@ -27,6 +28,7 @@ impl From<&JobOptions> for pb::JobOptions {
             state_ttl_ms,
             state_ttls,
             state_lineage,
+            functions,
             other,
         } = options;
         Self {
@@ -47,6 +49,7 @@ impl From<&JobOptions> for pb::JobOptions {
             other: other.clone().into_iter().collect(),
             full_checkpoints: !checkpoints_incremental,
             state_ttl_ms: *state_ttl_ms,
+            functions: functions.iter().map(|(id, function)| (id.0, function.into())).collect(),
             state_lineage: state_lineage.iter().map(|(uid, lineage)| (uid.clone(), lineage.into())).collect(),
             state_ttls: state_ttls.clone().into_iter().collect(),
         }
@@ -77,6 +80,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             state_ttl_ms,
             state_ttls,
             state_lineage,
+            functions,
         } = options;
         let checkpoint_retention = pb::CheckpointRetention::try_from(checkpoint_retention)
             .map_err(|_| Error::invalid("the job has an unknown checkpoint retention mode"))?;
@@ -97,6 +101,10 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             other: other.into_iter().collect(),
             checkpoints_incremental: !full_checkpoints,
             state_ttl_ms,
+            functions: functions
+                .into_iter()
+                .map(|(id, function)| Ok((FunctionId(id), function.try_into()?)))
+                .collect::<Result<_>>()?,
             state_lineage: state_lineage.into_iter().map(|(uid, lineage)| (uid, lineage.into())).collect(),
             state_ttls: state_ttls.into_iter().collect(),
         })

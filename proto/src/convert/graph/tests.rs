@@ -101,6 +101,7 @@ fn graph() -> JobGraph {
             checkpoint_retention: CheckpointRetention::IfFailedOrCancelled,
             restart: RestartStrategy::FailureRate { failures_max: 3, interval_ms: 2, delay_ms: 1 },
             state_ttl_ms: 5,
+            functions: BTreeMap::new(),
             state_lineage: BTreeMap::from([(
                 "y".to_owned(),
                 weir_types::lineage::StateLineage {

@@ -1,0 +1,101 @@
+//! User-defined functions that run in worker processes: their definitions, their signatures and a job's catalogue.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use arrow_schema::DataType;
+use serde::{Deserialize, Serialize};
+
+use crate::artifact::ArtifactRef;
+use crate::error::Result;
+
+/// The language of a function that runs in a worker process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Language {
+    /// Python.
+    Python,
+    /// Java, or another language of the JVM.
+    Java,
+}
+
+/// The information that a worker needs to load a function.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct FunctionDefinition {
+    /// The function's name in SQL.
+    pub name: String,
+    /// The function's language.
+    pub language: Language,
+    /// A Java class, a Python `module.name`, or a name that `source` defines.
+    pub identifier: String,
+    /// The Python module, if the script contains it.
+    pub source: Option<String>,
+    /// The JARs or the `python.files`, in search order.
+    pub artifacts: Vec<ArtifactRef>,
+    /// The interpreter that `python.executable` names.
+    pub executable: Option<String>,
+}
+
+/// The relation between the input rows of a function and its results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum FunctionKind {
+    /// One value per row.
+    Scalar,
+    /// Any number of rows per row.
+    Table,
+    /// One value per group, computed with an accumulator.
+    Aggregate {
+        /// Whether rows can be removed from an accumulator.
+        can_retract: bool,
+    },
+    /// One value per group, computed from all rows of the group at once, as by a pandas aggregate.
+    WholeGroupAggregate,
+}
+
+/// The signature that a function has for the argument types of one call.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct FunctionSignature {
+    /// The function's kind.
+    pub kind: FunctionKind,
+    /// The type to which the planner casts each argument of the call.
+    pub arguments: Vec<DataType>,
+    /// The result type, which is a `Struct` for a table function.
+    pub result: DataType,
+    /// Whether the function declares that equal arguments give equal results.
+    pub is_deterministic: bool,
+}
+
+/// A function with the signature that a job calls.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct BoundFunction {
+    /// The function's code.
+    pub definition: FunctionDefinition,
+    /// The resolved signature.
+    pub signature: FunctionSignature,
+    /// A hash of the function's code, by which a restore recognises a change.
+    pub version: String,
+}
+
+/// The key of a function in its job's catalogue. It derives from the name and the argument types, but not from the code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct FunctionId(pub u32);
+
+/// The functions that a job calls.
+pub type JobFunctions = BTreeMap<FunctionId, BoundFunction>;
+
+/// The version of each function of a job, by lowercase name.
+pub type FunctionVersions = BTreeMap<String, String>;
+
+/// Returns the versions of a job's functions.
+pub fn versions(functions: &JobFunctions) -> FunctionVersions {
+    functions.values().map(|function| (function.definition.name.to_lowercase(), function.version.clone())).collect()
+}
+
+/// The planner's source of signatures.
+pub trait FunctionResolver: fmt::Debug + Send + Sync {
+    /// Loads a function and chooses its signature for `arguments`, in which an untyped NULL has the type `Null`. The
+    /// call may block.
+    ///
+    /// # Errors
+    /// If the user may not run functions, the function cannot be loaded, or it does not accept the arguments.
+    fn resolve(&self, definition: &FunctionDefinition, arguments: &[DataType]) -> Result<FunctionSignature>;
+}

@@ -1,0 +1,60 @@
+//! The specification of the operator that calls user-defined functions.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use super::JobGraph;
+use super::validate::Columns;
+use crate::artifact::ArtifactRef;
+use crate::error::{Error, Result};
+use crate::function::{BoundFunction, FunctionId};
+
+/// Calls functions in a worker process. The output has the selected input columns, followed by one column per call.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct CallSpec {
+    /// The input columns to emit.
+    pub input_columns: Vec<usize>,
+    /// The calls, which are independent of each other.
+    pub calls: Vec<FunctionCall>,
+    /// Whether the results of retractions are NULL, because the next operator has stored those of their insertions.
+    pub skips_retractions: bool,
+}
+
+/// One call per row. A table function returns an array of rows. An aggregate function has one argument, an array with
+/// a row of arguments for each row of the group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct FunctionCall {
+    /// The function.
+    pub function: FunctionId,
+    /// The input columns with the arguments.
+    pub arguments: Vec<usize>,
+    /// A boolean input column. Where it is not true, the function is not called and the result is NULL.
+    pub guard: Option<usize>,
+}
+
+impl CallSpec {
+    pub(super) fn validate(&self, columns: &Columns) -> Result<()> {
+        let read = self.calls.iter().flat_map(|call| call.arguments.iter().chain(&call.guard));
+        columns.reads(0, read.chain(&self.input_columns).copied())?;
+        columns.produces(self.input_columns.len() + self.calls.len())
+    }
+}
+
+impl JobGraph {
+    /// Returns a function of the job's catalogue.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the catalogue has no such function.
+    pub fn function(&self, id: FunctionId) -> Result<&BoundFunction> {
+        self.options
+            .functions
+            .get(&id)
+            .ok_or_else(|| Error::invalid("the job calls a function that it does not define"))
+    }
+
+    /// Returns the artifacts that the job's functions need.
+    pub fn artifacts(&self) -> BTreeSet<ArtifactRef> {
+        self.options.functions.values().flat_map(|function| &function.definition.artifacts).cloned().collect()
+    }
+}

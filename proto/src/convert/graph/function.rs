@@ -1,0 +1,105 @@
+//! Converts a job's user-defined functions and their calls.
+
+use arrow_schema::{DataType, Field, Schema};
+use weir_types::artifact::ArtifactRef;
+use weir_types::function::{BoundFunction, FunctionDefinition, FunctionId, FunctionKind, FunctionSignature, Language};
+use weir_types::graph::{CallSpec, FunctionCall};
+use weir_types::{Error, Result};
+
+use super::{column, columns, indices, required, schema_from_wire, schema_to_wire, unknown};
+use crate::pb::graph::v1 as pb;
+use crate::pb::graph::v1::user_function::{Kind as WireKind, Language as WireLanguage};
+
+impl From<&BoundFunction> for pb::UserFunction {
+    fn from(BoundFunction { definition, signature, version }: &BoundFunction) -> Self {
+        let FunctionDefinition { name, language, identifier, source, artifacts, executable } = definition.clone();
+        let FunctionSignature { kind, arguments, result, is_deterministic } = signature;
+        let language = match language {
+            Language::Python => WireLanguage::Python,
+            Language::Java => WireLanguage::Java,
+        };
+        let kind = match kind {
+            FunctionKind::Scalar => WireKind::Scalar,
+            FunctionKind::Table => WireKind::Table,
+            FunctionKind::Aggregate { can_retract: false } => WireKind::Aggregate,
+            FunctionKind::Aggregate { can_retract: true } => WireKind::RetractingAggregate,
+            FunctionKind::WholeGroupAggregate => WireKind::WholeGroupAggregate,
+        };
+        let fields = arguments.iter().chain([result]).map(|data_type| Field::new("", data_type.clone(), true));
+        Self {
+            name,
+            language: language.into(),
+            identifier,
+            source,
+            artifacts: artifacts.iter().map(ToString::to_string).collect(),
+            executable,
+            kind: kind.into(),
+            types: schema_to_wire(&Schema::new(fields.collect::<Vec<_>>())),
+            is_deterministic: *is_deterministic,
+            version: version.clone(),
+        }
+    }
+}
+
+impl TryFrom<pb::UserFunction> for BoundFunction {
+    type Error = Error;
+
+    fn try_from(function: pb::UserFunction) -> Result<Self> {
+        let pb::UserFunction {
+            name,
+            language,
+            identifier,
+            source,
+            artifacts,
+            executable,
+            kind,
+            types,
+            is_deterministic,
+            version,
+        } = function;
+        let language = match WireLanguage::try_from(language) {
+            Ok(WireLanguage::Python) => Language::Python,
+            Ok(WireLanguage::Java) => Language::Java,
+            Ok(WireLanguage::Unspecified) | Err(_) => return Err(unknown("function language")),
+        };
+        let kind = match WireKind::try_from(kind) {
+            Ok(WireKind::Scalar) => FunctionKind::Scalar,
+            Ok(WireKind::Table) => FunctionKind::Table,
+            Ok(WireKind::Aggregate) => FunctionKind::Aggregate { can_retract: false },
+            Ok(WireKind::RetractingAggregate) => FunctionKind::Aggregate { can_retract: true },
+            Ok(WireKind::WholeGroupAggregate) => FunctionKind::WholeGroupAggregate,
+            Ok(WireKind::Unspecified) | Err(_) => return Err(unknown("kind of function")),
+        };
+        let artifacts = artifacts.iter().map(|uri| ArtifactRef::parse(uri)).collect::<Result<_>>()?;
+        let mut arguments: Vec<DataType> =
+            schema_from_wire(&types)?.fields().iter().map(|field| field.data_type().clone()).collect();
+        let result = required(arguments.pop(), "the result type of a function")?;
+        Ok(Self {
+            definition: FunctionDefinition { name, language, identifier, source, artifacts, executable },
+            signature: FunctionSignature { kind, arguments, result, is_deterministic },
+            version,
+        })
+    }
+}
+
+impl From<&CallSpec> for pb::Call {
+    fn from(CallSpec { input_columns, calls, skips_retractions }: &CallSpec) -> Self {
+        let calls = calls.iter().map(|FunctionCall { function, arguments, guard }| pb::FunctionCall {
+            function: function.0,
+            arguments: columns(arguments),
+            guard: guard.map(column),
+        });
+        Self { input_columns: columns(input_columns), calls: calls.collect(), skips_retractions: *skips_retractions }
+    }
+}
+
+impl From<pb::Call> for CallSpec {
+    fn from(pb::Call { input_columns, calls, skips_retractions }: pb::Call) -> Self {
+        let calls = calls.into_iter().map(|pb::FunctionCall { function, arguments, guard }| FunctionCall {
+            function: FunctionId(function),
+            arguments: indices(arguments),
+            guard: guard.map(|column| column as usize),
+        });
+        Self { input_columns: indices(input_columns), calls: calls.collect(), skips_retractions }
+    }
+}
