@@ -392,6 +392,7 @@ impl Job {
         let restore = self.completed.as_ref().map(|completed| Restore {
             directory: completed.directory.clone(),
             operators: completed.operators.clone(),
+            migrations: Default::default(),
         });
         Ok(Deployment {
             term: Term(1),

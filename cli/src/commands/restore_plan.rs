@@ -57,6 +57,9 @@ fn operators(plan: &RestorePlan) -> Option<String> {
     let rows = plan.operators.iter().map(|operator| {
         let (rows, size) = operator.tables.iter().fold((0, 0), |(r, b), table| (r + table.rows, b + table.bytes));
         let (start, subtasks) = match operator.start {
+            OperatorStart::Restored if !operator.migrations.is_empty() => {
+                ("migrated", arrow(operator.subtasks_before, operator.subtasks))
+            }
             OperatorStart::Restored => ("restored", arrow(operator.subtasks_before, operator.subtasks)),
             OperatorStart::Empty => ("empty", operator.subtasks.to_string()),
             OperatorStart::Stateless => ("stateless", operator.subtasks.to_string()),
@@ -64,6 +67,14 @@ fn operators(plan: &RestorePlan) -> Option<String> {
         vec![operator.uid.clone(), start.to_owned(), subtasks, count(rows), bytes(size), operator.name.clone()]
     });
     Some(output::table(&["uid", "starts", "subtasks", "rows", "size", "operator"], &[3, 4], rows))
+}
+
+fn migrations(plan: &RestorePlan) -> Option<String> {
+    let mut rows = Vec::new();
+    for operator in &plan.operators {
+        rows.extend(operator.migrations.iter().map(|change| vec![operator.uid.clone(), change.clone()]));
+    }
+    (!rows.is_empty()).then(|| output::table(&["uid", "migration"], &[], rows))
 }
 
 fn dropped(plan: &RestorePlan) -> Option<String> {

@@ -50,6 +50,7 @@ mod planner;
 
 pub use explain::with_current_parallelism;
 pub use optimize::Joins;
+pub use planner::limits::run as run_within_limits;
 pub use planner::{PlanContext, PlanStep, Planned, Presentation, TableUse, plan, plan_step};
 pub use settings::names as setting_names;
 pub use settings::{LEGACY_TYPES, RESTORE_PATHS, RestoreOptions, WORKING_DIRECTORY};

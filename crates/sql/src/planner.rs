@@ -6,7 +6,7 @@ mod describe;
 mod inherited;
 mod job_control;
 mod jobs;
-mod limits;
+pub(crate) mod limits;
 mod presentation;
 mod table_use;
 mod warnings;

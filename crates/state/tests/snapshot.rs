@@ -125,7 +125,7 @@ fn manifest(operators: Vec<OperatorSnapshot>, nonce: &str) -> Manifest {
         table_rows: Default::default(),
         table_operators: Vec::new(),
         operator_names: Default::default(),
-        lineage: Default::default(),
+        plan: None,
         operators,
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::graph::JobGraph;
 use crate::ids::{Attempt, ChainId, JobId, OperatorUid, SubtaskIndex, TaskManagerId, Term};
+use crate::migration::StateMigrations;
 use crate::snapshot::{OperatorSnapshot, SplitPosition};
 use crate::store::StoreAddress;
 
@@ -76,6 +77,8 @@ pub struct Restore {
     /// The state that each former subtask wrote for each operator. A subtask loads the blocks that overlap its key
     /// range.
     pub operators: Vec<OperatorSnapshot>,
+    /// The conversions of state that another version of the job wrote.
+    pub migrations: StateMigrations,
 }
 
 /// One channel of an exchange between two subtasks of an attempt.

@@ -160,6 +160,9 @@ pub struct OperatorPlan {
     pub subtasks: u32,
     /// Its state tables in the snapshot.
     pub tables: Vec<TablePlan>,
+    /// Descriptions of the migrations that the restore applies to the state.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub migrations: Vec<String>,
 }
 
 /// The initial state of an operator after a restore.

@@ -221,7 +221,7 @@ mod tests {
             table_rows: Default::default(),
             table_operators: Vec::new(),
             operator_names: Default::default(),
-            lineage: Default::default(),
+            plan: None,
             operators: vec![OperatorSnapshot { uid: "aa".to_owned(), ..OperatorSnapshot::default() }],
         }
     }

@@ -182,7 +182,7 @@ pub(crate) async fn planned(
         parallelism: manifest.parallelism,
         restored_from: restoring.restored_from.clone(),
         operators: manifest.operators,
-        lineage: manifest.lineage,
+        comparison: None,
         tables,
         names: restoring.names.clone(),
     };

@@ -84,7 +84,7 @@ pub(crate) fn manifest(cluster: ClusterId, job: &JobRecord, entry: &SnapshotEntr
             .iter()
             .filter_map(|operator| Some((operator.uid.clone()?, operator.name.clone())))
             .collect(),
-        lineage: job.graph.options.state_lineage.clone(),
+        plan: None,
         operators: contents.operators,
     }
 }

@@ -58,8 +58,9 @@ impl TryFrom<pb::SplitAssignment> for SplitAssignment {
 
 impl From<&Restore> for pb::Restore {
     fn from(restore: &Restore) -> Self {
-        let Restore { directory, operators } = restore;
-        Self { directory: directory.clone(), operators: operators.iter().map(Into::into).collect() }
+        let Restore { directory, operators, migrations } = restore;
+        let migrations = migrations.iter().map(|(uid, migration)| (uid.clone(), migration.into())).collect();
+        Self { directory: directory.clone(), operators: operators.iter().map(Into::into).collect(), migrations }
     }
 }
 
@@ -67,8 +68,9 @@ impl TryFrom<pb::Restore> for Restore {
     type Error = Error;
 
     fn try_from(restore: pb::Restore) -> Result<Self> {
-        let pb::Restore { directory, operators } = restore;
-        Ok(Self { directory, operators: all(operators)? })
+        let pb::Restore { directory, operators, migrations } = restore;
+        let migrations = migrations.into_iter().map(|(uid, migration)| (uid, migration.into())).collect();
+        Ok(Self { directory, operators: all(operators)?, migrations })
     }
 }
 
@@ -223,7 +225,11 @@ mod tests {
                 started_in: Some(Attempt(1)),
             }],
             splits: vec![SplitAssignment { uid: "u".into(), index: SubtaskIndex(0), position }],
-            restore: Some(Restore { directory: "d".into(), operators: vec![operator] }),
+            restore: Some(Restore {
+                directory: "d".into(),
+                operators: vec![operator],
+                migrations: [("u".into(), Default::default())].into(),
+            }),
             checkpoint_root: "r".into(),
             store_address: StoreAddress {
                 address: "s:1".into(),

@@ -75,7 +75,10 @@ impl Core {
         let point = self.start_of(&job);
         // A restart before the job's first own snapshot returns to these positions.
         let pins_start = point.is_none_or(|point| !point.own);
-        let restore = point.map(|point| Restore { directory: point.directory.clone(), operators });
+        let restore = point.map(|point| {
+            let migrations = if point.own { Default::default() } else { record.graph.options.state_migrations.clone() };
+            Restore { directory: point.directory.clone(), operators, migrations }
+        });
         match lay_out(&record, restore, point.is_some_and(|point| point.own)) {
             Ok(prepared) => {
                 let prepared = Box::new(prepared);

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::deployment::{Restore, SplitAssignment};
 use weir_types::ids::OperatorUid;
+use weir_types::migration::stored_uid;
 use weir_types::snapshot::SplitPosition;
 use weir_types::transaction::SinkTransaction;
 use weir_types::{Error, Result};
@@ -60,7 +61,8 @@ pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>, is_own: boo
             transactions = SinkTransaction::in_snapshot(&restore.operators);
         }
         // Drop state that matches no operator, which the user allowed when restoring the job.
-        let uids: BTreeSet<_> = job.graph.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
+        let uids = job.graph.operators.iter().filter_map(|operator| operator.uid.as_ref());
+        let uids: BTreeSet<_> = uids.filter_map(|uid| stored_uid(&restore.migrations, uid)).collect();
         restore.operators.retain(|part| uids.contains(&part.uid) || part.is_in_flight());
     }
     Ok(Prepared { splits, restore, transactions })

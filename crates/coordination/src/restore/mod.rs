@@ -1,8 +1,9 @@
 //! Plans the restore of a snapshot into a job before anything starts. One pure function produces the plan, which
 //! `--plan` shows and the restore follows.
 //!
-//! Invariants: state is matched by uid and by the ids, types and lineage of its columns, never by name. Each piece of
-//! state in the snapshot is assigned to an operator, is listed as dropped, or causes the restore to be rejected.
+//! Invariants: state is matched by the job's migrations, or else by uid and by the ids and types of its columns, never
+//! by name. Each piece of state in the snapshot is assigned to an operator, is listed as dropped, or causes the restore
+//! to be rejected.
 
 mod layout;
 mod sources;
@@ -10,11 +11,11 @@ mod tables;
 mod wanted;
 mod warnings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec};
 use weir_types::ids::{ClusterId, JobId, OperatorUid, Parallelism, SnapshotId};
-use weir_types::lineage::JobLineage;
+use weir_types::migration::{PlanComparison, StateMigrations, StateVerdict, stored_uid};
 use weir_types::restore::{
     ClaimMode, DroppedState, Lineage, OperatorPlan, OperatorStart, QuotaNeed, Rescale, RestorePlan, Slots, StateTable,
 };
@@ -55,8 +56,8 @@ pub struct SnapshotContents {
     pub operators: Vec<OperatorSnapshot>,
     /// The state tables of every operator.
     pub tables: BTreeMap<OperatorUid, Vec<StateTable>>,
-    /// The lineage of the state, if the snapshot records it.
-    pub lineage: JobLineage,
+    /// The comparison of the snapshot's plan with the new job, if the snapshot has a plan.
+    pub comparison: Option<PlanComparison>,
     /// The names of the original operators, where known.
     pub names: BTreeMap<OperatorUid, String>,
 }
@@ -115,7 +116,7 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
     let Terms { claim, allow_non_restored_state, refused: mut refusals, slots_free, quota } = terms;
     let chains = graph.chain_of_each();
     let subtasks = |operator: &Operator| chains.get(&operator.id).map_or(0, |(_, parallelism)| parallelism.get());
-    let plan = |operator| operator_plan(held, subtasks(operator), &tables, &graph.options.state_lineage, operator);
+    let plan = |operator| operator_plan(held, subtasks(operator), &tables, &graph.options.state_migrations, operator);
     let operators: Vec<OperatorPlan> = graph.operators.iter().filter_map(plan).collect();
     let dropped = dropped(held, graph);
     if !dropped.is_empty() && !allow_non_restored_state {
@@ -175,11 +176,12 @@ fn operator_plan(
     held: &SnapshotContents,
     subtasks: u32,
     tables: &BTreeMap<OperatorUid, Vec<StateTable>>,
-    lineage: &JobLineage,
+    migrations: &StateMigrations,
     operator: &Operator,
 ) -> Option<OperatorPlan> {
     let uid = operator.uid.clone()?;
-    let parts: Vec<&OperatorSnapshot> = held.operators.iter().filter(|part| part.uid == uid).collect();
+    let stored = stored_uid(migrations, &uid);
+    let parts: Vec<&OperatorSnapshot> = held.operators.iter().filter(|part| Some(&part.uid) == stored).collect();
     let start = match &operator.spec {
         OperatorSpec::Sink(_) => OperatorStart::Stateless,
         _ if parts.is_empty() => OperatorStart::Empty,
@@ -188,20 +190,28 @@ fn operator_plan(
     let subtasks_before =
         if start == OperatorStart::Restored { u32::try_from(parts.len()).unwrap_or(u32::MAX) } else { 0 };
     let none = Vec::new();
-    let old = held.tables.get(&uid).unwrap_or(&none);
+    // A migration produces exactly the tables that the operator needs, so there is nothing to compare.
+    let is_converted = migrations.get(&uid).is_some_and(|migration| !migration.tables.is_empty());
+    let old = if is_converted { &none } else { stored.and_then(|uid| held.tables.get(uid)).unwrap_or(&none) };
     let new = tables.get(&uid).unwrap_or(&none);
-    let replaced = tables::replaced_columns(held.lineage.get(&uid), lineage.get(&uid));
+    let compared = held.comparison.as_ref().and_then(|comparison| comparison.operator(&uid));
+    let replaced = compared.map_or(&[][..], |compared| &compared.replaced_columns);
+    let migrations = match compared.map(|compared| &compared.state) {
+        Some(StateVerdict::Migrated { changes }) => changes.clone(),
+        _ => Vec::new(),
+    };
     let tables =
-        if start == OperatorStart::Restored { tables::compare(&parts, old, new, &replaced) } else { Vec::new() };
-    Some(OperatorPlan { uid, name: operator.name.clone(), start, subtasks_before, subtasks, tables })
+        if start == OperatorStart::Restored { tables::compare(&parts, old, new, replaced) } else { Vec::new() };
+    Some(OperatorPlan { uid, name: operator.name.clone(), start, subtasks_before, subtasks, tables, migrations })
 }
 
 /// Returns the state and positions whose uids are not in the job. A sink's prepared transactions do not count as state,
 /// because the job that wrote them commits or aborts them.
 fn dropped(held: &SnapshotContents, graph: &JobGraph) -> Vec<DroppedState> {
-    let known = |uid: &OperatorUid| graph.operators.iter().any(|operator| operator.uid.as_ref() == Some(uid));
+    let uids = graph.operators.iter().filter_map(|operator| operator.uid.as_ref());
+    let known: BTreeSet<_> = uids.filter_map(|uid| stored_uid(&graph.options.state_migrations, uid)).collect();
     let mut dropped: BTreeMap<&OperatorUid, DroppedState> = BTreeMap::new();
-    let parts = held.operators.iter().filter(|part| !known(&part.uid) && !part.is_in_flight());
+    let parts = held.operators.iter().filter(|part| !known.contains(&part.uid) && !part.is_in_flight());
     for part in parts.filter(|part| !part.files.is_empty() || !part.splits.is_empty()) {
         let state = dropped.entry(&part.uid).or_insert_with(|| DroppedState {
             uid: part.uid.clone(),
@@ -236,7 +246,10 @@ fn not_restored(held: &SnapshotContents, dropped: &[DroppedState], operators: &[
         format!("snapshot {} holds state that matches no operator of the script", held.snapshot),
     )
     .with_detail(format!("unmatched state: {}; the script's operators: {}", lost.join(", "), takers.join(", ")))
-    .with_hint("Use the script that produced the snapshot, or drop that state with --allow-non-restored-state.")
+    .with_hint(
+        "Use the script that produced the snapshot, or drop that state with --allow-non-restored-state. To rebuild \
+         the state instead, restore the old script and run `weir update`.",
+    )
 }
 
 /// Returns an error if the restore would exceed a quota immediately. The first checkpoint's quota is checked when it is

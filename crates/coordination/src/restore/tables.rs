@@ -1,6 +1,5 @@
 //! Checks that the state tables in a snapshot are compatible with those that an operator keeps.
 
-use weir_types::lineage::{StateLineage, positional_column_id};
 use weir_types::restore::{ColumnChange, OperatorPlan, StateColumn, StateTable, TablePlan};
 use weir_types::snapshot::{OperatorSnapshot, StateFile};
 use weir_types::{Code, Error};
@@ -36,13 +35,6 @@ pub(super) fn compare(
         }
     }
     plans
-}
-
-/// Returns the ids of the columns whose lineage is known and has changed.
-pub(super) fn replaced_columns(held: Option<&StateLineage>, wanted: Option<&StateLineage>) -> Vec<String> {
-    let (Some(held), Some(wanted)) = (held, wanted) else { return Vec::new() };
-    let pairs = held.columns.iter().zip(&wanted.columns).enumerate();
-    pairs.filter(|(_, (old, new))| old != new).map(|(position, _)| positional_column_id(position)).collect()
 }
 
 /// Returns the number of rows in a file, not counting tombstones.
@@ -109,7 +101,8 @@ pub(super) fn refusal(held: &SnapshotContents, operator: &OperatorPlan) -> Optio
         .with_hint(
             "Pass the same columns through this operator as the old script did, or run the script without a \
              snapshot. A JOIN or GROUP BY can also start empty: rename its state with \
-             SELECT /*+ STATE_UID('name') */ and restore with --allow-non-restored-state.",
+             SELECT /*+ STATE_UID('name') */ and restore with --allow-non-restored-state. To rebuild the state \
+             instead, restore the old script and run `weir update`.",
         ),
     )
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use weir_types::graph::{Edge, Exchange, JobGraph, JobOptions, Operator, OperatorSpec, Output, SinkSpec, SourceSpec};
 use weir_types::ids::{ChainId, ClusterId, GroupName, JobId, OperatorId, Parallelism, SnapshotId};
-use weir_types::lineage::StateLineage;
+use weir_types::migration::{OperatorComparison, StateMigration};
 use weir_types::quota::{QuotaDimension, QuotaLevel};
 use weir_types::restore::{ColumnChange, SplitFate, StateColumn};
 use weir_types::snapshot::{SplitPosition, StateFile};
@@ -75,7 +75,7 @@ fn held() -> SnapshotContents {
             part("win", Some("groups"), &[]),
         ],
         tables: BTreeMap::from([("win".to_owned(), table(&COUNTS))]),
-        lineage: BTreeMap::new(),
+        comparison: None,
         names: BTreeMap::from([("win".to_owned(), "Window".to_owned())]),
     }
 }
@@ -492,44 +492,57 @@ fn plans_are_read_back_from_json_as_they_were() {
     assert_eq!(serde_json::from_str::<RestorePlan>(&text).unwrap(), plan);
 }
 
-fn lineage(uid: &str, column: &str, filter: &str) -> JobLineage {
-    let filters = BTreeMap::from([(filter.to_owned(), filter.to_owned())]);
-    BTreeMap::from([(uid.to_owned(), StateLineage { columns: vec![column.to_owned()], filters })])
+fn rebuilt(uid: &str, replaced_columns: Vec<String>) -> Option<PlanComparison> {
+    let operator = OperatorComparison {
+        uid: uid.to_owned(),
+        name: "Window".to_owned(),
+        from: None,
+        state: StateVerdict::Rebuilt { reason: "the condition k > 5 was added".to_owned() },
+        changed_results: None,
+        migration: None,
+        replaced_columns,
+    };
+    Some(PlanComparison { operators: vec![operator] })
 }
 
 #[test]
-fn a_column_of_another_lineage_is_not_a_rename() {
+fn a_replaced_column_is_not_a_rename() {
     let tables = |name| BTreeMap::from([("win".to_owned(), table(&[("value0", name, "STRING")]))]);
-    let held = SnapshotContents { tables: tables("a"), lineage: lineage("win", "t.a", "k > 0"), ..held() };
     let renamed = ColumnChange::Renamed { from: "a".to_owned(), to: "b".to_owned() };
     let replaced = ColumnChange::Replaced { from: "a".to_owned(), to: "b".to_owned() };
-    for (origin, change, refusals) in [("t.a", renamed, 0), ("t.b", replaced, 1)] {
-        let mut graph = graph("src", "win", 2);
-        graph.options.state_lineage = lineage("win", origin, "k > 0");
+    for (columns, change, refusals) in [(Vec::new(), renamed, 0), (vec!["value0".to_owned()], replaced, 1)] {
+        let held = SnapshotContents { tables: tables("a"), comparison: rebuilt("win", columns), ..held() };
+        let graph = graph("src", "win", 2);
         let plan = plan(&held, Wanted { tables: tables("b"), ..wanted(&graph) }, Terms::default()).plan;
         assert_eq!(plan.operators[1].tables[0].changes, [change]);
-        assert_eq!((plan.refusals.len(), plan.warnings.len()), (refusals, 0));
+        assert_eq!(plan.refusals.len(), refusals);
     }
 }
 
 #[test]
+fn state_that_another_uid_takes_over_is_not_dropped() {
+    let mut graph = graph("src", "new", 2);
+    let migration = StateMigration { from: Some("win".to_owned()), tables: vec![Default::default()] };
+    graph.options.state_migrations.insert("new".to_owned(), migration);
+    let plan = plan(&held(), wanted(&graph), Terms::default()).plan;
+    assert_eq!((plan.operators[1].start, plan.dropped.len(), plan.refusals.len()), (OperatorStart::Restored, 0, 0));
+}
+
+#[test]
 fn changed_filters_and_new_operators_after_resumed_sources_give_warnings() {
-    let held = SnapshotContents { lineage: lineage("win", "t.a", "k > 0"), ..held() };
     let warnings = |source, window| {
-        let mut graph = graph(source, window, 2);
-        graph.options.state_lineage = lineage(window, "t.a", "k > 5");
-        plan(&held, wanted(&graph), Terms::default()).plan.warnings
+        let held = SnapshotContents { comparison: rebuilt(window, Vec::new()), ..held() };
+        plan(&held, wanted(&graph(source, window, 2)), Terms::default()).plan.warnings
     };
     assert_eq!(
         warnings("src", "win"),
-        [
-            "the new condition k > 5 is not applied to the state of Window, so results can include rows that fail it",
-            "the state of Window lacks the rows that the former condition k > 0 rejected",
-        ]
+        ["Window keeps the state of the old query, although the condition k > 5 was added; `weir update` rebuilds \
+          such state"]
     );
     assert_eq!(
         warnings("src", "new"),
-        ["Window starts with empty state, so its results omit the rows that were read before the snapshot"]
+        ["Window starts with empty state, so its results omit the rows that were read before the snapshot; `weir \
+          update` rebuilds such state"]
     );
     assert_eq!(warnings("other", "new"), [""; 0]);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use weir_types::graph::{JobGraph, Operator, OperatorSpec};
 use weir_types::ids::OperatorId;
-use weir_types::lineage::StateLineage;
+use weir_types::migration::{OperatorComparison, StateVerdict};
 use weir_types::restore::{ColumnChange, OperatorPlan, OperatorStart};
 
 use super::SnapshotContents;
@@ -21,36 +21,44 @@ pub(super) fn of_job(held: &SnapshotContents, graph: &JobGraph, plans: &[Operato
             resumed.insert(operator.id);
         }
         let Some(plan) = plan else { continue };
-        let Some(new) = graph.options.state_lineage.get(&plan.uid) else { continue };
-        match (held.lineage.get(&plan.uid), plan.start) {
-            (Some(old), _) => warnings.extend(changed_filters(plan, old, new)),
-            (None, OperatorStart::Restored) => warnings.extend(unverified_renames(operator, plan)),
-            (None, _) if has_resumed_input && !held.names.contains_key(&plan.uid) => warnings.push(format!(
-                "{} starts with empty state, so its results omit the rows that were read before the snapshot",
-                plan.name
-            )),
-            (None, _) => {}
+        if matches!(operator.spec, OperatorSpec::Source(_) | OperatorSpec::Sink(_)) {
+            continue;
+        }
+        match held.comparison.as_ref().and_then(|comparison| comparison.operator(&plan.uid)) {
+            Some(compared) if has_resumed_input => warnings.extend(of_compared(compared, plan)),
+            None if plan.start == OperatorStart::Restored => warnings.extend(unverified_renames(operator, plan)),
+            None if has_resumed_input && !held.names.contains_key(&plan.uid) => warnings.push(empty_state(plan)),
+            _ => {}
         }
     }
     warnings
 }
 
-fn changed_filters(plan: &OperatorPlan, old: &StateLineage, new: &StateLineage) -> Vec<String> {
+fn of_compared(compared: &OperatorComparison, plan: &OperatorPlan) -> Option<String> {
     let name = &plan.name;
-    let has_rows = plan.tables.iter().any(|table| table.rows > 0);
-    let added = new.filters.iter().filter(|(id, _)| has_rows && !old.filters.contains_key(*id));
-    let added = added.map(|(_, sql)| {
-        format!(
-            "the new condition {sql} is not applied to the state of {name}, so results can include rows that fail it"
-        )
-    });
-    let removed = old.filters.iter().filter(|(id, _)| !new.filters.contains_key(*id));
-    let removed =
-        removed.map(|(_, sql)| format!("the state of {name} lacks the rows that the former condition {sql} rejected"));
-    added.chain(removed).collect()
+    let is_compatible = plan.tables.iter().flat_map(|table| &table.changes).all(ColumnChange::is_compatible);
+    match &compared.state {
+        StateVerdict::Rebuilt { .. } if plan.start == OperatorStart::Empty => Some(empty_state(plan)),
+        StateVerdict::Rebuilt { reason } => is_compatible.then(|| {
+            format!("{name} keeps the state of the old query, although {reason}; `weir update` rebuilds such state")
+        }),
+        StateVerdict::Kept | StateVerdict::Migrated { .. } => compared.changed_results.as_ref().map(|reason| {
+            format!(
+                "{name} does not correct its earlier results, although {reason}; `weir update` corrects updating sinks"
+            )
+        }),
+    }
 }
 
-/// Without lineage in the snapshot, a renamed column of a stored row cannot be distinguished from a replaced one.
+fn empty_state(plan: &OperatorPlan) -> String {
+    format!(
+        "{} starts with empty state, so its results omit the rows that were read before the snapshot; `weir update` \
+         rebuilds such state",
+        plan.name
+    )
+}
+
+/// Without a plan in the snapshot, a renamed column of a stored row cannot be distinguished from a replaced one.
 fn unverified_renames(operator: &Operator, plan: &OperatorPlan) -> Vec<String> {
     if !matches!(operator.spec, OperatorSpec::Rank(_) | OperatorSpec::Over(_) | OperatorSpec::Pattern(_)) {
         return Vec::new();

@@ -11,6 +11,7 @@ pub mod late;
 pub(crate) mod load;
 pub mod memory;
 pub mod metrics;
+mod migration;
 mod overtaking;
 pub mod plan;
 pub mod source_reader;

@@ -83,7 +83,7 @@ pub(crate) fn write(directory: &Path, id: &str, state: &State, subtasks: u32, re
         table_rows: Default::default(),
         table_operators: Vec::new(),
         operator_names: Default::default(),
-        lineage: Default::default(),
+        plan: None,
         operators,
     };
     publish_manifest(&store, &manifest).unwrap();

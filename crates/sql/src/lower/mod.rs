@@ -7,7 +7,6 @@ mod correlate;
 mod group;
 mod join;
 mod late;
-mod lineage;
 mod lowering;
 mod newest;
 mod node;
@@ -30,7 +29,6 @@ use weir_types::Result;
 use weir_types::changelog::Takes;
 use weir_types::graph::WindowSpec;
 use weir_types::ids::OperatorUid;
-use weir_types::lineage::JobLineage;
 
 use crate::relations::deduplicated::as_append_only;
 use crate::relations::{Column, Kind, Rel, Table, column};
@@ -61,15 +59,14 @@ impl<'a> Lowering<'a> {
         Ok(())
     }
 
-    /// Returns the nodes, the uids of operators that differ from an earlier one only in their filters, and the lineage
-    /// of the state. Unless `as_they_come` is set, changes are reordered by the sink's primary key where necessary.
+    /// Returns the nodes, and the uids of operators that differ from an earlier one only in their filters.
+    /// Unless `as_they_come` is set, changes are reordered by the sink's primary key where necessary.
     ///
     /// # Errors
     /// `UNSUPPORTED` if a sink's rows would have to be stored in state but cannot be.
-    pub(crate) fn finish(mut self, as_they_come: bool) -> Result<(Vec<Node>, Vec<OperatorUid>, JobLineage)> {
+    pub(crate) fn finish(mut self, as_they_come: bool) -> Result<(Vec<Node>, Vec<OperatorUid>)> {
         let mut nodes = self.nodes;
         prune::prune(&mut nodes);
-        let lineage = lineage::of_nodes(&nodes)?;
         if self.uids.is_batch {
             nodes = changelog::with_final_rows(nodes, &mut self.uids)?;
         }
@@ -81,7 +78,7 @@ impl<'a> Lowering<'a> {
             let hidden = changelog::add_identity_columns(&mut nodes, client)?;
             nodes[client].columns.extend(hidden);
         }
-        Ok((nodes, self.uids.by_order(), lineage))
+        Ok((nodes, self.uids.by_order()))
     }
 
     /// Returns the state TTLs that hints set, by operator uid.

@@ -132,8 +132,7 @@ impl Planner<'_> {
         check_length("job name", &name, NAME_BYTES_MAX)?;
         let mut options = JobOptions { state_ttls: lowering.state_ttls(), ..settings.options.clone() };
         options.set_table_rows(&self.context.sizes);
-        let (mut nodes, by_order, lineage) = lowering.finish(settings.as_they_come)?;
-        options.state_lineage = lineage;
+        let (mut nodes, by_order) = lowering.finish(settings.as_they_come)?;
         let read =
             nodes.iter().filter_map(|node| if let NodeKind::Source(table) = &node.kind { Some(table) } else { None });
         options.source_idle_timeout_ms = common_idle_timeout_ms(read, options.source_idle_timeout_ms)?;

@@ -11,8 +11,12 @@ const STACK_BYTES: usize = 64 << 20;
 /// The maximum total size of the expressions, columns and strings that planning one script builds, including copies.
 const PLAN_BYTES_MAX: usize = 256 << 20;
 
-/// Runs `plan` until it returns, exceeds a limit or is cancelled.
-pub(super) fn run<T: Send>(cancellation: &Cancellation, plan: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+/// Runs `plan` until it returns, exceeds a limit or is cancelled. The thread's stack suffices for any expression
+/// of a job.
+///
+/// # Errors
+/// The error of `plan`, or the reason for its interruption.
+pub fn run<T: Send>(cancellation: &Cancellation, plan: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let failed = |what: &str| Error::internal(format!("the planner {what}"));
     // The other half of the stack is for libraries, which recurse without checks.
     let budget = Budget { bytes: PLAN_BYTES_MAX, stack_bytes: STACK_BYTES / 2, cancellation: cancellation.clone() };

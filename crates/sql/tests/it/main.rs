@@ -13,7 +13,6 @@ mod joins;
 #[cfg(test)]
 mod limits;
 #[cfg(test)]
-mod lineage;
 #[cfg(test)]
 mod pinned_uids;
 #[cfg(test)]

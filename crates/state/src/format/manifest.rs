@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_types::graph::TableRows;
 use weir_types::ids::{BarrierId, ClusterId, JobId, Nonce, OperatorUid, Parallelism, SnapshotId};
-use weir_types::lineage::JobLineage;
 use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, StateFile};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
@@ -75,9 +74,9 @@ pub struct Manifest {
     /// The display names of the operators. Earlier releases did not record them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub operator_names: BTreeMap<OperatorUid, String>,
-    /// The lineage of the job's state. Earlier releases did not record it.
-    #[serde(default, skip_serializing_if = "JobLineage::is_empty")]
-    pub lineage: JobLineage,
+    /// The encoded job graph in Base64, with secrets masked. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
     /// Each subtask's part of each operator that has state, source positions or prepared output.
     pub operators: Vec<OperatorSnapshot>,
 }

@@ -8,8 +8,8 @@ use arrow::datatypes::{DataType, Field, FieldRef, Schema, TimeUnit};
 use weir_functions::user::aggregate_state_fields;
 use weir_types::Result;
 use weir_types::graph::{
-    AggregateFunction, AggregateSpec, Frame, GroupAggregateSpec, JobGraph, JoinSpec, OperatorSpec, OverMode, OverSpec,
-    RankSpec, WindowAggregateSpec, WindowSpec,
+    AggregateFunction, AggregateSpec, Frame, GroupAggregateSpec, JobGraph, JoinSpec, Operator, OperatorSpec, OverMode,
+    OverSpec, RankSpec, WindowAggregateSpec, WindowSpec,
 };
 use weir_types::ids::OperatorUid;
 use weir_types::restore::{StateColumn, StateTable};
@@ -26,6 +26,8 @@ use crate::tables::rows::RowFields;
 pub const GROUPS: &str = "groups";
 /// The name of a window aggregate's table for rows that were late for some of their windows, but not all.
 pub const LATE: &str = "late";
+/// The id of the column that numbers the rows of a key in order of arrival.
+pub const NUMBER: &str = "number";
 /// The maximum number of FILTER conditions on one DISTINCT column that share a table.
 const FILTERS_PER_SET: usize = 64;
 
@@ -61,32 +63,32 @@ pub fn held_tables(
 pub fn kept_tables(graph: &JobGraph, describe: &dyn Fn(&DataType) -> String) -> BTreeMap<OperatorUid, Vec<StateTable>> {
     let mut tables = BTreeMap::new();
     for operator in &graph.operators {
-        let (Some(uid), Some(input)) = (&operator.uid, graph.input_schema(operator.id, 0)) else { continue };
-        let kept = match &operator.spec {
-            OperatorSpec::WindowAggregate(spec) => window_tables(spec, input, &operator.schema),
-            OperatorSpec::GroupAggregate(spec) => group_tables(spec, input, &operator.schema),
-            OperatorSpec::Rank(spec) => rank_tables(spec, input),
-            OperatorSpec::Over(spec) => over_tables(spec, input, &operator.schema),
-            OperatorSpec::Pattern(spec) => {
-                vec![("rows".to_owned(), RowFields::new(&spec.keys, input, true).schema())]
-            }
-            OperatorSpec::Join(spec) => match graph.input_schema(operator.id, 1) {
-                Some(right) => join_tables(spec, [input, right]),
-                None => continue,
-            },
-            OperatorSpec::Source(_)
-            | OperatorSpec::Calc(_)
-            | OperatorSpec::LocalAggregate(_)
-            | OperatorSpec::LookupJoin(_)
-            | OperatorSpec::Unnest(_)
-            | OperatorSpec::Call(_)
-            | OperatorSpec::Sink(_) => continue,
-        };
+        let (Some(uid), Some(kept)) = (&operator.uid, operator_tables(graph, operator)) else { continue };
         let kept = kept.into_iter();
         let kept = kept.map(|(table, schema)| StateTable { table, columns: state_columns(&schema, describe) });
         tables.insert(uid.clone(), kept.collect());
     }
     tables
+}
+
+/// Returns the names and schemas of an operator's state tables, or `None` if it has no keyed state.
+pub fn operator_tables(graph: &JobGraph, operator: &Operator) -> Option<Vec<(String, Schema)>> {
+    let input = graph.input_schema(operator.id, 0)?;
+    Some(match &operator.spec {
+        OperatorSpec::WindowAggregate(spec) => window_tables(spec, input, &operator.schema),
+        OperatorSpec::GroupAggregate(spec) => group_tables(spec, input, &operator.schema),
+        OperatorSpec::Rank(spec) => rank_tables(spec, input),
+        OperatorSpec::Over(spec) => over_tables(spec, input, &operator.schema),
+        OperatorSpec::Pattern(spec) => vec![("rows".to_owned(), RowFields::new(&spec.keys, input, true).schema())],
+        OperatorSpec::Join(spec) => join_tables(spec, [input, graph.input_schema(operator.id, 1)?]),
+        OperatorSpec::Source(_)
+        | OperatorSpec::Calc(_)
+        | OperatorSpec::LocalAggregate(_)
+        | OperatorSpec::LookupJoin(_)
+        | OperatorSpec::Unnest(_)
+        | OperatorSpec::Call(_)
+        | OperatorSpec::Sink(_) => return None,
+    })
 }
 
 /// Returns the state tables of a window aggregate with these input and output schemas. Columns take their names from
@@ -148,7 +150,7 @@ pub fn group_tables(spec: &GroupAggregateSpec, input: &Schema, output: &Schema) 
         let (name, own) = if *retracting {
             let value = state_field("value", Role::MapKey, "", kind, false);
             let count = |filter| state_field(&format!("count{filter}"), Role::Value, "", DataType::Int64, false);
-            (format!("values{index}"), std::iter::once(value).chain((0..filters).map(count)).collect::<Vec<_>>())
+            (format!("values{index}"), std::iter::once(value).chain((0..filters.len()).map(count)).collect::<Vec<_>>())
         } else {
             (format!("distinct{index}"), distinct_fields(kind).into())
         };
@@ -157,7 +159,7 @@ pub fn group_tables(spec: &GroupAggregateSpec, input: &Schema, output: &Schema) 
     for (index, call) in aggregates.iter().enumerate().filter(|(_, call)| is_list(call.function, Some(*retracting))) {
         let kind = call.argument.map_or(DataType::Null, |argument| type_of(input, argument));
         let own = [
-            state_field("number", Role::MapKey, "", DataType::Int64, false),
+            state_field(NUMBER, Role::MapKey, "", DataType::Int64, false),
             state_field("value", Role::Value, "", kind, true),
         ];
         let fields = leading.iter().cloned().chain(own).collect::<Vec<_>>();
@@ -334,9 +336,9 @@ fn is_list(function: AggregateFunction, retracting: Option<bool>) -> bool {
     }
 }
 
-/// Returns the argument column and the number of filters of each table of distinct values. MIN and MAX are unaffected
+/// Returns the argument column and the filter columns of each table of distinct values. MIN and MAX are unaffected
 /// by duplicates, so they need such a table only with retractions.
-fn value_sets(calls: &[AggregateSpec], retracting: bool) -> Vec<(usize, usize)> {
+pub fn value_sets(calls: &[AggregateSpec], retracting: bool) -> Vec<(usize, Vec<Option<usize>>)> {
     let mut sets: Vec<(usize, Vec<Option<usize>>)> = Vec::new();
     for call in calls {
         let extreme = matches!(call.function, AggregateFunction::Min | AggregateFunction::Max);
@@ -351,7 +353,7 @@ fn value_sets(calls: &[AggregateSpec], retracting: bool) -> Vec<(usize, usize)> 
             None => sets.push((argument, vec![call.filter])),
         }
     }
-    sets.into_iter().map(|(argument, filters)| (argument, filters.len())).collect()
+    sets
 }
 
 /// Returns the columns of a table, except the key hash and optional columns.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::function::JobFunctions;
 use crate::ids::{OperatorUid, Parallelism};
 use crate::job::JobState;
-use crate::lineage::JobLineage;
+use crate::migration::StateMigrations;
 use crate::restart::RestartStrategy;
 
 /// The maximum number of checkpoints that a job can retain. Each needs an entry in the replicated state and pins in the
@@ -82,9 +82,9 @@ pub struct JobOptions {
     pub state_ttl_ms: u64,
     /// Per-operator TTLs from hints, keyed by uid, or by [`join_side`] for a join input.
     pub state_ttls: BTreeMap<OperatorUid, u64>,
-    /// The lineage of the job's state, which the planner records. It is empty in jobs of earlier releases.
+    /// The migrations that apply whenever the job starts from the snapshot of another job.
     #[serde(skip)]
-    pub state_lineage: JobLineage,
+    pub state_migrations: StateMigrations,
     /// The user-defined functions that the job calls.
     #[serde(skip)]
     pub functions: JobFunctions,
@@ -150,7 +150,7 @@ impl Default for JobOptions {
             source_idle_timeout_ms: 0,
             state_ttl_ms: 0,
             state_ttls: BTreeMap::new(),
-            state_lineage: JobLineage::new(),
+            state_migrations: StateMigrations::new(),
             functions: JobFunctions::new(),
             other: BTreeMap::new(),
         }

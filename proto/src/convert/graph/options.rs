@@ -3,7 +3,7 @@
 use weir_types::function::FunctionId;
 use weir_types::graph::{CheckpointRetention, JobOptions};
 use weir_types::ids::Parallelism;
-use weir_types::lineage::StateLineage;
+use weir_types::migration::{StateMigration, TableMigration};
 use weir_types::{Error, Result};
 
 use super::restart;
@@ -27,7 +27,7 @@ impl From<&JobOptions> for pb::JobOptions {
             source_idle_timeout_ms,
             state_ttl_ms,
             state_ttls,
-            state_lineage,
+            state_migrations,
             functions,
             other,
         } = options;
@@ -50,7 +50,7 @@ impl From<&JobOptions> for pb::JobOptions {
             full_checkpoints: !checkpoints_incremental,
             state_ttl_ms: *state_ttl_ms,
             functions: functions.iter().map(|(id, function)| (id.0, function.into())).collect(),
-            state_lineage: state_lineage.iter().map(|(uid, lineage)| (uid.clone(), lineage.into())).collect(),
+            state_migrations: state_migrations.iter().map(|(uid, migration)| (uid.clone(), migration.into())).collect(),
             state_ttls: state_ttls.clone().into_iter().collect(),
         }
     }
@@ -79,7 +79,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             restart,
             state_ttl_ms,
             state_ttls,
-            state_lineage,
+            state_migrations,
             functions,
         } = options;
         let checkpoint_retention = pb::CheckpointRetention::try_from(checkpoint_retention)
@@ -105,21 +105,35 @@ impl TryFrom<pb::JobOptions> for JobOptions {
                 .into_iter()
                 .map(|(id, function)| Ok((FunctionId(id), function.try_into()?)))
                 .collect::<Result<_>>()?,
-            state_lineage: state_lineage.into_iter().map(|(uid, lineage)| (uid, lineage.into())).collect(),
+            state_migrations: state_migrations.into_iter().map(|(uid, migration)| (uid, migration.into())).collect(),
             state_ttls: state_ttls.into_iter().collect(),
         })
     }
 }
 
-impl From<&StateLineage> for pb::StateLineage {
-    fn from(StateLineage { columns, filters }: &StateLineage) -> Self {
-        Self { columns: columns.clone(), filters: filters.clone() }
+impl From<&StateMigration> for pb::StateMigration {
+    fn from(StateMigration { from, tables }: &StateMigration) -> Self {
+        let table = |TableMigration { from, to, columns, filters, seen_bits }| pb::TableMigration {
+            from,
+            to,
+            columns,
+            filters: filters.iter().map(Into::into).collect(),
+            seen_bits,
+        };
+        Self { from: from.clone(), tables: tables.iter().cloned().map(table).collect() }
     }
 }
 
-impl From<pb::StateLineage> for StateLineage {
-    fn from(pb::StateLineage { columns, filters }: pb::StateLineage) -> Self {
-        Self { columns, filters }
+impl From<pb::StateMigration> for StateMigration {
+    fn from(pb::StateMigration { from, tables }: pb::StateMigration) -> Self {
+        let table = |pb::TableMigration { from, to, columns, filters, seen_bits }| TableMigration {
+            from,
+            to,
+            columns,
+            filters: filters.into_iter().map(Into::into).collect(),
+            seen_bits,
+        };
+        Self { from, tables: tables.into_iter().map(table).collect() }
     }
 }
 

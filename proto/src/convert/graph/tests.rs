@@ -102,11 +102,17 @@ fn graph() -> JobGraph {
             restart: RestartStrategy::FailureRate { failures_max: 3, interval_ms: 2, delay_ms: 1 },
             state_ttl_ms: 5,
             functions: BTreeMap::new(),
-            state_lineage: BTreeMap::from([(
+            state_migrations: BTreeMap::from([(
                 "y".to_owned(),
-                weir_types::lineage::StateLineage {
-                    columns: vec!["c".to_owned()],
-                    filters: BTreeMap::from([("f".to_owned(), "k > 1".to_owned())]),
+                weir_types::migration::StateMigration {
+                    from: Some("x".to_owned()),
+                    tables: vec![weir_types::migration::TableMigration {
+                        from: "left".to_owned(),
+                        to: "right".to_owned(),
+                        columns: BTreeMap::from([("a".to_owned(), "b".to_owned())]),
+                        filters: vec![expr("k > 1")],
+                        seen_bits: vec![1, 0],
+                    }],
                 },
             )]),
             state_ttls: BTreeMap::from([("y".to_owned(), 7)]),

@@ -5,9 +5,11 @@
 //! (`ORDER BY` event time or processing time `DESC`).
 
 use std::cmp::Ordering;
+use std::collections::HashMap;
 
-use arrow::array::{RecordBatch, UInt32Array};
+use arrow::array::{AsArray, RecordBatch, UInt32Array};
 use arrow::buffer::ScalarBuffer;
+use arrow::datatypes::Int64Type;
 use arrow_schema::SchemaRef;
 use weir_state::expiry::{Expiry, written_field};
 use weir_state::frozen::{key_column, removed, word_column};
@@ -15,8 +17,9 @@ use weir_state::key_hash::hash_values;
 use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
 use weir_state::rows::{PackedRows, packed_column};
+use weir_state::schema::NUMBER;
 use weir_state::values::Values;
-use weir_state::{FrozenTable, RestoredRows, Since};
+use weir_state::{FrozenTable, Horizon, RestoredRows, Since, columns};
 use weir_types::graph::{Output, RankSpec};
 use weir_types::key_range::KeyRange;
 use weir_types::{Code, Error, Result};
@@ -49,6 +52,8 @@ pub struct Deduplicate {
     clock: Clock,
     /// Present if rows have a state TTL.
     expiry: Option<Expiry>,
+    /// While the state of a Top-N is restored: the sequence number of the stored row of each incomplete key.
+    restored_numbers: HashMap<u32, i64>,
 }
 
 /// The current winner of a key.
@@ -92,7 +97,41 @@ impl Deduplicate {
             slots: Vec::new(),
             clock: ttl.clock.clone(),
             expiry: ttl.expiry()?,
+            restored_numbers: HashMap::new(),
         })
+    }
+
+    /// Restores the first row of each key from the state of a Top-N, whose sequence numbers are in `number_column`.
+    fn restore_top_rows(&mut self, mut state: RestoredRows, number_column: usize) -> Result<()> {
+        let numbers = state.rows.remove_column(number_column);
+        let numbers =
+            numbers.as_primitive_opt::<Int64Type>().ok_or_else(|| Error::internal("numbers are not integers"))?;
+        check_rows(&state, &self.plan.state_tables())?;
+        let input = restored(&self.plan, &state.rows, 1 + self.plan.keys.len())?;
+        let written = written_ms(&state.rows)?;
+        let now_ms = self.now_ms();
+        let all: Vec<u32> = (0..input.rows as u32).collect();
+        self.keys.lookup_or_insert(&input.hashes, &input.keys, &all, &mut self.slots)?;
+        for (row, &key) in self.slots.iter().enumerate() {
+            let number = numbers.value(row);
+            if let Some(stored) = self.restored_numbers.get(&key) {
+                let fresh = (input.leads[row], || View::Fresh(&input.values, row));
+                let kept = (self.plan.order.lead(self.rows.get(key)), || View::Kept(self.rows.get(key)));
+                let by_age = if self.newest { stored.cmp(&number) } else { number.cmp(stored) };
+                if self.plan.order.compare(fresh, kept).then(by_age).is_ge() {
+                    continue;
+                }
+            }
+            self.restored_numbers.insert(key, number);
+            self.rows.put(key, &input.values, row)?;
+            if let Some(expiry) = &mut self.expiry {
+                expiry.touch(&[key], written.as_ref().map_or(now_ms, |written| written[row]));
+            }
+        }
+        if state.completes.is_some() {
+            self.restored_numbers.clear();
+        }
+        Ok(())
     }
 
     /// Removes a bounded number of expired keys without emitting retractions, as in Flink.
@@ -190,6 +229,9 @@ impl Deduplicate {
 
 impl Operator for Deduplicate {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
+        if let Some(column) = state.rows.schema_ref().fields().iter().position(|field| columns::id(field) == NUMBER) {
+            return self.restore_top_rows(state, column);
+        }
         check_rows(&state, &self.plan.state_tables())?;
         let input = restored(&self.plan, &state.rows, 1 + self.plan.keys.len())?;
         let before = self.keys.len();
@@ -208,6 +250,11 @@ impl Operator for Deduplicate {
                 expiry.touch(&[key], written.as_ref().map_or(now_ms, |written| written[row]));
             }
         }
+        Ok(())
+    }
+
+    fn finish_restore(&mut self, _horizon: Horizon) -> Result<()> {
+        self.restored_numbers = HashMap::new();
         Ok(())
     }
 

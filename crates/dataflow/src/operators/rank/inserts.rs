@@ -69,6 +69,19 @@ impl Rank {
         }
     }
 
+    /// Removes the restored rows whose rank exceeds the limit. They exist if the snapshot's job had a higher limit.
+    pub(super) fn trim_restored(&mut self, key: u32) -> Result<()> {
+        let within = self.ranks.within(&self.sorted, &Input::default(), key);
+        let Sorted { keys, rows, lists, .. } = &mut self.sorted;
+        let list = &mut lists[key as usize];
+        while list.len() > within
+            && let Some(last) = list.pop()
+        {
+            rows.remove(last.row, keys)?;
+        }
+        Ok(())
+    }
+
     /// Recomputes a key's entry in `worst` from its stored rows.
     pub(super) fn note_worst(&mut self, key: u32) {
         let Some(worst) = self.worst.get_mut(key as usize) else { return };

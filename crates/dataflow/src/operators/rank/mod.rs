@@ -158,7 +158,10 @@ impl Operator for Rank {
             return Ok(());
         }
         self.worst.resize(self.sorted.keys.slots(), u64::MAX);
-        keys.iter().for_each(|&key| self.note_worst(key));
+        for &key in &keys {
+            self.trim_restored(key)?;
+            self.note_worst(key);
+        }
         if let Some(windows) = &mut self.windows {
             windows.fired_until = horizon;
             keys.into_iter().for_each(|key| windows.open(&self.sorted.keys, key));

@@ -33,6 +33,7 @@ use crate::element::{Batch, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Spillable, Timing};
 use crate::operators::portion::Portion;
 use crate::runtime::memory::MemoryBudget;
+use crate::runtime::migration::StateConverter;
 use disk::Disk;
 use restore::IncompleteKeys;
 pub use restoring::StoredState;
@@ -83,6 +84,8 @@ pub struct Spilling {
     restoring: Option<Restoring>,
     /// Whether the columns of the snapshot that is being restored differ from the operator's.
     has_other_columns: bool,
+    /// Converts the rows of a lazy restore.
+    converter: Option<StateConverter>,
     /// Whether the last snapshot has copied unrestored keys. No checkpoint can build on such a snapshot.
     has_frozen_in_restore: bool,
     /// Whether the current instance was frozen for the last checkpoint's base, and for the last checkpoint. It can
@@ -131,6 +134,7 @@ impl Spilling {
             turn: LargeKeyTurn::default(),
             restoring: None,
             has_other_columns: false,
+            converter: None,
             has_frozen_in_restore: false,
             knows_changes: (false, false),
             clock: Clock::Machine,

@@ -16,6 +16,7 @@ use weir_types::Result;
 use super::Spilling;
 use super::restoring::{Restoring, ScanMode, StoredState};
 use crate::operator::{Progress, Timing};
+use crate::runtime::migration::StateConverter;
 
 /// A restore allows a key to exceed the budget by this much. In the original job, the key may have exceeded the budget by one batch
 /// and then been spilled and never read again, which does not fail a job.
@@ -44,6 +45,12 @@ impl Spilling {
         is_possible && self.share.are_many(stored.rows())
     }
 
+    /// Sets the conversion for a lazy restore. Stored rows that need one cannot be copied into the next snapshot.
+    pub(crate) fn convert_with(&mut self, converter: Option<StateConverter>) {
+        self.has_other_columns = converter.is_some();
+        self.converter = converter;
+    }
+
     /// Starts restoring state concurrently with processing. Blocks that are read ahead are charged to `memory`.
     ///
     /// # Errors
@@ -56,7 +63,7 @@ impl Spilling {
 
     /// Passes rows of a snapshot to the operator.
     pub(super) fn restore_rows(&mut self, rows: RestoredRows) -> Result<()> {
-        let last_hash = rows.hashes().last().copied().unwrap_or(0);
+        let Some(last_hash) = rows.hashes().last().copied() else { return Ok(()) };
         let before = self.operator.state_bytes();
         self.is_used = true;
         self.restored_from = Some(rows.horizon.clone());
@@ -76,7 +83,12 @@ impl Spilling {
         let Some(restoring) = &mut self.restoring else { return Ok(()) };
         let batches = restoring.take(mode)?;
         let is_mid_key = restoring.is_mid_key();
-        batches.into_iter().try_for_each(|rows| self.restore_rows(rows))?;
+        for mut rows in batches {
+            if let Some(converter) = &self.converter {
+                rows = converter.convert(rows)?;
+            }
+            self.restore_rows(rows)?;
+        }
         if is_mid_key {
             // The scan can be in the middle of a key that the lookup has delivered already.
             self.incomplete.get_or_insert_default();

@@ -39,6 +39,7 @@ use crate::runtime::in_flight::InputEdges;
 use crate::runtime::input_gate::InputGate;
 use crate::runtime::late::Borders;
 use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
+use crate::runtime::migration::StateConverter;
 use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
 use crate::runtime::source_reader::{ReaderRules, SourceReader};
@@ -269,7 +270,12 @@ impl<'a> Builder<'a> {
     async fn keyed_node(&self, operator: &Operator, make: Make) -> Result<Node> {
         let node = |stage| Node::new(&operator.name, operator.uid.clone(), Stage::Operator(stage), self.memory);
         let first = make().map_err(|error| named(&operator.name, error))?;
-        let mut stored = self.stored(operator.uid.clone()).await?;
+        let migration = self.plan.restore.as_ref().and_then(|restore| restore.migrations.get(operator.uid.as_ref()?));
+        let mut stored = self.stored(migration.map_or(&operator.uid, |migration| &migration.from).clone()).await?;
+        let converter = migration.and_then(|migration| StateConverter::new(&self.plan.graph, operator, migration));
+        if let (Some(stored), Some(converter)) = (&mut stored, &converter) {
+            converter.select_files(&mut stored.parts);
+        }
         let mut node = match self.memory.spill().filter(|_| !first.key_columns(0).is_empty()) {
             None => node(first),
             Some(space) => {
@@ -282,6 +288,7 @@ impl<'a> Builder<'a> {
                     let horizon = Horizon::restored(&stored.parts, stored.range);
                     let watermark = Watermark(horizon.least_ms());
                     let read_ahead = SnapshotAccount::new(Arc::clone(self.memory), &operator.name);
+                    spilling.convert_with(converter);
                     spilling.restore_lazily(stored, read_ahead).await.map_err(|error| named(&operator.name, error))?;
                     let mut node = node(Box::new(spilling));
                     node.finish_restore(horizon, watermark)?;
@@ -291,7 +298,7 @@ impl<'a> Builder<'a> {
             }
         };
         if let Some(stored) = stored {
-            self.restore(operator, stored, &mut node).await?;
+            self.restore(operator, stored, converter, &mut node).await?;
         }
         Ok(node)
     }
@@ -314,7 +321,13 @@ impl<'a> Builder<'a> {
     ///
     /// A blocking thread reads at most a few batches ahead of the slot's thread, so little state is in memory twice.
     /// That thread may safely block on this one, because no other slot and no snapshot writer needs it.
-    async fn restore(&self, operator: &Operator, stored: StoredState, node: &mut Node) -> Result<()> {
+    async fn restore(
+        &self,
+        operator: &Operator,
+        stored: StoredState,
+        converter: Option<StateConverter>,
+        node: &mut Node,
+    ) -> Result<()> {
         let horizon = Horizon::restored(&stored.parts, stored.range);
         let watermark = match &operator.spec {
             // The horizon of a processing-time window is not a watermark.
@@ -331,7 +344,10 @@ impl<'a> Builder<'a> {
             read_state(&copies, &stored.directory, &stored.parts, stored.range, &memory, take)
                 .map_err(|error| stored.blame(error))
         });
-        while let Some(rows) = batches.recv().await {
+        while let Some(mut rows) = batches.recv().await {
+            if let Some(converter) = &converter {
+                rows = converter.convert(rows).map_err(|error| named(&operator.name, error))?;
+            }
             node.restore(rows).await?;
             // Let the other subtasks of the slot run.
             tokio::task::yield_now().await;

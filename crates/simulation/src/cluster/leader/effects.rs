@@ -405,7 +405,7 @@ fn manifest(record: &JobRecord, entry: &SnapshotEntry, contents: Contents) -> Ma
         table_rows: Default::default(),
         table_operators: Vec::new(),
         operator_names: Default::default(),
-        lineage: Default::default(),
+        plan: None,
         operators: contents.operators,
     }
 }

@@ -68,7 +68,7 @@ impl Leader {
             parallelism: manifest.parallelism,
             restored_from: restoring.restored_from,
             operators: manifest.operators,
-            lineage: manifest.lineage,
+            comparison: None,
             tables: BTreeMap::new(),
             names: restoring.names,
         };

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use arrow::datatypes::{DataType, Field, Schema};
-use weir_types::lineage::positional_column_id;
 
 use crate::format::columns::{Role, state_field};
 use crate::format::file::HASH_COLUMN;
@@ -39,7 +38,7 @@ impl RowFields {
         let keys_named = keys.iter().enumerate().map(|(index, &key)| named(format!("key{index}"), Role::Key, key));
         let keys_named = keys_named.collect();
         let values = (0..input.fields().len()).filter(|column| !keys.contains(column)).enumerate();
-        let values = values.map(|(index, column)| named(positional_column_id(index), Role::Value, column)).collect();
+        let values = values.map(|(index, column)| named(format!("value{index}"), Role::Value, column)).collect();
         let number = (2..).map(|number| format!("row_number_{number}"));
         let number = std::iter::once("row_number".to_owned()).chain(number).find(|name| !taken.contains(name));
         let number = state_field("number", Role::MapKey, &number.unwrap_or_default(), DataType::Int64, false);

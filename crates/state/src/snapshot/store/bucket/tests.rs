@@ -49,7 +49,7 @@ fn manifest(files: Vec<StateFile>) -> Manifest {
         parallelism: Parallelism::ONE,
         graph_hash: String::new(),
         query: None,
-        lineage: Default::default(),
+        plan: None,
         table_rows: Default::default(),
         table_operators: Vec::new(),
         operator_names: Default::default(),

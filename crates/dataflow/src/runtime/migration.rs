@@ -1,0 +1,121 @@
+//! Converts the state that another version of the job wrote, one batch at a time, while an operator restores it.
+//!
+//! Batches are converted after the runs of a table have been merged, so tombstones need no conversion. The snapshot
+//! itself is never modified: an attempt that fails before its first checkpoint converts the state again.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt64Array};
+use arrow::compute::{cast, filter_record_batch};
+use arrow::datatypes::UInt64Type;
+use arrow_schema::{ArrowError, Field, Schema};
+use weir_state::schema::{NUMBER, deleted_field, is_optional, operator_tables, partners_field};
+use weir_state::{RestoredRows, columns};
+use weir_types::graph::{JobGraph, Operator, ScalarExpr};
+use weir_types::migration::{StateMigration, TableMigration};
+use weir_types::snapshot::OperatorSnapshot;
+use weir_types::{Code, Error, Result};
+
+use crate::operators::aggregate::names::SEEN;
+
+/// Converts the state tables of one operator.
+#[derive(Debug)]
+pub(crate) struct StateConverter {
+    /// The migration of each table, with the schema that the operator expects.
+    tables: Vec<(TableMigration, Schema)>,
+}
+
+impl StateConverter {
+    /// Returns `None` if the migration leaves the tables unchanged.
+    pub(crate) fn new(graph: &JobGraph, operator: &Operator, migration: &StateMigration) -> Option<Self> {
+        let with_migration = |(name, schema): (String, Schema)| {
+            Some((migration.tables.iter().find(|table| table.to == name)?.clone(), schema))
+        };
+        let tables: Vec<_> = operator_tables(graph, operator)?.into_iter().filter_map(with_migration).collect();
+        (!tables.is_empty()).then_some(Self { tables })
+    }
+
+    /// Removes the files of the tables that the operator no longer needs, so that they are not read.
+    pub(crate) fn select_files(&self, parts: &mut [OperatorSnapshot]) {
+        for part in parts {
+            part.files.retain(|file| self.tables.iter().any(|(table, _)| table.from == file.table));
+        }
+    }
+
+    /// Converts a batch. The result can be empty.
+    pub(crate) fn convert(&self, mut state: RestoredRows) -> Result<RestoredRows> {
+        let found = self.tables.iter().find(|(table, _)| table.from == state.table);
+        let (table, schema) = found.ok_or_else(|| Error::internal("a state table has no migration"))?;
+        let rows = table.filters.iter().try_fold(state.rows.clone(), |rows, filter| filtered(&rows, filter))?;
+        state.rows = projected(&rows, table, schema).map_err(failed)?;
+        state.table.clone_from(&table.to);
+        Ok(state)
+    }
+}
+
+fn failed(error: impl ToString) -> Error {
+    Error::new(Code::FailedPrecondition, "the snapshot's state could not be migrated").with_detail(error.to_string())
+}
+
+fn filtered(rows: &RecordBatch, filter: &ScalarExpr) -> Result<RecordBatch> {
+    let fields = rows.schema_ref().fields().iter();
+    let by_id = fields.map(|field| Field::new(columns::id(field), field.data_type().clone(), true));
+    let schema = Arc::new(Schema::new(by_id.collect::<Vec<_>>()));
+    let condition = weir_functions::decode_expr(filter, &schema)?;
+    let input = RecordBatch::try_new(schema, rows.columns().to_vec()).map_err(failed)?;
+    let result = condition.evaluate(&input).and_then(|result| result.into_array(rows.num_rows()));
+    let result =
+        result.map_err(|error| failed(format!("{}: {}", filter.text, weir_functions::failure::reason(&error))))?;
+    let mask = result.as_boolean_opt().ok_or_else(|| Error::internal("a condition is not boolean"))?;
+    filter_record_batch(rows, mask).map_err(failed)
+}
+
+/// Selects, orders and widens the columns of `rows` as `target` requires.
+fn projected(rows: &RecordBatch, table: &TableMigration, target: &Schema) -> Result<RecordBatch, ArrowError> {
+    let stored = rows.schema_ref();
+    let position = |schema: &Schema, id: &str| schema.fields().iter().position(|field| columns::id(field) == id);
+    let unchanged = |index: usize| (stored.field(index).clone(), Arc::clone(rows.column(index)));
+    let mut output: Vec<(Field, ArrayRef)> = Vec::new();
+    let mut is_used: Option<BooleanArray> = None;
+    for field in target.fields() {
+        let id = columns::id(field);
+        let from = table.columns.get(id).map_or(id, String::as_str);
+        let (old, mut values) = match position(stored, from) {
+            Some(index) => unchanged(index),
+            // A deduplication has one row per key, and does not number it.
+            None if id == NUMBER => {
+                (Field::clone(field), Arc::new(Int64Array::from_value(0, rows.num_rows())) as ArrayRef)
+            }
+            None => return Err(ArrowError::SchemaError(format!("table {} has no column {from}", table.from))),
+        };
+        if id == SEEN
+            && let Some(masks) = values.as_primitive_opt::<UInt64Type>()
+        {
+            let masks: UInt64Array = masks.unary(|mask| moved_bits(mask, &table.seen_bits));
+            is_used = Some(BooleanArray::from_unary(&masks, |mask| mask != 0));
+            values = Arc::new(masks);
+        }
+        let mut metadata = old.metadata().clone();
+        metadata.extend(field.metadata().clone());
+        output.push((Field::clone(field).with_metadata(metadata), cast(&values, field.data_type())?));
+    }
+    // A deduplication that replaces a Top-N needs the numbers to break ties.
+    if let (Some(index), None) = (position(stored, NUMBER), position(target, NUMBER)) {
+        output.push(unchanged(index));
+    }
+    // A join expects its match counts and deletion marks in the last column.
+    let last = [partners_field(), deleted_field()].iter().find_map(|field| position(target, columns::id(field)));
+    let end = last.unwrap_or(output.len());
+    let optional = (0..rows.num_columns()).filter(|index| is_optional(stored.field(*index)));
+    output.splice(end..end, optional.map(unchanged));
+    let (fields, arrays): (Vec<Field>, Vec<ArrayRef>) = output.into_iter().unzip();
+    let rows = RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays)?;
+    match is_used {
+        Some(is_used) => filter_record_batch(&rows, &is_used),
+        None => Ok(rows),
+    }
+}
+
+fn moved_bits(mask: u64, former_positions: &[u32]) -> u64 {
+    former_positions.iter().rev().fold(0, |moved, former| (moved << 1) | (mask.wrapping_shr(*former) & 1))
+}
