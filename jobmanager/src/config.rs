@@ -213,6 +213,8 @@ pub struct LimitsConfig {
     pub partitions: Option<u64>,
     /// The maximum number of bytes in streams.
     pub stream_bytes: Option<ByteSize>,
+    /// The maximum size of the write-ahead log that one snapshot holds back in a source database.
+    pub wal_bytes: Option<ByteSize>,
 }
 
 impl From<LimitsConfig> for QuotaLimits {
@@ -230,6 +232,7 @@ impl From<LimitsConfig> for QuotaLimits {
             declarations: config.declarations,
             partitions: config.partitions,
             stream_bytes: config.stream_bytes.map(|size| size.0),
+            wal_bytes: config.wal_bytes.map(|size| size.0),
         }
     }
 }

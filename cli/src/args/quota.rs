@@ -44,6 +44,7 @@ const LIMIT_ARGS: [&str; 12] = [
     "declarations",
     "partitions",
     "stream_bytes",
+    "wal_bytes",
     "unset",
 ];
 
@@ -87,6 +88,9 @@ pub(crate) struct SetArgs {
     /// Maximum total size of all streams, for example `500GiB`, or `unlimited`
     #[arg(long, value_name = "SIZE")]
     pub stream_bytes: Option<Limit<ByteSize>>,
+    /// Maximum WAL that one snapshot holds back in a source database, for example `50GiB`, or `unlimited`
+    #[arg(long, value_name = "SIZE")]
+    pub wal_bytes: Option<Limit<ByteSize>>,
     /// Remove this limit, so that the default applies again; may be repeated
     #[arg(long, value_name = "DIMENSION", value_parser = dimension)]
     pub unset: Vec<QuotaDimension>,
@@ -114,6 +118,7 @@ impl SetArgs {
             declarations: self.declarations.map(|limit| limit.in_units(|count| count)),
             partitions: self.partitions.map(|limit| limit.in_units(|count| count)),
             stream_bytes: self.stream_bytes.map(|limit| limit.in_units(|size| size.0)),
+            wal_bytes: self.wal_bytes.map(|limit| limit.in_units(|size| size.0)),
         }
     }
 }

@@ -5,19 +5,24 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_coordination::restore::Extent;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{Attempt, OperatorUid, SnapshotId};
+use weir_types::input::{InputStatus, ReplicationSlotId, SlotOwnership};
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::time::Millis;
 use weir_types::transaction::PreparedTransaction;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use crate::{Assignment, Catalogue, DiscoveredSplits, JobSources, Loss, NewSource, Reads};
+
+/// How long [`RetentionInspector::lost`] waits for a server by default.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The capabilities of one connector. The JobManager skips those that are `None`.
 #[derive(Default)]
@@ -28,6 +33,8 @@ pub struct Capabilities {
     pub retention: Option<Arc<dyn RetentionInspector>>,
     /// For a source whose system can retain records for a snapshot.
     pub pins: Option<Arc<dyn InputPinner>>,
+    /// For a source that reads through a replication slot.
+    pub slots: Option<Arc<dyn SlotManager>>,
     /// For a source that reports its progress to its system.
     pub positions: Option<Arc<dyn PositionCommitter>>,
     /// Required for an exactly-once sink.
@@ -73,15 +80,101 @@ pub trait SplitEnumerator: Send + Sync {
 #[async_trait]
 pub trait RetentionInspector: Send + Sync {
     /// Returns the available offsets by source and split, as far as they are known.
-    async fn extents(&self, sources: &[Reads<'_>]) -> Result<BTreeMap<OperatorUid, BTreeMap<String, Extent>>>;
+    async fn extents(&self, _sources: &[Reads<'_>]) -> Result<BTreeMap<OperatorUid, BTreeMap<String, Extent>>> {
+        Ok(BTreeMap::new())
+    }
+
+    /// Returns one status for each element of `snapshots`, which holds the source's unfinished splits in one snapshot.
+    /// It is not called for a connector that [pins](InputPinner) its input, and reports broken pins instead.
+    async fn statuses(&self, source: &Reads<'_>, _snapshots: &[Vec<SplitPosition>]) -> Result<Vec<InputStatus>> {
+        Err(Error::internal(format!("connector {} does not report the status of its input", source.table.kind)))
+    }
 
     /// Returns an `OFFSET_TRUNCATED` error inside `Ok` if records after these positions are known to be missing.
-    async fn lost(&self, sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<Error>>;
+    async fn lost(&self, sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<Error>> {
+        for source in sources {
+            let splits = source.unfinished_splits(positions);
+            if splits.is_empty() {
+                continue;
+            }
+            let table = &source.source.table;
+            let statuses = tokio::time::timeout(STATUS_TIMEOUT, self.statuses(source, &[splits])).await;
+            let statuses =
+                statuses.map_err(|_| Error::unavailable(format!("the server of table {table} did not respond")))??;
+            if let Some(reason) = statuses.into_iter().find_map(|status| status.lost) {
+                return Ok(Some(input_lost(table, &reason)));
+            }
+        }
+        Ok(None)
+    }
 
     /// Describes the deleted tables among those that the positions refer to, or returns `None` if there are none.
     async fn deleted(&self, _sources: &[Reads<'_>], _positions: &[SourcePositions]) -> Result<Option<String>> {
         Ok(None)
     }
+}
+
+/// Returns the error for a restore that would skip input.
+pub fn input_lost(table: &str, reason: &str) -> Error {
+    Error::new(Code::OffsetTruncated, format!("the input of table {table} after the snapshot is no longer available"))
+        .with_detail(reason)
+        .with_hint("Restore a newer snapshot, or start without one.")
+}
+
+/// Manages replication slots. A slot is a single pin that all jobs and snapshots share, so the JobManager keeps it at the
+/// lowest of their positions.
+///
+/// # Example
+/// ```text
+/// observe(table)  -> Missing      a job is submitted; the JobManager records that the slot will be Weir's
+/// observe(table)  -> Active       the running source advances the slot
+/// advance(table, 90)              the job has stopped with a savepoint at 90
+/// drop_owned(ownership)           the savepoint was deleted
+/// ```
+#[async_trait]
+pub trait SlotManager: Send + Sync {
+    /// Returns the slot of a table, or `None` if it uses none. Does no I/O.
+    fn slot(&self, table: &ConnectorSpec) -> Option<ReplicationSlotId>;
+
+    /// Reads the status of a table's slot from the server.
+    async fn observe(&self, table: &ConnectorSpec) -> Result<SlotStatus>;
+
+    /// Moves an inactive slot towards `offset`. A long distance may take several calls.
+    async fn advance(&self, table: &ConnectorSpec, offset: u64) -> Result<()>;
+
+    /// Drops the objects that Weir created, if they exist.
+    async fn drop_owned(&self, ownership: &SlotOwnership) -> Result<()>;
+}
+
+/// The state of a replication slot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SlotState {
+    /// The database has no such slot.
+    #[default]
+    Missing,
+    /// A client is using the slot.
+    Active,
+    /// No client is using the slot.
+    Inactive,
+    /// The server has invalidated the slot.
+    Lost,
+}
+
+/// A server's report on a replication slot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SlotStatus {
+    /// The state of the slot.
+    pub state: SlotState,
+    /// Identifies the server's log.
+    pub log_id: String,
+    /// The offset at which the log ends.
+    pub log_end: u64,
+    /// The lowest offset from which the slot can be read.
+    pub confirmed: u64,
+    /// The size of the log that the slot retains.
+    pub wal_bytes: Option<u64>,
+    /// The publication that a new job would create.
+    pub missing_publication: Option<String>,
 }
 
 /// Pins input, so that the external system retains the records that a restore would read again.

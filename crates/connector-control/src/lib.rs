@@ -27,12 +27,13 @@ use weir_types::deployment::SplitAssignment;
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec, TableRows};
 use weir_types::ids::{Attempt, JobId, SnapshotId};
 use weir_types::output::CommittedSink;
-use weir_types::snapshot::SplitPosition;
+use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::transaction::IGNORE_LOST_OUTPUT;
 use weir_types::{Code, Error, Result};
 
 pub use self::capabilities::{
-    Capabilities, InputPinner, OutputCommitter, PositionCommitter, RetentionInspector, SplitEnumerator,
+    Capabilities, InputPinner, OutputCommitter, PositionCommitter, RetentionInspector, SlotManager, SlotState,
+    SlotStatus, SplitEnumerator, input_lost,
 };
 pub use self::handle::Handle;
 
@@ -118,6 +119,14 @@ pub struct Reads<'a> {
     pub source: &'a SourceRecord,
     /// The table.
     pub table: &'a ConnectorSpec,
+}
+
+impl Reads<'_> {
+    /// Returns the source's splits among `positions` that a restored job would continue to read.
+    pub fn unfinished_splits(&self, positions: &[SourcePositions]) -> Vec<SplitPosition> {
+        let splits = positions.iter().filter(|of| of.uid == self.source.uid).flat_map(|of| &of.splits);
+        splits.filter(|split| !split.finished).cloned().collect()
+    }
 }
 
 /// A job and those of its sources that use one connector.

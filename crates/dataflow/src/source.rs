@@ -124,6 +124,10 @@ pub trait Source {
         None
     }
 
+    /// Lets the external system discard its log before `offset`, which no job or retained snapshot needs. It is called
+    /// periodically for a source that reads through a replication slot, with the same offset for all sources of the slot.
+    fn release_before(&mut self, _offset: u64) {}
+
     /// Returns whether more splits may be assigned later. If so, the table is unbounded, and the source does not end
     /// when it has finished its current splits.
     fn awaits_splits(&self) -> bool {

@@ -49,6 +49,8 @@ pub enum ToTaskManager {
     Trigger(TriggerBarrier),
     /// Assigns newly discovered splits to the attempt's sources.
     AddSplits(AddSplits),
+    /// Tells a source which input is no longer needed.
+    ReleaseInput(ReleaseInput),
     /// Ends an attempt whose source subtasks are all drained.
     Finish(FinishAttempt),
     /// Reports that a snapshot has completed or failed.
@@ -229,6 +231,21 @@ pub struct AddSplits {
     /// If set, the splits only hold back the watermark, on every subtask that receives one. They are not read until the
     /// command is repeated without this flag.
     pub are_held: bool,
+}
+
+/// A command that lets a source's external system discard input. It is repeated periodically, so it may be lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReleaseInput {
+    /// The leader's term.
+    pub term: Term,
+    /// The job.
+    pub job: JobId,
+    /// The target attempt.
+    pub attempt: Attempt,
+    /// The uid of the source.
+    pub source: String,
+    /// No job or retained snapshot needs the log before this offset.
+    pub offset: u64,
 }
 
 /// A command that ends an attempt whose source subtasks are all drained. The sources finish, followed by all downstream

@@ -20,6 +20,7 @@ pub mod function;
 pub mod graph;
 pub mod group;
 pub mod ids;
+pub mod input;
 pub mod job;
 pub mod key_range;
 pub mod load;

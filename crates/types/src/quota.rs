@@ -191,11 +191,13 @@ pub enum QuotaDimension {
     Partitions,
     /// Number of bytes in streams.
     StreamBytes,
+    /// Bytes of write-ahead log that one snapshot holds back in a source database.
+    WalBytes,
 }
 
 impl QuotaDimension {
     /// All dimensions, in display order.
-    pub const ALL: [QuotaDimension; 11] = [
+    pub const ALL: [QuotaDimension; 12] = [
         QuotaDimension::Savepoints,
         QuotaDimension::RetainedCheckpoints,
         QuotaDimension::Bytes,
@@ -207,6 +209,7 @@ impl QuotaDimension {
         QuotaDimension::Declarations,
         QuotaDimension::Partitions,
         QuotaDimension::StreamBytes,
+        QuotaDimension::WalBytes,
     ];
 
     /// The name users see.
@@ -223,6 +226,7 @@ impl QuotaDimension {
             QuotaDimension::Declarations => "declarations",
             QuotaDimension::Partitions => "partitions",
             QuotaDimension::StreamBytes => "stream_bytes",
+            QuotaDimension::WalBytes => "wal_bytes",
         }
     }
 
@@ -269,6 +273,9 @@ pub struct QuotaLimits {
     /// The maximum number of bytes in streams.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stream_bytes: Option<u64>,
+    /// The maximum size of the write-ahead log that one snapshot holds back in a source database.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wal_bytes: Option<u64>,
 }
 
 impl QuotaLimits {
@@ -295,6 +302,7 @@ impl QuotaLimits {
             QuotaDimension::Declarations => &mut self.declarations,
             QuotaDimension::Partitions => &mut self.partitions,
             QuotaDimension::StreamBytes => &mut self.stream_bytes,
+            QuotaDimension::WalBytes => &mut self.wal_bytes,
         }
     }
 
@@ -327,6 +335,7 @@ impl QuotaLimits {
             declarations: self.declarations.or(other.declarations),
             partitions: self.partitions.or(other.partitions),
             stream_bytes: self.stream_bytes.or(other.stream_bytes),
+            wal_bytes: self.wal_bytes.or(other.wal_bytes),
         }
     }
 }

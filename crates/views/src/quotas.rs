@@ -89,10 +89,14 @@ impl Policy {
     }
 }
 
-/// Returns the dimensions that apply to the quota's level.
+/// Returns the dimensions that apply to the quota's level. `wal_bytes` is omitted unless it is used or limited.
 pub fn dimensions(quota: &pb::Quota) -> impl Iterator<Item = QuotaDimension> {
     let is_job = matches!(quota.level.parse(), Ok(QuotaLevel::Job { .. }));
-    QuotaDimension::ALL.into_iter().filter(move |dimension| !is_job || dimension.applies_to_jobs())
+    let has_wal = quota.wal_bytes.or(limits(quota.limits).wal_bytes).is_some();
+    QuotaDimension::ALL
+        .into_iter()
+        .filter(move |dimension| !is_job || dimension.applies_to_jobs())
+        .filter(move |dimension| has_wal || *dimension != QuotaDimension::WalBytes)
 }
 
 /// Returns the usage of a dimension, or `None` if it is unknown.
@@ -109,6 +113,7 @@ pub fn used(quota: &pb::Quota, dimension: QuotaDimension) -> Option<u64> {
         QuotaDimension::Declarations => quota.declarations,
         QuotaDimension::Partitions => quota.partitions,
         QuotaDimension::StreamBytes => quota.stream_bytes,
+        QuotaDimension::WalBytes => quota.wal_bytes,
     }
 }
 

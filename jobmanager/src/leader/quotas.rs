@@ -175,6 +175,7 @@ fn quota(usage: &Usage, consumers: &[&SnapshotEntry]) -> pb::Quota {
         declarations: usage.declarations,
         partitions: usage.used(QuotaDimension::Partitions, now),
         stream_bytes: usage.used(QuotaDimension::StreamBytes, now),
+        wal_bytes: usage.used(QuotaDimension::WalBytes, now),
         consumers: consumers.iter().map(consumer).collect(),
     }
 }

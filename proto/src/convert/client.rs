@@ -22,6 +22,7 @@ impl From<QuotaLimits> for pb::QuotaLimits {
             declarations,
             partitions,
             stream_bytes,
+            wal_bytes,
         } = limits;
         Self {
             savepoints,
@@ -35,6 +36,7 @@ impl From<QuotaLimits> for pb::QuotaLimits {
             declarations,
             partitions,
             stream_bytes,
+            wal_bytes,
         }
     }
 }
@@ -53,6 +55,7 @@ impl From<pb::QuotaLimits> for QuotaLimits {
             declarations,
             partitions,
             stream_bytes,
+            wal_bytes,
         } = limits;
         Self {
             savepoints,
@@ -66,6 +69,7 @@ impl From<pb::QuotaLimits> for QuotaLimits {
             declarations,
             partitions,
             stream_bytes,
+            wal_bytes,
         }
     }
 }
@@ -171,6 +175,7 @@ impl From<&SnapshotEntry> for pb::Snapshot {
             deletion: entry.deletion.as_ref().map(Into::into),
             deletion_refusal: None,
             deletion_can_be_forced: false,
+            inputs: Vec::new(),
             holders: Vec::new(),
             evicted: Vec::new(),
             claim: entry.claim.as_ref().map(Into::into),

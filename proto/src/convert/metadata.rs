@@ -11,6 +11,7 @@ use weir_types::ids::{
     Attempt, BarrierId, ChainId, ClusterId, GroupName, JobId, Nonce, Parallelism, RequestId, SnapshotId, StoreId,
     SubtaskIndex,
 };
+use weir_types::input::{ReplicationSlotId, SlotOwnership};
 use weir_types::job::JobChange;
 use weir_types::snapshot::{Annotations, SnapshotKind, SourcePositions, StopMode};
 use weir_types::time::Millis;
@@ -33,6 +34,9 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
             defaults: Some(defaults.as_ref().into()),
         }),
         Command::UseRoot { root } => Wire::UseRoot(pb::UseRoot { root: root.clone() }),
+        Command::SetSlotOwnership { slot, ownership } => {
+            Wire::SetSlotOwnership(super::input::slot_to_pb(slot, ownership.as_deref()))
+        }
         Command::MoveRoot { from, to } => Wire::MoveRoot(pb::MoveRoot { from: from.clone(), to: to.clone() }),
         Command::UseRules { rules } => Wire::UseRules(pb::UseRules { rules: *rules }),
         Command::ClocksSetBack => Wire::ClocksSetBack(pb::ClocksSetBack {}),
@@ -113,6 +117,7 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
         Command::CutOff { snapshot, reason } => {
             Wire::CutOff(pb::CutOff { snapshot: snapshot.to_string(), reason: reason.clone() })
         }
+        Command::Artifact(key, change) => Wire::Artifact(super::artifacts::change_to_pb(key, change)),
         Command::Access(change) => Wire::Access(change.as_ref().into()),
         Command::Declare(declare) => Wire::Declare(declare.as_ref().clone().into()),
     };
@@ -132,6 +137,10 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
             Command::Found { cluster: ClusterId::new(cluster)?, defaults: Box::new(quota_defaults(defaults, limits)) }
         }
         Wire::UseRoot(pb::UseRoot { root }) => Command::UseRoot { root },
+        Wire::SetSlotOwnership(pb::OwnedSlot { database, name, ownership }) => Command::SetSlotOwnership {
+            slot: ReplicationSlotId { database, name },
+            ownership: ownership.map(SlotOwnership::try_from).transpose()?.map(Box::new),
+        },
         Wire::MoveRoot(pb::MoveRoot { from, to }) => Command::MoveRoot { from, to },
         Wire::UseRules(pb::UseRules { rules }) => Command::UseRules { rules },
         Wire::ClocksSetBack(pb::ClocksSetBack {}) => Command::ClocksSetBack,
@@ -209,6 +218,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
         Wire::CutOff(pb::CutOff { snapshot, reason }) => {
             Command::CutOff { snapshot: SnapshotId::new(snapshot)?, reason }
         }
+        Wire::Artifact(change) => super::artifacts::change_from_pb(change)?,
         Wire::Access(change) => Command::Access(Box::new(change.try_into()?)),
         Wire::Declare(declare) => Command::Declare(Box::new(declare.try_into()?)),
     };

@@ -24,6 +24,7 @@ impl From<&QuotaLimits> for pb::QuotaLimits {
             declarations,
             partitions,
             stream_bytes,
+            wal_bytes,
         } = *limits;
         Self {
             savepoints,
@@ -37,6 +38,7 @@ impl From<&QuotaLimits> for pb::QuotaLimits {
             declarations,
             partitions,
             stream_bytes,
+            wal_bytes,
         }
     }
 }
@@ -55,6 +57,7 @@ impl From<pb::QuotaLimits> for QuotaLimits {
             declarations,
             partitions,
             stream_bytes,
+            wal_bytes,
         } = limits;
         Self {
             savepoints,
@@ -68,6 +71,7 @@ impl From<pb::QuotaLimits> for QuotaLimits {
             declarations,
             partitions,
             stream_bytes,
+            wal_bytes,
         }
     }
 }

@@ -20,8 +20,22 @@ use crate::pb::metadata::v1 as pb;
 
 /// Encodes the whole replicated state.
 pub fn encode_state(state: &State) -> Vec<u8> {
-    let State { cluster, quotas, jobs, snapshots, shared, requests, retention, roots, clock, rules, declared, access } =
-        state;
+    let State {
+        cluster,
+        quotas,
+        jobs,
+        snapshots,
+        shared,
+        requests,
+        retention,
+        roots,
+        owned_slots,
+        clock,
+        rules,
+        declared,
+        artifacts,
+        access,
+    } = state;
     let request = |(id, answered): (&RequestId, &Answered)| pb::Request {
         id: id.to_string(),
         sequence: answered.sequence,
@@ -40,9 +54,11 @@ pub fn encode_state(state: &State) -> Vec<u8> {
         shared: shared_to_pb(shared),
         retention: Some(retention.into()),
         roots: roots.iter().cloned().collect(),
+        owned_slots: owned_slots.iter().map(|(slot, owned)| super::input::slot_to_pb(slot, Some(owned))).collect(),
         clock: Some(pb::Clock { era: clock.era, set_at_ms: clock.set_at.0, newest_ms: clock.newest.0 }),
         rules: *rules,
         declared: declared.iter().map(Into::into).collect(),
+        artifacts: artifacts.iter().map(super::artifacts::record_to_pb).collect(),
         access: (*access != Access::default()).then(|| access.into()),
     }
     .encode_to_vec()
@@ -66,9 +82,11 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         shared,
         retention,
         roots,
+        owned_slots,
         clock,
         rules,
         declared,
+        artifacts,
         access,
     } = decode("state", bytes)?;
     check_version(version)?;
@@ -89,8 +107,10 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         requests: Requests::new(requests.into_iter().map(request).collect::<Result<Vec<_>>>()?, next_request),
         retention: retention.unwrap_or_default().try_into()?,
         roots: roots.into_iter().collect(),
+        owned_slots: owned_slots.into_iter().map(super::input::slot_from_pb).collect::<Result<_>>()?,
         clock: Clock { era, set_at: Millis(set_at_ms), newest: Millis(newest_ms) },
         rules,
+        artifacts: artifacts.into_iter().map(super::artifacts::record_from_pb).collect(),
         access: access.unwrap_or_default().try_into()?,
         declared: Declared::new(
             all::<_, Named>(declared)?.into_iter().map(|Named(namespace, record)| (namespace, record)),

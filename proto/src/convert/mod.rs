@@ -1,6 +1,7 @@
 //! Conversions between wire and domain types, one module per message family.
 
 mod access;
+mod artifacts;
 pub mod catalogue;
 mod claims;
 pub mod client;
@@ -15,6 +16,7 @@ mod failure;
 pub mod grants;
 pub mod graph;
 pub mod group;
+mod input;
 pub mod metadata;
 mod metadata_output;
 mod metadata_quota;

@@ -20,8 +20,8 @@ use weir_dataflow::metrics::SubtaskMetrics;
 use weir_dataflow::subtask::{Control, Outcome, SubtaskEvent};
 use weir_service::failpoint;
 use weir_types::control::{
-    AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Grant, GrantRequest, RetainSubtasks, SnapshotDeclined,
-    SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager, TriggerBarrier,
+    AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Grant, GrantRequest, ReleaseInput, RetainSubtasks,
+    SnapshotDeclined, SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager, TriggerBarrier,
 };
 use weir_types::deployment::{Deployment, SubtaskState};
 use weir_types::ids::{Attempt, BarrierId, ChainId, JobId, OperatorUid, SubtaskId, SubtaskIndex, Term};
@@ -174,6 +174,18 @@ impl Tasks {
             ToTaskManager::AddSplits(added) => {
                 if self.commands(added.term, "add splits", &added.job) {
                     self.add_splits(added);
+                }
+                Vec::new()
+            }
+            ToTaskManager::ReleaseInput(ReleaseInput { term, job, attempt, source, offset }) => {
+                if self.commands(term, "release input", &job) {
+                    // The command is repeated, so it must not fill the queue of a subtask that is busy.
+                    let is_ready = |task: &Task| {
+                        task.control.as_ref().is_some_and(|inbox| inbox.capacity() == inbox.max_capacity())
+                    };
+                    self.tell(&job, attempt, &Control::ReleaseInput(offset), |task| {
+                        task.source.as_ref() == Some(&source) && is_ready(task)
+                    });
                 }
                 Vec::new()
             }

@@ -294,6 +294,15 @@ pub enum Event {
         /// A description of the loss and its cause.
         reason: String,
     },
+    /// No job or retained snapshot needs a source's log before an offset.
+    InputReleased {
+        /// The job.
+        job: JobId,
+        /// The source.
+        source: OperatorUid,
+        /// The lowest offset that is still needed.
+        offset: u64,
+    },
 }
 
 /// An operation that the leader's I/O layer must execute. Effects are started in order, and slow ones continue in the

@@ -247,6 +247,7 @@ impl Core {
             Event::SharedDeleted { job, names, deleted } => self.on_shared_deleted(turn, job, names, deleted),
             Event::Examined { job, snapshot, found } => self.on_examined(turn, &job, snapshot, found),
             Event::CutOff { job, snapshot, reason } => self.on_cut_off(turn, &job, snapshot, reason),
+            Event::InputReleased { job, source, offset } => self.on_input_released(turn, job, source, offset),
         }
     }
 

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
-use weir_types::ids::{JobId, SnapshotId};
+use weir_types::control::{ReleaseInput, ToTaskManager};
+use weir_types::ids::{JobId, OperatorUid, SnapshotId};
 use weir_types::snapshot::SnapshotState;
 
 use super::Core;
@@ -55,6 +56,16 @@ impl Core {
             turn.touch(&job);
             self.commit_output(turn, &job);
             self.release_if_ended(turn, &job);
+        }
+    }
+
+    /// Tells a running source that its external system may discard the log before `offset`.
+    pub(super) fn on_input_released(&self, turn: &mut Turn<'_>, job: JobId, source: OperatorUid, offset: u64) {
+        let Some(attempt) = self.scheduler.attempt(&job) else { return };
+        let task_managers = self.scheduler.task_managers_of(&job);
+        let release = ReleaseInput { term: turn.term, job, attempt, source, offset };
+        for task_manager in &task_managers {
+            self.sessions.send(turn, task_manager, ToTaskManager::ReleaseInput(release.clone()));
         }
     }
 

@@ -4,6 +4,7 @@ use weir_types::annotations::AnnotationChange;
 use weir_types::deployment::{Placement, SplitAssignment};
 use weir_types::graph::JobGraph;
 use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Nonce, Parallelism, RequestId, SnapshotId, StoreId};
+use weir_types::input::{ReplicationSlotId, SlotOwnership};
 use weir_types::job::{JobChange, JobFailure};
 use weir_types::output::Settlement;
 use weir_types::quota::{QuotaDefaults, QuotaLevel, QuotaLimits};
@@ -13,7 +14,9 @@ use weir_types::time::Millis;
 use weir_types::transaction::SinkTransaction;
 use weir_types::{Error, Result};
 
-use super::{AccessChange, Declare, Deleter, Import, PassedOver, RestoreRecord, SourceRecord};
+use super::{
+    AccessChange, ArtifactChange, ArtifactKey, Declare, Deleter, Import, PassedOver, RestoreRecord, SourceRecord,
+};
 use crate::checkpoint::{Contents, Trigger};
 
 /// One change of the replicated state.
@@ -31,6 +34,13 @@ pub enum Command {
     UseRoot {
         /// The directory.
         root: String,
+    },
+    /// Records the objects that Weir is about to create for a replication slot, or removes the record.
+    SetSlotOwnership {
+        /// The slot.
+        slot: ReplicationSlotId,
+        /// The new record, or `None` once nothing is left to drop.
+        ownership: Option<Box<SlotOwnership>>,
     },
     /// Records that a snapshot root directory has moved with all of its contents.
     MoveRoot {
@@ -220,6 +230,8 @@ pub enum Command {
     Declare(Box<Declare>),
     /// Changes the access tokens, or adds to the audit log.
     Access(Box<AccessChange>),
+    /// Records the upload or the deletion of an artifact.
+    Artifact(ArtifactKey, ArtifactChange),
 }
 
 /// A planned job.

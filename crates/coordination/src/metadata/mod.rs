@@ -12,6 +12,7 @@
 mod access;
 mod admission;
 mod annotations;
+mod artifacts;
 mod catalogue;
 mod claims;
 mod clock;
@@ -43,6 +44,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::deployment::SplitAssignment;
 use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Parallelism, RequestId};
+use weir_types::input::{ReplicationSlotId, SlotOwnership};
 use weir_types::job::{JobChange, JobFailure, JobState};
 use weir_types::output::CommittedSink;
 use weir_types::quota::{QuotaLevel, check_namespace, or_default};
@@ -51,6 +53,7 @@ use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
 pub use access::{Access, AccessChange, Audit};
+pub use artifacts::{ArtifactChange, ArtifactKey, ArtifactRecord, Artifacts};
 pub use catalogue::Catalogue;
 pub use claims::Claim;
 pub use clock::{Clock, Moment};
@@ -107,6 +110,8 @@ pub struct State {
     pub retention: Retention,
     /// The root directories under which snapshots have been completed. Each contains the cluster's marker.
     pub roots: BTreeSet<String>,
+    /// The replication slots for which Weir has created objects in a database.
+    pub owned_slots: BTreeMap<ReplicationSlotId, SlotOwnership>,
     /// The record of the wall clock that all timestamps come from.
     pub clock: Clock,
     /// The rules in force, see [`RULES`].
@@ -115,6 +120,8 @@ pub struct State {
     pub declared: Declared,
     /// The access tokens and the audit log.
     pub access: Access,
+    /// The uploaded files of user-defined functions.
+    pub artifacts: Artifacts,
 }
 
 impl State {
@@ -137,6 +144,13 @@ impl State {
             }
             Command::UseRoot { root } => {
                 self.roots.insert(root);
+                Ok(Applied::default())
+            }
+            Command::SetSlotOwnership { slot, ownership } => {
+                match ownership {
+                    Some(ownership) => self.owned_slots.insert(slot, *ownership),
+                    None => self.owned_slots.remove(&slot),
+                };
                 Ok(Applied::default())
             }
             Command::MoveRoot { from, to } => {
@@ -204,6 +218,7 @@ impl State {
             Command::EnforcePolicies => self.enforce_policies(now),
             Command::Verified { snapshot, by, findings, damage } => self.verified(now, &snapshot, by, findings, damage),
             Command::CutOff { snapshot, reason } => self.cut_off(&snapshot, reason),
+            Command::Artifact(key, change) => self.change_artifact(now, key, change),
             Command::Access(change) => self.change_access(now, *change),
             Command::Declare(declare) => {
                 let request = declare.request.clone();
@@ -262,6 +277,9 @@ impl State {
         let namespace = or_default(namespace);
         access::check_owner_under(self.rules, &owner)?;
         check_namespace(&namespace)?;
+        for artifact in graph.artifacts() {
+            self.check_artifact(&namespace, &artifact.hash)?;
+        }
         self.check_job_quotas(&QuotaLevel::of(&namespace, &owner, &name), &graph)?;
         if let Some(restore) = &restore {
             self.check_restore(restore)?;

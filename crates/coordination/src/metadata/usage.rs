@@ -43,6 +43,8 @@ pub struct Usage {
     pub declarations: Option<u64>,
     /// The usage of streams. It is not replicated, so it is `None` unless the caller adds the stream store's report.
     pub streams: Option<StreamUsage>,
+    /// The most write-ahead log that one snapshot holds back. It is not replicated either.
+    pub wal_bytes: Option<u64>,
     /// The clock state with which these timestamps are interpreted.
     pub clock: Clock,
 }
@@ -63,6 +65,7 @@ impl Usage {
             QuotaDimension::Declarations => self.declarations,
             QuotaDimension::Partitions => self.streams.map(|streams| streams.partitions),
             QuotaDimension::StreamBytes => self.streams.map(|streams| streams.bytes),
+            QuotaDimension::WalBytes => self.wal_bytes,
         }
     }
 
@@ -99,6 +102,7 @@ impl State {
             running_jobs: self.running_jobs_at(level).count() as u64,
             declarations: self.declared.count_at(level),
             streams: None,
+            wal_bytes: None,
             clock: self.clock,
         }
     }
@@ -110,7 +114,10 @@ impl State {
         let of_declarations = self.declared.iter().flat_map(|(namespace, record)| {
             [QuotaLevel::Namespace(namespace.to_owned()), QuotaLevel::Owner(record.owner.clone())]
         });
-        let used = self.snapshots.levels().cloned().chain(of_jobs).chain(of_declarations);
+        let of_artifacts = self.artifacts.iter().flat_map(|(key, record)| {
+            [QuotaLevel::Namespace(key.namespace.clone()), QuotaLevel::Owner(record.owner.clone())]
+        });
+        let used = self.snapshots.levels().cloned().chain(of_jobs).chain(of_declarations).chain(of_artifacts);
         used.chain(self.quotas.set.keys().cloned()).chain([QuotaLevel::Cluster]).collect()
     }
 
@@ -140,10 +147,10 @@ impl State {
         self.snapshots.values().filter(|entry| entry.is_unswept())
     }
 
-    /// Returns the bytes charged at a level for its snapshots and their shared files.
+    /// Returns the bytes charged at a level for its snapshots, their shared files and its artifacts.
     pub(super) fn bytes_at(&self, level: &QuotaLevel) -> u64 {
         let own = self.snapshots.at_level(level).map_or(0, |sums| sums.bytes);
-        saturated(own + self.shared_bytes_at(level))
+        saturated(own + self.shared_bytes_at(level) + self.artifact_bytes_at(level))
     }
 
     fn shared_bytes_at(&self, level: &QuotaLevel) -> u128 {

@@ -191,6 +191,11 @@ impl SourceReader {
         self.splits.iter().enumerate().map(position).chain(self.held.iter().cloned()).collect()
     }
 
+    /// See [`Source::release_before`].
+    pub fn release_before(&mut self, offset: u64) {
+        self.source.release_before(offset);
+    }
+
     /// Adds splits, ignoring those that are already being read. With `are_held`, the splits are not read until they are
     /// added again without it.
     ///

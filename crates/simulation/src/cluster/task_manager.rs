@@ -8,8 +8,8 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use weir_types::control::{
-    AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Grant, Registration, RetainSubtasks, SnapshotDeclined,
-    SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager, TriggerBarrier, WritersStopped,
+    AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Grant, Registration, ReleaseInput, RetainSubtasks,
+    SnapshotDeclined, SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager, TriggerBarrier, WritersStopped,
 };
 use weir_types::deployment::{Deployment, SubtaskState};
 use weir_types::ids::{Attempt, ChainId, JobId, SnapshotId, SubtaskId, SubtaskIndex, TaskManagerId, Term};
@@ -149,6 +149,7 @@ impl TaskManager {
             | ToTaskManager::Retain(RetainSubtasks { term, .. })
             | ToTaskManager::Trigger(TriggerBarrier { term, .. })
             | ToTaskManager::AddSplits(AddSplits { term, .. })
+            | ToTaskManager::ReleaseInput(ReleaseInput { term, .. })
             | ToTaskManager::Finish(FinishAttempt { term, .. })
             | ToTaskManager::SnapshotOutcome(SnapshotOutcome { term, .. })
             | ToTaskManager::Grant(Grant { term, .. })
@@ -165,6 +166,7 @@ impl TaskManager {
             ToTaskManager::Cancel(cancel) => self.cancel(world, &cancel.job, cancel.attempt),
             ToTaskManager::Trigger(trigger) => self.trigger(&trigger.job, trigger.attempt, trigger.barrier),
             ToTaskManager::AddSplits(added) => self.add_splits(world, &added),
+            ToTaskManager::ReleaseInput(_) => {}
             ToTaskManager::Finish(finish) => self.finish(world, &finish.job, finish.attempt),
             ToTaskManager::SnapshotOutcome(outcome) => self.outcome(world, outcome),
             ToTaskManager::Grant(grant) => {

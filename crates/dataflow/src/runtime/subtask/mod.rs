@@ -77,6 +77,8 @@ pub enum Control {
         /// Whether the splits only hold back the watermark and must not be read yet.
         are_held: bool,
     },
+    /// No job or retained snapshot needs the source's log before this offset.
+    ReleaseInput(u64),
     /// Ends the subtask, because every source subtask of the attempt is drained.
     Finish,
     /// Stops the subtask immediately.

@@ -362,6 +362,11 @@ impl Subtask {
                     reader.add(splits, are_held, Instant::now(), &mut self.work)?;
                 }
             }
+            Some(Control::ReleaseInput(offset)) => {
+                if let Input::Source(reader) = &mut self.input {
+                    reader.release_before(offset);
+                }
+            }
             Some(Control::Finish) => {
                 if matches!(&self.input, Input::Source(reader) if reader.is_ended())
                     && !matches!(self.phase, Phase::Ending)

@@ -1,0 +1,52 @@
+//! The input that external systems retain for snapshots, and the replication slots that make them retain it.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::graph::ConnectorSpec;
+use crate::time::Millis;
+
+/// Whether an external system still has the input that follows a source's position in a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InputStatus {
+    /// The reason why the input is missing. It is set only if the loss is certain.
+    pub lost: Option<String>,
+    /// The earliest time at which retention may delete the input, if that is known.
+    pub expires_at: Option<Millis>,
+    /// The size of the write-ahead log that the server retains for the position.
+    pub wal_bytes: Option<u64>,
+    /// Describes a limit other than time that is about to delete the input.
+    pub warning: Option<String>,
+}
+
+/// Identifies a replication slot.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReplicationSlotId {
+    /// The database, as `host:port/name`.
+    pub database: String,
+    /// The name of the slot.
+    pub name: String,
+}
+
+impl fmt::Display for ReplicationSlotId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "replication slot \"{}\" of {}", self.name, self.database)
+    }
+}
+
+/// The objects that Weir has created for a replication slot, and must drop. It is committed before they are created.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlotOwnership {
+    /// The namespace of the job that used the slot last.
+    pub namespace: String,
+    /// A table of that job, whose options are used to connect.
+    pub table: ConnectorSpec,
+    /// Identifies the server's log. Nothing is dropped on another server that has taken over the address.
+    pub log_id: String,
+    /// The end of the log before the slot was created. Lower positions belong to an earlier slot of the same name.
+    pub created_at_offset: u64,
+    /// Whether Weir created the slot itself.
+    pub owns_slot: bool,
+    /// The publications that Weir created.
+    pub publications: BTreeSet<String>,
+}
