@@ -4,6 +4,7 @@
 //!
 //! This file lists all connectors. `CONTRIBUTING.md` explains how to add one.
 
+pub mod cdc;
 pub mod file_schema;
 pub mod formats;
 pub mod generated;

@@ -64,7 +64,9 @@ impl ConnectorSpec {
 
     /// Returns whether each record is an upsert, which replaces the row with the same key.
     pub fn is_upsert(&self) -> bool {
-        self.kind.descriptor().is_upsert || self.options.get(CHANGELOG_MODE).is_some_and(|mode| mode == UPSERT)
+        // Flink CDC spells the option with a hyphen.
+        let is_set = |key| self.text(key) == Some(UPSERT);
+        self.kind.descriptor().is_upsert || is_set(CHANGELOG_MODE) || is_set("changelog-mode")
     }
 
     /// Returns whether the table's format distinguishes inserts, updates and deletes.

@@ -57,15 +57,18 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
     let scan_schema = schema_of(&scan.columns);
     let mut connector = table.connector.clone();
     let has_keys = connector.text("key.format").is_some();
+    let names: Vec<&str> = table.primary_key.iter().map(|key| table.columns[*key].name.as_str()).collect();
     if connector.has_change_format() {
         // A changelog format needs the key to recognise a before image that contains only the key columns.
-        let names: Vec<&str> = table.primary_key.iter().map(|key| table.columns[*key].name.as_str()).collect();
         if connector.text(KEY_FIELDS).is_some() && !connector.is_upsert() {
             connector.options.insert(PRIMARY_KEY.to_owned(), names.join(";"));
         }
         if !names.is_empty() && !has_keys {
             connector.options.insert(KEY_FIELDS.to_owned(), names.join(";"));
         }
+    } else if !connector.brings().is_inserts() && !names.is_empty() {
+        // A CDC source emits an update of the key as a delete and an insert.
+        connector.options.insert(PRIMARY_KEY.to_owned(), names.join(";"));
     }
     if connector.boolean(JSON_STRICT, false)? {
         connector.options.insert(DECLARED_FIELDS.to_owned(), formats::declared_fields(table));

@@ -146,8 +146,9 @@ fn record_sources(table: &mut Table, options: &[(TableOption, Secret)]) {
 }
 
 fn check_upserts(table: &Table, at: Location) -> Result<()> {
-    // An upsert-only connector does these checks itself.
-    if !table.connector.is_upsert() || table.kind().descriptor().is_upsert {
+    // A connector that is upsert-only or has no formats does these checks itself.
+    let descriptor = table.kind().descriptor();
+    if !table.connector.is_upsert() || descriptor.is_upsert || descriptor.formats.is_empty() {
         return Ok(());
     }
     if table.primary_key.is_empty() || table.connector.options.contains_key("key.fields") {
@@ -155,7 +156,7 @@ fn check_upserts(table: &Table, at: Location) -> Result<()> {
             format!("table {} with 'changelog.mode' = 'upsert' needs a PRIMARY KEY, and no 'key.fields'", table.name);
         return Err(invalid(at, what).with_hint("Declare PRIMARY KEY (…) NOT ENFORCED: it defines the record key."));
     }
-    let formats = table.kind().descriptor().upsert_formats;
+    let formats = descriptor.upsert_formats;
     if !formats.contains(&table.connector.text("format").unwrap_or("json")) {
         let formats = formats.join("' or '");
         return Err(invalid(at, format!("'changelog.mode' = 'upsert' requires 'format' = '{formats}'")));

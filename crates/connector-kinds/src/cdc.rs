@@ -1,0 +1,137 @@
+//! The split and the position that all change data capture (CDC) connectors use.
+//!
+//! A table has one split. Its position describes the rows that the source has emitted: applied in order, they give the
+//! [copied](CopyProgress) rows of the table as they were at one point of the database's log.
+
+use weir_types::connector::KEY_FIELDS;
+use weir_types::graph::ConnectorSpec;
+use weir_types::snapshot::{OffsetContext, SplitPosition};
+use weir_types::split_state::SplitState;
+use weir_types::{Code, Error, Result};
+
+pub use crate::formats::PRIMARY_KEY;
+
+/// The name of a table's only split.
+pub const SPLIT: &str = "changes";
+
+/// Returns the names of a scanned table's declared `PRIMARY KEY` columns.
+pub fn declared_key(table: &ConnectorSpec) -> Vec<&str> {
+    let names = table.text(PRIMARY_KEY).or(table.text(KEY_FIELDS));
+    names.map(|names| names.split(';').collect()).unwrap_or_default()
+}
+
+/// A point between two transactions of a database's log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogPosition {
+    /// A number that grows with every transaction, such as an LSN.
+    pub offset: u64,
+    /// Anything else that the connector needs to resume here, such as a GTID set.
+    pub detail: Vec<u8>,
+}
+
+/// The progress of a table's initial snapshot, which is copied in key order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CopyProgress {
+    /// No row has been copied.
+    NotStarted,
+    /// The rows up to and including this key have been copied. The connector defines the encoding.
+    Through(Vec<u8>),
+    /// All rows have been copied, or the startup mode takes no snapshot.
+    Complete,
+}
+
+/// The position of a CDC table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TablePosition {
+    /// Identifies the server's log.
+    pub log_id: Option<String>,
+    /// The ids of the database tables that were captured when the job was created, if the database has such ids.
+    pub table_ids: Vec<u32>,
+    /// All transactions before this point have been read.
+    pub log: LogPosition,
+    /// The number of this table's changes that have been read from the transaction after `log`.
+    pub changes_read: u64,
+    /// The progress of the initial snapshot.
+    pub copy: CopyProgress,
+}
+
+impl TablePosition {
+    /// Returns the table's split at this position.
+    ///
+    /// # Errors
+    /// As for [`TablePosition::context`].
+    pub fn to_split(&self) -> Result<SplitPosition> {
+        Ok(SplitPosition { context: self.context()?, ..SplitPosition::new(SPLIT.to_owned(), self.log.offset, None) })
+    }
+
+    /// Encodes everything but the offset.
+    ///
+    /// # Errors
+    /// `RESOURCE_EXHAUSTED` if the key and the log's detail do not fit into the state of a split.
+    pub fn context(&self) -> Result<OffsetContext> {
+        let (tag, key) = match &self.copy {
+            CopyProgress::NotStarted => (0, &[][..]),
+            CopyProgress::Through(key) => (1, key.as_slice()),
+            CopyProgress::Complete => (2, &[][..]),
+        };
+        let key_bytes = u16::try_from(key.len()).unwrap_or(u16::MAX).to_be_bytes();
+        let mut bytes = [&[tag][..], &self.changes_read.to_be_bytes(), &key_bytes, key].concat();
+        bytes.extend(u16::try_from(self.table_ids.len()).unwrap_or(u16::MAX).to_be_bytes());
+        bytes.extend(self.table_ids.iter().flat_map(|id| id.to_be_bytes()));
+        bytes.extend(&self.log.detail);
+        let state = SplitState::new(&bytes).map_err(|error| {
+            error.with_detail("The state holds the log position and the last primary key of the initial snapshot.")
+        })?;
+        Ok(OffsetContext { log_id: self.log_id.clone(), state, ..OffsetContext::default() })
+    }
+
+    /// Decodes the position of a split.
+    ///
+    /// # Errors
+    /// `CORRUPT` if a CDC connector did not write it.
+    pub fn from_split(split: &SplitPosition) -> Result<Self> {
+        let decode = || {
+            let (tag, rest) = split.context.state.as_bytes().split_first()?;
+            let (changes_read, rest) = rest.split_first_chunk()?;
+            let (key_bytes, rest) = rest.split_first_chunk()?;
+            let (key, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*key_bytes)))?;
+            let (id_count, rest) = rest.split_first_chunk()?;
+            let (ids, detail) = rest.split_at_checked(4 * usize::from(u16::from_be_bytes(*id_count)))?;
+            let copy = match tag {
+                0 => CopyProgress::NotStarted,
+                1 => CopyProgress::Through(key.to_vec()),
+                2 => CopyProgress::Complete,
+                _ => return None,
+            };
+            Some(Self {
+                log_id: split.context.log_id.clone(),
+                table_ids: ids.as_chunks().0.iter().copied().map(u32::from_be_bytes).collect(),
+                log: LogPosition { offset: split.offset, detail: detail.to_vec() },
+                changes_read: u64::from_be_bytes(*changes_read),
+                copy,
+            })
+        };
+        decode().ok_or_else(|| Error::new(Code::Corrupt, "the stored position of a CDC table is malformed"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_round_trip_and_truncated_ones_are_rejected() {
+        for copy in [CopyProgress::NotStarted, CopyProgress::Through(vec![0, 7]), CopyProgress::Complete] {
+            let log = LogPosition { offset: 40, detail: vec![9] };
+            let position =
+                TablePosition { log_id: Some("1".to_owned()), table_ids: vec![5, 6], log, changes_read: 3, copy };
+            let mut split = position.to_split().unwrap();
+            assert_eq!(TablePosition::from_split(&split).unwrap(), position);
+            let bytes = split.context.state.as_bytes().to_vec();
+            for length in 0..bytes.len() - 1 {
+                split.context.state = SplitState::from_wire(&bytes[..length]);
+                assert_eq!(TablePosition::from_split(&split).unwrap_err().code, Code::Corrupt);
+            }
+        }
+    }
+}
