@@ -1,6 +1,7 @@
 //! Helpers that the tests and benchmarks of several crates share. Production code never depends on this crate.
 
 pub mod configuration;
+pub mod database;
 pub mod disk;
 pub mod issuer;
 pub mod kafka;
@@ -10,3 +11,4 @@ pub mod object_store;
 pub mod port;
 pub mod programs;
 pub mod registry;
+pub mod search;

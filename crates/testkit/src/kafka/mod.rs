@@ -21,7 +21,8 @@ pub const CA: &str = include_str!("tls/ca.pem");
 pub const CLIENT_CERTIFICATE: &str = include_str!("tls/client.pem");
 /// The private key of the client certificate.
 pub const CLIENT_KEY: &str = include_str!("tls/client-key.pem");
-const SERVER: &str = include_str!("tls/server.pem");
+/// The private key and the certificate of a server on 127.0.0.1, signed by [`CA`].
+pub const SERVER: &str = include_str!("tls/server.pem");
 
 /// The user for PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512. OAUTHBEARER accepts any unsigned token.
 pub const USER: &str = "alice";
