@@ -2,6 +2,7 @@
 //! local cluster.
 
 mod args;
+mod artifacts;
 mod cluster;
 mod commands;
 mod connect;

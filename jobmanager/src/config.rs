@@ -16,6 +16,7 @@ use weir_storage::StorageConfig;
 use weir_types::location::Location;
 use weir_types::quota::{QuotaDefaults, QuotaLimits};
 use weir_types::{Error, Result};
+use weir_workers::WorkerConfig;
 
 pub use access::{AccessConfig, OidcConfig};
 
@@ -273,6 +274,8 @@ pub struct Config {
     pub snapshots: SnapshotConfig,
     /// The endpoints and credentials for snapshots in buckets.
     pub object_storage: StorageConfig,
+    /// The workers of user-defined functions.
+    pub functions: WorkerConfig,
     /// The default quotas.
     pub quotas: QuotaConfig,
     /// TLS certificates.
@@ -295,6 +298,7 @@ impl Default for Config {
             scheduling: SchedulingConfig::default(),
             snapshots: SnapshotConfig::default(),
             object_storage: StorageConfig::default(),
+            functions: WorkerConfig::default(),
             quotas: QuotaConfig::default(),
             security: Security::default(),
             access: AccessConfig::default(),
@@ -305,6 +309,7 @@ impl Default for Config {
 
 impl weir_service::config::Config for Config {
     fn validate(&self) -> Result<()> {
+        self.functions.validate()?;
         self.quota_defaults().job.check_for_job()?;
         let HeartbeatConfig { interval_ms, timeout_ms, .. } = self.heartbeat;
         if interval_ms == 0 || timeout_ms < 2 * interval_ms {

@@ -162,7 +162,7 @@ pub async fn run(
         let (node, book) = join_group(&rpc, &config)?;
         authorizer.open(node.clone(), shutdown.clone());
         let members = members::Service::new(node.clone(), book.clone(), readiness.clone());
-        let planner = Planner::new(node.clone(), StoreClient::connect(&config.store_address)?);
+        let planner = Planner::new(node.clone(), StoreClient::connect(&config.store_address)?, &config)?;
         let server = tokio::spawn(rpc::serve(
             rpc,
             authorizer.clone(),

@@ -10,6 +10,7 @@ pub mod config;
 pub mod daemon;
 
 mod access;
+mod artifacts;
 mod cluster;
 mod dashboard;
 mod disconnect;

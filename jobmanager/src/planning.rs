@@ -21,9 +21,12 @@ use weir_types::quota::or_default;
 use weir_types::restart::RestartStrategy;
 use weir_types::restore::RestorePlan;
 use weir_types::{Code, Error, Result};
+use weir_workers::WorkerHost;
 
-use crate::access::AccessScope;
+use crate::access::{AccessScope, FunctionAccess};
+use crate::artifacts::ArtifactRegistry;
 use crate::cluster::metadata::{Machine, now};
+use crate::config::Config;
 use crate::planning_queue::PlanningQueue;
 use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
@@ -51,11 +54,35 @@ pub(crate) struct Planner {
     store: StoreClient,
     /// The plans that were made to classify a statement and are cached for its submission, by request id.
     ahead: Arc<Mutex<BTreeMap<String, Planned>>>,
+    workers: Arc<WorkerHost>,
+    checkpoint_root: String,
+    /// The caller's access to Python and Java functions. Without it, a script cannot call them.
+    functions: Option<Arc<FunctionAccess>>,
 }
 
 impl Planner {
-    pub(crate) fn new(node: Node<Machine>, store: StoreClient) -> Self {
-        Self { turns: PlanningQueue::new(), sampler: FileSampler::new(), node, store, ahead: Arc::default() }
+    pub(crate) fn new(node: Node<Machine>, store: StoreClient, config: &Config) -> Result<Self> {
+        Ok(Self {
+            turns: PlanningQueue::new(),
+            sampler: FileSampler::new(),
+            node,
+            store,
+            ahead: Arc::default(),
+            workers: WorkerHost::new(config.functions.clone()),
+            checkpoint_root: config.snapshot_roots()?.0,
+            functions: None,
+        })
+    }
+
+    /// Returns a planner for one request, which resolves functions with the caller's rights.
+    fn for_caller(&self, reach: &AccessScope) -> Self {
+        let access = || Arc::new(reach.function_access(self.workers.clone(), self.checkpoint_root.clone()));
+        Self { functions: Some(self.functions.clone().unwrap_or_else(access)), ..self.clone() }
+    }
+
+    /// Returns the registry of the files that scripts can name.
+    pub(crate) fn artifacts(&self) -> ArtifactRegistry {
+        ArtifactRegistry { node: self.node(), checkpoint_root: self.checkpoint_root.clone() }
     }
 
     /// Returns the planner's Raft node.
@@ -78,12 +105,13 @@ impl Planner {
         if let Some(planned) = self.take(&request.request_id) {
             return Ok(planned);
         }
-        let planned = self.plan_with_inference(request, reach).await?;
+        let planner = self.for_caller(reach);
+        let planned = planner.plan_with_inference(request, reach).await?;
         let sizes = reach.sizes(&self.store, &planned.weighed).await;
         if sizes.is_empty() {
             Ok(planned)
         } else {
-            self.plan_with(request, Joins::Anew, sizes, UidAliases::new(), &planned.file_schemas).await
+            planner.plan_with(request, Joins::Anew, sizes, UidAliases::new(), &planned.file_schemas).await
         }
     }
 
@@ -150,8 +178,11 @@ impl Planner {
         {
             // Earlier releases recorded only the script. If it cannot be planned, operators match by uid alone.
             let earlier = pb::SubmitRequest { sql, session: None, ..request.clone() };
-            let planned =
-                self.plan_with(&earlier, Joins::Anew, TableRows::new(), UidAliases::new(), &FileSchemas::new()).await;
+            // The caller did not write that script, so its functions must not run.
+            let planner = Self { functions: None, ..self.clone() };
+            let planned = planner
+                .plan_with(&earlier, Joins::Anew, TableRows::new(), UidAliases::new(), &FileSchemas::new())
+                .await;
             recorded =
                 planned.ok().and_then(|planned| planned.graph).iter().flat_map(aliases::table_operators).collect();
         }
@@ -195,12 +226,16 @@ impl Planner {
         let sql = request.sql.clone();
         let overrides = request.options.clone().into_iter().collect();
         let namespace = or_default(request.namespace.clone());
+        let (catalogue, functions) = self.node.read(|Machine(state)| {
+            (state.declared.of(&namespace), self.functions.as_ref().map(|access| access.resolver(state)))
+        });
         let context = PlanContext {
             overrides,
             defaults: BTreeMap::new(),
             job_index: request.job_index.map(|index| index as usize),
             job_name: request.name.clone().filter(|n| !n.is_empty()),
-            catalogue: self.node.read(|machine| machine.0.declared.of(&namespace)),
+            catalogue,
+            functions,
             session: request.session.clone().map(TryInto::try_into).transpose()?,
             client: Some(request.client.clone()).filter(|client| !client.is_empty()),
             joins,
@@ -264,6 +299,7 @@ pub(crate) async fn new_job(
     restoring: Option<(Restoring, Roots)>,
     ended: &BTreeSet<JobId>,
 ) -> Result<(NewJob, Vec<String>), Unprepared> {
+    let planner = &planner.for_caller(&reach);
     let (id, mut planned, mut graph) = script(planner, &request, &reach).await?;
     if graph.has_streams() {
         store.wait_ready(STORE_PATIENCE).await?;
@@ -339,6 +375,7 @@ pub(crate) async fn plan_restore(
     (restoring, roots): (Restoring, Roots),
     ended: &BTreeSet<JobId>,
 ) -> Result<RestorePlan, Unprepared> {
+    let planner = &planner.for_caller(reach);
     let (id, planned, graph) = script(planner, request, reach).await?;
     reach.check_groups(store, &graph).await?;
     restore::check_streams(store, &restoring).await?;

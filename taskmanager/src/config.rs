@@ -19,6 +19,7 @@ use weir_storage::StorageConfig;
 use weir_types::debloat::DebloatTarget;
 use weir_types::ids::{ClusterId, TaskManagerId};
 use weir_types::{Error, Result};
+use weir_workers::WorkerConfig;
 
 use crate::exchange;
 
@@ -61,6 +62,8 @@ pub struct Config {
     pub local_copies: LocalCopiesConfig,
     /// The endpoints and credentials for snapshots in buckets.
     pub object_storage: StorageConfig,
+    /// The workers of user-defined functions.
+    pub functions: WorkerConfig,
     /// The HTTP listener for health and metrics.
     pub http: HttpConfig,
     /// The TLS certificates.
@@ -82,6 +85,7 @@ impl Default for Config {
             state: StateConfig::default(),
             local_copies: LocalCopiesConfig::default(),
             object_storage: StorageConfig::default(),
+            functions: WorkerConfig::default(),
             http: HttpConfig::default(),
             security: Security::default(),
             log: LogConfig::default(),
@@ -320,6 +324,7 @@ impl Default for HttpConfig {
 
 impl weir_service::config::Config for Config {
     fn validate(&self) -> Result<()> {
+        self.functions.validate()?;
         self.id.as_ref().map(|id| TaskManagerId::new(id.clone())).transpose()?;
         self.cluster_id.as_ref().map(|id| ClusterId::new(id.clone())).transpose()?;
         if !(1..=SLOTS_MAX).contains(&self.slots) {

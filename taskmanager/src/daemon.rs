@@ -162,6 +162,7 @@ pub async fn run(
         memory,
         connectors,
         io,
+        workers: weir_workers::WorkerHost::new(config.functions.clone()),
         writers: SnapshotWriters::new(config.slots)?,
         grants: grants.clone(),
         copies,

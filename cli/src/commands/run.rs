@@ -13,6 +13,7 @@ use weir_types::{Code, Error, Result};
 use weir_views::jobs::{Job, SubmittedJob, source_warnings};
 
 use crate::args::{Global, PlanArgs, RunArgs};
+use crate::artifacts::Uploader;
 use crate::cluster::file::ClusterFile;
 use crate::commands::{restore_plan, show, snapshots};
 use crate::connect::{self, JobManager, Once};
@@ -25,7 +26,7 @@ pub(crate) const DML_SYNC: &str = "table.dml-sync";
 /// `weir run`.
 pub(crate) async fn run(global: &Global, args: RunArgs) -> Result<()> {
     let once = Once::new(args.request_id);
-    let mut request = request(global, &args.script, &args.plan)?;
+    let mut request = request(global, &args.script, &args.plan).await?;
     request.request_id.clone_from(&once.id);
     request.restore_from = args.from_savepoint.map(snapshots::local_path).transpose()?;
     request.allow_non_restored_state = args.allow_non_restored_state;
@@ -246,7 +247,7 @@ fn lost(job: &str, error: Error) -> Error {
 
 /// `weir explain`.
 pub(crate) async fn explain(global: &Global, script: &Path, plan: &PlanArgs) -> Result<()> {
-    let request = request(global, script, plan)?;
+    let request = request(global, script, plan).await?;
     let reply =
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.explain(request).await })
             .await?;
@@ -267,10 +268,10 @@ pub(crate) async fn explain(global: &Global, script: &Path, plan: &PlanArgs) -> 
     }
 }
 
-/// Builds the submit request for the script at `path`.
-fn request(global: &Global, path: &Path, plan: &PlanArgs) -> Result<pb::SubmitRequest> {
+/// Builds the submit request for the script at `path`, and uploads the files that the script names.
+async fn request(global: &Global, path: &Path, plan: &PlanArgs) -> Result<pb::SubmitRequest> {
     let identity = Identity::load(global)?;
-    let sql = read_script(path)?;
+    let mut sql = read_script(path)?;
     let stem = path.file_stem().and_then(|stem| stem.to_str()).filter(|stem| *stem != "-");
     let mut options = settings(&plan.set)?;
     add_working_directory(global, &mut options);
@@ -283,13 +284,16 @@ fn request(global: &Global, path: &Path, plan: &PlanArgs) -> Result<pb::SubmitRe
     if let Some(name) = &plan.name {
         options.insert("pipeline.name".to_owned(), name.clone());
     }
+    let owner = identity.owner(&plan.owner)?;
+    let namespace = identity.namespace(&plan.namespace)?.unwrap_or_default();
+    Uploader { global, owner: &owner, namespace: &namespace }.upload_all(&mut sql, &mut options).await?;
     Ok(pb::SubmitRequest {
         request_id: connect::request_id(),
         sql,
         name: stem.map(str::to_owned),
         options,
-        owner: identity.owner(&plan.owner)?,
-        namespace: identity.namespace(&plan.namespace)?.unwrap_or_default(),
+        owner,
+        namespace,
         ..pb::SubmitRequest::default()
     })
 }

@@ -8,7 +8,7 @@ mod prompt;
 mod rows;
 mod session;
 mod stall;
-mod statements;
+pub(crate) mod statements;
 mod table;
 mod temporary;
 

@@ -20,6 +20,7 @@ use super::statements::{Statement, words};
 use super::table::FinalTable;
 use crate::args::Global;
 use crate::args::sql::Format;
+use crate::artifacts::Uploader;
 use crate::commands::run::{self, DML_SYNC};
 use crate::connect::{self, JobManager};
 use crate::output;
@@ -71,7 +72,10 @@ impl Session {
         if words(statement.text, 2) == ["SET"] && !statement.text.contains('=') {
             return self.show_settings().map(|()| Next::On);
         }
-        let request = self.request(statement.text);
+        let mut text = statement.text.to_owned();
+        let uploader = Uploader { global: &self.global, owner: &self.owner, namespace: &self.namespace };
+        uploader.upload_all(&mut text, &mut self.options).await?;
+        let request = self.request(&text);
         let execute = |mut jobmanager: JobManager, request| async move { jobmanager.execute(request).await };
         let replies = connect::ask(&self.global, request, execute);
         let replies = tokio::select! {

@@ -88,6 +88,7 @@ pub const CALLS: &[Call] = &[
     call(CLIENT, "AnnotateSnapshot", OPERATOR).audited(),
     call(CLIENT, "PlanRestore", DEVELOPER),
     call(CLIENT, "Submit", DEVELOPER).audited(),
+    call(CLIENT, "UploadArtifact", DEVELOPER).audited(),
     call(CLIENT, "OpenSnapshot", DEVELOPER).audited(),
     call(CLIENT, "ImportSnapshot", DEVELOPER).audited(),
     call(CLIENT, "DeleteSnapshot", DEVELOPER).audited(),

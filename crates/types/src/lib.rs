@@ -44,5 +44,6 @@ pub mod subscription;
 pub mod time;
 pub mod transaction;
 pub mod units;
+pub mod update;
 
 pub use error::{Code, Error, Result};

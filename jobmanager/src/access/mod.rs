@@ -31,7 +31,7 @@ use crate::handle::{LeaderHandle, gone};
 use crate::rpc::ask;
 use keys::Keys;
 pub(crate) use requests::{Made, Request, sees_level};
-pub(crate) use scope::AccessScope;
+pub(crate) use scope::{AccessScope, FunctionAccess};
 use store::Telling;
 
 /// Authorises requests and writes the audit log. Clones share their state.

@@ -265,6 +265,7 @@ requests! {
     pb::SubmitRequest: |r| new(format!("script {}", r.name.as_deref().unwrap_or("without a name")), &mut r.namespace, r.restore_from.as_mut())
         .id(&mut r.request_id).owner(&mut r.owner).for_admins(!r.client.is_empty(), "sending rows to another call");
     pb::ExecuteRequest: |r| new("statement".to_owned(), &mut r.namespace, None).id(&mut r.request_id).owner(&mut r.owner);
+    pb::UploadArtifactRequest: |r| new(format!("artifact {:.64}", r.hash), &mut r.namespace, None).owner(&mut r.owner);
     pb::ImportSnapshotRequest: |r| new(format!("directory {}", r.directory), &mut r.namespace, None)
         .id(&mut r.request_id).owner(&mut r.owner).directory(Some(&mut r.directory));
     pb::JobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id);
@@ -361,7 +362,7 @@ macro_rules! nothing_made {
 
 nothing_made!(CollectGarbageReply, DeleteSnapshotReply, ListDeletedReply, ListMembersReply);
 nothing_made!(ListPoliciesReply, ListSnapshotsReply, PlanRestoreReply, Policy, SetQuotaReply);
-nothing_made!(SnapshotExplanation, SnapshotProgress, VerifySnapshotReply);
+nothing_made!(SnapshotExplanation, SnapshotProgress, UploadArtifactReply, VerifySnapshotReply);
 impl Made for access::RotateJobKeyReply {}
 impl Made for () {}
 impl Made for (JobId, watch::Receiver<u64>) {}

@@ -3,6 +3,7 @@
 //! Invariant: a job is checked before any resource that it names is opened or queried, so that errors reveal nothing
 //! about inaccessible resources.
 
+mod functions;
 mod owners;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use weir_types::{Code, Error, Result, location};
 
 use crate::config::AccessConfig;
 use crate::snapshots::storage::blocking;
+pub(crate) use functions::FunctionAccess;
 
 /// The resources that one caller may access from one namespace.
 #[derive(Clone, Debug)]
@@ -35,6 +37,7 @@ pub(crate) struct AccessScope {
     bounds: Bounds,
     hosts: String,
     secrets_dir: Option<PathBuf>,
+    function_user: Option<String>,
 }
 
 impl AccessScope {
@@ -45,6 +48,7 @@ impl AccessScope {
             bounds: config.bounds(&namespace),
             hosts: config.hosts_of(&namespace),
             secrets_dir: config.secrets_dir.clone(),
+            function_user: config.function_user(&namespace).map(str::to_owned),
             namespace,
         }
     }
@@ -64,6 +68,9 @@ impl AccessScope {
     /// Checks the tables of a new job, and adds the permitted roots and the location of secrets to their options. Every
     /// process that opens a table's resources repeats the check.
     pub(crate) async fn confine(&self, graph: &mut JobGraph) -> Result<()> {
+        if !graph.options.functions.is_empty() {
+            self.worker_identity()?.store_in(&mut graph.options);
+        }
         let mut tables = Vec::new();
         for operator in &mut graph.operators {
             tables.push(match &mut operator.spec {

@@ -30,6 +30,9 @@ pub struct AccessConfig {
     pub hosts: Vec<String>,
     /// The directory of secrets on JobManagers and TaskManagers. `'secret:NAME'` is read from `<dir>/<namespace>/NAME`.
     pub secrets_dir: Option<PathBuf>,
+    /// The operating system users that run Python and Java functions, as `NAMESPACE=USER`. In a namespace without an
+    /// entry, only admins may use such functions, and they run as the server's user.
+    pub function_users: Vec<String>,
     /// Authentication with tokens from an identity provider.
     pub oidc: OidcConfig,
 }
@@ -104,7 +107,23 @@ impl AccessConfig {
             }
             HostPolicy::parse([host])?;
         }
+        for entry in &self.function_users {
+            let is_valid = entry.split_once('=').is_some_and(|(namespace, user)| {
+                check_namespace(namespace).is_ok() && !user.is_empty() && self.function_user(namespace) == Some(user)
+            });
+            if !is_valid {
+                return Err(Error::invalid(format!(
+                    "access.function_users has an invalid or duplicate entry {entry:?}"
+                ))
+                .with_hint("Write NAMESPACE=USER, once for each namespace."));
+            }
+        }
         self.oidc.issuer().map(drop)
+    }
+
+    /// Returns the operating system user that runs the functions of a namespace.
+    pub(crate) fn function_user(&self, namespace: &str) -> Option<&str> {
+        self.function_users.iter().find_map(|entry| entry.strip_prefix(namespace)?.strip_prefix('='))
     }
 
     /// Returns the allowed hosts of a namespace, in the form that [`HostPolicy::of`] reads.

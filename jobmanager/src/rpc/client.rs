@@ -17,7 +17,7 @@ use weir_types::job::JobState;
 use weir_types::{Error, Result};
 
 use super::statements::{Replies, Statements};
-use super::{ask, status, tokens};
+use super::{artifacts, ask, status, tokens};
 use crate::access::{self, AccessScope, Authorizer, Made};
 use crate::cluster::members;
 use crate::disconnect::{self, Disconnect};
@@ -114,6 +114,18 @@ impl Client for Service {
         request: Request<pb::SubmitRequest>,
     ) -> Result<Response<pb::PlanRestoreReply>, Status> {
         self.ask_to_plan(request, Asked::PlanRestore).await
+    }
+
+    async fn upload_artifact(
+        &self,
+        request: Request<pb::UploadArtifactRequest>,
+    ) -> Result<Response<pb::UploadArtifactReply>, Status> {
+        let (call_context, request) = visited(request)?;
+        let upload = |request: pb::UploadArtifactRequest| {
+            let scope = self.authorizer.reach(&call_context, &request.namespace);
+            artifacts::upload(self.leader.clone(), self.planner.artifacts(), scope, request)
+        };
+        reply(self.authorizer.pass(&call_context, request, upload).await)
     }
 
     async fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> Result<Response<pb::ListJobsReply>, Status> {

@@ -1,6 +1,7 @@
 //! The gRPC server. Its handlers convert requests into events for the leader and results into replies, and make no
 //! decisions.
 
+mod artifacts;
 mod client;
 mod coordinator;
 mod job_statements;

@@ -18,7 +18,7 @@ use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
 use super::metadata_quota::quota_defaults;
-use super::{all, catalogue, failure, required};
+use super::{all, catalogue, failure, required, update};
 use crate::pb::metadata::v1 as pb;
 
 /// The version of commands and of the state that this build writes.
@@ -59,6 +59,8 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
             failure: None,
             cause: failure.as_deref().map(Into::into),
         }),
+        Command::BeginUpdate(update) => Wire::BeginUpdate(update.as_ref().into()),
+        Command::ChangeUpdate { job, number, change } => Wire::ChangeUpdate(update::change_to_pb(job, *number, change)),
         Command::Rescale { request, job, parallelism } => Wire::Rescale(pb::Rescale {
             request: optional(request.as_ref()),
             job: job.to_string(),
@@ -163,6 +165,8 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
             let failure = cause.map(TryInto::try_into).transpose()?.or(older).map(Box::new);
             Command::ChangeJob { job: JobId::new(job)?, change, failure }
         }
+        Wire::BeginUpdate(update) => Command::BeginUpdate(Box::new(update.try_into()?)),
+        Wire::ChangeUpdate(change) => update::change_from_pb(change)?,
         Wire::Rescale(pb::Rescale { request, job, parallelism }) => Command::Rescale {
             request: request_from_pb(request)?,
             job: JobId::new(job)?,
@@ -596,6 +600,8 @@ fn trigger_to_pb(trigger: Trigger) -> pb::Trigger {
         Trigger::Scheduled => pb::Trigger::Scheduled,
         Trigger::Import => pb::Trigger::Import,
         Trigger::Rescale => pb::Trigger::Rescale,
+        Trigger::Update => pb::Trigger::Update,
+        Trigger::UpdatePause => pb::Trigger::UpdatePause,
         Trigger::User | Trigger::Stop(StopMode::Continue) => pb::Trigger::User,
         Trigger::Stop(StopMode::Suspend) => pb::Trigger::Suspend,
         Trigger::Stop(StopMode::Drain) => pb::Trigger::Drain,
@@ -608,6 +614,8 @@ fn trigger_from_pb(trigger: i32) -> Result<Trigger> {
         Ok(pb::Trigger::Scheduled) => Trigger::Scheduled,
         Ok(pb::Trigger::Import) => Trigger::Import,
         Ok(pb::Trigger::Rescale) => Trigger::Rescale,
+        Ok(pb::Trigger::Update) => Trigger::Update,
+        Ok(pb::Trigger::UpdatePause) => Trigger::UpdatePause,
         Ok(pb::Trigger::User) => Trigger::User,
         Ok(pb::Trigger::Suspend) => Trigger::Stop(StopMode::Suspend),
         Ok(pb::Trigger::Drain) => Trigger::Stop(StopMode::Drain),

@@ -146,6 +146,7 @@ impl From<&JobRecord> for pb::Job {
             took_snapshot,
             fallback,
             output,
+            update,
             allow_duplicates,
         } = job;
         Self {
@@ -180,6 +181,7 @@ impl From<&JobRecord> for pb::Job {
             failures_total: failures.total,
             parallelism_wanted: parallelism_wanted.get(),
             output: output_to_pb(output.clone()),
+            update: update.as_ref().map(Into::into),
         }
     }
 }
@@ -208,6 +210,7 @@ impl TryFrom<pb::Job> for JobRecord {
             failures_total,
             parallelism_wanted,
             output,
+            update,
         } = job;
         let NewJob {
             request: _,
@@ -254,6 +257,7 @@ impl TryFrom<pb::Job> for JobRecord {
             took_snapshot,
             fallback: fallback.map(Into::into),
             output: output_from_pb(output)?,
+            update: update.map(TryInto::try_into).transpose()?,
             allow_duplicates,
         })
     }

@@ -24,6 +24,7 @@ mod metadata_recovery;
 pub mod metadata_state;
 pub mod store;
 pub mod transaction;
+mod update;
 
 use weir_types::{Error, Result};
 

@@ -16,12 +16,14 @@ use weir_dataflow::memory::MemoryBudget;
 use weir_dataflow::metrics::SubtaskMetrics;
 use weir_dataflow::plan::{Endpoint, Peer, SubtaskPlan, plan_subtasks};
 use weir_dataflow::subtask::{Control, Outcome, Subtask, SubtaskContext, SubtaskEvent};
+use weir_functions::user::FunctionRuntime;
 use weir_state::LocalCopies;
 use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::{ChannelId, Deployment};
 use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::{OperatorUid, SubtaskId, TaskManagerId};
 use weir_types::{Error, Result};
+use weir_workers::{WorkerHost, job_runtime};
 
 use crate::exchange::{self, DataPlane};
 use crate::slots::Slots;
@@ -58,6 +60,8 @@ pub(crate) struct Host {
     pub(crate) memory: Arc<MemoryBudget>,
     /// Builds sources and sinks.
     pub(crate) connectors: Arc<dyn ConnectorFactory>,
+    /// Starts the workers of user-defined functions.
+    pub(crate) workers: Arc<WorkerHost>,
     /// The runtime for the network and file I/O of connectors.
     pub(crate) io: tokio::runtime::Handle,
     /// The threads that write snapshot files.
@@ -122,9 +126,13 @@ impl Host {
         });
         let wired: Vec<_> = wired.collect::<Result<_>>()?;
         let files = self.writers.of_job(&deployment.placements, &self.id);
+        let functions = job_runtime(&self.workers, deployment);
         let mut launched = BTreeMap::new();
         for (plan, inputs, outputs, cancelled) in wired {
-            launched.insert(plan.id.clone(), self.start(plan, inputs, outputs, files.clone(), cancelled)?);
+            launched.insert(
+                plan.id.clone(),
+                self.start(plan, inputs, outputs, files.clone(), functions.clone(), cancelled)?,
+            );
         }
         Ok(launched)
     }
@@ -135,6 +143,7 @@ impl Host {
         inputs: Vec<(ChannelId, ChannelReceiver)>,
         outputs: Vec<(ChannelId, ChannelSender)>,
         files: tokio::runtime::Handle,
+        functions: Option<Arc<dyn FunctionRuntime>>,
         cancelled: CancellationToken,
     ) -> Result<Launched> {
         let (control, inbox) = mpsc::channel(CONTROLS_MAX);
@@ -161,6 +170,7 @@ impl Host {
             metrics: metrics.clone(),
             memory: self.memory.clone(),
             debloat: self.debloat,
+            functions,
         };
         // The first task to report the end takes the id, so the end is reported only once.
         let end = Arc::new(Mutex::new(Some(id)));
@@ -224,6 +234,7 @@ struct Parts {
     metrics: Arc<SubtaskMetrics>,
     memory: Arc<MemoryBudget>,
     debloat: DebloatTarget,
+    functions: Option<Arc<dyn FunctionRuntime>>,
 }
 
 async fn run(
@@ -232,7 +243,21 @@ async fn run(
     events: mpsc::Sender<TaskEvent>,
     cancelled: CancellationToken,
 ) -> Result<Outcome> {
-    let Parts { plan, inputs, outputs, control, reports, io, files, grants, copies, metrics, memory, debloat } = parts;
+    let Parts {
+        plan,
+        inputs,
+        outputs,
+        control,
+        reports,
+        io,
+        files,
+        grants,
+        copies,
+        metrics,
+        memory,
+        debloat,
+        functions,
+    } = parts;
     let id = plan.id.clone();
     let context = SubtaskContext {
         plan,
@@ -248,6 +273,7 @@ async fn run(
         metrics,
         memory,
         debloat,
+        functions,
     };
     let ready = async {
         let mut subtask = Subtask::build(context).await?;

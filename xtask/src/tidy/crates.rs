@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 32] = [
+const MAY_LINK: [(&str, &[&str]); 33] = [
     ("weir-types", &[]),
     ("weir-durable", &["weir-types"]),
     ("weir-connector-kinds", &["weir-types"]),
@@ -27,6 +27,7 @@ const MAY_LINK: [(&str, &[&str]); 32] = [
     ("weir-simulation", &[]),
     ("weir-proto", &["weir-types", "weir-net", "weir-connector-kinds", "weir-coordination", "weir-stored"]),
     ("weir-access", &["weir-types", "weir-net", "weir-proto", "weir-service"]),
+    ("weir-workers", &["weir-types", "weir-functions", "weir-service", "weir-storage"]),
     ("weir-sql", &["weir-types", "weir-connector-kinds", "weir-functions"]),
     ("weir-state", &["weir-types", "weir-storage", "weir-durable", "weir-functions"]),
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
@@ -86,6 +87,7 @@ const MAY_LINK: [(&str, &[&str]); 32] = [
             "weir-store-client",
             "weir-inspect",
             "weir-views",
+            "weir-workers",
         ],
     ),
     (
@@ -101,6 +103,7 @@ const MAY_LINK: [(&str, &[&str]); 32] = [
             "weir-dataflow",
             "weir-connectors",
             "weir-connector-kinds",
+            "weir-workers",
         ],
     ),
     // The quickstart plans a user's script and computes it as a batch query, to verify the job's output.
@@ -319,7 +322,7 @@ mod tests {
     fn crates_link_downwards_only() {
         assert_eq!(forbidden("weir-dataflow", &["weir-state"], "weir-state"), None);
         assert!(forbidden("weir-state", &["weir-types"], "weir-dataflow").is_some());
-        assert!(forbidden("weir-jobmanager", &[], "raft").is_some());
+        assert!(forbidden("weir-jobmanager", &["weir-workers",], "raft").is_some());
         assert!(forbidden("weir-coordination", &[], "tokio").is_some());
         assert_eq!(forbidden("weir-replication", &[], "raft"), None);
     }

@@ -15,7 +15,8 @@ use weir_types::transaction::SinkTransaction;
 use weir_types::{Error, Result};
 
 use super::{
-    AccessChange, ArtifactChange, ArtifactKey, Declare, Deleter, Import, PassedOver, RestoreRecord, SourceRecord,
+    AccessChange, ArtifactChange, ArtifactKey, Declare, Deleter, Import, NewUpdate, PassedOver, RestoreRecord,
+    SourceRecord, UpdateChange,
 };
 use crate::checkpoint::{Contents, Trigger};
 
@@ -82,6 +83,17 @@ pub enum Command {
         job: JobId,
         /// The target parallelism, subject to available slots.
         parallelism: Parallelism,
+    },
+    /// Starts to replace the query of a job.
+    BeginUpdate(Box<NewUpdate>),
+    /// Advances or ends an update.
+    ChangeUpdate {
+        /// The job.
+        job: JobId,
+        /// The update's number.
+        number: u32,
+        /// The transition.
+        change: UpdateChange,
     },
     /// Adds newly discovered splits to a running job, and assigns each to a subtask.
     AddSplits {

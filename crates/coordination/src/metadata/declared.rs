@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use weir_types::artifact::hashes_in;
 use weir_types::declared::{Declaration, DeclarationChange, ObjectKind};
 use weir_types::ids::{NAME_BYTES_MAX, RequestId, check_length};
 use weir_types::quota::{QuotaDimension, QuotaLevel, check_namespace, or_default};
@@ -23,6 +24,8 @@ const BYTES_MAX: usize = 4 << 20;
 const CLUSTER_BYTES_MAX: usize = 32 << 20;
 /// The version of the rules from which one namespace cannot use all space, and names have a maximum length.
 const SHARED_SPACE_RULES: u32 = 3;
+/// The version of the rules from which the artifacts of a function must exist.
+const ARTIFACT_RULES: u32 = 4;
 
 /// A command that changes the declarations of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,6 +145,12 @@ impl State {
         check_namespace(&namespace)?;
         super::access::check_owner_under(self.rules, &owner)?;
         for change in &changes {
+            if let DeclarationChange::Create(new) | DeclarationChange::Replace(new) = change
+                && new.kind == ObjectKind::Function
+                && self.rules >= ARTIFACT_RULES
+            {
+                hashes_in(&new.text).try_for_each(|hash| self.check_artifact(&namespace, hash))?;
+            }
             if let DeclarationChange::Create(Declaration { kind, name, .. }) = change
                 && self.rules >= SHARED_SPACE_RULES
             {

@@ -38,6 +38,7 @@ mod requests;
 mod roots;
 mod shared_files;
 mod snapshots;
+mod updates;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +66,7 @@ pub use failures::Failures;
 pub use health::{CheckpointHealth, CheckpointProblem};
 pub use imports::{Import, Origin};
 pub use job_keys::RetiredJobKey;
+pub use job_quotas::slots_needed;
 pub use output::Output;
 pub use policy::{PolicyRecord, Retention};
 pub use record::{JobRecord, ReaderGroup, RestoreRecord, SnapshotEntry, SourceRecord, Taken};
@@ -72,6 +74,7 @@ pub use recovery::{Fallback, PassedOver, Recovery, RecoveryPoint};
 pub use requests::{Answered, Requests};
 pub use roots::moved;
 pub use shared_files::{Account, SharedFiles, SharedRecord};
+pub use updates::{JobUpdate, JobVersion, NewUpdate, UpdateChange, UpdatePlan, UpdateState, UpdateStep};
 pub use usage::Usage;
 pub use weir_types::quota::Quotas;
 
@@ -193,6 +196,10 @@ impl State {
             Command::Rescale { request, job, parallelism } => {
                 self.once(request, |state| state.rescale(job, parallelism))
             }
+            Command::BeginUpdate(update) => {
+                self.once(Some(update.request.clone()), |state| state.begin_update(*update))
+            }
+            Command::ChangeUpdate { job, number, change } => self.change_update(job, number, change),
             Command::AddSplits { job, attempt, splits } => self.add_splits(job, attempt, splits),
             Command::OutputSettled { job, settlement } => self.output_settled(now, &job, &settlement),
             Command::Reserve(reserve) => {
@@ -317,6 +324,7 @@ impl State {
                 last_barrier: BarrierId(0),
                 stopped_by: None,
                 took_snapshot: false,
+                update: None,
                 fallback: None,
                 output: Output { is_untouched, ..Output::default() },
                 allow_duplicates,
@@ -392,6 +400,7 @@ impl State {
             let message = format!("attempt {attempt} of job {job} is no longer running and accepts no new splits");
             return Err(Error::new(Code::FailedPrecondition, message));
         }
+        record.check_not_updating()?;
         for split in splits {
             let source = record.sources.iter_mut().find(|source| source.uid == split.uid);
             let Some(source) = source.filter(|source| !source.has(&split.position.split)) else { continue };
@@ -430,6 +439,7 @@ impl State {
         let mut applied = Applied { job: Some(job.clone()), ..Applied::default() };
         if state.is_terminal() {
             record.ended_at = Some(now);
+            record.end_update();
             let leaves_checkpoints = record.leaves_checkpoints();
             self.retention.scheduled.remove(job);
             if !leaves_checkpoints {

@@ -3,6 +3,7 @@
 //! The doc comments of request types are published in the OpenAPI document.
 
 mod access;
+mod artifacts;
 mod cluster;
 mod jobs;
 mod quotas;
@@ -21,6 +22,7 @@ use super::routes::Routes;
 pub(super) fn routes() -> Routes {
     let mut routes = Routes::default();
     access::register(&mut routes);
+    artifacts::register(&mut routes);
     cluster::register(&mut routes);
     jobs::register(&mut routes);
     quotas::register(&mut routes);

@@ -26,7 +26,8 @@ use weir_types::location::{Location, is_object_url};
 use weir_types::stream::StreamName;
 use weir_types::{Code, Error, Result};
 
-use crate::cluster::metadata::Machine;
+use crate::artifacts::{ArtifactRegistry, UNUSED_LIFETIME};
+use crate::cluster::metadata::{Machine, now};
 use crate::snapshots::storage;
 use judge::{Garbage, Inventory, References};
 
@@ -87,6 +88,7 @@ impl Collector {
     /// Removes the resources that are certainly garbage. Savepoints that are not in the catalogue are removed only at a
     /// user's request.
     async fn collect(&self) -> Result<()> {
+        self.collect_artifacts(UNUSED_LIFETIME, false).await;
         let (garbage, _) = self.look().await?;
         for garbage in garbage.into_iter().filter(|garbage| !matches!(garbage, Garbage::Savepoint(..))) {
             match self.remove(&garbage).await {
@@ -146,7 +148,44 @@ impl Collector {
                 reply.garbage.remove(index);
             }
         }
+        reply.garbage.extend(self.collect_artifacts(older_than, request.dry_run).await);
         Ok(reply)
+    }
+
+    /// Deletes the unused artifacts that have not been uploaded for `older_than`, and reports all unused ones.
+    async fn collect_artifacts(&self, older_than: Duration, is_dry_run: bool) -> Vec<pb::Garbage> {
+        let registry = ArtifactRegistry { node: self.node.clone(), checkpoint_root: self.checkpoint_root.clone() };
+        let mut report = Vec::new();
+        for (key, record) in self.node.read(|machine| machine.0.unused_artifacts()) {
+            let name = format!("{}/{}", key.namespace, key.hash);
+            let age = Duration::from_millis(now().0.saturating_sub(record.uploaded_at.0));
+            let (outcome, detail) = if age < older_than && !record.is_marked {
+                ("kept", "it was uploaded recently".to_owned())
+            } else if is_dry_run {
+                ("found", String::new())
+            } else {
+                match registry.delete(&key, record.uploaded_at).await {
+                    Ok(()) => {
+                        tracing::info!(name, "removed an unused artifact");
+                        ("removed", String::new())
+                    }
+                    Err(error) if error.code == Code::NotFound => continue,
+                    Err(error) => {
+                        tracing::warn!(name, %error, "could not remove an unused artifact");
+                        ("failed", error.to_string())
+                    }
+                }
+            };
+            report.push(pb::Garbage {
+                kind: "artifact".to_owned(),
+                name,
+                reason: "no job, snapshot or function names it".to_owned(),
+                bytes: Some(record.bytes),
+                outcome: outcome.to_owned(),
+                detail,
+            });
+        }
+        report
     }
 
     /// Returns the size of a garbage directory, and the reason to keep it anyway, if there is one.

@@ -1,0 +1,143 @@
+//! The messages of the worker protocol. A frame has two 32-bit lengths, a JSON header, and a body of columns.
+
+use std::collections::BTreeMap;
+
+use arrow::array::ArrayRef;
+use arrow::buffer::Buffer;
+use arrow::datatypes::DataType;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use weir_types::artifact::ArtifactRef;
+use weir_types::function::FunctionDefinition;
+use weir_types::{Code, Error, Result};
+
+use crate::columns;
+use crate::wire_type::WireType;
+
+const LENGTHS_BYTES: usize = 8;
+const RESPONSE_HEADER_BYTES_MAX: usize = 1 << 20;
+const BODY_BYTES_MAX: usize = 256 << 20;
+
+/// The header of a request.
+#[derive(Serialize)]
+#[serde(tag = "request", rename_all = "snake_case")]
+pub(crate) enum Request<'a> {
+    /// Asks for a function's signature.
+    Resolve { function: WireFunction<'a> },
+    /// Loads and opens a function, which later requests identify by `id`.
+    Open { id: usize, function: WireFunction<'a>, result: WireType, parameters: &'a BTreeMap<String, String> },
+    /// Calls a scalar or table function for each row.
+    Evaluate { id: usize, rows: usize },
+    /// Applies rows to accumulators.
+    Accumulate { id: usize, rows: usize, groups: usize },
+}
+
+/// A function and the argument types of its call.
+#[derive(Serialize)]
+pub(crate) struct WireFunction<'a> {
+    name: &'a str,
+    identifier: &'a str,
+    source: Option<&'a str>,
+    files: Vec<String>,
+    arguments: Vec<WireType>,
+}
+
+impl<'a> WireFunction<'a> {
+    pub(crate) fn new(definition: &'a FunctionDefinition, arguments: &[DataType]) -> Result<Self> {
+        Ok(Self {
+            name: &definition.name,
+            identifier: &definition.identifier,
+            source: definition.source.as_deref(),
+            files: definition.artifacts.iter().map(artifact_path).collect(),
+            arguments: arguments.iter().map(WireType::of).collect::<Result<_>>()?,
+        })
+    }
+}
+
+/// Returns the path of an artifact, relative to a worker's directory.
+pub(crate) fn artifact_path(artifact: &ArtifactRef) -> String {
+    format!("{:.16}/{}", artifact.hash, artifact.name)
+}
+
+impl Request<'_> {
+    pub(crate) fn encode(&self, columns: &[ArrayRef]) -> Result<Vec<u8>> {
+        let mut frame = vec![0; LENGTHS_BYTES];
+        serde_json::to_writer(&mut frame, self).map_err(|error| {
+            Error::internal("could not encode a request for a worker").with_detail(error.to_string())
+        })?;
+        let body_start = frame.len();
+        for column in columns {
+            columns::encode(column.as_ref(), &mut frame)?;
+        }
+        let lengths = [body_start - LENGTHS_BYTES, frame.len() - body_start];
+        check_body_size(lengths[1])?;
+        frame[..LENGTHS_BYTES].copy_from_slice(&lengths.map(|length| (length as u32).to_le_bytes()).concat());
+        Ok(frame)
+    }
+}
+
+/// The header of a response.
+#[derive(Debug, Deserialize)]
+#[serde(tag = "response", rename_all = "snake_case")]
+pub(crate) enum ResponseHeader {
+    /// A call has returned since the last frame, but the request is not complete.
+    Progress,
+    /// The request has succeeded.
+    Done,
+    /// The result of [`Request::Resolve`].
+    Signature { kind: WireKind, arguments: Vec<WireType>, result: WireType, deterministic: bool },
+    /// The request has failed, and the worker exits. Only the detail may quote values.
+    Error { message: String, detail: Option<String> },
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum WireKind {
+    Scalar,
+    Table,
+    Aggregate,
+    RetractingAggregate,
+    WholeGroupAggregate,
+}
+
+#[derive(Debug)]
+pub(crate) struct Response {
+    pub(crate) header: ResponseHeader,
+    pub(crate) body: Buffer,
+}
+
+impl Response {
+    /// Reads a frame. Returns `None` if the pipe ends first.
+    pub(crate) async fn read(pipe: &mut (impl AsyncRead + Unpin)) -> Result<Option<Self>> {
+        let Ok(header_bytes) = pipe.read_u32_le().await else { return Ok(None) };
+        let Ok(body_bytes) = pipe.read_u32_le().await else { return Ok(None) };
+        if header_bytes as usize > RESPONSE_HEADER_BYTES_MAX {
+            return Err(malformed("the header is too large"));
+        }
+        check_body_size(body_bytes as usize)?;
+        let mut header = vec![0_u8; header_bytes as usize];
+        let mut body = vec![0_u8; body_bytes as usize];
+        if pipe.read_exact(&mut header).await.is_err() || pipe.read_exact(&mut body).await.is_err() {
+            return Ok(None);
+        }
+        Ok(Some(Self { header: serde_json::from_slice(&header).map_err(malformed)?, body: Buffer::from_vec(body) }))
+    }
+}
+
+fn check_body_size(bytes: usize) -> Result<()> {
+    if bytes > BODY_BYTES_MAX {
+        let message = format!("the arguments or results of one batch exceed {} MiB", BODY_BYTES_MAX >> 20);
+        return Err(Error::new(Code::ResourceExhausted, message));
+    }
+    Ok(())
+}
+
+/// Returns the error for a response that violates the protocol.
+pub(crate) fn malformed(reason: impl ToString) -> Error {
+    Error::invalid("its worker sent an invalid response").with_detail(format!("{:.500}", reason.to_string()))
+}
+
+/// Adds the name of a function to an error.
+pub(crate) fn of_function(name: &str, error: Error) -> Error {
+    Error { message: format!("function {name} failed: {}", error.message), ..error }
+}

@@ -1,0 +1,121 @@
+//! Executes the function calls of a job's operators in workers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::datatypes::{DataType, Field};
+use weir_functions::user::{AccumulateRequest, AccumulateResponse, FunctionRuntime, FunctionWorker, Reply};
+use weir_types::deployment::Deployment;
+use weir_types::function::{BoundFunction, FunctionKind};
+use weir_types::{Error, Result};
+
+use crate::columns::ColumnReader;
+use crate::host::{Launcher, WorkerHost, can_share_process};
+use crate::identity::WorkerIdentity;
+use crate::protocol::{Request, WireFunction, of_function};
+use crate::supervisor::WorkerHandle;
+use crate::wire_type::WireType;
+
+/// The setting with the parameters that functions can read, as `key:value,key:value`.
+const JOB_PARAMETERS: &str = "pipeline.global-job-parameters";
+
+/// Returns the runtime for the functions of a job, or `None` if the JobManager has not permitted it any.
+pub fn job_runtime(host: &Arc<WorkerHost>, deployment: &Deployment) -> Option<Arc<dyn FunctionRuntime>> {
+    let options = &deployment.graph.options;
+    let identity = WorkerIdentity::of(options)?;
+    let launcher = Launcher { host: host.clone(), checkpoint_root: deployment.checkpoint_root.clone(), identity };
+    let pairs = options.other.get(JOB_PARAMETERS).into_iter().flat_map(|pairs| pairs.split(','));
+    let parameters = pairs
+        .filter_map(|pair| pair.split_once(':'))
+        .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
+        .collect();
+    Some(Arc::new(JobRuntime { launcher, parameters }))
+}
+
+#[derive(Debug)]
+struct JobRuntime {
+    launcher: Launcher,
+    parameters: BTreeMap<String, String>,
+}
+
+impl FunctionRuntime for JobRuntime {
+    fn open(&self, functions: &[BoundFunction]) -> Result<Arc<dyn FunctionWorker>> {
+        let mut opened: Vec<OpenFunction> = Vec::new();
+        for (id, BoundFunction { definition, signature, .. }) in functions.iter().enumerate() {
+            let worker =
+                match functions.iter().zip(&opened).find(|(other, _)| can_share_process(&other.definition, definition))
+                {
+                    Some((_, other)) => other.worker.clone(),
+                    None => Arc::new(WorkerHandle::start(self.launcher.clone(), definition.clone())?),
+                };
+            let result = match signature.kind {
+                FunctionKind::Table => DataType::List(Arc::new(Field::new("element", signature.result.clone(), true))),
+                _ => signature.result.clone(),
+            };
+            let request = Request::Open {
+                id,
+                function: WireFunction::new(definition, &signature.arguments)?,
+                result: WireType::of(&result)?,
+                parameters: &self.parameters,
+            };
+            // If opening fails, the worker's next request reports the error.
+            drop(worker.send(&definition.name, &request, &[])?);
+            opened.push(OpenFunction { name: definition.name.clone(), result, worker });
+        }
+        Ok(Arc::new(OpenFunctions(opened)))
+    }
+}
+
+#[derive(Debug)]
+struct OpenFunction {
+    name: String,
+    /// The type of the column that the worker returns.
+    result: DataType,
+    worker: Arc<WorkerHandle>,
+}
+
+/// The functions of one operator.
+#[derive(Debug)]
+struct OpenFunctions(Vec<OpenFunction>);
+
+impl OpenFunctions {
+    /// Sends a request. `decode` receives the columns of the response and the function's result type.
+    fn call<T: 'static>(
+        &self,
+        id: usize,
+        request: &Request<'_>,
+        columns: &[ArrayRef],
+        decode: impl FnOnce(ColumnReader, &DataType) -> Result<T> + Send + 'static,
+    ) -> Reply<T> {
+        let function = self.0.get(id).ok_or_else(|| Error::internal(format!("a worker has no function {id}")));
+        let sent = function.and_then(|OpenFunction { name, result, worker }| {
+            Ok((worker.send(name, request, columns)?, name.clone(), result.clone()))
+        });
+        Box::pin(async move {
+            let (reply, name, result) = sent?;
+            let response = reply.await?;
+            decode(ColumnReader::new(response.body), &result).map_err(|error| of_function(&name, error))
+        })
+    }
+}
+
+impl FunctionWorker for OpenFunctions {
+    fn evaluate(&self, id: usize, arguments: Vec<ArrayRef>, rows: usize) -> Reply<ArrayRef> {
+        self.call(id, &Request::Evaluate { id, rows }, &arguments, move |mut reader, result| {
+            reader.column(result, rows)
+        })
+    }
+
+    fn accumulate(&self, id: usize, request: AccumulateRequest) -> Reply<AccumulateResponse> {
+        let rows = request.groups.len();
+        let groups = request.accumulators.len();
+        let mut columns: Vec<ArrayRef> =
+            vec![Arc::new(request.accumulators), Arc::new(request.groups), Arc::new(request.retractions)];
+        columns.extend(request.arguments);
+        self.call(id, &Request::Accumulate { id, rows, groups }, &columns, move |mut reader, result| {
+            let accumulators = reader.column(&DataType::Binary, groups)?.as_binary::<i32>().clone();
+            Ok(AccumulateResponse { accumulators, values: reader.column(result, groups)? })
+        })
+    }
+}
