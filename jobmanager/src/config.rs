@@ -179,11 +179,19 @@ pub struct SnapshotConfig {
     /// The periodic checkpoint interval of idle jobs, in milliseconds. A job is idle after one minute without activity,
     /// or after this interval if that is shorter. With 0, jobs always use their own interval.
     pub idle_interval_ms: u64,
+    /// The interval at which replication slots and the input of snapshots are checked, in milliseconds.
+    pub input_check_interval_ms: u64,
 }
 
 impl Default for SnapshotConfig {
     fn default() -> Self {
-        Self { checkpoint_dir: None, savepoint_dir: None, writers_timeout_ms: 10_000, idle_interval_ms: 60_000 }
+        Self {
+            checkpoint_dir: None,
+            savepoint_dir: None,
+            writers_timeout_ms: 10_000,
+            idle_interval_ms: 60_000,
+            input_check_interval_ms: 10_000,
+        }
     }
 }
 
@@ -311,6 +319,9 @@ impl weir_service::config::Config for Config {
     fn validate(&self) -> Result<()> {
         self.functions.validate()?;
         self.quota_defaults().job.check_for_job()?;
+        if !(10..=3_600_000).contains(&self.snapshots.input_check_interval_ms) {
+            return Err(Error::invalid("snapshots.input_check_interval_ms must be between 10 and 3600000"));
+        }
         let HeartbeatConfig { interval_ms, timeout_ms, .. } = self.heartbeat;
         if interval_ms == 0 || timeout_ms < 2 * interval_ms {
             return Err(Error::invalid(format!(

@@ -101,6 +101,7 @@ pub(crate) enum Request {
     SetPolicy(pb::SetPolicyRequest, Answer<pb::Policy>),
     RemovePolicy(pb::RemovePolicyRequest, Answer<pb::Policy>),
     Policies(pb::ListPoliciesRequest, Answer<pb::ListPoliciesReply>),
+    ReplicationSlots(pb::ListReplicationSlotsRequest, Answer<pb::ListReplicationSlotsReply>),
     Declare(Box<Declare>, Answer<()>),
     Access(Box<AccessChange>, Answer<()>),
 }

@@ -18,6 +18,7 @@ mod event;
 mod explain;
 mod handle;
 mod http;
+mod inputs;
 mod leader;
 mod planning;
 mod planning_queue;

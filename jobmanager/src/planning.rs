@@ -27,6 +27,7 @@ use crate::access::{AccessScope, FunctionAccess};
 use crate::artifacts::ArtifactRegistry;
 use crate::cluster::metadata::{Machine, now};
 use crate::config::Config;
+use crate::inputs::slots::SlotLocks;
 use crate::planning_queue::PlanningQueue;
 use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
@@ -48,6 +49,8 @@ const STORE_PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) struct Planner {
     turns: PlanningQueue,
     sampler: FileSampler,
+    /// Keeps the replication slots of a job that is being submitted from being advanced or dropped.
+    pub(crate) slot_locks: SlotLocks,
     /// The Raft node, whose state has the persistent declarations.
     node: Node<Machine>,
     /// The store client, which provides the sizes of streams.
@@ -65,6 +68,7 @@ impl Planner {
         Ok(Self {
             turns: PlanningQueue::new(),
             sampler: FileSampler::new(),
+            slot_locks: SlotLocks::default(),
             node,
             store,
             ahead: Arc::default(),
@@ -324,6 +328,7 @@ pub(crate) async fn new_job(
     let store = &store.only(home.as_ref())?;
     let snapshot = restoring.as_ref().map(|(_, held)| held.manifest.operators.as_slice());
     output::check_new(store, &graph, snapshot.is_some()).await?;
+    let slots = Box::pin(planner.slot_locks.reserve(node, store, &graph, &request.namespace, snapshot)).await?;
     let (mut sources, mut source_warnings) =
         sources::enumerate(store, &id, &graph, Names::TakeOver(ended), snapshot).await?;
     let mut restore = None;
@@ -348,6 +353,7 @@ pub(crate) async fn new_job(
     }
     planned.warnings.extend(source_warnings);
     planned.warnings.extend(planner.sampler.missing_columns(&graph).await);
+    slots.hold_until_created(node.clone(), id.clone());
     let job = NewJob {
         request: Some(request_id),
         id,

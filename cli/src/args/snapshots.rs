@@ -17,6 +17,9 @@ pub(crate) enum SnapshotsCommand {
         "weir snapshots list --sort bytes -n 10",
     ]))]
     List(ListArgs),
+    /// List the PostgreSQL replication slots that jobs and snapshots use
+    #[command(after_help = examples(&["weir snapshots slots"]))]
+    Slots(ScopeArgs),
     /// Cancel a queued or running snapshot or import, and delete its files
     ///
     /// The job keeps running. An import that has no id yet is identified by its source directory.
@@ -183,7 +186,7 @@ pub(crate) struct ListArgs {
     #[arg(long)]
     pub checkpoints: bool,
     /// List only snapshots in this state: queued, in-progress, committing, completed, output-lost, damaged,
-    /// unrestorable, failed or deleting; may be repeated
+    /// input-lost, unrestorable, failed or deleting; may be repeated
     #[arg(long, value_name = "STATE")]
     pub state: Vec<String>,
     /// List only failed and rejected snapshots

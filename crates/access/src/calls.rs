@@ -78,6 +78,7 @@ pub const CALLS: &[Call] = &[
     call(CLIENT, "ListDeleted", VIEWER),
     call(CLIENT, "ListQuotas", VIEWER),
     call(CLIENT, "ListPolicies", VIEWER),
+    call(CLIENT, "ListReplicationSlots", VIEWER),
     call(CLIENT, "ListMembers", VIEWER),
     call(CLIENT, "TriggerSnapshot", OPERATOR).audited(),
     call(CLIENT, "StopJob", OPERATOR).audited(),

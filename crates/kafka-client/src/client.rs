@@ -28,6 +28,8 @@ const CREATED_WITHIN: Duration = Duration::from_secs(5);
 
 /// The resource type of a broker in `DescribeConfigs`.
 const BROKER: i8 = 4;
+/// The resource type of a topic in `DescribeConfigs`.
+const TOPIC: i8 = 2;
 
 /// A client for a Kafka cluster. Clones share connections.
 #[derive(Clone)]
@@ -261,6 +263,26 @@ impl Client {
                 Err(error) => retry.after(error).await?,
             }
         }
+    }
+
+    /// Returns the age in milliseconds at which a topic's records are deleted, or `None` if they never are or the user may
+    /// not read the topic's settings.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if no broker responds.
+    pub async fn retention_ms(&self, topic: &str) -> Result<Option<u64>> {
+        let keys = ["cleanup.policy", "retention.ms"];
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_resource_name(StrBytes::from_string(topic.to_owned()))
+            .with_configuration_keys(Some(keys.map(StrBytes::from_static_str).to_vec()));
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let found = self.cluster.ask(To::Anybody, (1, 2), &request, |fields, _| answers::settings(fields)).await?;
+        let settings: BTreeMap<_, _> = found.into_iter().flat_map(|(_, settings)| settings).collect();
+        Ok(match keys.map(|key| settings.get(key)) {
+            [Some(policy), Some(retention)] if policy.contains("delete") => retention.parse().ok(),
+            _ => None,
+        })
     }
 
     /// Returns a broker setting such as `transaction.max.timeout.ms`, or `None` if it does not exist or the user may

@@ -28,6 +28,7 @@ macro_rules! views {
 pub mod access;
 pub mod cluster;
 pub mod diagnosis;
+pub mod inputs;
 pub mod jobs;
 pub mod quotas;
 pub mod snapshots;

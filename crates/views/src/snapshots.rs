@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use weir_proto::pb::client::v1 as pb;
 use weir_state::verify::Report;
 
+use crate::inputs::SnapshotInput;
 use crate::{ErrorInfo, list, optional};
 
 views! {
@@ -55,6 +56,9 @@ views! {
         queue_position: u32 = snapshot.queue_position,
         timings: Vec<SubtaskTimings> = list(&snapshot.timings),
         sources: Vec<SourcePosition> = list(&snapshot.sources),
+        /// The last known state of the input in external systems. Omitted if there is none.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        inputs: Vec<SnapshotInput> = list(&snapshot.inputs),
     }
 
     /// The durations of a snapshot's phases in one subtask.
@@ -178,7 +182,7 @@ views! {
     }
 
     /// The result of checking every byte of a snapshot.
-    Verification((report, directory): (&Report, &str)) {
+    Verification((report, directory, inputs): (&Report, &str, &[pb::SnapshotInput])) {
         snapshot: String = report.manifest.snapshot.to_string(),
         #[schema(value_type = String)]
         kind: Value = json!(report.manifest.kind),
@@ -194,6 +198,9 @@ views! {
         damage: Value = json!(report.damage),
         damage_unlisted: u64 = report.damage_unlisted,
         foreign: Vec<String> = report.foreign.clone(),
+        /// The state of the input in external systems. Omitted if there is none.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        inputs: Vec<SnapshotInput> = list(inputs),
     }
 
     /// An unreferenced resource that garbage collection found.

@@ -11,7 +11,7 @@ import { empty } from "./layout.js";
 const STATES_BY_TONE = {
   good: ["RUNNING", "COMPLETED"],
   neutral: ["FINISHED", "STOPPED", "CANCELLED", "DELETING"],
-  bad: ["FAILED", "FAILING", "DAMAGED", "OUTPUT_LOST", "UNRESTORABLE"],
+  bad: ["FAILED", "FAILING", "DAMAGED", "INPUT_LOST", "OUTPUT_LOST", "UNRESTORABLE"],
 };
 
 /**

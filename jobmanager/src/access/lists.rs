@@ -39,6 +39,16 @@ impl Authorizer {
         Ok(reply)
     }
 
+    pub(crate) async fn replication_slots(
+        &self,
+        call_context: &CallContext,
+        request: pb::ListReplicationSlotsRequest,
+    ) -> Result<pb::ListReplicationSlotsReply> {
+        let mut reply = self.ask(call_context, request, Asked::ReplicationSlots).await?;
+        reply.slots.retain(|slot| call_context.caller.rights.sees(&slot.namespace));
+        Ok(reply)
+    }
+
     pub(crate) async fn quotas(
         &self,
         call_context: &CallContext,

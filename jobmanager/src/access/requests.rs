@@ -283,6 +283,7 @@ requests! {
     pb::ListJobsRequest: |r| list(&r.namespace, &None, &None);
     pb::ListSnapshotsRequest: |r| list(&r.namespace, &r.owner, &None);
     pb::ListDeletedRequest: |r| list(&r.namespace, &None, &None);
+    pb::ListReplicationSlotsRequest: |r| list(&r.namespace, &None, &None);
     pb::ListQuotasRequest: |r| list(&r.namespace, &None, &r.level);
     pb::ListPoliciesRequest: |r| list(&r.namespace, &None, &r.level);
     pb::SetQuotaRequest: |r| cluster(tried(format!("quota {}", r.level), r.dry_run));
@@ -360,7 +361,7 @@ macro_rules! nothing_made {
     ($($reply:ident),+) => {$(impl Made for pb::$reply {})+};
 }
 
-nothing_made!(CollectGarbageReply, DeleteSnapshotReply, ListDeletedReply, ListMembersReply);
+nothing_made!(CollectGarbageReply, DeleteSnapshotReply, ListDeletedReply, ListMembersReply, ListReplicationSlotsReply);
 nothing_made!(ListPoliciesReply, ListSnapshotsReply, PlanRestoreReply, Policy, SetQuotaReply);
 nothing_made!(SnapshotExplanation, SnapshotProgress, UploadArtifactReply, VerifySnapshotReply);
 impl Made for access::RotateJobKeyReply {}

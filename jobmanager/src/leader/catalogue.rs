@@ -19,12 +19,13 @@ use crate::event::{Answer, Event};
 use crate::snapshots::storage::{self, is_link};
 
 /// The snapshot statuses that clients can filter by. See [`SnapshotEntry::status`].
-const STATES: [&str; 9] = [
+const STATES: [&str; 10] = [
     "QUEUED",
     "IN_PROGRESS",
     "COMMITTING",
     "COMPLETED",
     "OUTPUT_LOST",
+    "INPUT_LOST",
     "DAMAGED",
     "UNRESTORABLE",
     "FAILED",
@@ -55,7 +56,7 @@ impl Leader {
                 && if states.is_empty() {
                     entry.state != SnapshotState::Deleting || savepoint
                 } else {
-                    states.contains(&state.snapshot_status(entry))
+                    states.contains(&self.inputs.snapshot_status(state, entry))
                 }
                 && is(request.owner.as_deref(), &entry.owner)
                 && is(namespace, &entry.namespace)

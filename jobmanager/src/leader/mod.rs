@@ -58,6 +58,7 @@ use crate::cluster::metadata::{self, Machine};
 use crate::config::Config;
 use crate::event::{Answer, Event, RefusedRestore};
 use crate::explain::Hosts;
+use crate::inputs::InputMonitor;
 use crate::planning::Planner;
 use crate::snapshots::gc::Collector;
 use crate::snapshots::pins::PinWatch;
@@ -104,6 +105,7 @@ pub(crate) struct Leader {
     node: Node<Machine>,
     store: StoreClient,
     store_quotas: StoreQuotas,
+    inputs: InputMonitor,
     planner: Planner,
     authorizer: Authorizer,
     events: mpsc::Sender<Event>,

@@ -15,9 +15,17 @@ use super::{Leader, Then, answer};
 use crate::access::sees_level;
 use crate::cluster::metadata::now;
 use crate::event::{Answer, Event};
+use crate::inputs::InputMonitor;
 
 /// The maximum number of snapshots that are listed as a level's consumers.
 const CONSUMERS_MAX: usize = 10;
+
+/// The usage that is not part of the replicated state.
+struct ExternalUsage {
+    /// The report of the stream store, if it has responded.
+    streams: Option<StoreUsage>,
+    inputs: InputMonitor,
+}
 
 impl Leader {
     pub(super) fn set_quota(&mut self, request: pb::SetQuotaRequest, to: Answer<pb::SetQuotaReply>) {
@@ -28,7 +36,7 @@ impl Leader {
         };
         if request.dry_run {
             return self
-                .answer_with_usage(to, move |state, streams| Ok(quota_reply(state, streams, &level, Some(limits))));
+                .answer_with_usage(to, move |state, external| Ok(quota_reply(state, external, &level, Some(limits))));
         }
         let id = match super::jobs::request_id(&request.request_id) {
             Ok(id) => id,
@@ -47,7 +55,7 @@ impl Leader {
     }
 
     pub(super) fn on_quota_set(&self, level: QuotaLevel, reply: Reply, to: Answer<pb::SetQuotaReply>) {
-        self.answer_with_usage(to, move |state, streams| reply.map(|_| quota_reply(state, streams, &level, None)));
+        self.answer_with_usage(to, move |state, external| reply.map(|_| quota_reply(state, external, &level, None)));
     }
 
     pub(super) fn list_quotas(
@@ -56,7 +64,7 @@ impl Leader {
         caller: Arc<Caller>,
         to: Answer<pb::ListQuotasReply>,
     ) {
-        self.answer_with_usage(to, move |state, streams| quotas_view(state, streams, &request, &caller));
+        self.answer_with_usage(to, move |state, external| quotas_view(state, external, &request, &caller));
     }
 
     /// Responds with `view` once the stream store has received the current limits and reported its usage, or has failed
@@ -64,13 +72,14 @@ impl Leader {
     fn answer_with_usage<T: Send + 'static>(
         &self,
         to: Answer<T>,
-        view: impl FnOnce(&State, Option<&StoreUsage>) -> Result<T> + Send + 'static,
+        view: impl FnOnce(&State, &ExternalUsage) -> Result<T> + Send + 'static,
     ) {
         let store_quotas = self.store_quotas.clone();
+        let inputs = self.inputs.clone();
         let node = self.node.clone();
         self.work(async move {
-            let streams = store_quotas.sync().await;
-            answer(to, node.read(|machine| view(&machine.0, streams.as_ref())));
+            let external = ExternalUsage { streams: store_quotas.sync().await, inputs };
+            answer(to, node.read(|machine| view(&machine.0, &external)));
             None::<Event>
         });
     }
@@ -99,11 +108,11 @@ impl Leader {
 /// Builds a reply with a level's usage and exceeded limits. For a dry run, `limits` replaces the current limits.
 fn quota_reply(
     state: &State,
-    streams: Option<&StoreUsage>,
+    external: &ExternalUsage,
     level: &QuotaLevel,
     limits: Option<QuotaLimits>,
 ) -> pb::SetQuotaReply {
-    let mut usage = usage(state, streams, level);
+    let mut usage = usage(state, external, level);
     if let Some(limits) = limits {
         usage.set = limits;
         usage.limits = limits.or(state.quotas.defaults.of(level));
@@ -116,16 +125,16 @@ fn quota_reply(
 
 fn quotas_view(
     state: &State,
-    streams: Option<&StoreUsage>,
+    external: &ExternalUsage,
     request: &pb::ListQuotasRequest,
     caller: &Caller,
 ) -> Result<pb::ListQuotasReply> {
-    let view = |level: &QuotaLevel| quota(&usage(state, streams, level), &state.consumers(level, CONSUMERS_MAX));
+    let view = |level: &QuotaLevel| quota(&usage(state, external, level), &state.consumers(level, CONSUMERS_MAX));
     if let Some(level) = &request.level {
         return Ok(pb::ListQuotasReply { quotas: vec![view(&state.find_level(level)?)], total: 1 });
     }
     let mut levels = state.quota_levels();
-    levels.extend(streams.into_iter().flat_map(StoreUsage::keys).cloned());
+    levels.extend(external.streams.iter().flat_map(StoreUsage::keys).cloned());
     if let Some(namespace) = request.namespace.as_deref() {
         levels.retain(|level| level.namespace() == Some(namespace));
     }
@@ -139,12 +148,12 @@ fn quotas_view(
 }
 
 /// Returns the usage of a level, including that of its streams if the store has reported it.
-fn usage(state: &State, streams: Option<&StoreUsage>, level: &QuotaLevel) -> Usage {
+fn usage(state: &State, external: &ExternalUsage, level: &QuotaLevel) -> Usage {
     let streams = match level {
         QuotaLevel::Job { .. } => None,
-        _ => streams.map(|streams| streams.get(level).copied().unwrap_or_default()),
+        _ => external.streams.as_ref().map(|streams| streams.get(level).copied().unwrap_or_default()),
     };
-    Usage { streams, ..state.usage(level) }
+    Usage { streams, wal_bytes: external.inputs.wal_bytes(state, level), ..state.usage(level) }
 }
 
 fn quota(usage: &Usage, consumers: &[&SnapshotEntry]) -> pb::Quota {

@@ -25,6 +25,7 @@ use crate::cluster::metadata::{Machine, propose};
 use crate::config::Config;
 use crate::event::Event;
 use crate::explain::Hosts;
+use crate::inputs::InputMonitor;
 use crate::planning::Planner;
 use crate::schedule;
 use crate::snapshots::{moved, storage};
@@ -73,8 +74,11 @@ impl Leader {
         }
         let core = core_config(&config, checkpoint_root.clone(), savepoint_root.clone());
         let store_quotas = StoreQuotas::new(node.clone(), store.clone());
+        let inputs = InputMonitor::new(node.clone(), store.clone(), events.clone(), planner.slot_locks.clone());
+        let input_interval = std::time::Duration::from_millis(config.snapshots.input_check_interval_ms);
         let mut leader = Self {
             store_quotas: store_quotas.clone(),
+            inputs: inputs.clone(),
             core: Core::new(core, cluster.clone(), term, uuid::Uuid::new_v4().as_u128()),
             untold: VecDeque::new(),
             is_telling: false,
@@ -113,6 +117,10 @@ impl Leader {
         };
         leader.work(async move {
             store_quotas.run().await;
+            None::<Event>
+        });
+        leader.work(async move {
+            inputs.run(input_interval).await;
             None::<Event>
         });
         leader.remember_hosts();

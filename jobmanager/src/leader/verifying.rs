@@ -34,9 +34,11 @@ impl Leader {
     /// Starts a background task that reads and verifies the whole snapshot.
     pub(super) fn read_all(&self, entry: SnapshotEntry) {
         let roots = self.roots();
+        let inputs = self.inputs.clone();
         self.work(async move {
             let snapshot = entry.id.clone();
             let directory = entry.directory.clone();
+            inputs.refresh(&entry).await;
             let report = roots.within(&directory, storage::verify(entry)).await.map(Box::new);
             Event::Verified { snapshot, report }
         });
@@ -57,11 +59,12 @@ impl Leader {
     pub(super) fn answer_verification(&mut self, snapshot: &SnapshotId, result: Result<()>) {
         let Verifying { waiting, report } = self.verifying.remove(snapshot).unwrap_or_default();
         let directory = self.entry(snapshot).map(|entry| entry.directory).unwrap_or_default();
+        let inputs = self.entry(snapshot).map(|entry| self.inputs.inputs(&entry)).unwrap_or_default();
         let report = result.and_then(|()| report.unwrap_or_else(|| Err(Error::internal("there is no report"))));
         let reply = report.and_then(|report| {
             let report = serde_json::to_string(&report)
                 .map_err(|error| Error::internal("could not encode a report").with_detail(error.to_string()))?;
-            Ok(pb::VerifySnapshotReply { directory, report })
+            Ok(pb::VerifySnapshotReply { directory, report, inputs })
         });
         for to in waiting {
             answer(to, reply.clone());

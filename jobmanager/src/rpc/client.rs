@@ -259,6 +259,14 @@ impl Client for Service {
         self.ask(request, Asked::Annotate).await
     }
 
+    async fn list_replication_slots(
+        &self,
+        request: Request<pb::ListReplicationSlotsRequest>,
+    ) -> Result<Response<pb::ListReplicationSlotsReply>, Status> {
+        let (call_context, request) = visited(request)?;
+        reply(self.authorizer.replication_slots(&call_context, request).await)
+    }
+
     async fn list_deleted(
         &self,
         request: Request<pb::ListDeletedRequest>,

@@ -22,6 +22,7 @@ use weir_types::transaction::{IGNORE_LOST_OUTPUT, SinkTransaction};
 use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::Machine;
+use crate::inputs::history;
 use crate::snapshots::roots::Roots;
 use crate::snapshots::storage;
 use crate::tables::{extents, output};
@@ -187,7 +188,9 @@ pub(crate) async fn planned(
         names: restoring.names.clone(),
     };
     let wanted = Wanted { graph, tables: kept_tables(graph, &types::name), sources, extents, subscription };
-    Ok(plan(&held, wanted, terms))
+    let mut planned = plan(&held, wanted, terms);
+    history::check_restore(store, graph, &mut planned).await;
+    Ok(planned)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod delete;
 mod explain;
 mod gc;
 mod import;
+mod inputs;
 mod inside;
 mod list;
 mod take;
@@ -27,6 +28,7 @@ pub(crate) use take::{checkpoint, savepoint, stop};
 pub(crate) async fn run(global: &Global, command: SnapshotsCommand) -> Result<()> {
     match command {
         SnapshotsCommand::List(args) => list::list(global, args).await,
+        SnapshotsCommand::Slots(scope) => inputs::slots(global, &scope).await,
         SnapshotsCommand::Cancel(snapshot) => take::cancel(global, named(global, snapshot)?).await,
         SnapshotsCommand::Explain(snapshot) => explain::explain(global, named(global, snapshot)?).await,
         SnapshotsCommand::Show { snapshot, query } => list::show(global, named(global, snapshot)?, query).await,

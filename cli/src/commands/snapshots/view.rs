@@ -3,6 +3,7 @@
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Error};
 
+use super::inputs;
 use crate::output::{self, bytes, count};
 use crate::time;
 
@@ -44,7 +45,7 @@ pub(crate) fn snapshots_table(snapshots: &[pb::Snapshot]) -> String {
     output::table(&header, &[6, 7, 8, 9], rows)
 }
 
-/// Formats a snapshot's name, labels, pin status and failure reason on one line.
+/// Formats a snapshot's name, labels, pin status, failure reason and input on one line.
 fn remarks(snapshot: &pb::Snapshot) -> String {
     let name = Some(snapshot.name.clone()).filter(|name| !name.is_empty());
     let labels = snapshot.labels.iter().map(|(key, value)| format!("{key}={value}"));
@@ -54,7 +55,13 @@ fn remarks(snapshot: &pb::Snapshot) -> String {
         refusal if refusal.code == Code::QuotaExceeded => refusal.to_string(),
         error => error.code.to_string(),
     });
-    name.into_iter().chain(labels).chain(pinned).chain(failure).collect::<Vec<_>>().join(" ")
+    name.into_iter()
+        .chain(labels)
+        .chain(pinned)
+        .chain(failure)
+        .chain(inputs::remark(&snapshot.inputs))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// Formats a snapshot's annotations as text.
@@ -190,6 +197,7 @@ pub(crate) fn snapshot_text(snapshot: &pb::Snapshot) -> String {
     if let Some(failure) = &snapshot.failure {
         text += &format!("\n{}", weir_service::report::render(&Error::from(failure.clone())));
     }
+    text += &inputs::section(&snapshot.inputs);
     if !snapshot.timings.is_empty() {
         text += &format!("\n{}", timings_table(&snapshot.timings));
     }

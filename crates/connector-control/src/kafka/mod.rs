@@ -3,6 +3,7 @@
 
 mod bounds;
 mod clients;
+mod expiry;
 mod offsets;
 mod output;
 
@@ -14,6 +15,7 @@ use weir_connector_kinds::kafka::discovery_interval;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_coordination::restore::Extent;
 use weir_types::ids::OperatorUid;
+use weir_types::input::InputStatus;
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::transaction::PreparedTransaction;
@@ -57,6 +59,10 @@ impl RetentionInspector for Kafka {
             extents.insert(source.source.uid.clone(), offsets::extents(&client(source.table)?, source).await?);
         }
         Ok(extents)
+    }
+
+    async fn statuses(&self, source: &Reads<'_>, snapshots: &[Vec<SplitPosition>]) -> Result<Vec<InputStatus>> {
+        offsets::statuses(&client(source.table)?, source.table, snapshots).await
     }
 
     async fn lost(&self, sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<Error>> {

@@ -14,11 +14,13 @@ use weir_coordination::restore::Extent;
 use weir_kafka_client::{Client, OffsetAt, Position as LogPosition, Topic, TopicId, TopicPartition};
 use weir_types::error::Facts;
 use weir_types::graph::{ConnectorSpec, Operator, OperatorSpec};
+use weir_types::input::InputStatus;
 use weir_types::snapshot::{OffsetContext, SourcePositions, SplitPosition};
 use weir_types::stream::Offset;
 use weir_types::{Code, Error, Result};
 
 use super::bounds::{self, EndRule};
+use super::expiry::ExpiryEstimator;
 use crate::{DiscoveredSplits, JobSources, NewSource, Reads};
 
 type Offsets = BTreeMap<TopicPartition, i64>;
@@ -206,19 +208,13 @@ async fn extents_of(client: &Client, partitions: &[TopicPartition]) -> Result<BT
 pub(super) async fn lost(sources: &[Reads<'_>], positions: &[SourcePositions]) -> Result<Option<Error>> {
     let mut gaps = Gaps::default();
     for source in sources.iter().filter(|source| !source.table.kind.goes_on_behind_gaps(source.table)) {
-        let splits = positions.iter().filter(|of| of.uid == source.source.uid).flat_map(|of| &of.splits);
-        let splits: Vec<&SplitPosition> = splits.filter(|split| !split.finished).collect();
+        let splits = source.unfinished_splits(positions);
         if splits.is_empty() {
             continue;
         }
-        match gaps.find(&super::client(source.table)?, source.table, &splits).await {
-            // A topic of a pattern was deleted between two requests, and the next check skips it.
-            Err(error) if error.code == Code::NotFound && is_pattern(source.table) => {
-                return Err(Error { code: Code::Unavailable, ..error });
-            }
-            Err(error) if error.code == Code::NotFound => gaps.descriptions.push(error.message),
-            found => found?,
-        }
+        let client = super::client(source.table)?;
+        let topics = TopicExtents::read(&client, source.table, std::slice::from_ref(&splits)).await;
+        gaps.find(&client, source.table, &topics, &splits)?;
     }
     if gaps.descriptions.is_empty() {
         return Ok(None);
@@ -226,6 +222,67 @@ pub(super) async fn lost(sources: &[Reads<'_>], positions: &[SourcePositions]) -
     let error = Error::new(Code::OffsetTruncated, "the snapshot's offsets are no longer in the topics");
     let facts = Facts::OffsetTruncated { head: Offset(gaps.highest_head) };
     Ok(Some(error.with_detail(gaps.descriptions.join("; ")).with_facts(facts)))
+}
+
+/// See [`crate::RetentionInspector::statuses`].
+pub(super) async fn statuses(
+    client: &Client,
+    table: &ConnectorSpec,
+    snapshots: &[Vec<SplitPosition>],
+) -> Result<Vec<InputStatus>> {
+    let topics = TopicExtents::read(client, table, snapshots).await;
+    let mut estimator = ExpiryEstimator::new(client);
+    let mut statuses = Vec::new();
+    for splits in snapshots {
+        let mut gaps = Gaps::default();
+        gaps.find(client, table, &topics, splits)?;
+        let mut status = InputStatus::default();
+        if !gaps.descriptions.is_empty() {
+            let reason = gaps.descriptions.join("; ");
+            if table.kind.goes_on_behind_gaps(table) {
+                status.warning = Some(format!("{reason}; the table's options let a restore skip them"));
+            } else {
+                status.lost = Some(reason);
+            }
+        } else if let Ok(topics) = &topics {
+            status.expires_at = estimator.estimate(topics.unread(splits)?).await;
+        }
+        statuses.push(status);
+    }
+    Ok(statuses)
+}
+
+/// The current topics of a table, and the extents of the partitions that some snapshots refer to.
+struct TopicExtents {
+    subscribed: Subscribed,
+    extents: BTreeMap<String, Extent>,
+}
+
+impl TopicExtents {
+    async fn read(client: &Client, table: &ConnectorSpec, snapshots: &[Vec<SplitPosition>]) -> Result<Self> {
+        let mut subscribed = Subscribed::of(client, table).await?;
+        let wanted: BTreeSet<&String> = snapshots.iter().flatten().map(|split| &split.split).collect();
+        subscribed.partitions.retain(|partition| wanted.contains(&name_of(partition)));
+        let extents = extents_of(client, &subscribed.partitions).await?;
+        Ok(Self { subscribed, extents })
+    }
+
+    /// Returns the extent of a split's partition, or `None` if the partition was deleted or re-created.
+    fn get(&self, split: &SplitPosition) -> Result<Option<&Extent>> {
+        let is_recreated = self.subscribed.context(&partition_of(split)?).is_other_log(&split.context);
+        Ok(if is_recreated { None } else { self.extents.get(&split.split) })
+    }
+
+    /// Returns the offsets of the splits that have unread records.
+    fn unread(&self, splits: &[SplitPosition]) -> Result<Offsets> {
+        let mut unread = Offsets::new();
+        for split in splits {
+            if self.get(split)?.is_some_and(|extent| split.offset < extent.end) {
+                unread.insert(partition_of(split)?, LogPosition::of(split)?.offset);
+            }
+        }
+        Ok(unread)
+    }
 }
 
 /// The positions of a snapshot that no longer exist.
@@ -236,22 +293,33 @@ struct Gaps {
 }
 
 impl Gaps {
-    async fn find(&mut self, client: &Client, table: &ConnectorSpec, splits: &[&SplitPosition]) -> Result<()> {
-        let subscribed = Subscribed::of(client, table).await?;
-        let existing: BTreeSet<&TopicPartition> = subscribed.partitions.iter().collect();
-        let mut unchanged = Vec::new();
+    fn find(
+        &mut self,
+        client: &Client,
+        table: &ConnectorSpec,
+        topics: &Result<TopicExtents>,
+        splits: &[SplitPosition],
+    ) -> Result<()> {
+        let topics = match topics {
+            Ok(topics) => topics,
+            // A topic of a pattern was deleted between two requests, and the next check skips it.
+            Err(error) if error.code == Code::NotFound && is_pattern(table) => {
+                return Err(Error { code: Code::Unavailable, ..error.clone() });
+            }
+            Err(error) if error.code == Code::NotFound => {
+                self.descriptions.push(error.message.clone());
+                return Ok(());
+            }
+            Err(error) => return Err(error.clone()),
+        };
         for split in splits {
-            let partition = partition_of(split)?;
-            if existing.contains(&partition) && !subscribed.context(&partition).is_other_log(&split.context) {
-                unchanged.push(partition);
-            } else if !is_pattern(table) {
-                self.descriptions.push(format!("topic '{}' was deleted and created again", partition.topic));
+            if topics.get(split)?.is_none() && !is_pattern(table) {
+                self.descriptions.push(format!("topic '{}' was deleted and created again", partition_of(split)?.topic));
             }
         }
         self.descriptions.dedup();
-        let extents = extents_of(client, &unchanged).await?;
         for position @ SplitPosition { split, offset, .. } in splits {
-            let Some(Extent { head, end }) = extents.get(split) else { continue };
+            let Some(Extent { head, end }) = topics.get(position)? else { continue };
             if offset < head {
                 let gone = head - offset;
                 self.descriptions.push(format!(

@@ -36,6 +36,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
             splits: Some(streams.clone()),
             retention: Some(streams.clone()),
             pins: Some(streams.clone()),
+            slots: None,
             positions: Some(streams.clone()),
             output: Some(streams),
         }

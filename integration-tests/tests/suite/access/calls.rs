@@ -48,7 +48,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "WhoAmI" | "ClusterStatus" | "ListMembers" | "ListJobs" | "ListSnapshots" | "StreamSnapshots" => {
             (Viewer, Vec::new())
         }
-        "ListDeleted" | "ListQuotas" | "ListPolicies" => (Viewer, Vec::new()),
+        "ListDeleted" | "ListQuotas" | "ListPolicies" | "ListReplicationSlots" => (Viewer, Vec::new()),
         "ListStreams" | "ListStreamsInParts" | "ListGroups" | "ListGroupsInParts" => (Viewer, Vec::new()),
         "Explain" => (Viewer, message!(client::SubmitRequest, namespace: "shop", sql: IDLE)),
         "Execute" => (Viewer, message!(client::ExecuteRequest, namespace: "shop", statement: "SHOW TABLES")),

@@ -22,7 +22,7 @@ export function cataloguePage() {
       Completed: "COMPLETED",
       "In progress": "QUEUED,IN_PROGRESS,COMMITTING",
       Failed: "FAILED",
-      Unusable: "DAMAGED,UNRESTORABLE,OUTPUT_LOST",
+      Unusable: "DAMAGED,UNRESTORABLE,INPUT_LOST,OUTPUT_LOST",
     }),
     choiceFilter("sort", "Order", { Newest: "", Largest: "bytes", Slowest: "duration" }),
   ];

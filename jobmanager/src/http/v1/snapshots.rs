@@ -8,6 +8,7 @@ use utoipa::{IntoParams, ToSchema};
 use weir_proto::pb::client::v1 as pb;
 use weir_state::verify::Report;
 use weir_types::Result;
+use weir_views::inputs::ReplicationSlot;
 use weir_views::list;
 use weir_views::snapshots::{
     DeletedSnapshot, Explanation, Garbage, Snapshot, SnapshotProgress, SnapshotRemoval, Verification,
@@ -37,6 +38,7 @@ pub(super) fn register(routes: &mut Routes) {
         explain_snapshot,
     );
     routes.add(Method::GET, "/deleted-snapshots", "ListDeleted", "List deleted snapshots, newest first", list_deleted);
+    routes.add(Method::GET, "/replication-slots", "ListReplicationSlots", "List replication slots", list_slots);
     routes.add(Method::POST, "/garbage-collections", "CollectGarbage", "Remove unreferenced data", collect_garbage);
 }
 
@@ -224,7 +226,20 @@ async fn explain_snapshot(call: ApiCall, scope: NameScope, _: Empty) -> Result<J
 async fn verify_snapshot(call: ApiCall, scope: NameScope, _: Empty) -> Result<Json<Verification>> {
     let reply = rpc!(call.verify_snapshot(snapshot_request(&call, scope)))?;
     let report: Report = decode(&reply.report)?;
-    Ok(Json(Verification::from((&report, reply.directory.as_str()))))
+    Ok(Json(Verification::from((&report, reply.directory.as_str(), reply.inputs.as_slice()))))
+}
+
+list_parameters! {
+    struct SlotFilter {
+        /// Lists only the slots that this namespace uses.
+        namespace: Option<String>,
+    }
+}
+
+async fn list_slots(call: ApiCall, filter: SlotFilter, _: Empty) -> Result<Page<ReplicationSlot>> {
+    let range = filter.range()?;
+    let reply = rpc!(call.list_replication_slots(pb::ListReplicationSlotsRequest { namespace: filter.namespace }))?;
+    Ok(range.select(reply.slots.iter()))
 }
 
 /// Changes to a snapshot's annotations. An empty string removes the name or the note.

@@ -10,10 +10,11 @@ use serde_json::json;
 use weir_inspect::export::{self, Format};
 use weir_inspect::summary::{self, Depth};
 use weir_inspect::{Report, Snapshot, names};
+use weir_proto::pb::client::v1::SnapshotInput;
 use weir_types::{Code, Error, Result};
 use weir_views::snapshots::Verification;
 
-use super::named;
+use super::{inputs, named};
 use crate::args::Global;
 use crate::args::inside::{ExportArgs, ExportFormat, InspectArgs};
 use crate::args::snapshots::SnapshotArgs;
@@ -125,27 +126,28 @@ fn one_table(found: usize) -> Error {
 /// Runs `weir snapshots verify`. A directory is verified locally. A snapshot in the catalogue is verified by the
 /// JobManager, which records the result in the catalogue.
 pub(super) async fn verify(global: &Global, snapshot: Named) -> Result<()> {
-    let (directory, report) = match snapshot.text.contains('/') {
+    let (directory, report, inputs) = match snapshot.text.contains('/') {
         true => verify_here(snapshot.text)?,
         false => verify_there(global, snapshot).await?,
     };
     if global.json {
-        output::print_view(&Verification::from((&report, directory.as_str())))?;
+        output::print_view(&Verification::from((&report, directory.as_str(), inputs.as_slice())))?;
     } else {
-        output::print(&report::verification(&report))?;
+        output::print(&(report::verification(&report) + &inputs::section(&inputs)))?;
     }
-    damaged(&report)
+    damaged(&report)?;
+    inputs::check_not_lost(&inputs)
 }
 
-fn verify_here(directory: String) -> Result<(String, Report)> {
+fn verify_here(directory: String) -> Result<(String, Report, Vec<SnapshotInput>)> {
     let mut progress = output::Progress::new();
     let show = &mut |bytes| progress.show(&format!("{} read", output::bytes(bytes)));
     let report = weir_inspect::snapshot::verify_directory(&directory, show)?;
     progress.clear();
-    Ok((directory, report))
+    Ok((directory, report, Vec::new()))
 }
 
-async fn verify_there(global: &Global, snapshot: Named) -> Result<(String, Report)> {
+async fn verify_there(global: &Global, snapshot: Named) -> Result<(String, Report, Vec<SnapshotInput>)> {
     let request = snapshot.request();
     let reply =
         connect::ask(
@@ -157,7 +159,7 @@ async fn verify_there(global: &Global, snapshot: Named) -> Result<(String, Repor
         .map_err(looked_up)?;
     let report = serde_json::from_str(&reply.report)
         .map_err(|error| Error::internal("could not decode the JobManager's report").with_detail(error.to_string()))?;
-    Ok((reply.directory, report))
+    Ok((reply.directory, report, reply.inputs))
 }
 
 /// Fails with `CORRUPT` if the report lists any damage.

@@ -1,0 +1,257 @@
+//! Asks external systems whether they still have the input that follows a snapshot's positions.
+
+use std::sync::Arc;
+
+use chrono::{DateTime, SecondsFormat};
+use futures::future::join_all;
+use weir_connector_control::{Reads, RetentionInspector, input_lost, sources};
+use weir_coordination::metadata::{JobRecord, SnapshotEntry, SourceRecord, State};
+use weir_coordination::restore::Planned;
+use weir_proto::pb::client::v1 as pb;
+use weir_store_client::StoreClient;
+use weir_types::Result;
+use weir_types::graph::JobGraph;
+use weir_types::ids::{JobId, SnapshotId};
+use weir_types::input::InputStatus;
+use weir_types::quota::QuotaLevel;
+use weir_types::restore::{SourcePlan, SplitFate};
+use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions};
+use weir_types::time::Millis;
+use weir_views::inputs::{AVAILABLE, EXPIRING, LOST, UNKNOWN};
+
+use super::{InputMonitor, with_timeout};
+use crate::cluster::metadata::now;
+
+/// Input is reported as expiring once it may be deleted within this time.
+const EXPIRY_NOTICE_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// A source and the connector that inspects it.
+type ExternalSource<'a> = (Arc<dyn RetentionInspector>, Reads<'a>);
+
+/// Returns the sources whose input can be deleted without notice.
+pub(super) fn external_sources<'a>(
+    store: &StoreClient,
+    graph: &'a JobGraph,
+    records: &'a [SourceRecord],
+) -> Vec<ExternalSource<'a>> {
+    let groups =
+        sources(store, graph, records, |connector| if connector.pins.is_some() { None } else { connector.retention });
+    groups
+        .into_iter()
+        .flat_map(|(connector, reads)| reads.into_iter().map(move |source| (connector.clone(), source)))
+        .collect()
+}
+
+/// Returns whether a snapshot's input must be retained. That includes a damaged snapshot, whose files can be repaired.
+pub(super) fn holds_input(entry: &SnapshotEntry) -> bool {
+    entry.state == SnapshotState::Completed && entry.unrestorable.is_none()
+}
+
+/// Returns whether a snapshot is a checkpoint that its job will soon replace.
+pub(super) fn is_transient(job: &JobRecord, entry: &SnapshotEntry) -> bool {
+    entry.kind == SnapshotKind::Checkpoint && !job.state.is_terminal() && !entry.annotations.pinned
+}
+
+/// Returns the snapshots of a job that are checked periodically.
+pub(super) fn monitored_snapshots<'a>(state: &'a State, job: &'a JobRecord) -> Vec<&'a SnapshotEntry> {
+    let mut entries = state.snapshots_of(&job.id);
+    entries.retain(|entry| holds_input(entry) && !is_transient(job, entry));
+    entries
+}
+
+impl InputMonitor {
+    /// Returns the results of a snapshot's latest check.
+    pub(crate) fn inputs(&self, entry: &SnapshotEntry) -> Vec<pb::SnapshotInput> {
+        if !holds_input(entry) {
+            return Vec::new();
+        }
+        self.observations().snapshots.get(&entry.id).cloned().unwrap_or_default()
+    }
+
+    /// Returns the state of a snapshot that users see.
+    pub(crate) fn snapshot_status(&self, state: &State, entry: &SnapshotEntry) -> &'static str {
+        match state.snapshot_status(entry) {
+            "COMPLETED" if self.inputs(entry).iter().any(|input| input.state == LOST) => "INPUT_LOST",
+            status => status,
+        }
+    }
+
+    /// Returns the most write-ahead log that a snapshot of a quota level holds back.
+    pub(crate) fn wal_bytes(&self, state: &State, level: &QuotaLevel) -> Option<u64> {
+        let is_charged = |id: &SnapshotId| state.snapshots.get(id).is_some_and(|entry| entry.levels().contains(level));
+        let observations = self.observations();
+        let inputs = observations.snapshots.iter().filter(|(id, _)| is_charged(id)).flat_map(|(_, inputs)| inputs);
+        inputs.filter_map(|input| input.wal_bytes).max()
+    }
+
+    /// Checks one snapshot now.
+    pub(crate) async fn refresh(&self, entry: &SnapshotEntry) {
+        if let Some(job) = self.node.read(|machine| machine.0.jobs.get(&entry.job).cloned()) {
+            self.check_snapshots(&job, vec![(entry.id.clone(), entry.sources.clone())]).await;
+        }
+    }
+
+    /// Checks the monitored snapshots of a job. Returns whether any of them holds back a log.
+    pub(super) async fn check_job(&self, job: &JobId) -> bool {
+        let found = self.node.read(|machine| {
+            let job = machine.0.jobs.get(job)?;
+            let entries = monitored_snapshots(&machine.0, job).into_iter();
+            Some((job.clone(), entries.map(|entry| (entry.id.clone(), entry.sources.clone())).collect::<Vec<_>>()))
+        });
+        let Some((job, snapshots)) = found else { return false };
+        self.check_snapshots(&job, snapshots).await
+    }
+
+    async fn check_snapshots(&self, job: &JobRecord, snapshots: Vec<(SnapshotId, Vec<SourcePositions>)>) -> bool {
+        let (ids, positions): (Vec<_>, Vec<_>) = snapshots.into_iter().unzip();
+        let results = inspect(external_sources(&self.store, &job.graph, &job.sources), &positions).await;
+        let holds_log = results.iter().flatten().any(|input| input.wal_bytes.is_some());
+        let mut observations = self.observations();
+        for (snapshot, inputs) in ids.into_iter().zip(results) {
+            let known = observations.snapshots.entry(snapshot.clone()).or_default();
+            for input in inputs {
+                update(&snapshot, known, input);
+            }
+        }
+        holds_log
+    }
+}
+
+/// Stores the result of a check, unless a later check has overtaken it or it would hide a known loss.
+fn update(snapshot: &SnapshotId, known: &mut Vec<pb::SnapshotInput>, input: pb::SnapshotInput) {
+    let previous = known.iter_mut().find(|previous| previous.uid == input.uid);
+    if [LOST, EXPIRING].contains(&input.state.as_str())
+        && previous.as_ref().is_none_or(|previous| previous.state != input.state)
+    {
+        tracing::warn!(%snapshot, table = input.table, state = input.state, detail = input.detail, "a snapshot's input is at risk or lost");
+    }
+    match previous {
+        Some(previous) if input.checked_at_ms < previous.checked_at_ms && previous.checked_at_ms <= now().0 => {}
+        Some(previous) if previous.state == LOST && input.state == UNKNOWN => {}
+        Some(previous) => *previous = input,
+        None => known.push(input),
+    }
+}
+
+/// Adds a refusal to a restore plan for each source whose input is lost, and a warning for each whose input is at risk.
+pub(crate) async fn check_restore(store: &StoreClient, graph: &JobGraph, planned: &mut Planned) {
+    let mut positions = Vec::new();
+    for (source, plan) in planned.sources.iter().zip(&planned.plan.sources) {
+        if resumes(plan) {
+            positions.push(SourcePositions { uid: source.uid.clone(), splits: source.splits.clone() });
+        }
+    }
+    let results = inspect(external_sources(store, graph, &planned.sources), &[positions]).await;
+    for input in results.into_iter().flatten() {
+        match input.state.as_str() {
+            AVAILABLE => {}
+            LOST => planned.plan.refusals.push(input_lost(&input.table, &input.detail)),
+            _ => planned.plan.warnings.push(format!("table {}: {}", input.table, input.detail)),
+        }
+    }
+}
+
+/// Returns whether a source resumes from the snapshot, and the plan has no other reason to reject it.
+fn resumes(source: &SourcePlan) -> bool {
+    use SplitFate::{Continues, Missing, Recreated, TooShort, Truncated};
+    let fates = || source.splits.iter().map(|split| &split.fate);
+    fates().any(|fate| matches!(fate, Continues { .. }))
+        && !fates().any(|fate| matches!(fate, Missing | Recreated | TooShort { .. } | Truncated { .. }))
+}
+
+/// Returns the inputs of each snapshot. All sources are inspected concurrently.
+async fn inspect(sources: Vec<ExternalSource<'_>>, snapshots: &[Vec<SourcePositions>]) -> Vec<Vec<pb::SnapshotInput>> {
+    let mut calls = Vec::new();
+    for source in sources {
+        calls.push(inspect_source(source, snapshots));
+    }
+    let mut results = vec![Vec::new(); snapshots.len()];
+    for (index, input) in join_all(calls).await.into_iter().flatten() {
+        results[index].push(input);
+    }
+    results
+}
+
+/// Returns the source's input for each snapshot in which it is unfinished, with the index of that snapshot.
+async fn inspect_source(
+    (connector, source): ExternalSource<'_>,
+    snapshots: &[Vec<SourcePositions>],
+) -> Vec<(usize, pb::SnapshotInput)> {
+    let (indexes, splits): (Vec<_>, Vec<_>) = snapshots
+        .iter()
+        .map(|positions| source.unfinished_splits(positions))
+        .enumerate()
+        .filter(|(_, splits)| !splits.is_empty())
+        .unzip();
+    if splits.is_empty() {
+        return Vec::new();
+    }
+    let started = now();
+    let statuses = match with_timeout(connector.statuses(&source, &splits)).await {
+        Ok(statuses) => statuses.into_iter().map(Ok).collect(),
+        Err(error) => vec![Err(error); splits.len()],
+    };
+    let view = |status| pb::SnapshotInput {
+        table: source.source.table.clone(),
+        uid: source.source.uid.clone(),
+        ..classify(status, started)
+    };
+    indexes.into_iter().zip(statuses.into_iter().map(view)).collect()
+}
+
+fn classify(status: Result<InputStatus>, now: Millis) -> pb::SnapshotInput {
+    let input = |state: &str, detail: String| pb::SnapshotInput {
+        state: state.to_owned(),
+        detail,
+        checked_at_ms: now.0,
+        ..Default::default()
+    };
+    let InputStatus { expires_at, wal_bytes, warning, .. } = match status {
+        Err(error) => return input(UNKNOWN, format!("could not check the input: {error}")),
+        Ok(InputStatus { lost: Some(reason), .. }) => return input(LOST, reason),
+        Ok(status) => status,
+    };
+    let expiry = expires_at.filter(|at| at.since(now) <= EXPIRY_NOTICE_MS).map(|at| {
+        let at =
+            DateTime::from_timestamp_millis(at.0 as i64).unwrap_or_default().to_rfc3339_opts(SecondsFormat::Secs, true);
+        format!("the server may delete the input after {at}")
+    });
+    let input = match warning.or(expiry) {
+        Some(detail) => input(EXPIRING, detail),
+        None => input(AVAILABLE, String::new()),
+    };
+    pb::SnapshotInput { expires_at_ms: expires_at.map(|at| at.0), wal_bytes, ..input }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_types::Error;
+
+    use super::*;
+
+    #[test]
+    fn input_is_expiring_during_its_last_day() {
+        let status = InputStatus { expires_at: Some(Millis(EXPIRY_NOTICE_MS + 1000)), ..InputStatus::default() };
+        assert_eq!(classify(Ok(status.clone()), Millis(999)).state, AVAILABLE);
+        let input = classify(Ok(status), Millis(1000));
+        assert_eq!(
+            [input.state, input.detail],
+            [EXPIRING, "the server may delete the input after 1970-01-02T00:00:01Z"]
+        );
+    }
+
+    #[test]
+    fn only_a_later_successful_check_clears_a_loss() {
+        let lost = InputStatus { lost: Some("purged".to_owned()), ..InputStatus::default() };
+        let mut known = Vec::new();
+        for (status, at, expected) in [
+            (Ok(lost), 2, LOST),
+            (Ok(InputStatus::default()), 1, LOST),
+            (Err(Error::unavailable("down")), 3, LOST),
+            (Ok(InputStatus::default()), 4, AVAILABLE),
+        ] {
+            update(&SnapshotId::new("sp-1").unwrap(), &mut known, classify(status, Millis(at)));
+            assert_eq!((known.len(), known[0].state.as_str()), (1, expected));
+        }
+    }
+}
