@@ -94,6 +94,15 @@ impl Planner {
         self.node.clone()
     }
 
+    /// Runs `work` on a planning thread, within the limits that apply to a script of `owner`.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        owner: &str,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.turns.run(owner, move |cancellation| weir_sql::run_within_limits(&cancellation, work)).await
+    }
+
     /// Caches a plan for the submission that follows. Dropping the returned guard discards it.
     pub(crate) fn keep(&self, request_id: &str, planned: Planned) -> Ahead {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner).insert(request_id.to_owned(), planned);
@@ -165,7 +174,7 @@ impl Planner {
         Ok(fit::fitted(held, fresh, has_chosen_types, plan).await)
     }
 
-    /// Returns the snapshot's uids for the tables of `graph` whose brokers or topics were edited.
+    /// Returns the snapshot's uids for the tables of `graph` that were renamed, or whose brokers or topics were edited.
     async fn uid_aliases(
         &self,
         held: &restore::OpenedSnapshot,
@@ -190,13 +199,18 @@ impl Planner {
             recorded =
                 planned.ok().and_then(|planned| planned.graph).iter().flat_map(aliases::table_operators).collect();
         }
+        // Renaming a table is also the way to discard its positions.
+        let renamed = held.plan.as_ref().map(|old| weir_migration::renamed_tables(old, graph, !held.may_discard));
+        let mut renamed = renamed.unwrap_or_default();
         let candidates = aliases::candidates(&wanted, &recorded);
+        renamed.retain(|new, old| candidates.iter().all(|candidate| candidate.0 != new && candidate.1 != old));
         if candidates.is_empty() {
-            return Ok(UidAliases::new());
+            return Ok(renamed);
         }
         let snapshot = &held.manifest.operators;
         let (sources, _) = sources::enumerate(&self.store, job, graph, Names::LookOver(ended), Some(snapshot)).await?;
-        Ok(aliases::choose(&candidates, &sources, snapshot))
+        renamed.extend(aliases::choose(&candidates, &sources, snapshot));
+        Ok(renamed)
     }
 
     async fn plan_with(
@@ -313,10 +327,11 @@ pub(crate) async fn new_job(
         None => None,
         Some((restoring, roots)) => {
             restore::check_streams(store, &restoring).await?;
-            let held = restore::read(&restoring, &roots).await?;
+            let mut held = restore::read(&restoring, &roots).await?;
             let aliases = planner.uid_aliases(&held, &request, &id, &graph, ended).await?;
             (planned, graph) = planner.fitted(&held, &request, (planned, graph), aliases).await?;
             reach.confine(&mut graph).await?;
+            planner.migrate(&request.owner, &mut held, &mut graph).await?;
             Some((restoring, held))
         }
     };
@@ -385,10 +400,11 @@ pub(crate) async fn plan_restore(
     let (id, planned, graph) = script(planner, request, reach).await?;
     reach.check_groups(store, &graph).await?;
     restore::check_streams(store, &restoring).await?;
-    let held = restore::read(&restoring, &roots).await?;
+    let mut held = restore::read(&restoring, &roots).await?;
     let aliases = planner.uid_aliases(&held, request, &id, &graph, ended).await?;
     let (planned, mut graph) = planner.fitted(&held, request, (planned, graph), aliases).await?;
     reach.confine(&mut graph).await?;
+    planner.migrate(&request.owner, &mut held, &mut graph).await?;
     let (sources, _) =
         sources::enumerate(store, &id, &graph, Names::LookOver(ended), Some(&held.manifest.operators)).await?;
     let restoring = restore::identified(restoring, &held, node).await?;

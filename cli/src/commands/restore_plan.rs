@@ -10,7 +10,7 @@ use crate::time;
 /// Formats the plan as text.
 pub(crate) fn text(plan: &RestorePlan) -> String {
     let mut text = head(plan);
-    let sections = [operators(plan), dropped(plan), changes(plan), sources(plan), quota(plan)];
+    let sections = [operators(plan), migrations(plan), dropped(plan), changes(plan), sources(plan), quota(plan)];
     for section in sections.into_iter().flatten() {
         text.push('\n');
         text.push_str(&section);

@@ -5,7 +5,7 @@ mod declare;
 mod describe;
 mod inherited;
 mod job_control;
-mod jobs;
+pub(crate) mod jobs;
 pub(crate) mod limits;
 mod presentation;
 mod table_use;

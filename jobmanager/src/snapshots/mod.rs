@@ -5,6 +5,7 @@ pub(crate) mod fit;
 pub(crate) mod gc;
 pub(crate) mod import;
 mod in_flight;
+pub(crate) mod migrations;
 pub(crate) mod moved;
 pub(crate) mod pins;
 pub(crate) mod restore;

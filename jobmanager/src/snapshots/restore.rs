@@ -15,6 +15,7 @@ use weir_state::{open_directory, open_store};
 use weir_store_client::StoreClient;
 use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorUid;
+use weir_types::migration::PlanComparison;
 use weir_types::output::CommittedSink;
 use weir_types::restore::{SourcePlan, SplitFate, StateTable};
 use weir_types::snapshot::OperatorSnapshot;
@@ -50,6 +51,11 @@ pub(crate) async fn check_streams(store: &StoreClient, restoring: &Restoring) ->
 pub(crate) struct OpenedSnapshot {
     pub(crate) manifest: Manifest,
     pub(super) tables: BTreeMap<OperatorUid, Vec<StateTable>>,
+    /// The plan of the job that took the snapshot, until it is replaced by `comparison`.
+    pub(crate) plan: Option<Box<JobGraph>>,
+    pub(super) comparison: Option<PlanComparison>,
+    /// Whether the user allows the restore to drop state.
+    pub(crate) may_discard: bool,
 }
 
 impl OpenedSnapshot {
@@ -65,11 +71,13 @@ impl OpenedSnapshot {
 /// [`Unprepared::Damaged`] if the snapshot is damaged, or another error if it cannot be read.
 pub(crate) async fn read(restoring: &Restoring, roots: &Roots) -> Result<OpenedSnapshot, Unprepared> {
     let directory = restoring.record.directory.clone();
+    let may_discard = restoring.record.allow_non_restored_state;
     let read = storage::blocking(move || {
         let files = open_store(&directory)?;
         let manifest = read_manifest(files.as_ref())?;
         let tables = held_tables(files.as_ref(), &manifest.operators, &types::name)?;
-        Ok(OpenedSnapshot { manifest, tables })
+        let plan = super::migrations::read_plan(&manifest).map(Box::new);
+        Ok(OpenedSnapshot { manifest, tables, plan, comparison: None, may_discard })
     });
     let damaged = |error| if storage::is_damage(&error) { Unprepared::Damaged(error) } else { error.into() };
     roots.within(&restoring.record.directory, read).await.map_err(damaged)
@@ -167,7 +175,7 @@ pub(crate) async fn planned(
     graph: &JobGraph,
     sources: Vec<SourceRecord>,
 ) -> Result<Planned, Unprepared> {
-    let OpenedSnapshot { manifest, tables } = held;
+    let OpenedSnapshot { manifest, tables, comparison, .. } = held;
     let extents = extents::extents(store, graph, &sources).await?;
     let mut terms = restoring.terms.clone();
     terms.refused.extend(super::in_flight::refusal(&manifest, graph));
@@ -183,7 +191,7 @@ pub(crate) async fn planned(
         parallelism: manifest.parallelism,
         restored_from: restoring.restored_from.clone(),
         operators: manifest.operators,
-        comparison: None,
+        comparison,
         tables,
         names: restoring.names.clone(),
     };

@@ -84,7 +84,7 @@ pub(crate) fn manifest(cluster: ClusterId, job: &JobRecord, entry: &SnapshotEntr
             .iter()
             .filter_map(|operator| Some((operator.uid.clone()?, operator.name.clone())))
             .collect(),
-        plan: None,
+        plan: super::migrations::stored_plan(&job.graph),
         operators: contents.operators,
     }
 }

@@ -30,6 +30,15 @@ pub fn encode_graph(graph: &JobGraph) -> Vec<u8> {
     pb::JobGraph::from(graph).encode_to_vec()
 }
 
+/// Decodes and validates the result of [`encode_graph`].
+///
+/// # Errors
+/// If the bytes are not a valid graph that this release supports.
+pub fn decode_graph(bytes: &[u8]) -> Result<JobGraph> {
+    let malformed = |error: prost::DecodeError| Error::invalid("malformed job graph").with_detail(error.to_string());
+    pb::JobGraph::decode(bytes).map_err(malformed)?.try_into()
+}
+
 impl From<&JobGraph> for pb::JobGraph {
     fn from(graph: &JobGraph) -> Self {
         let JobGraph { name, options, operators, edges, expression_version } = graph;

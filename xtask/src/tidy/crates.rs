@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 33] = [
+const MAY_LINK: [(&str, &[&str]); 34] = [
     ("weir-types", &[]),
     ("weir-durable", &["weir-types"]),
     ("weir-connector-kinds", &["weir-types"]),
@@ -30,6 +30,7 @@ const MAY_LINK: [(&str, &[&str]); 33] = [
     ("weir-workers", &["weir-types", "weir-functions", "weir-service", "weir-storage"]),
     ("weir-sql", &["weir-types", "weir-connector-kinds", "weir-functions"]),
     ("weir-state", &["weir-types", "weir-storage", "weir-durable", "weir-functions"]),
+    ("weir-migration", &["weir-types", "weir-functions", "weir-sql", "weir-state"]),
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
     ("weir-views", &["weir-types", "weir-proto", "weir-state"]),
     ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
@@ -81,6 +82,7 @@ const MAY_LINK: [(&str, &[&str]); 33] = [
             "weir-connector-control",
             "weir-durable",
             "weir-replication",
+            "weir-migration",
             "weir-functions",
             "weir-sql",
             "weir-state",

@@ -23,6 +23,9 @@ use crate::{explain, graph};
 /// The approximate memory of the JSON object that describes one column in a plan.
 const EXPLAINED_COLUMN_BYTES: usize = 512;
 
+/// The key prefix under which [`JobOptions::other`] records the uid aliases with which a job was planned.
+pub const UID_ALIAS: &str = "$alias.";
+
 /// A job planned from one or more INSERTs.
 pub(super) struct Job {
     pub(super) graph: JobGraph,
@@ -131,6 +134,8 @@ impl Planner<'_> {
             name.unwrap_or_else(|| truncated(&format!("insert-into {}", tables.join(", ")), NAME_BYTES_MAX).to_owned());
         check_length("job name", &name, NAME_BYTES_MAX)?;
         let mut options = JobOptions { state_ttls: lowering.state_ttls(), ..settings.options.clone() };
+        let aliases = self.context.uid_aliases.iter();
+        options.other.extend(aliases.map(|(uid, alias)| (format!("{UID_ALIAS}{uid}"), alias.clone())));
         options.set_table_rows(&self.context.sizes);
         let (mut nodes, by_order) = lowering.finish(settings.as_they_come)?;
         let read =

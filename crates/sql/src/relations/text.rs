@@ -12,7 +12,7 @@ use super::column::column_index;
 const NODE_BYTES: usize = 16;
 
 /// Formats an expression, using `name` for its columns.
-pub(crate) fn text(expr: &Expr, name: &dyn Fn(usize) -> String) -> String {
+pub fn text(expr: &Expr, name: &dyn Fn(usize) -> String) -> String {
     if let Some(index) = column_index(expr) {
         return charged(name(index));
     }

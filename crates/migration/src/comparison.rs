@@ -1,0 +1,375 @@
+//! Walks both graphs from the sources to the sinks, and chooses the counterpart of each new operator.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
+
+use weir_types::Result;
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, Output, SinkSpec, SourceSpec};
+use weir_types::ids::OperatorId;
+use weir_types::migration::{OperatorComparison, PlanComparison, StateMigration, StateMigrations, StateVerdict};
+
+use crate::definition::Definition;
+use crate::matching::{MatchOutcome, StateMatch, match_state};
+use crate::rows::{Branch, aligned, other_input};
+use crate::stateless;
+use crate::tables::{changed_option, changed_scan};
+use crate::terms::{TermId, Terms, Value, internal};
+
+/// Compares two valid graphs. Sources and sinks correspond by uid; see [`crate::renamed_tables`]. The calling thread
+/// needs the planner's stack size.
+///
+/// # Errors
+/// If an expression cannot be decoded.
+pub fn compare(old: &JobGraph, new: &JobGraph) -> Result<PlanComparison> {
+    Comparer::run(old, new, false)
+}
+
+/// Compares two graphs for a restore, which cannot rebuild state, and returns the migrations that it applies. An
+/// operator that should be rebuilt keeps the state of its uid, if there is any.
+///
+/// `may_discard` is set if the user allows state to be dropped. A new `STATE_UID` then asks for empty state.
+///
+/// # Errors
+/// As [`compare`].
+pub fn compare_for_restore(
+    old: &JobGraph,
+    new: &JobGraph,
+    may_discard: bool,
+) -> Result<(PlanComparison, StateMigrations)> {
+    let comparison = Comparer::run(old, new, may_discard)?;
+    let mut migrations = StateMigrations::new();
+    for (compared, operator) in
+        comparison.operators.iter().zip(new.operators.iter().filter(|operator| operator.uid.is_some()))
+    {
+        let Some(migration) = &compared.migration else { continue };
+        let is_needed = match &migration.from {
+            Some(from) => *from != compared.uid || !migration.tables.is_empty(),
+            // The uid of a sink's materializer depends only on the table, so no hint can make it start empty.
+            None => may_discard && matches!(&operator.spec, OperatorSpec::Rank(rank) if rank.is_newest()),
+        };
+        migrations.extend(is_needed.then(|| (compared.uid.clone(), migration.clone())));
+    }
+    Ok((comparison, migrations))
+}
+
+/// The rows on the outputs of a graph's operators.
+type Outputs = BTreeMap<(OperatorId, Output), Vec<Branch>>;
+
+struct Comparer<'a> {
+    terms: Terms,
+    old: &'a JobGraph,
+    old_outputs: Outputs,
+    old_definitions: Vec<Definition<'a>>,
+    may_discard: bool,
+    /// The new operators that are, or are downstream of, an operator whose uid the old version lacks.
+    after_new_uid: BTreeSet<OperatorId>,
+}
+
+/// An old operator whose state a new one can use.
+struct Candidate {
+    /// The index in `Comparer::old_definitions`.
+    old: usize,
+    found: Box<StateMatch>,
+    changed_results: Option<String>,
+    input_columns: Vec<Value>,
+}
+
+impl Candidate {
+    fn cost(&self) -> (bool, bool, usize) {
+        (self.found.difference.is_some(), self.changed_results.is_some(), self.found.changes().len())
+    }
+}
+
+/// The first part of an old operator that differs from a new one. Later parts make better explanations.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum MismatchLevel {
+    Input,
+    Clause,
+    Columns,
+    Rows,
+}
+
+fn inputs_of(graph: &JobGraph, outputs: &Outputs, operator: &Operator) -> Vec<Vec<Branch>> {
+    let input = |number: usize| {
+        let edges = graph.inputs(operator.id).filter(|edge| edge.input == number);
+        edges.filter_map(|edge| outputs.get(&(edge.from, edge.output))).flatten().cloned().collect()
+    };
+    (0..operator.spec.inputs()).map(input).collect()
+}
+
+impl<'a> Comparer<'a> {
+    fn run(old: &'a JobGraph, new: &'a JobGraph, may_discard: bool) -> Result<PlanComparison> {
+        let mut comparer = Self {
+            terms: Terms::default(),
+            old,
+            old_outputs: Outputs::new(),
+            old_definitions: Vec::new(),
+            may_discard,
+            after_new_uid: BTreeSet::new(),
+        };
+        comparer.describe_old()?;
+        let mut outputs = Outputs::new();
+        let mut comparison = PlanComparison::default();
+        for operator in &new.operators {
+            comparison.operators.extend(comparer.compare_operator(new, operator, &mut outputs)?);
+        }
+        Ok(comparison)
+    }
+
+    fn describe_old(&mut self) -> Result<()> {
+        let mut outputs = Outputs::new();
+        for operator in &self.old.operators {
+            let inputs = inputs_of(self.old, &outputs, operator);
+            if let Some(rows) = self.without_state(self.old, operator, &inputs)? {
+                outputs.insert((operator.id, Output::Main), rows);
+                continue;
+            }
+            let node = self.node("old", operator);
+            let definition = Definition::new(&mut self.terms, self.old, operator, node, inputs, false)?;
+            self.emit(&mut outputs, operator, definition.output(), definition.inputs[0].columns.clone());
+            self.old_definitions.push(definition);
+        }
+        self.old_outputs = outputs;
+        Ok(())
+    }
+
+    fn node(&mut self, version: &str, operator: &Operator) -> TermId {
+        self.terms.named(format!("{version} operator {}", operator.id), [])
+    }
+
+    /// Records the results of a stateful operator and its late rows, which have the columns of its input.
+    fn emit(&mut self, outputs: &mut Outputs, operator: &Operator, results: Branch, columns: Vec<Value>) {
+        let late = Branch { origin: self.terms.named("late rows", [results.origin]), columns, ..results.clone() };
+        outputs.insert((operator.id, Output::Late), vec![late]);
+        outputs.insert((operator.id, Output::Main), vec![results]);
+    }
+
+    /// Returns the rows that an operator emits or a sink writes, or `None` if the operator has keyed state.
+    fn without_state(
+        &mut self,
+        graph: &JobGraph,
+        operator: &Operator,
+        inputs: &[Vec<Branch>],
+    ) -> Result<Option<Vec<Branch>>> {
+        let terms = &mut self.terms;
+        let mut rows = inputs.first().cloned().unwrap_or_default();
+        match &operator.spec {
+            OperatorSpec::Source(spec) => {
+                let origin = terms.named(format!("source {:?}", operator.uid), []);
+                rows.push(stateless::scan(terms, origin, spec)?);
+            }
+            OperatorSpec::Calc(spec) => {
+                let input = graph.input_schema(operator.id, 0).ok_or_else(|| internal("an operator has no input"))?;
+                rows.iter_mut().try_for_each(|rows| stateless::calc(terms, rows, spec, input))?;
+            }
+            OperatorSpec::LookupJoin(spec) => {
+                rows.iter_mut().try_for_each(|rows| stateless::lookup(terms, rows, spec))?
+            }
+            OperatorSpec::Unnest(spec) => {
+                rows.iter_mut().try_for_each(|rows| stateless::unnest(terms, rows, spec, &operator.schema))?
+            }
+            OperatorSpec::Call(spec) => rows
+                .iter_mut()
+                .try_for_each(|rows| stateless::call(terms, rows, spec, &operator.schema, graph, self.old))?,
+            // The second phase of an aggregation is described together with its first.
+            OperatorSpec::LocalAggregate(_) | OperatorSpec::Sink(_) => {}
+            OperatorSpec::WindowAggregate(_)
+            | OperatorSpec::GroupAggregate(_)
+            | OperatorSpec::Rank(_)
+            | OperatorSpec::Over(_)
+            | OperatorSpec::Pattern(_)
+            | OperatorSpec::Join(_) => return Ok(None),
+        }
+        Ok(Some(rows))
+    }
+
+    fn same_uid(&self, operator: &Operator) -> Option<&'a Operator> {
+        let uid = operator.uid.as_ref()?;
+        self.old.operators.iter().find(|old| old.uid.as_ref() == Some(uid))
+    }
+
+    fn old_rows(&self, old: &Operator) -> &[Branch] {
+        self.old_outputs.get(&(old.id, Output::Main)).map_or(&[], Vec::as_slice)
+    }
+
+    fn compare_operator(
+        &mut self,
+        graph: &'a JobGraph,
+        operator: &'a Operator,
+        outputs: &mut Outputs,
+    ) -> Result<Option<OperatorComparison>> {
+        let inputs = inputs_of(graph, outputs, operator);
+        let mut compared = OperatorComparison {
+            uid: operator.uid.clone().unwrap_or_default(),
+            name: operator.name.clone(),
+            from: self.same_uid(operator).and_then(|old| old.uid.clone()),
+            state: StateVerdict::Kept,
+            changed_results: None,
+            migration: None,
+            replaced_columns: Vec::new(),
+        };
+        let has_new_uid = operator.uid.is_some() && compared.from.is_none();
+        let follows_new_uid = graph.inputs(operator.id).any(|edge| self.after_new_uid.contains(&edge.from));
+        if has_new_uid || follows_new_uid {
+            self.after_new_uid.insert(operator.id);
+        }
+        if let Some(mut rows) = self.without_state(graph, operator, &inputs)? {
+            match (&operator.spec, rows.as_mut_slice()) {
+                (OperatorSpec::Source(spec), [rows]) => {
+                    self.compare_source(graph, operator, spec, rows)?;
+                    compared.changed_results.clone_from(&rows.difference);
+                    if has_new_uid {
+                        compared.state = StateVerdict::Rebuilt { reason: other_input([&*rows]) };
+                    }
+                }
+                (OperatorSpec::Sink(spec), rows) => compared.changed_results = self.changed_sink(operator, spec, rows),
+                _ => {}
+            }
+            outputs.insert((operator.id, Output::Main), rows);
+            return Ok(operator.uid.is_some().then_some(compared));
+        }
+        let mut best = self.best_candidate(graph, operator, &inputs, &mut compared.replaced_columns)?;
+        // If neither the operator nor its input has changed, only a hint can have changed its uid.
+        if self.may_discard
+            && has_new_uid
+            && !follows_new_uid
+            && best.as_ref().is_ok_and(|best| best.found.changes().is_empty())
+        {
+            best = Err("its STATE_UID has changed".to_owned());
+        }
+        match best {
+            Ok(Candidate { old, found, changed_results, input_columns }) => {
+                compared.state = match found.difference.clone() {
+                    Some(reason) => StateVerdict::Rebuilt { reason },
+                    None if found.changes().is_empty() => StateVerdict::Kept,
+                    None => StateVerdict::Migrated { changes: found.changes().to_vec() },
+                };
+                compared.changed_results = changed_results;
+                compared.migration = Some(found.migration(&self.old_definitions[old]));
+                compared.replaced_columns.clear();
+                self.emit(outputs, operator, found.output, input_columns);
+            }
+            Err(reason) => {
+                compared.state = StateVerdict::Rebuilt { reason: reason.clone() };
+                compared.changed_results = Some(reason.clone());
+                compared.migration = Some(StateMigration::default());
+                let node = self.node("new", operator);
+                let definition = Definition::new(&mut self.terms, graph, operator, node, inputs, false)?;
+                let results = Branch { difference: Some(reason), ..definition.output() };
+                self.emit(outputs, operator, results, definition.inputs[0].columns.clone());
+            }
+        }
+        compared.from = compared.migration.as_ref().and_then(|migration| migration.from.clone());
+        Ok(Some(compared))
+    }
+
+    /// Finds the old operator whose state needs the fewest changes, or else the reason why the most similar one does not
+    /// fit. State with the wrong rows is considered only if it has the operator's uid.
+    fn best_candidate(
+        &mut self,
+        graph: &'a JobGraph,
+        operator: &'a Operator,
+        inputs: &[Vec<Branch>],
+        replaced_columns: &mut Vec<String>,
+    ) -> Result<Result<Candidate, String>> {
+        let mut olds: Vec<_> = self.old_definitions.iter().enumerate().collect();
+        olds.retain(|(_, old)| discriminant(&old.operator.spec) == discriminant(&operator.spec));
+        olds.sort_by_key(|(_, old)| old.operator.uid != operator.uid);
+        let mut best: Option<Candidate> = None;
+        let reason =
+            if olds.is_empty() { format!("{} is new", operator.name) } else { other_input(inputs.iter().flatten()) };
+        let mut closest = (MismatchLevel::Input, reason);
+        for ((index, old), swap) in olds.into_iter().flat_map(|old| (0..inputs.len()).map(move |swap| (old, swap))) {
+            let ordered =
+                inputs.iter().enumerate().map(|(number, new)| aligned(&old.inputs[number ^ swap].branches, new));
+            let Some(ordered) = ordered.collect::<Option<Vec<_>>>() else { continue };
+            let old_results = old.output();
+            let new = Definition::new(&mut self.terms, graph, operator, old_results.origin, ordered, swap == 1)?;
+            let has_same_uid = old.operator.uid == operator.uid && swap == 0;
+            let mismatch = match match_state(&mut self.terms, old, &new)? {
+                MatchOutcome::OtherClause(reason) => (MismatchLevel::Clause, reason),
+                MatchOutcome::Incomplete(missing) => {
+                    if has_same_uid {
+                        *replaced_columns = missing.columns;
+                    }
+                    (MismatchLevel::Columns, missing.reason)
+                }
+                MatchOutcome::Usable(found) if has_same_uid || found.difference.is_none() => {
+                    let changed_results = found.output.other_rows(&old_results);
+                    let candidate =
+                        Candidate { old: index, found, changed_results, input_columns: new.inputs[0].columns.clone() };
+                    if candidate.cost() == (false, false, 0) {
+                        return Ok(Ok(candidate));
+                    }
+                    best = best.into_iter().chain([candidate]).min_by_key(Candidate::cost);
+                    continue;
+                }
+                MatchOutcome::Usable(found) => (MismatchLevel::Rows, found.difference.unwrap_or_default()),
+            };
+            if mismatch.0 > closest.0 {
+                closest = mismatch;
+            }
+        }
+        Ok(best.ok_or(closest.1))
+    }
+
+    /// Records in `rows` how a source differs from the old one with its uid.
+    fn compare_source(
+        &mut self,
+        graph: &JobGraph,
+        operator: &Operator,
+        spec: &SourceSpec,
+        rows: &mut Branch,
+    ) -> Result<()> {
+        let table = &spec.table;
+        let Some(old @ Operator { spec: OperatorSpec::Source(before), .. }) = self.same_uid(operator) else {
+            rows.difference = Some(format!("table {table} was not read before"));
+            return Ok(());
+        };
+        rows.difference = changed_scan(before, spec);
+        let old_columns = self.old_rows(old).first().map(|rows| rows.columns.clone()).unwrap_or_default();
+        if self.watermark(old, before, &old_columns)? != self.watermark(operator, spec, &rows.columns)? {
+            rows.time_difference = Some(format!("the watermark of table {table} has changed"));
+        }
+        // A shorter timeout permits every run that a longer one permits, because idleness depends on timing.
+        let [from, to] = [self.old, graph].map(|graph| graph.options.source_idle_timeout_ms);
+        if from > 0 && (to == 0 || to > from) {
+            rows.time_difference = Some("the idle timeout was raised or removed".to_owned());
+        }
+        Ok(())
+    }
+
+    fn watermark(&mut self, source: &Operator, spec: &SourceSpec, columns: &[Value]) -> Result<Option<[TermId; 2]>> {
+        let Some(watermark) = &spec.watermark else { return Ok(None) };
+        Ok(Some([
+            columns[watermark.column].id,
+            stateless::term_of(&mut self.terms, &watermark.expr, &source.schema, columns)?,
+        ]))
+    }
+
+    /// Returns why a sink would have written other rows than the old one with its uid.
+    fn changed_sink(&self, operator: &Operator, spec: &SinkSpec, rows: &[Branch]) -> Option<String> {
+        let table = &spec.table;
+        let Some(old @ Operator { spec: OperatorSpec::Sink(before), .. }) = self.same_uid(operator) else {
+            return Some(format!("table {table} was not written before"));
+        };
+        let Some(rows) = aligned(self.old_rows(old), rows) else { return Some(other_input(rows)) };
+        let pairs = || self.old_rows(old).iter().zip(&rows);
+        if let Some(reason) = pairs().find_map(|(old, new)| new.other_rows(old)) {
+            return Some(reason);
+        }
+        let [old_names, names] =
+            [old, operator].map(|sink| sink.schema.fields().iter().map(|field| field.name()).collect::<Vec<_>>());
+        if old_names != names || before.primary_key != spec.primary_key || before.metadata != spec.metadata {
+            return Some(format!("the columns of table {table} have changed"));
+        }
+        let mut columns = pairs().flat_map(|(old, new)| old.columns.iter().zip(&new.columns).zip(&names));
+        match columns.find(|((old, new), _)| old.id != new.id) {
+            Some(((old, new), name)) if old.sql != new.sql => {
+                Some(format!("column {name} changed from {} to {}", old.sql, new.sql))
+            }
+            Some((_, name)) => Some(format!("column {name} is computed from other values or types")),
+            None => changed_option(table, &before.connector, &spec.connector),
+        }
+    }
+}

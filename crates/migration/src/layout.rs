@@ -1,0 +1,242 @@
+//! Maps the state tables and columns of a new operator to those of an old one.
+
+use std::collections::BTreeSet;
+
+use arrow_schema::Schema;
+use datafusion::logical_expr::lit;
+use datafusion::prelude::Expr;
+use weir_functions::{encode_expr, types};
+use weir_state::columns::{self, Role};
+use weir_state::schema::{GROUPS, LATE, NUMBER, operator_tables, value_sets};
+use weir_types::graph::AggregateSpec;
+use weir_types::migration::TableMigration;
+
+use crate::definition::Definition;
+use crate::terms::{TermId, named_column, widens};
+
+/// The tables of a join, by input.
+const JOIN_TABLES: [&str; 2] = ["left", "right"];
+
+/// The correspondence between the state of two operators.
+#[derive(Default)]
+pub(crate) struct StateLayout {
+    /// The migration of each table, with the number of the new operator's input that fills it.
+    pub(crate) tables: Vec<(usize, TableMigration)>,
+    /// Whether any table or column differs, even if only in its id.
+    pub(crate) needs_conversion: bool,
+    /// Descriptions of the differences that matter to the user.
+    pub(crate) changes: Vec<String>,
+}
+
+/// The reason why an old operator's state lacks something that a new operator needs.
+pub(crate) struct MissingState {
+    pub(crate) reason: String,
+    /// The ids of the new operator's row columns that the old one did not store.
+    pub(crate) columns: Vec<String>,
+}
+
+impl From<String> for MissingState {
+    fn from(reason: String) -> Self {
+        Self { reason, columns: Vec::new() }
+    }
+}
+
+fn other_tables() -> MissingState {
+    "the state has another layout".to_owned().into()
+}
+
+fn tables_of(definition: &Definition<'_>) -> Vec<(String, Schema)> {
+    operator_tables(definition.graph, definition.operator).unwrap_or_default()
+}
+
+/// Returns the id under which each column of an input is stored, if it is.
+pub(crate) fn stored_ids(definition: &Definition<'_>, number: usize) -> Vec<Option<String>> {
+    let input = &definition.inputs[number];
+    let tables = tables_of(definition);
+    let rows = tables.iter().filter(|(name, _)| name == "rows" || name == JOIN_TABLES[number]);
+    let mut values =
+        rows.flat_map(|(_, schema)| schema.fields()).filter(|field| columns::role(field) == Some(Role::Value));
+    let id = |column: usize| match input.keys.iter().position(|key| *key == column) {
+        Some(key) => Some(format!("key{key}")),
+        None => values.next().map(|field| columns::id(field).to_owned()),
+    };
+    (0..input.columns.len()).map(id).collect()
+}
+
+/// Returns `preferred` if it satisfies `fits`, and otherwise the first index below `count` that does.
+fn find(preferred: usize, count: usize, fits: impl Fn(usize) -> bool) -> Option<usize> {
+    std::iter::once(preferred).chain(0..count).find(|index| *index < count && fits(*index))
+}
+
+impl StateLayout {
+    /// Maps the state of two operators whose clauses are equal.
+    pub(crate) fn new(old: &Definition<'_>, new: &Definition<'_>) -> Result<Self, MissingState> {
+        let mut layout = Self::default();
+        let calls = layout.map_calls(old, new)?;
+        let mut stored = tables_of(old);
+        for (name, schema) in tables_of(new) {
+            let mut table = TableMigration { from: name.clone(), to: name.clone(), ..TableMigration::default() };
+            let input = usize::from(name == JOIN_TABLES[1]);
+            let kind = name.trim_end_matches(|character: char| character.is_ascii_digit());
+            let number: usize = name[kind.len()..].parse().unwrap_or(0);
+            match kind {
+                "rows" => layout.map_rows(old, new, input, &mut table)?,
+                "left" | "right" => {
+                    table.from = JOIN_TABLES[new.old_input(input)].to_owned();
+                    layout.map_rows(old, new, input, &mut table)?;
+                }
+                GROUPS | LATE => table.columns.extend(schema.fields().iter().filter_map(|field| {
+                    let id = columns::id(field);
+                    let (call, part) = id.strip_prefix("agg")?.split_once('.')?;
+                    Some((id.to_owned(), format!("agg{}.{part}", calls.get(call.parse::<usize>().ok()?)?)))
+                })),
+                "list" => table.from = format!("list{}", calls[number]),
+                "distinct" | "late_distinct" | "values" => {
+                    let from = map_value_set(old, new, number, &mut table).ok_or_else(other_tables)?;
+                    table.from = format!("{kind}{from}");
+                }
+                _ => return Err(other_tables()),
+            }
+            // Each stored table is read once, so it can fill only one table.
+            let position = stored.iter().position(|(name, _)| *name == table.from).ok_or_else(other_tables)?;
+            let (_, before) = stored.remove(position);
+            table.columns.retain(|to, from| to != from);
+            layout.check_types(&before, &schema, &table)?;
+            layout.needs_conversion |=
+                table.from != table.to || !table.columns.is_empty() || !columns::same(&before, &schema);
+            layout.tables.push((input, table));
+        }
+        layout.needs_conversion |= !stored.is_empty();
+        Ok(layout)
+    }
+
+    fn note(&mut self, change: String) {
+        if !self.changes.contains(&change) {
+            self.changes.push(change);
+        }
+    }
+
+    /// Returns the index of the old call for each new one.
+    fn map_calls(&mut self, old: &Definition<'_>, new: &Definition<'_>) -> Result<Vec<usize>, MissingState> {
+        let mut indexes = Vec::new();
+        for (index, call) in new.calls.iter().enumerate() {
+            let found = find(index, old.calls.len(), |index| old.calls[index].id == call.id);
+            let found = found.ok_or_else(|| unknown(&call.sql, old.calls.iter().map(|call| &call.sql)))?;
+            if old.calls[found].sql != call.sql {
+                self.note(format!("{} continues from {}", call.sql, old.calls[found].sql));
+            }
+            indexes.push(found);
+        }
+        for (_, call) in old.calls.iter().enumerate().filter(|(index, _)| !indexes.contains(index)) {
+            self.note(format!("{} is removed", call.sql));
+        }
+        if !indexes.is_sorted() {
+            self.note("the aggregate calls are reordered".to_owned());
+        }
+        Ok(indexes)
+    }
+
+    fn map_rows(
+        &mut self,
+        old: &Definition<'_>,
+        new: &Definition<'_>,
+        number: usize,
+        table: &mut TableMigration,
+    ) -> Result<(), MissingState> {
+        let input = &new.inputs[number];
+        let stored = &old.inputs[new.old_input(number)].columns;
+        let old_ids = stored_ids(old, new.old_input(number));
+        let mut missing: Option<MissingState> = None;
+        for (index, (value, id)) in input.columns.iter().zip(stored_ids(new, number)).enumerate() {
+            if input.keys.contains(&index) {
+                continue;
+            }
+            let id = id.ok_or_else(other_tables)?;
+            let is_equal = |index: usize| stored[index].id == value.id;
+            let found = find(index, stored.len(), |index| {
+                is_equal(index) && widens(&stored[index].data_type, &value.data_type)
+            });
+            match found.or_else(|| find(index, stored.len(), is_equal)).and_then(|index| old_ids[index].clone()) {
+                Some(from) => {
+                    table.columns.insert(id, from);
+                }
+                None => missing
+                    .get_or_insert_with(|| unknown(&value.sql, stored.iter().map(|value| &value.sql)))
+                    .columns
+                    .push(id),
+            }
+        }
+        let used: BTreeSet<TermId> = input.columns.iter().map(|value| value.id).collect();
+        for value in stored.iter().filter(|value| !used.contains(&value.id)) {
+            self.note(format!("column {} is removed", value.sql));
+        }
+        missing.map_or(Ok(()), Err)
+    }
+
+    fn check_types(&mut self, old: &Schema, new: &Schema, table: &TableMigration) -> Result<(), MissingState> {
+        for field in new.fields().iter().filter(|field| columns::id(field) != NUMBER) {
+            let id = columns::id(field);
+            let from = table.columns.get(id).map_or(id, String::as_str);
+            let stored = old.fields().iter().find(|field| columns::id(field) == from).ok_or_else(other_tables)?;
+            if stored.data_type() != field.data_type() {
+                let name = if field.name().is_empty() {
+                    "an aggregated value".to_owned()
+                } else {
+                    format!("column {}", field.name())
+                };
+                let [from, to] = [stored, field].map(|field| types::name(field.data_type()));
+                if !widens(stored.data_type(), field.data_type()) {
+                    return Err(format!("{name} changed from {from} to {to}").into());
+                }
+                self.note(format!("{name} is widened from {from} to {to}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reports a value that is not among the `stored` ones, although one of them may be spelt the same.
+fn unknown<'a>(sql: &str, mut stored: impl Iterator<Item = &'a String>) -> MissingState {
+    if stored.any(|stored| stored == sql) {
+        format!("{sql} is computed from other values or types").into()
+    } else {
+        format!("{sql} is not in the old state").into()
+    }
+}
+
+/// Returns the argument and the `FILTER` conditions of each table of distinct values.
+fn sets_of(definition: &Definition<'_>) -> Vec<(TermId, Vec<Option<TermId>>)> {
+    let calls: Vec<AggregateSpec> = definition.calls.iter().map(|call| call.spec.clone()).collect();
+    let id = |column: usize| definition.inputs[0].columns[column].id;
+    let sets = value_sets(&calls, definition.is_retracting).into_iter();
+    sets.map(|(argument, filters)| (id(argument), filters.into_iter().map(|filter| filter.map(id)).collect())).collect()
+}
+
+/// Maps the `FILTER` conditions of a table of distinct values, and returns the number of the old table.
+fn map_value_set(
+    old: &Definition<'_>,
+    new: &Definition<'_>,
+    number: usize,
+    table: &mut TableMigration,
+) -> Option<usize> {
+    let (argument, filters) = sets_of(new).into_iter().nth(number)?;
+    let stored = sets_of(old);
+    let from = find(number, stored.len(), |set| {
+        stored[set].0 == argument && filters.iter().all(|filter| stored[set].1.contains(filter))
+    })?;
+    let before = &stored[from].1;
+    for (index, filter) in filters.iter().enumerate() {
+        let former = find(index, before.len(), |index| before[index] == *filter)?;
+        if new.is_retracting {
+            table.columns.insert(format!("count{index}"), format!("count{former}"));
+        } else {
+            table.seen_bits.push(u32::try_from(former).ok()?);
+        }
+    }
+    if new.is_retracting && filters != *before {
+        // A value whose remaining counts are all zero must have no row.
+        let is_used = table.columns.values().map(|id| named_column(id).not_eq(lit(0_i64))).reduce(Expr::or)?;
+        table.filters.push(encode_expr(&is_used, "the value is in use".to_owned()).ok()?);
+    }
+    Some(from)
+}

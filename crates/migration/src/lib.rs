@@ -1,0 +1,26 @@
+//! Compares two versions of a job, and decides which state the new version can reuse. It performs no I/O.
+//!
+//! Both graphs are evaluated symbolically, from the sources to the sinks. The rows on an edge are described by the
+//! source or stateful operator that produced them, the conditions that they have passed since, and a term for each
+//! column. Equal terms have equal values, regardless of aliases, column order and the width of numeric types. A new
+//! operator that can use the state of an old one describes its output with the old operator's terms, so the operators
+//! downstream of it can match in turn.
+//!
+//! Invariant: state is kept or migrated only if the result is a state that the new version could have reached by
+//! running from the start. Every difference that is not known to be harmless causes a rebuild.
+
+mod comparison;
+mod conditions;
+mod definition;
+mod layout;
+mod matching;
+mod rows;
+mod stateless;
+mod tables;
+mod terms;
+
+pub use comparison::{compare, compare_for_restore};
+pub use tables::{renamed_tables, without_secrets};
+
+#[cfg(test)]
+mod tests;

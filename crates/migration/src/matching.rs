@@ -1,0 +1,174 @@
+//! Decides whether one new operator can use the state of one old operator.
+
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::prelude::Expr;
+use weir_functions::encode_expr;
+use weir_types::Result;
+use weir_types::graph::{AggregateFunction, OperatorSpec, RowChanges};
+use weir_types::migration::StateMigration;
+
+use crate::conditions::Condition;
+use crate::definition::{Definition, StateFiltering};
+use crate::layout::{MissingState, StateLayout, stored_ids};
+use crate::rows::{Branch, added};
+use crate::stateless::changed_function;
+use crate::terms::{Terms, VolatileCalls, column_index, internal, named_column};
+
+/// The result of comparing two operators of the same kind whose inputs have the same origins.
+pub(crate) enum MatchOutcome {
+    /// The operators compute different things.
+    OtherClause(String),
+    Incomplete(MissingState),
+    Usable(Box<StateMatch>),
+}
+
+/// Old state that has all the columns that a new operator needs.
+pub(crate) struct StateMatch {
+    layout: StateLayout,
+    /// Why the migrated state would not have the right rows.
+    pub(crate) difference: Option<String>,
+    /// The new operator's results, in terms of the old operator's.
+    pub(crate) output: Branch,
+}
+
+pub(crate) fn match_state(terms: &mut Terms, old: &Definition<'_>, new: &Definition<'_>) -> Result<MatchOutcome> {
+    if let Some((old, new)) = old.clauses.iter().zip(&new.clauses).find(|(old, new)| old.id != new.id) {
+        return Ok(MatchOutcome::OtherClause(if old.sql == new.sql {
+            format!("{} has changed", new.name)
+        } else {
+            format!("{} changed from ({}) to ({})", new.name, old.sql, new.sql)
+        }));
+    }
+    let layout = match StateLayout::new(old, new) {
+        Ok(layout) => layout,
+        Err(missing) => return Ok(MatchOutcome::Incomplete(missing)),
+    };
+    let mut found = StateMatch { layout, difference: None, output: new.output() };
+    if new.is_swapped {
+        found.layout.changes.push("the inputs are swapped".to_owned());
+    }
+    for number in 0..new.inputs.len() {
+        found.compare_input(terms, old, new, number)?;
+    }
+    found.compare_ranks(old, new);
+    if new.uses_event_time {
+        found.differs(new.time_difference());
+    }
+    for call in &new.calls {
+        if let AggregateFunction::User(id) = call.spec.function {
+            found.differs(changed_function(old.graph, new.graph, id));
+        }
+    }
+    found.output.difference = found.difference.clone().or(found.output.difference.take());
+    Ok(MatchOutcome::Usable(Box::new(found)))
+}
+
+impl StateMatch {
+    pub(crate) fn changes(&self) -> &[String] {
+        &self.layout.changes
+    }
+
+    pub(crate) fn migration(&self, old: &Definition<'_>) -> StateMigration {
+        let mut migration = StateMigration { from: old.operator.uid.clone(), tables: Vec::new() };
+        if self.layout.needs_conversion || !self.layout.changes.is_empty() {
+            migration.tables.extend(self.layout.tables.iter().map(|(_, table)| table.clone()));
+        }
+        migration
+    }
+
+    /// Records a difference, unless an earlier one is known.
+    fn differs(&mut self, reason: Option<String>) {
+        self.difference = self.difference.take().or(reason);
+    }
+
+    fn compare_input(
+        &mut self,
+        terms: &mut Terms,
+        old: &Definition<'_>,
+        new: &Definition<'_>,
+        number: usize,
+    ) -> Result<()> {
+        let before = &old.inputs[new.old_input(number)];
+        let after = &new.inputs[number];
+        self.differs((before.ttl_ms != after.ttl_ms).then(|| "the state TTL has changed".to_owned()));
+        // A stored row does not reveal which operand of a union it came from.
+        let mut can_filter = after.branches.len() == 1 && after.filtering != StateFiltering::Impossible;
+        for (before, after) in before.branches.iter().zip(&after.branches) {
+            self.differs(after.additional_rows(before));
+            for condition in after.conditions_beyond(before) {
+                // A condition can fail on the rows that an earlier one rejects, so none is applied after a skipped one.
+                can_filter = can_filter && self.filter(terms, old, new, number, &condition)?;
+                self.differs((!can_filter).then(|| added(&condition)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a new condition to the stored rows of an input. Returns `false` if that is not possible.
+    fn filter(
+        &mut self,
+        terms: &mut Terms,
+        old: &Definition<'_>,
+        new: &Definition<'_>,
+        number: usize,
+        condition: &Condition,
+    ) -> Result<bool> {
+        let before = &old.inputs[new.old_input(number)];
+        let stored = &before.branches[0].columns;
+        // Floating-point keys are stored without the sign of zero, which a condition could test.
+        let is_altered = |index: &usize| {
+            before.keys.contains(index)
+                && (stored[*index].data_type.is_floating() || stored[*index].data_type.is_nested())
+        };
+        let columns: Vec<usize> = (0..stored.len()).filter(|index| !is_altered(index)).collect();
+        let keys: Vec<usize> = before.keys.iter().copied().filter(|index| !is_altered(index)).collect();
+        let filtering = new.inputs[number].filtering;
+        let expr = if let Some(expr) =
+            condition.over(terms, stored, if filtering == StateFiltering::Rows { &columns } else { &keys })?
+        {
+            self.output.conditions.extend(Condition::all_of(terms, &expr, &before.columns, &mut VolatileCalls::new())?);
+            expr
+        } else if filtering == StateFiltering::RankedRows
+            && let Some(expr) = condition.over(terms, stored, &columns)?
+        {
+            self.output.difference = Some(added(condition));
+            expr
+        } else {
+            return Ok(false);
+        };
+        let ids = stored_ids(old, new.old_input(number));
+        let by_id = expr.transform_up(|expr: Expr| match column_index(&expr).and_then(|index| ids[index].as_ref()) {
+            Some(id) => Ok(Transformed::yes(named_column(id))),
+            None => Ok(Transformed::no(expr)),
+        });
+        let filter = encode_expr(&by_id.data().map_err(internal)?, condition.sql.clone())?;
+        for (_, table) in self.layout.tables.iter_mut().filter(|(input, _)| *input == number) {
+            table.filters.push(filter.clone());
+        }
+        self.layout.changes.push(format!("rows that fail {} are removed", condition.sql));
+        Ok(true)
+    }
+
+    /// Compares the ranges of two ranks. The operator itself discards the restored rows that exceed its limit.
+    fn compare_ranks(&mut self, old: &Definition<'_>, new: &Definition<'_>) {
+        let (OperatorSpec::Rank(old), OperatorSpec::Rank(new)) = (&old.operator.spec, &new.operator.spec) else {
+            return;
+        };
+        if (old.from, old.to) == (new.from, new.to) {
+            return;
+        }
+        let [from, to] = [old, new].map(|rank| match (rank.from, rank.to) {
+            (1, Some(to)) => format!("the top {to}"),
+            (from, Some(to)) => format!("ranks {from} to {to}"),
+            (from, None) => format!("ranks {from} and higher"),
+        });
+        let change = format!("the limit changed from {from} to {to}");
+        // With retractions, a rank stores all of its input.
+        if new.input == RowChanges::Inserts && new.to.unwrap_or(u64::MAX) > old.to.unwrap_or(u64::MAX) {
+            self.differs(Some(change));
+        } else {
+            self.output.difference = Some(change.clone());
+            self.layout.changes.push(change);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Evaluates scans and stateless operators symbolically.
+
+use arrow_schema::Schema;
+use weir_functions::reads_watermark;
+use weir_types::Result;
+use weir_types::function::FunctionId;
+use weir_types::graph::{CalcSpec, CallSpec, JobGraph, LookupJoinSpec, ScalarExpr, SourceSpec, UnnestSpec};
+
+use crate::conditions::Condition;
+use crate::rows::Branch;
+use crate::tables::{required_columns, scanned_columns, significant_options};
+use crate::terms::{TermId, Terms, Value, VolatileCalls, decode};
+
+/// Returns the rows that a scan emits. `origin` identifies its table.
+pub(crate) fn scan(terms: &mut Terms, origin: TermId, spec: &SourceSpec) -> Result<Branch> {
+    let columns = scanned_columns(spec).into_iter();
+    let columns =
+        columns.map(|(label, field)| Value::new(terms.named(label, [origin]), field.data_type(), field.name()));
+    let mut rows = Branch::new(origin, columns.collect());
+    if let Some(computed) = &spec.calc {
+        calc(terms, &mut rows, computed, &spec.scan_schema)?;
+    }
+    Ok(rows)
+}
+
+/// Returns the term of an expression whose `input` has the values `columns`.
+pub(crate) fn term_of(terms: &mut Terms, expr: &ScalarExpr, input: &Schema, columns: &[Value]) -> Result<TermId> {
+    Ok(terms.value(&decode(expr, input)?, columns, &mut VolatileCalls::new())?.id)
+}
+
+pub(crate) fn calc(terms: &mut Terms, rows: &mut Branch, spec: &CalcSpec, input: &Schema) -> Result<()> {
+    let predicate = spec.predicate.as_ref().map(|predicate| decode(predicate, input)).transpose()?;
+    let exprs = spec.projection.iter().map(|expr| decode(expr, input)).collect::<Result<Vec<_>>>()?;
+    if rows.difference.is_none() && exprs.iter().chain(&predicate).any(reads_watermark) {
+        rows.difference.clone_from(&rows.time_difference);
+    }
+    if let Some(predicate) = &predicate {
+        rows.conditions.extend(Condition::all_of(terms, predicate, &rows.columns, &mut rows.volatile_calls)?);
+    }
+    let columns = exprs.iter().map(|expr| terms.value(expr, &rows.columns, &mut rows.volatile_calls));
+    rows.columns = columns.collect::<Result<_>>()?;
+    Ok(())
+}
+
+pub(crate) fn selected(columns: &[Value], indexes: &[usize]) -> Vec<Value> {
+    indexes.iter().map(|index| columns[*index].clone()).collect()
+}
+
+pub(crate) fn lookup(terms: &mut Terms, rows: &mut Branch, spec: &LookupJoinSpec) -> Result<()> {
+    let LookupJoinSpec { table, scanned, calc: kept, keys, primary_key, outer, input_columns, table_columns, .. } =
+        spec;
+    let connector = &table.connector;
+    let shown = connector.shown();
+    let address: Vec<_> = connector.kind.descriptor().identity.iter().map(|key| shown.get(key)).collect();
+    let definition = (address, significant_options(connector), required_columns(table), &table.pushed_filters);
+    let origin = terms.named(format!("lookup table {} {definition:?}", connector.kind), []);
+    // No scan of the old version is compared with this one, so the types are part of the terms.
+    let columns = scanned_columns(table).into_iter().map(|(label, field)| {
+        Value::new(terms.named(format!("{label} {}", field.data_type()), [origin]), field.data_type(), field.name())
+    });
+    let mut found = Branch::new(origin, columns.collect());
+    if let Some(computed) = &table.calc {
+        calc(terms, &mut found, computed, &table.scan_schema)?;
+    }
+    calc(terms, &mut found, kept, scanned)?;
+    let keys =
+        terms.named("keys", keys.iter().flat_map(|(own, other)| [rows.columns[*own].id, found.columns[*other].id]));
+    let primary_key = terms.named("primary key", primary_key.iter().map(|index| found.columns[*index].id));
+    let filter = terms.named("filter", found.conditions.iter().map(|condition| condition.id));
+    rows.origin = terms.named(format!("lookup {outer}"), [rows.origin, origin, keys, primary_key, filter]);
+    rows.columns = selected(&rows.columns, input_columns);
+    for value in selected(&found.columns, table_columns) {
+        rows.columns.push(Value::new(terms.named("found", [rows.origin, value.id]), &value.data_type, &value.sql));
+    }
+    Ok(())
+}
+
+pub(crate) fn unnest(terms: &mut Terms, rows: &mut Branch, spec: &UnnestSpec, output: &Schema) -> Result<()> {
+    let UnnestSpec { column, outer, input_columns, element_columns, condition } = spec;
+    let array = &rows.columns[*column];
+    let elements = terms.named(format!("unnest {outer} {}", array.data_type), [rows.origin, array.id]);
+    rows.columns = selected(&rows.columns, input_columns);
+    for (index, field) in element_columns.iter().zip(output.fields().iter().skip(input_columns.len())) {
+        rows.columns.push(Value::new(
+            terms.named(format!("element {index}"), [elements]),
+            field.data_type(),
+            field.name(),
+        ));
+    }
+    let condition = condition.as_ref().map(|condition| term_of(terms, condition, output, &rows.columns)).transpose()?;
+    rows.origin = terms.named("elements", condition.into_iter().chain([elements]));
+    Ok(())
+}
+
+/// Applies calls of user-defined functions. `old` is the old version of `graph`.
+pub(crate) fn call(
+    terms: &mut Terms,
+    rows: &mut Branch,
+    spec: &CallSpec,
+    output: &Schema,
+    graph: &JobGraph,
+    old: &JobGraph,
+) -> Result<()> {
+    let mut columns = selected(&rows.columns, &spec.input_columns);
+    for (call, field) in spec.calls.iter().zip(output.fields().iter().skip(spec.input_columns.len())) {
+        let function = graph.function(call.function)?;
+        let operands = call.arguments.iter().chain(&call.guard).map(|index| rows.columns[*index].id);
+        let mut id = terms.named(format!("{:?} {}", call.function, call.arguments.len()), operands);
+        if !function.signature.is_deterministic {
+            id = terms.evaluation(id, &mut rows.volatile_calls);
+        }
+        let arguments: Vec<&str> = call.arguments.iter().map(|index| rows.columns[*index].sql.as_str()).collect();
+        columns.push(Value::new(
+            id,
+            field.data_type(),
+            &format!("{}({})", function.definition.name, arguments.join(", ")),
+        ));
+        rows.difference = rows.difference.take().or_else(|| changed_function(old, graph, call.function));
+    }
+    rows.columns = columns;
+    Ok(())
+}
+
+/// Returns a reason if both versions have a function, with different code or signatures.
+pub(crate) fn changed_function(old: &JobGraph, new: &JobGraph, id: FunctionId) -> Option<String> {
+    let old = old.options.functions.get(&id)?;
+    let new = new.options.functions.get(&id)?;
+    (old.version != new.version || old.signature != new.signature)
+        .then(|| format!("function {} has changed", new.definition.name))
+}

@@ -1,0 +1,1 @@
+//! Tests of the verdict for each kind of change.

@@ -1,0 +1,48 @@
+//! Stores a job's plan in its snapshots, and compares it with the plan of a job that replaces it.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use weir_proto::convert::graph::{decode_graph, encode_graph};
+use weir_state::manifest::Manifest;
+use weir_types::graph::JobGraph;
+use weir_types::migration::PlanComparison;
+use weir_types::{Error, Result};
+
+use super::restore::OpenedSnapshot;
+use crate::planning::Planner;
+
+/// Returns the value of [`Manifest::plan`] for a job.
+pub(crate) fn stored_plan(graph: &JobGraph) -> Option<String> {
+    Some(BASE64_STANDARD.encode(encode_graph(&weir_migration::without_secrets(graph))))
+}
+
+/// Returns the plan of a snapshot, if it has one that this release can read. Otherwise, state is matched by uid.
+pub(super) fn read_plan(manifest: &Manifest) -> Option<JobGraph> {
+    let bytes = BASE64_STANDARD.decode(manifest.plan.as_ref()?).map_err(|error| Error::invalid(error.to_string()));
+    let plan = bytes.and_then(|bytes| decode_graph(&bytes));
+    plan.inspect_err(
+        |error| tracing::warn!(snapshot = %manifest.snapshot, %error, "the snapshot's plan cannot be read"),
+    )
+    .ok()
+}
+
+impl Planner {
+    /// Runs [`weir_migration::compare`] within the limits of planning for `owner`.
+    pub(crate) async fn compare(&self, owner: &str, old: &JobGraph, new: &JobGraph) -> Result<PlanComparison> {
+        let graphs = Box::new([old.clone(), new.clone()]);
+        self.run(owner, move || weir_migration::compare(&graphs[0], &graphs[1])).await
+    }
+
+    /// Compares a job with the plan of the snapshot that it restores. Stores the migrations in `graph`, and the
+    /// comparison in `held`.
+    pub(crate) async fn migrate(&self, owner: &str, held: &mut OpenedSnapshot, graph: &mut JobGraph) -> Result<()> {
+        let Some(old) = held.plan.take() else { return Ok(()) };
+        let new = Box::new(graph.clone());
+        let may_discard = held.may_discard;
+        let (comparison, migrations) =
+            self.run(owner, move || weir_migration::compare_for_restore(&old, &new, may_discard)).await?;
+        held.comparison = Some(comparison);
+        graph.options.state_migrations = migrations;
+        Ok(())
+    }
+}
