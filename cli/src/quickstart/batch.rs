@@ -79,6 +79,7 @@ pub(crate) async fn compute(graph: &JobGraph, input: &[String], late: &[String])
                 return Err(unsupported("the script has updating results"));
             }
             (OperatorSpec::Pattern(_), Some(_)) => return Err(unsupported("the script uses MATCH_RECOGNIZE")),
+            (OperatorSpec::Call(_), Some(_)) => return Err(unsupported("the script calls user-defined functions")),
             (OperatorSpec::Join(_), Some(_)) => return Err(unsupported("the script has a join")),
             (OperatorSpec::LookupJoin(_) | OperatorSpec::Unnest(_), Some(_)) => {
                 return Err(unsupported("the script has a lookup join or UNNEST"));

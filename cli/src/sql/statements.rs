@@ -135,6 +135,9 @@ impl<'t> Iterator for Parts<'t> {
             self.at += match first {
                 // A doubled quote needs no special case, because it scans like two adjacent literals.
                 '\'' | '"' | '`' => rest[1..].find(first).map_or(rest.len(), |end| end + 2),
+                '$' if rest.starts_with("$$") && !self.text[..self.at].ends_with(is_letter) => {
+                    rest[2..].find("$$").map_or(rest.len(), |end| end + 4)
+                }
                 // The slashes of an unquoted URL do not start a comment.
                 ':' if rest.starts_with("://") => rest.len() - rest[1..].trim_start_matches('/').len(),
                 other => other.len_utf8(),

@@ -307,6 +307,7 @@ impl LocalJob {
             let inputs = plan.inputs.iter().filter_map(|end| receivers.remove_entry(&end.channel)).collect();
             let outputs = plan.outputs.iter().filter_map(|end| senders.remove_entry(&end.channel)).collect();
             let subtask = Subtask::build(SubtaskContext {
+                functions: None,
                 plan,
                 factory,
                 inputs,

@@ -1,14 +1,13 @@
 //! The interface through which operators call user-defined functions.
 //!
-//! No method blocks. An operator may have several requests in flight, and polls their replies in the order of the
-//! requests.
+//! No method blocks. An operator may have several requests in flight, and the operators of a subtask share their
+//! workers, so replies are polled in any order.
 
 use std::fmt::Debug;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BinaryArray, BooleanArray, UInt32Array};
-use arrow::datatypes::{DataType, Field, Fields};
 use weir_types::Result;
 use weir_types::function::BoundFunction;
 
@@ -55,10 +54,4 @@ pub struct AccumulateResponse {
     pub accumulators: BinaryArray,
     /// The results.
     pub values: ArrayRef,
-}
-
-/// Returns the fields of a group's state for an aggregate function with this result type. The state includes the last
-/// result, so that a retraction repeats it exactly.
-pub fn aggregate_state_fields(result: &DataType) -> Fields {
-    vec![Field::new("accumulator", DataType::Binary, true), Field::new("result", result.clone(), true)].into()
 }

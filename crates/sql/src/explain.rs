@@ -15,8 +15,8 @@ use weir_functions::budget;
 use weir_functions::types;
 use weir_types::changelog::Changelog;
 use weir_types::graph::{
-    AggregateSpec, CalcSpec, Edge, Exchange, Frame, JobGraph, JoinSpec, Operator, OperatorSpec, Output, OverMode,
-    SourceSpec, TimeBounds, WindowAggregateSpec, WindowColumn, WindowSpec,
+    AggregateSpec, CalcSpec, CallSpec, Edge, Exchange, Frame, JobGraph, JoinSpec, Operator, OperatorSpec, Output,
+    OverMode, SourceSpec, TimeBounds, WindowAggregateSpec, WindowColumn, WindowSpec,
 };
 use weir_types::ids::{ChainId, OperatorId, OperatorUid, Parallelism};
 
@@ -141,7 +141,9 @@ fn tree(
         return;
     }
     let _ = writeln!(out, " parallelism={parallelism}{via}");
-    for detail in details(operator, input).into_iter().chain(lifetime(graph, operator)) {
+    for detail in
+        details(operator, input).into_iter().chain(functions(graph, operator)).chain(lifetime(graph, operator))
+    {
         let _ = writeln!(out, "{indent}      {detail}");
     }
     for edge in wiring.inputs(operator) {
@@ -183,7 +185,7 @@ fn line(operator: &Operator, input: Option<&SchemaRef>) -> String {
         OperatorSpec::Pattern(pattern) => {
             format!("MatchRecognize({}){}", pattern::text(pattern), by(&pattern.keys, input))
         }
-        OperatorSpec::Join(_) => format!("{} [{}]", operator.name, columns(&operator.schema)),
+        OperatorSpec::Call(_) | OperatorSpec::Join(_) => format!("{} [{}]", operator.name, columns(&operator.schema)),
         OperatorSpec::LookupJoin(join) => {
             let keys = join.keys.iter().map(|(column, found)| {
                 format!("{} = {}", column_name(input, *column), join.schema.field(*found).name())
@@ -264,6 +266,7 @@ fn details(operator: &Operator, input: Option<&SchemaRef>) -> Vec<String> {
             details
         }
         OperatorSpec::Unnest(_) => Vec::new(),
+        OperatorSpec::Call(spec) => call_details(spec, input, &operator.schema),
         OperatorSpec::Sink(sink) => {
             sink.connector.shown().into_iter().map(|(key, value)| format!("{key}: {value}")).collect()
         }
@@ -308,6 +311,23 @@ fn calc_details(calc: &CalcSpec, output: &SchemaRef) -> Vec<String> {
     });
     let computed: Vec<String> = computed.collect();
     filter.chain([format!("select: {}", computed.join(", "))]).collect()
+}
+
+fn call_details(spec: &CallSpec, input: Option<&SchemaRef>, output: &SchemaRef) -> Vec<String> {
+    let mut details = Vec::new();
+    for (call, result) in spec.calls.iter().zip(&output.fields()[spec.input_columns.len()..]) {
+        let arguments: Vec<String> = call.arguments.iter().map(|argument| column_name(input, *argument)).collect();
+        let guard = call.guard.map(|guard| format!(" if {}", column_name(input, guard))).unwrap_or_default();
+        details.push(format!("call: {}({}){guard}", result.name(), arguments.join(", ")));
+    }
+    details.extend(spec.skips_retractions.then(|| "results: stored by the next operator for retractions".to_owned()));
+    details
+}
+
+/// Describes the user-defined functions that an operator calls.
+fn functions(graph: &JobGraph, operator: &Operator) -> Vec<String> {
+    let functions = operator.spec.user_functions().into_iter().filter_map(|id| graph.options.functions.get(&id));
+    functions.map(|function| format!("function: {}, version {}", function.definition.name, function.version)).collect()
 }
 
 fn window_details(window: &WindowAggregateSpec, input: Option<&SchemaRef>) -> Vec<String> {

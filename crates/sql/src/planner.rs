@@ -3,6 +3,7 @@
 mod batch;
 mod declare;
 mod describe;
+mod functions;
 mod inherited;
 mod job_control;
 pub(crate) mod jobs;
@@ -21,6 +22,7 @@ use sqlparser::ast::{self, Ident, Query, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_functions::budget::{self, Cancellation};
 use weir_types::declared::{Declaration, DeclarationChange, Session};
+use weir_types::function::FunctionResolver;
 use weir_types::graph::{ConnectorSpec, JobGraph, SinkSpec, TableRows};
 use weir_types::ids::OperatorUid;
 use weir_types::restore::ClaimMode;
@@ -72,6 +74,8 @@ pub struct PlanContext {
     pub job_index: Option<usize>,
     /// The schemas that [`plan_step`] has requested so far.
     pub file_schemas: FileSchemas,
+    /// The source of the signatures of Python and Java functions. Without it, their calls are rejected.
+    pub functions: Option<Arc<dyn FunctionResolver>>,
     /// The flag with which another thread cancels planning.
     pub cancellation: Cancellation,
 }
@@ -218,6 +222,7 @@ fn plan_after(
     let mut planner = Planner { built_upon, ..Planner::new(context)? };
     planner.catalog.inference.schemas.clone_from(&context.file_schemas);
     planner.catalog.inference.request = Rc::clone(request);
+    planner.catalog.functions.resolver.clone_from(&context.functions);
     planner.inherit(&inherited, statements);
     inherited.remarks.into_iter().for_each(|remark| planner.catalog.remark(remark));
     for Statement { location, mut kind, hints } in own {
@@ -281,17 +286,17 @@ impl<'a> Planner<'a> {
     fn statement(&mut self, statement: &StatementKind, at: Location) -> Result<()> {
         budget::check();
         self.catalog.inference.working_directory.clone_from(&self.settings.working_directory);
+        self.catalog.functions.settings.clone_from(&self.settings.functions);
         match statement {
             StatementKind::CreateTable(definition) => {
                 self.create_table(definition, at)?;
             }
-            // `create_function::resolve` has already resolved the calls of these functions.
-            StatementKind::CreateFunction(function) => {
-                self.catalog.functions.insert(function.name.value.clone(), function.written());
-            }
+            StatementKind::CreateFunction(function) => self.create_function(function, at)?,
             StatementKind::DropFunction(function) => {
-                self.catalog.functions.retain(|name, _| !name.eq_ignore_ascii_case(&function.name.value));
+                self.catalog.functions.entries.remove(&function.name.value.to_lowercase());
             }
+            StatementKind::AddJar(path) => self.add_jar(path, at)?,
+            StatementKind::RemoveJar(path) => self.remove_jar(path, at)?,
             StatementKind::Nothing | StatementKind::Job(_) => {}
             StatementKind::AlterTable(alter) => self.alter_table(alter, at)?,
             StatementKind::RenameView { from, to } => self.rename_view(from, to)?,

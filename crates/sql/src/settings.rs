@@ -42,11 +42,27 @@ pub(crate) struct Settings {
     pub(crate) working_directory: Option<String>,
     /// The snapshot from which the job starts.
     pub(crate) restore: RestoreOptions,
+    /// The options of user-defined functions.
+    pub(crate) functions: FunctionSettings,
     is_unaligned: bool,
     /// The time for which an unaligned checkpoint tries to stay aligned.
     aligned_timeout_ms: u64,
     restart: restart::Restart,
 }
+
+/// The options of user-defined functions.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FunctionSettings {
+    /// See [`JARS`].
+    pub(crate) jars: Vec<String>,
+    pub(crate) python_files: Vec<String>,
+    pub(crate) python_executable: Option<String>,
+    /// Whether a function that declares itself deterministic is called again for a retraction.
+    pub(crate) trusts_determinism: bool,
+}
+
+/// The option that lists the JARs of Java functions, and that `ADD JAR` changes.
+pub(crate) const JARS: &str = "pipeline.jars";
 
 /// The options that start a job from a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -160,6 +176,22 @@ const TEXTS: &[TextKey] = &[
     ("table.exec.sink.upsert-materialize", "'AUTO', 'FORCE' or 'NONE'", |settings, value| {
         settings.as_they_come = value.eq_ignore_ascii_case("NONE");
         is_one_of(value, &["AUTO", "FORCE", "NONE"])
+    }),
+    (JARS, "paths separated by semicolons", |settings, value| {
+        settings.functions.jars = paths(value, ';');
+        Some(())
+    }),
+    ("python.files", "paths separated by commas", |settings, value| {
+        settings.functions.python_files = paths(value, ',');
+        Some(())
+    }),
+    ("python.executable", "the path of a Python interpreter", |settings, value| {
+        settings.functions.python_executable = Some(value.to_owned());
+        (!value.is_empty()).then_some(())
+    }),
+    ("table.exec.function.stored-results", "'ALL' or 'NON_DETERMINISTIC'", |settings, value| {
+        settings.functions.trusts_determinism = value.eq_ignore_ascii_case("NON_DETERMINISTIC");
+        is_one_of(value, &["ALL", "NON_DETERMINISTIC"])
     }),
     (DML_SYNC, "'true' or 'false'", |settings, value| {
         settings.is_dml_sync = value.to_lowercase().parse().ok()?;
@@ -292,6 +324,13 @@ const IGNORED: &[&str] = &[
     "execution.checkpointing.max-concurrent-checkpoints",
     "execution.attached",
     "execution.target",
+    "python.client.executable",
+    "python.execution-mode",
+    "python.fn-execution.",
+    "python.map-state.",
+    "python.metric.enabled",
+    "python.operator-chaining.enabled",
+    "python.state.cache-size",
     "taskmanager.",
     "jobmanager.",
     "rest.",
@@ -313,6 +352,10 @@ const DIRECTORIES: &[&str] = &[
 
 fn is_one_of(value: &str, taken: &[&str]) -> Option<()> {
     taken.iter().any(|taken| value.eq_ignore_ascii_case(taken)).then_some(())
+}
+
+fn paths(list: &str, separator: char) -> Vec<String> {
+    list.split(separator).map(str::trim).filter(|path| !path.is_empty()).map(str::to_owned).collect()
 }
 
 fn positive(value: u64) -> Option<u64> {

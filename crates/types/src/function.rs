@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use arrow_schema::DataType;
+use arrow_schema::{DataType, Field, Fields};
 use serde::{Deserialize, Serialize};
 
 use crate::artifact::ArtifactRef;
@@ -98,4 +98,10 @@ pub trait FunctionResolver: fmt::Debug + Send + Sync {
     /// # Errors
     /// If the user may not run functions, the function cannot be loaded, or it does not accept the arguments.
     fn resolve(&self, definition: &FunctionDefinition, arguments: &[DataType]) -> Result<FunctionSignature>;
+}
+
+/// Returns the fields of a group's state for an aggregate function with this result type. The state includes the last
+/// result, so that a retraction repeats it exactly.
+pub fn aggregate_state_fields(result: &DataType) -> Fields {
+    vec![Field::new("accumulator", DataType::Binary, true), Field::new("result", result.clone(), true)].into()
 }

@@ -3,6 +3,7 @@
 
 mod aggregate;
 pub mod calc;
+pub(crate) mod call;
 pub mod group;
 pub mod join;
 pub mod local_aggregate;
@@ -14,6 +15,7 @@ pub mod rank;
 mod sorted;
 pub mod ttl;
 pub(crate) mod unnest;
+pub(crate) mod user_function;
 pub mod watermark;
 #[cfg(test)]
 mod wide_tests;

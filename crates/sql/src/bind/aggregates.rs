@@ -82,6 +82,9 @@ impl<'e> Arguments<'e> {
 /// A callback that registers an aggregate call and returns a placeholder for its result.
 pub(super) type Collect<'c> = &'c dyn Fn(Call) -> Expr;
 
+/// A callback that binds an aggregate's arguments in the given context and registers its call.
+pub(super) type BindAggregate<'b> = &'b dyn Fn(Context<'_>, Collect<'_>) -> Result<Value>;
+
 /// The function that sorts the collected values, and its additional arguments.
 type Sorting = (&'static str, Vec<Value>);
 
@@ -97,6 +100,11 @@ pub(crate) fn is_aggregate(name: &ast::ObjectName) -> bool {
 impl Context<'_> {
     /// Binds an aggregate over the rows of a group.
     pub(super) fn aggregate(self, aggregate: Aggregate, name: &str, arguments: Arguments<'_>) -> Result<Value> {
+        self.in_group(name, &|cx, collect| cx.collected(aggregate, name, arguments, collect))
+    }
+
+    /// Runs `bind` in the context of the rows of a group.
+    pub(super) fn in_group(self, name: &str, bind: BindAggregate<'_>) -> Result<Value> {
         let Some(calls) = self.calls else {
             return Err(invalid(self.at, format!("the aggregate {name} cannot be used here"))
                 .with_hint("Aggregates are allowed in SELECT and HAVING, and cannot be nested."));
@@ -109,7 +117,7 @@ impl Context<'_> {
             }))
         };
         let scalars = self.scalars.and_then(|scalars| scalars.of_rows());
-        Self { calls: None, scalars, ..self }.collected(aggregate, name, arguments, &collect)
+        bind(Self { calls: None, scalars, ..self }, &collect)
     }
 
     /// Binds an aggregate's arguments in this context and registers the call through `collect`.

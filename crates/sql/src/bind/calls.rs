@@ -39,6 +39,9 @@ impl Context<'_> {
             },
             _ => return Err(unsupported(self.at, format!("the qualified function name {name}"), "Use a plain name.")),
         };
+        if let Some(value) = self.user_function(function)? {
+            return Ok(value);
+        }
         if let Some(value) = self.respelled(&name, function)? {
             return Ok(value);
         }
@@ -78,7 +81,7 @@ impl Context<'_> {
     }
 
     /// Returns whether DISTINCT was specified, and the arguments.
-    fn arguments(self, args: &FunctionArguments) -> Result<(bool, Vec<&FunctionArgExpr>)> {
+    pub(super) fn arguments(self, args: &FunctionArguments) -> Result<(bool, Vec<&FunctionArgExpr>)> {
         let list = match args {
             FunctionArguments::None => return Ok((false, Vec::new())),
             FunctionArguments::Subquery(_) => {
@@ -99,7 +102,7 @@ impl Context<'_> {
         Ok((*duplicate_treatment == Some(DuplicateTreatment::Distinct), args))
     }
 
-    fn scalar_argument<'e>(self, name: &str, arg: &'e FunctionArgExpr) -> Result<&'e ast::Expr> {
+    pub(super) fn scalar_argument<'e>(self, name: &str, arg: &'e FunctionArgExpr) -> Result<&'e ast::Expr> {
         match arg {
             FunctionArgExpr::Expr(expr) => Ok(expr),
             _ => Err(invalid(self.at, format!("{name} does not take *"))),

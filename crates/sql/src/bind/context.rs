@@ -12,6 +12,7 @@ use weir_functions::types;
 use weir_types::Result;
 use weir_types::graph::{RankFunction, WindowSpec};
 
+use super::function_catalog::FunctionCatalog;
 use super::navigation::Navigation;
 use super::scope::{Outer, Scope};
 use crate::error::start;
@@ -81,6 +82,10 @@ pub(crate) struct Context<'a> {
     pub(crate) navigation: Option<&'a Navigation>,
     /// The query's GROUP BY clause.
     pub(crate) grouping: Option<&'a Grouping>,
+    /// The user-defined functions, or `None` if they are not allowed here.
+    pub(crate) functions: Option<&'a FunctionCatalog>,
+    /// Whether the operator of the aggregate calls can keep the accumulators of user-defined functions.
+    pub(crate) has_accumulators: bool,
     /// IANA name of the session's time zone.
     pub(crate) time_zone: &'a str,
     /// The current expression nesting depth.
@@ -108,9 +113,16 @@ impl<'a> Context<'a> {
             navigation,
             grouping,
             time_zone,
+            functions: None,
+            has_accumulators: false,
             depth: 0,
             avoids_copies: false,
         }
+    }
+
+    /// Allows calls of user-defined functions.
+    pub(crate) fn with_functions(self, functions: &'a FunctionCatalog) -> Self {
+        Self { functions: Some(functions), ..self }
     }
 
     pub(super) fn at(self, expr: &ast::Expr) -> Self {

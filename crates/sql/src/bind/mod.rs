@@ -11,6 +11,7 @@ pub(crate) mod cast;
 mod collections;
 pub(crate) mod context;
 pub(crate) mod copies;
+pub(crate) mod function_catalog;
 pub(crate) mod group_window;
 pub(crate) mod grouping;
 mod json;
@@ -25,6 +26,7 @@ mod predicates;
 mod respelled;
 mod scope;
 mod special;
+mod user_calls;
 
 use crate::error::{invalid, nearest, refuse_if, start, unsupported};
 use crate::relations::{column, internal, substitute};

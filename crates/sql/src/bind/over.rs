@@ -9,7 +9,7 @@ use sqlparser::tokenizer::Location;
 use weir_types::Result;
 use weir_types::graph::{Frame, RankFunction};
 
-use super::aggregates::{Aggregate, Arguments};
+use super::aggregates::{Aggregate, Arguments, BindAggregate};
 use super::context::{Context, OverCall, OverFunction, Overs, Value};
 use super::literal::interval_ms;
 use crate::error::{invalid, refuse_if, start, unsupported};
@@ -34,24 +34,49 @@ pub(super) fn needs_over(name: &str) -> bool {
     rank_function(name).is_some() || ["LAG", "LEAD", "NTILE", "PERCENT_RANK", "CUME_DIST", "NTH_VALUE"].contains(&name)
 }
 
-impl Context<'_> {
-    /// Binds `name(args) [FILTER (…)] OVER window`.
-    pub(super) fn over(self, name: &str, arguments: Arguments<'_>, window: &ast::WindowType) -> Result<Value> {
+impl Overs<'_> {
+    /// Registers a call, unless an equal one is known, and returns the placeholder for its result.
+    fn add(&self, call: OverCall) -> Expr {
+        let same = |known: &OverCall| known.function == call.function && known.window == call.window;
+        let mut calls = self.calls.borrow_mut();
+        placeholder(calls.iter().position(same).unwrap_or_else(|| {
+            calls.push(call);
+            calls.len() - 1
+        }))
+    }
+}
+
+impl<'a> Context<'a> {
+    fn over_calls(self, name: &str) -> Result<&'a Overs<'a>> {
         let Some(overs) = self.overs else {
             return Err(invalid(self.at, format!("{name} with OVER cannot be used here"))
                 .with_hint("Calls with OVER are allowed in SELECT. Filter on their results in an outer query."));
         };
+        Ok(overs)
+    }
+
+    /// Runs `bind` in the context of the rows of a window frame.
+    pub(super) fn in_frame(self, name: &str, window: &ast::WindowType, bind: BindAggregate<'_>) -> Result<Value> {
+        let overs = self.over_calls(name)?;
+        let inner = Self { overs: None, scalars: None, ..self };
+        let (window, _) = inner.over_window(overs, window)?;
+        bind(inner, &|call| {
+            overs.add(OverCall {
+                function: OverFunction::Aggregate(Box::new(call)),
+                window: window.clone(),
+                at: self.at,
+            })
+        })
+    }
+
+    /// Binds `name(args) [FILTER (…)] OVER window`.
+    pub(super) fn over(self, name: &str, arguments: Arguments<'_>, window: &ast::WindowType) -> Result<Value> {
+        let overs = self.over_calls(name)?;
         // Aggregates nested in the call belong to the query's GROUP BY; the window runs over the grouped rows.
         let inner = Self { overs: None, scalars: None, ..self };
         let (window, framed) = inner.over_window(overs, window)?;
         let collect = |function, frame| {
-            let call = OverCall { function, window: OverWindow { frame, ..window.clone() }, at: self.at };
-            let same = |known: &OverCall| known.function == call.function && known.window == call.window;
-            let mut calls = overs.calls.borrow_mut();
-            placeholder(calls.iter().position(same).unwrap_or_else(|| {
-                calls.push(call);
-                calls.len() - 1
-            }))
+            overs.add(OverCall { function, window: OverWindow { frame, ..window.clone() }, at: self.at })
         };
         let framing = |call, frame| collect(OverFunction::Aggregate(Box::new(call)), frame);
         if let Some(aggregate) = Aggregate::named(name) {

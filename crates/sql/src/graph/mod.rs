@@ -98,6 +98,7 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
                 (join_spec(join, &inputs)?, join_name(join, &inputs))
             }
             NodeKind::Correlate(each) => (correlate::spec(each, &schemas[&index])?, each.name()),
+            NodeKind::Call(call) => (OperatorSpec::Call(call.clone()), spec::call_name(call, &node.columns)),
             NodeKind::Sink(SinkNode { table, .. }) => (sink_spec(table)?, format!("Sink({})", table.name)),
         };
         let edges = edges(&nodes, index, &ids, &mut single, &graph.options);

@@ -20,6 +20,10 @@ pub(super) fn placed_by(nodes: &[Node], index: usize) -> Option<Vec<usize>> {
             let place = |column: &usize| exprs.iter().position(|expr| column_index(expr) == Some(*column));
             placed_by(nodes, *from)?.iter().map(place).collect()
         }
+        NodeKind::Call(call) => {
+            let position = |column: &usize| call.input_columns.iter().position(|passed| passed == column);
+            placed_by(nodes, nodes[index].inputs.first()?.from)?.iter().map(position).collect()
+        }
         NodeKind::Join(join) => {
             // If one side can be null-padded, only the keys of the other side determine the partitioning.
             let sides = (0..2).filter(|side| !join.kind.pads(1 - side) && (*side == 0 || !join.kind.is_filter()));
@@ -39,7 +43,9 @@ pub(super) fn is_sorted(nodes: &[Node], index: usize) -> bool {
     match (&nodes[index].kind, nodes[index].inputs.as_slice()) {
         (NodeKind::Over(over), _) => over.keys.is_empty() && over.mode == OverMode::EventTime,
         (NodeKind::Rank(rank), _) => rank.at_end && rank.keys.is_empty(),
-        (NodeKind::Calc { .. }, [Input { from, output: Output::Main, .. }]) => is_sorted(nodes, *from),
+        (NodeKind::Calc { .. } | NodeKind::Call(_), [Input { from, output: Output::Main, .. }]) => {
+            is_sorted(nodes, *from)
+        }
         _ => false,
     }
 }

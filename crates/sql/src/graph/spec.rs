@@ -9,12 +9,12 @@ use weir_connector_kinds::formats::{DECLARED_FIELDS, JSON_STRICT, PRIMARY_KEY};
 use weir_connector_kinds::row_group_filter;
 use weir_functions::encode_expr;
 use weir_functions::shape::Shape;
-use weir_types::Result;
 use weir_types::connector::KEY_FIELDS;
 use weir_types::graph::{
-    CalcSpec, GroupAggregateSpec, JoinInput, JoinSpec, OperatorSpec, RankSpec, ScalarExpr, SinkSpec, SourceSpec,
-    WatermarkSpec, WindowAggregateSpec, WindowSpec,
+    CalcSpec, CallSpec, GroupAggregateSpec, JoinInput, JoinSpec, OperatorSpec, RankSpec, ScalarExpr, SinkSpec,
+    SourceSpec, WatermarkSpec, WindowAggregateSpec, WindowSpec,
 };
+use weir_types::{Code, Error, Result};
 
 use super::scan::Scan;
 use super::schema::schema_of;
@@ -22,6 +22,7 @@ use crate::error::too_deep;
 use crate::lower::{GroupNode, JoinNode, WindowNode};
 use crate::relations::simplify::{guard, guard_predicate, simplify};
 use crate::relations::text::{duration, text};
+use crate::relations::user_call::has_user_calls;
 use crate::relations::{Column, Origin, Table, substitute};
 
 /// The maximum depth of an expression in a job, including implicit casts and inlined views. Evaluation is recursive.
@@ -39,6 +40,10 @@ fn encode_as(expr: &Expr, guarded: Expr, input: &SchemaRef) -> Result<ScalarExpr
     }
     let name = |index: usize| input.fields().get(index).map_or("?".to_owned(), |field| field.name().clone());
     let shown = text(expr, &name);
+    if has_user_calls(expr) {
+        return Err(Error::new(Code::Unsupported, format!("a Python or Java function cannot be called here: {shown}"))
+            .with_hint("Call it in a subquery or in WHERE. docs/sql/user-functions.md lists the restrictions."));
+    }
     let named = substitute(&guarded, &mut |index| Expr::Column(DfColumn::new_unqualified(name(index))));
     encode_expr(&named, shown)
 }
@@ -117,6 +122,11 @@ pub(super) fn group_spec(group: &GroupNode) -> OperatorSpec {
         window_end: *window_end,
         combined: false,
     })
+}
+
+pub(super) fn call_name(call: &CallSpec, output: &[Column]) -> String {
+    let names: Vec<&str> = output[call.input_columns.len()..].iter().map(|result| result.name.as_str()).collect();
+    format!("Call({})", names.join(", "))
 }
 
 pub(super) fn rank_name(rank: &RankSpec, input: &SchemaRef) -> String {

@@ -24,7 +24,7 @@ use crate::relations::columns_of;
 use keys::StandsFor;
 use volatile::VolatileColumns;
 
-pub(super) use final_rows::with_final_rows;
+pub(super) use final_rows::{versioned_nodes, with_final_rows};
 pub(super) use identity::add_identity_columns;
 
 /// The changelog properties of a node's output.
@@ -55,6 +55,30 @@ impl Produced {
     /// Returns the upsert key if rows can still be replaced by that key after partitioning by `keys`.
     fn upserts_within(&self, keys: &[usize]) -> Option<Vec<usize>> {
         self.upsert_key.clone().filter(|_| self.stays_in_order(keys))
+    }
+}
+
+/// The means by which the changes of a node's output identify their rows.
+pub(super) struct RowIdentity {
+    pub(super) is_updating: bool,
+    /// The upsert key, unless it has a volatile column.
+    pub(super) key: Option<Vec<usize>>,
+    /// Whether the changes of each key are in order.
+    pub(super) is_in_order: bool,
+    /// The columns in which a retraction may differ from its row.
+    pub(super) volatile: Vec<usize>,
+}
+
+impl RowIdentity {
+    pub(super) fn of(nodes: &[Node], index: usize) -> Self {
+        let produced = produced_by(nodes, keys::distinct);
+        let volatile = VolatileColumns::of(nodes, &produced);
+        Self {
+            is_updating: !produced[index].is_inserts(),
+            key: volatile.stable_key(index, &produced).map(<[usize]>::to_vec),
+            is_in_order: produced[index].in_order,
+            volatile: volatile.entering(&[Input::only(index)], 0),
+        }
     }
 }
 
@@ -109,6 +133,7 @@ pub(crate) fn infer(nodes: &mut [Node]) -> Result<Vec<String>> {
             | NodeKind::Calc { .. }
             | NodeKind::Window(_)
             | NodeKind::Pattern(_)
+            | NodeKind::Call(_)
             | NodeKind::Correlate(_) => {}
         }
     }
@@ -286,6 +311,11 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
             let hint = "Do the lookup before aggregating, or join the table without FOR SYSTEM_TIME AS OF.";
             return Err(unsupported(table.location, what, hint));
         }
+        NodeKind::Call(call) => {
+            let position = |column: &usize| call.input_columns.iter().position(|passed| passed == column);
+            let upsert_key = input.upsert_key.as_ref().and_then(|key| key.iter().map(position).collect());
+            Produced { upsert_key, ..input }
+        }
         // One input row may produce several output rows.
         NodeKind::Correlate(_) => Produced { upsert_key: None, ..input },
         // Watermarks do not pass an updating aggregate, so these changes come from a table. Only session and
@@ -403,6 +433,7 @@ fn name(nodes: &[Node], index: usize) -> String {
         NodeKind::Pattern(_) => "Match".to_owned(),
         NodeKind::Join(join) => format!("Join(joinType=[{:?}Join])", join.kind),
         NodeKind::Correlate(each) => each.name(),
+        NodeKind::Call(_) => "Call".to_owned(),
         NodeKind::Sink(sink) => format!("Sink({})", sink.table.name),
     }
 }
@@ -426,7 +457,7 @@ fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
                     });
                     needed[index] || !by_key
                 }
-                NodeKind::Calc { predicate: None, .. } => needed[index],
+                NodeKind::Calc { predicate: None, .. } | NodeKind::Call(_) => needed[index],
                 // If an update can change the table's key, the sink needs the old row in order to delete it.
                 NodeKind::Sink(sink) => match sink.table.connector.takes() {
                     Takes::Inserts => false,

@@ -10,11 +10,13 @@ use weir_functions::budget;
 use weir_types::graph::{JoinKind, TimeBounds, join_side};
 use weir_types::{Error, Result};
 
+use super::calls::JoinCondition;
 use super::lowering::{Joined, Lowering, Piece};
 use super::node::{Input, JoinNode, Node, NodeKind};
 use super::piece::{PreCalc, is_shallow, merge, repeats};
 use crate::relations::join::{Reads, of_right};
-use crate::relations::simplify::{conjunction, conjuncts};
+use crate::relations::simplify::{can_fail, conjunction, conjuncts};
+use crate::relations::user_call::has_user_calls;
 use crate::relations::{Join, Kind, Rel, column, columns_of, substitute};
 
 /// Returns whether a relation is a join, possibly under projections and filters.
@@ -58,7 +60,7 @@ impl Lowering<'_> {
 
     fn join(&mut self, rel: &Arc<Rel>, join: &Join, predicate: Option<Expr>, exprs: &[Expr]) -> Result<Vec<Piece>> {
         let width = join.left.columns.len();
-        let Conditions { inputs, pairs, above } = Conditions::new(join, predicate.as_ref(), width);
+        let Conditions { inputs, pairs, above } = Conditions::new(join, predicate.as_ref(), width)?;
         let mut needed = BTreeSet::new();
         exprs.iter().chain(&above).for_each(|expr| {
             columns_of(expr, &mut |index| {
@@ -98,7 +100,9 @@ impl Lowering<'_> {
         let width = join.left.columns.len();
         let ttl_ms = self.ttl_ms.take();
         let sides = [&join.left, &join.right];
-        let condition = conjunction(join.condition.iter().cloned().chain(pairs));
+        let JoinCondition { before, own, after: _ } = JoinCondition::of(join)?;
+        let condition = conjunction(own.into_iter().chain(pairs));
+        let both = width + join.right.columns.len();
         // Keep the columns in the relation's order, not in order of first use, so that the state layout is stable.
         let mut read: BTreeSet<usize> = columns.iter().copied().collect();
         condition.iter().for_each(|condition| {
@@ -111,11 +115,14 @@ impl Lowering<'_> {
             read.extend([left, width + right]);
         }
         let mut pres = [PreCalc::new(&join.left)?, PreCalc::new(&join.right)?];
-        for index in read {
+        for index in read.into_iter().filter(|index| *index < both) {
             match index.checked_sub(width) {
                 None => pres[0].add(column(index), "")?,
                 Some(index) => pres[1].add(column(index), "")?,
             };
+        }
+        for (number, value) in &before {
+            pres[*number].add(value.clone(), "")?;
         }
         let mut keys = [Vec::new(), Vec::new()];
         for key in &join.keys {
@@ -137,12 +144,13 @@ impl Lowering<'_> {
         }
         let first = pres[0].columns.len();
         let place = |index: usize| -> Result<usize> {
-            let (number, index, first) = match index.checked_sub(width) {
-                None => (0, index, 0),
-                Some(index) => (1, index, first),
+            let (number, wanted) = match index.checked_sub(width) {
+                None => (0, column(index)),
+                Some(_) if index >= both => before[index - both].clone(),
+                Some(index) => (1, column(index)),
             };
-            let found = pres[number].exprs.iter().position(|expr| *expr == column(index));
-            found.map(|found| first + found).ok_or_else(|| Error::internal("a join lost a column"))
+            let found = pres[number].exprs.iter().position(|expr| *expr == wanted);
+            found.map(|found| number * first + found).ok_or_else(|| Error::internal("a join lost a column"))
         };
         let mut output = columns.iter().map(|&index| place(index)).collect::<Result<Vec<_>>>()?;
         let mut out_columns: Vec<_> = columns.iter().map(|&index| rel.columns[index].clone()).collect();
@@ -290,10 +298,10 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn new(join: &Join, predicate: Option<&Expr>, width: usize) -> Self {
+    fn new(join: &Join, predicate: Option<&Expr>, width: usize) -> Result<Self> {
         let mut inputs = [Vec::new(), Vec::new()];
         let mut pairs = Vec::new();
-        let mut above = Vec::new();
+        let mut above = JoinCondition::of(join)?.after;
         // Do not filter the versioned input of a temporal join: dropping a version would make an older one current.
         let versions = matches!(join.bounds, Some(TimeBounds::Version { .. }));
         for condition in predicate.into_iter().flat_map(conjuncts) {
@@ -301,12 +309,15 @@ impl Conditions {
             let right = !join.kind.pads(0) && !versions;
             match Reads::of(&condition, width) {
                 _ if weir_functions::reads_watermark(&condition) => above.push(condition),
+                // A call must not overtake a condition that guards it, nor be overtaken by one that it guards.
+                _ if has_user_calls(&condition) && !(pairs.is_empty() && above.is_empty()) => above.push(condition),
+                _ if above.iter().any(has_user_calls) && can_fail(&condition) => above.push(condition),
                 Reads::Left if left => inputs[0].push(condition),
                 Reads::Right if right => inputs[1].push(of_right(&condition, width)),
-                _ if join.kind == JoinKind::Inner => pairs.push(condition),
+                _ if join.kind == JoinKind::Inner && !has_user_calls(&condition) => pairs.push(condition),
                 _ => above.push(condition),
             }
         }
-        Self { inputs, pairs, above: conjunction(above) }
+        Ok(Self { inputs, pairs, above: conjunction(above) })
     }
 }

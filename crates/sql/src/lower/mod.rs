@@ -1,6 +1,7 @@
 //! Lowers relations to dataflow nodes. It merges adjacent calcs, computes the keys and arguments of aggregates upstream
 //! of them, and adds the sinks. Each kind of operator has its own file.
 
+mod calls;
 pub(crate) mod changelog;
 mod copies;
 mod correlate;
@@ -32,6 +33,7 @@ use weir_types::ids::OperatorUid;
 
 use crate::relations::deduplicated::as_append_only;
 use crate::relations::{Column, Kind, Rel, Table, column};
+use crate::settings::FunctionSettings;
 use lowering::Piece;
 
 pub(crate) use lowering::Lowering;
@@ -64,12 +66,17 @@ impl<'a> Lowering<'a> {
     ///
     /// # Errors
     /// `UNSUPPORTED` if a sink's rows would have to be stored in state but cannot be.
-    pub(crate) fn finish(mut self, as_they_come: bool) -> Result<(Vec<Node>, Vec<OperatorUid>)> {
+    pub(crate) fn finish(
+        mut self,
+        as_they_come: bool,
+        functions: &FunctionSettings,
+    ) -> Result<(Vec<Node>, Vec<OperatorUid>)> {
         let mut nodes = self.nodes;
         prune::prune(&mut nodes);
         if self.uids.is_batch {
             nodes = changelog::with_final_rows(nodes, &mut self.uids)?;
         }
+        nodes = calls::with_call_nodes(nodes, &mut self.uids, functions)?;
         if !as_they_come {
             newest::put_in_order(&mut nodes, &mut self.uids, self.catalog.as_written)?;
         }
@@ -105,7 +112,7 @@ impl<'a> Lowering<'a> {
                 table.check_usable()?;
                 self.late_table_of(table)?;
                 let node = self.source(table);
-                Ok(vec![whole(node)])
+                Ok(vec![Piece { node, predicate: None, exprs: calls::table_columns(table) }])
             }
             Kind::Calc { input, predicate, exprs } if join::is_below(input) => {
                 self.selected(input, predicate.clone(), exprs.clone())

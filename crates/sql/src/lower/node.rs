@@ -5,7 +5,9 @@ use std::sync::Arc;
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
 use weir_types::connector::KEY_FIELDS;
-use weir_types::graph::{AggregateSpec, JoinKind, Output, OverSpec, RankSpec, TimeBounds, WindowColumn, WindowSpec};
+use weir_types::graph::{
+    AggregateSpec, CallSpec, JoinKind, Output, OverSpec, RankSpec, TimeBounds, WindowColumn, WindowSpec,
+};
 use weir_types::ids::OperatorUid;
 
 use super::pattern::PatternNode;
@@ -53,6 +55,7 @@ pub(crate) enum NodeKind {
     Pattern(Box<PatternNode>),
     Join(JoinNode),
     Correlate(EachNode),
+    Call(CallSpec),
     Sink(SinkNode),
 }
 
@@ -162,7 +165,11 @@ impl NodeKind {
             NodeKind::Over(over) => Some(&over.keys),
             NodeKind::Pattern(pattern) => Some(&pattern.keys),
             NodeKind::Join(join) => join.keys.get(input).map(Vec::as_slice),
-            NodeKind::Source(_) | NodeKind::Calc { .. } | NodeKind::Correlate(_) | NodeKind::Sink(_) => None,
+            NodeKind::Source(_)
+            | NodeKind::Calc { .. }
+            | NodeKind::Correlate(_)
+            | NodeKind::Call(_)
+            | NodeKind::Sink(_) => None,
         }
     }
 }

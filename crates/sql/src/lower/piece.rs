@@ -104,7 +104,7 @@ pub(super) fn repeats(below: &[Expr], predicate: Option<&Expr>, exprs: &[Expr]) 
     below.iter().zip(uses).any(|(expr, uses)| uses > 1 && !is_cheap(expr))
 }
 
-fn is_cheap(expr: &Expr) -> bool {
+pub(super) fn is_cheap(expr: &Expr) -> bool {
     match expr {
         Expr::Column(_) | Expr::Literal(..) => true,
         Expr::ScalarFunction(call) => call.func.name() == "$field" && call.args.iter().all(is_cheap),

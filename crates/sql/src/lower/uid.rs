@@ -91,6 +91,11 @@ impl Uids {
         self.numbered(format!("final rows|{owner}"))
     }
 
+    /// Assigns the uid of the operator that stores the results of `functions` for the rows of the operator `owner`.
+    pub(crate) fn of_results(&mut self, owner: &str, functions: &[&str]) -> OperatorUid {
+        self.numbered(format!("function results|{owner}|{}", functions.join(",")))
+    }
+
     fn of_table(&mut self, role: &str, table: &Table) -> OperatorUid {
         let uid = self.numbered(table_form(role, table));
         self.aliased(uid)

@@ -33,6 +33,7 @@ pub(super) fn aggregate_function(function: AggregateFunction) -> String {
         AggregateFunction::FirstValue => "FirstValue".into(),
         AggregateFunction::LastValue => "LastValue".into(),
         AggregateFunction::ArrayAgg => "ArrayAgg".into(),
+        AggregateFunction::User(id) => format!("User({})", id.0),
         AggregateFunction::Positional(Positional::PercentRank) => "Positional(PercentRank)".into(),
         AggregateFunction::Positional(Positional::CumeDist) => "Positional(CumeDist)".into(),
         AggregateFunction::Positional(Positional::Ntile(buckets)) => format!("Positional(Ntile({buckets}))"),

@@ -42,7 +42,9 @@ impl Planner<'_> {
 
     /// Infers the physical columns of a file table that declares none, unless the table is valid without them.
     fn with_file_columns(&self, definition: CreateTable, at: Location) -> Result<CreateTable> {
-        if !inferred::lacks_file_columns(&definition) || create::create(&definition, at, self.time_zone()).is_ok() {
+        if !inferred::lacks_file_columns(&definition)
+            || create::create(&definition, at, self.time_zone(), &self.catalog.functions).is_ok()
+        {
             return Ok(definition);
         }
         let definition = self.catalog.with_inferred_columns(&definition)?;
@@ -63,7 +65,7 @@ impl Planner<'_> {
         // A table declared in a session outlives the statement, so it must be usable by itself and not only as a LIKE
         // template.
         let is_built_upon = self.context.session.is_none() && self.built_upon.contains(&definition.name.value);
-        let table = match create::create(definition, at, self.time_zone()) {
+        let table = match create::create(definition, at, self.time_zone(), &self.catalog.functions) {
             Err(error) if !names_connector && is_built_upon => {
                 self.catalog.templates.insert(definition.name.value.clone(), error);
                 return Ok(());

@@ -54,11 +54,26 @@ impl Planner<'_> {
                 };
                 show::Answer { rows: vec![serde_json::json!({ "result": text })], text }
             }
-            Shown::Function(name) => show::function(name)?,
+            Shown::Jars => show::names("jars", self.settings.functions.jars.iter().map(String::as_str), like),
+            Shown::Function(name) => match self.catalog.functions.entries.get(&name.value.to_lowercase()) {
+                Some(entry) if entry.implementation.is_some() => show::Answer {
+                    rows: vec![serde_json::json!({ "info name": "definition", "info value": entry.text.trim_end() })],
+                    text: entry.text.clone(),
+                },
+                _ => show::function(name)?,
+            },
             Shown::Functions { with_builtin } => {
                 let builtin =
                     if *with_builtin { crate::reference::names().map(str::to_lowercase).collect() } else { Vec::new() };
-                let mut names: Vec<&str> = self.catalog.functions.keys().chain(&builtin).map(String::as_str).collect();
+                let mut names: Vec<&str> = self
+                    .catalog
+                    .functions
+                    .entries
+                    .values()
+                    .map(|entry| &entry.name)
+                    .chain(&builtin)
+                    .map(String::as_str)
+                    .collect();
                 names.sort_unstable();
                 show::names("function name", names, like)
             }

@@ -97,7 +97,11 @@ impl<'c> Inherited<'c> {
     /// Parses the inherited declarations. One that fails to parse is skipped, and [`Planner::inherit`] marks it as
     /// broken.
     pub(super) fn statements(&self) -> Vec<Statement> {
-        self.declared.iter().filter_map(|declared| self.statement(declared).ok()).collect()
+        let mut statements: Vec<Statement> =
+            self.declared.iter().filter_map(|declared| self.statement(declared).ok()).collect();
+        // Functions come first, because they may hide built-in ones.
+        statements.sort_by_key(|statement| !matches!(statement.kind, StatementKind::CreateFunction(_)));
+        statements
     }
 
     fn statement(&self, declared: &Declaration) -> Result<Statement> {
@@ -107,7 +111,8 @@ impl<'c> Inherited<'c> {
         match &mut statement.kind {
             StatementKind::CreateTable(table) => table.name.value.clone_from(&declared.name),
             StatementKind::CreateView(view) => view.name.value.clone_from(&declared.name),
-            StatementKind::CreateFunction(_) => {}
+            // The text must stay as it is stored, whatever files the session names.
+            StatementKind::CreateFunction(function) => function.is_temporary = true,
             _ => return Err(invalid(START, "the stored statement is not a declaration")),
         }
         let is_persistent = self.persistent.as_ptr_range().contains(&std::ptr::from_ref(declared));
@@ -248,8 +253,8 @@ impl Planner<'_> {
         }
         let databases = self.catalog.places.databases();
         known.extend(databases.map(|name| ((ObjectKind::Database, name.clone()), String::new())));
-        let functions = self.catalog.functions.iter();
-        known.extend(functions.map(|(name, text)| ((ObjectKind::Function, name.clone()), text.clone())));
+        let functions = self.catalog.functions.entries.values();
+        known.extend(functions.map(|entry| ((ObjectKind::Function, entry.name.clone()), entry.text.clone())));
         for (name, entry) in &self.catalog.entries {
             let kind = match entry {
                 Entry::Table(..) => ObjectKind::Table,

@@ -11,7 +11,7 @@ use weir_types::graph::{JobGraph, JobOptions, Operator};
 use weir_types::ids::{NAME_BYTES_MAX, check_length, truncated};
 use weir_types::{Error, Result};
 
-use super::{Planner, TableUse, Write, batch, warnings};
+use super::{Planner, TableUse, Write, batch, functions, warnings};
 use crate::lower::{Lowering, Node, NodeKind, changelog};
 use crate::optimize::Optimizer;
 use crate::query::with_rows_for_empty_inputs;
@@ -137,7 +137,8 @@ impl Planner<'_> {
         let aliases = self.context.uid_aliases.iter();
         options.other.extend(aliases.map(|(uid, alias)| (format!("{UID_ALIAS}{uid}"), alias.clone())));
         options.set_table_rows(&self.context.sizes);
-        let (mut nodes, by_order) = lowering.finish(settings.as_they_come)?;
+        let (mut nodes, by_order) = lowering.finish(settings.as_they_come, &settings.functions)?;
+        options.functions = self.catalog.functions.of_job(nodes.iter().flat_map(functions::called_by));
         let read =
             nodes.iter().filter_map(|node| if let NodeKind::Source(table) = &node.kind { Some(table) } else { None });
         options.source_idle_timeout_ms = common_idle_timeout_ms(read, options.source_idle_timeout_ms)?;
@@ -158,6 +159,7 @@ impl Planner<'_> {
         changelog::assign_state_ttls(&mut nodes, &options);
         let tables = nodes.iter().filter_map(TableUse::of_node).collect();
         let mut graph = graph::build(nodes, name, options)?;
+        functions::check_retractions(&graph)?;
         if is_batch {
             batch::remove_watermarks(&mut graph);
         }

@@ -13,7 +13,7 @@ use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_types::Result;
-use weir_types::graph::WindowSpec;
+use weir_types::graph::{AggregateFunction, WindowSpec};
 
 use super::binder::{Binder, Source};
 use super::group_names::written_out;
@@ -48,12 +48,19 @@ impl Binder<'_> {
         (windows, hint): (&[ast::NamedWindowDefinition], Option<String>),
         at: Location,
     ) -> Result<Option<Arc<Rel>>> {
-        let aggregates = |item: &Item<'_>| matches!(item.expr, ItemExpr::Ast(expr) if calls_aggregates(expr, false));
-        let filters_aggregates = having.is_some_and(|having| calls_aggregates(having, false));
+        let is_aggregating = |expr: &ast::Expr| {
+            calls_aggregates(expr, false) || self.context(source.scope(), at).calls_user_aggregates(expr)
+        };
+        let aggregates = |item: &Item<'_>| matches!(item.expr, ItemExpr::Ast(expr) if is_aggregating(expr));
+        let filters_aggregates = having.is_some_and(is_aggregating);
         if groups.is_empty() && !filters_aggregates && !selection.items.iter().any(aggregates) {
             return Ok(None);
         }
-        let groups = &written_out(Context::new(source.scope(), at, self.time_zone), groups, &selection.items);
+        let groups = &written_out(
+            Context::new(source.scope(), at, self.time_zone).with_functions(&self.catalog.functions),
+            groups,
+            &selection.items,
+        );
         let of_rows = Scalars::new(self);
         let calls = RefCell::new(Vec::new());
         let overs = Overs::new(windows);
@@ -64,7 +71,10 @@ impl Binder<'_> {
         let plain = Context { group_window, ..self.context(source.scope(), at) };
         let grouping = Grouping::bind(plain, groups, &source.rel.columns)?;
         let cx = Context { calls: Some(&calls), overs: Some(&overs), grouping: Some(&grouping), ..plain };
-        let cx = Context { scalars: Some(&scalars), ..cx };
+        let borders = [(Role::WindowStart, Role::WindowEnd), (Role::ClockStart, Role::ClockEnd)];
+        let windowed = group_window.is_some() || borders.iter().any(|(a, b)| grouping.by(*a) && grouping.by(*b));
+        let cx =
+            Context { scalars: Some(&scalars), has_accumulators: !windowed || can_group_by_window(&source.rel), ..cx };
         let mut bound = selection.bind(cx)?;
         bound.iter_mut().for_each(|value| value.expr = scalars.compared(&value.expr, false));
         let of_groups = Context { overs: None, ..cx };
@@ -75,8 +85,6 @@ impl Binder<'_> {
             of_groups.condition(having).or_else(by_names)
         };
         let having = having.map(|having| Ok((condition(having)?, start(having.span(), at)))).transpose()?;
-        let borders = [(Role::WindowStart, Role::WindowEnd), (Role::ClockStart, Role::ClockEnd)];
-        let windowed = group_window.is_some() || borders.iter().any(|(a, b)| grouping.by(*a) && grouping.by(*b));
         if !windowed && grouping.keys.iter().any(|key| key.role.is_of_window()) && is_in_window(&source.rel) {
             let place = groups.first().map_or(at, |group| start(group.span(), at));
             if grouping.keys.iter().any(|key| key.role.is_of_clock_window()) {
@@ -161,10 +169,12 @@ impl Binder<'_> {
 
 /// Rewrites a window aggregate as a group aggregate that is keyed by the window bounds and emits when the window ends.
 /// This is done if the input is updating, or if another operator is between the window function and the aggregate.
+/// It is also done for user-defined functions, whose accumulators then need not be merged.
 fn closing(aggregate: Rel) -> Arc<Rel> {
     let Kind::Aggregate { input, keys, sets, calls, hint } = &aggregate.kind else { return Arc::new(aggregate) };
     let border = |role| input.columns.iter().position(|column| column.role == role);
-    let closes = keeps_windows(input) || reads_borders(input, aggregate.exprs());
+    let has_accumulators = calls.iter().any(|call| matches!(call.function, AggregateFunction::User(_)));
+    let closes = has_accumulators || keeps_windows(input) || reads_borders(input, aggregate.exprs());
     let (Some(start), Some(end), true) = (border(Role::WindowStart), border(Role::WindowEnd), closes) else {
         return Arc::new(aggregate);
     };
@@ -190,6 +200,21 @@ fn closing(aggregate: Rel) -> Arc<Rel> {
     let time = if lead == 3 { column(2) } else { last_instant() };
     let exprs = (lead..lead + results).map(column).chain([column(0), column(1), time]).collect();
     Arc::new(Rel { kind: Kind::Calc { input, predicate: None, exprs }, columns: aggregate.columns })
+}
+
+/// Returns whether [`closing`] can rewrite a window aggregate over `rel`.
+fn can_group_by_window(rel: &Rel) -> bool {
+    let has = |role| rel.columns.iter().any(|column| column.role == role);
+    let mut base = rel;
+    while let Kind::Calc { input, .. } = &base.kind {
+        base = input;
+    }
+    let has_fixed_windows =
+        matches!(&base.kind, Kind::Window { window, .. } if !matches!(window, WindowSpec::Session { .. }));
+    has(Role::WindowStart)
+        && has(Role::WindowEnd)
+        && has_fixed_windows
+        && tables(rel).iter().all(|table| table.late_rows_table.is_none())
 }
 
 /// Returns whether event-time windows must be aggregated by the bounds stored in each row. That is the case if the

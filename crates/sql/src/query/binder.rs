@@ -76,7 +76,10 @@ impl<'a> Binder<'a> {
 
     /// Returns the context for binding an expression in `scope`.
     pub(super) fn context<'c>(&'c self, scope: Scope<'c>, at: Location) -> Context<'c> {
-        Context { outer: self.outer.as_deref(), ..Context::new(scope, at, self.time_zone) }
+        Context {
+            outer: self.outer.as_deref(),
+            ..Context::new(scope, at, self.time_zone).with_functions(&self.catalog.functions)
+        }
     }
 
     /// Resolves the name of a table or view. An unqualified name may also refer to a common table expression.

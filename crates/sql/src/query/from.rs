@@ -26,6 +26,9 @@ impl Binder<'_> {
                 Some(left) if is_each(&tables.relation) && tables.joins.is_empty() => {
                     self.each_row(left, &tables.relation, None, at)?
                 }
+                Some(left) if matches!(&tables.relation, TableFactor::Function { name, .. } if name.to_string().eq_ignore_ascii_case("TABLE")) => {
+                    self.with_joins(self.each_row(left, &tables.relation, None, at)?, &tables.joins, at)?
+                }
                 Some(left) if is_lateral(&tables.relation) && tables.joins.is_empty() => {
                     self.lateral(left, &tables.relation, (JoinKind::Inner, &JoinConstraint::None), at)?
                 }
@@ -39,11 +42,15 @@ impl Binder<'_> {
     /// Binds `a JOIN b ON … JOIN c USING (…)`.
     pub(crate) fn joined(&self, tables: &TableWithJoins, at: Location) -> Result<Source> {
         let TableWithJoins { relation, joins } = tables;
-        let mut source = match unnested(relation, at)? {
+        let source = match unnested(relation, at)? {
             // A leading UNNEST has no left input, so it is applied to a single empty row.
             Some(array) => self.unnest(self.nothing(), &array, false, None)?,
             None => self.factor(relation, at)?,
         };
+        self.with_joins(source, joins, at)
+    }
+
+    fn with_joins(&self, mut source: Source, joins: &[ast::Join], at: Location) -> Result<Source> {
         for ast::Join { relation, global, join_operator } in joins {
             let at = start(relation.span(), at);
             refuse_if(*global, at, "GLOBAL JOIN", "Leave GLOBAL out.")?;
@@ -67,7 +74,7 @@ impl Binder<'_> {
     }
 
     /// Returns a source with one row and no columns.
-    fn nothing(&self) -> Source {
+    pub(super) fn nothing(&self) -> Source {
         Source { rel: self.single_row(), relations: Vec::new() }
     }
 

@@ -83,7 +83,8 @@ impl Binder<'_> {
             ast::SetExpr::Select(select) => self.selected(select, sorts)?,
             body => {
                 let rel = self.body(body, at)?;
-                let cx = Context::new(Scope::nameless(&rel.columns), place, self.time_zone);
+                let cx = Context::new(Scope::nameless(&rel.columns), place, self.time_zone)
+                    .with_functions(&self.catalog.functions);
                 let by = sorts.iter().map(|sort| cx.sort_result(sort)).collect::<Result<_>>()?;
                 (rel, Order { by, hidden: 0 })
             }

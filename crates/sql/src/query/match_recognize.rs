@@ -197,7 +197,7 @@ impl<'a> Rows<'a> {
         let cx = Context {
             navigation: Some(&navigation),
             calls: Some(&calls),
-            ..Context::new(scope, place, self.time_zone)
+            ..Context::new(scope, place, self.time_zone).with_functions(&self.catalog.functions)
         };
         let value = cx.bind(expr)?;
         let steps = navigation.steps.into_inner();

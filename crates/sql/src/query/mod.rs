@@ -278,6 +278,11 @@ impl<'a> Binder<'a> {
                     None => Ok(Source::named(rel, None)),
                 }
             }
+            TableFactor::TableFunction { expr: expr @ ast::Expr::Function(call), alias }
+                if self.catalog.functions.find(&call.name).is_some() =>
+            {
+                self.unnest(self.nothing(), &unnest::Unnested::of_function(expr, alias.as_ref(), at), false, None)
+            }
             TableFactor::TableFunction { expr, alias } => {
                 let rel = self.window_function(expr, at)?;
                 match alias {

@@ -53,7 +53,8 @@ impl<'e> Selection<'e> {
             Column::plain(name, value.data_type.clone(), value.nullable)
         };
         let columns: Vec<Column> = self.items.iter().zip(&values).enumerate().map(result).collect();
-        let results = Context::new(Scope::nameless(&columns), cx.at, cx.time_zone);
+        let results =
+            Context { functions: cx.functions, ..Context::new(Scope::nameless(&columns), cx.at, cx.time_zone) };
         for sort in self.sorts {
             let by = match results.sort_result(sort) {
                 Err(_) if number(&sort.expr).is_none() => self.add(cx, sort, &mut values)?,

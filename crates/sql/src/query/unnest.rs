@@ -17,12 +17,21 @@ use crate::relations::{Column, Correlate, Kind, Rel, Role, column, column_index}
 
 const EXAMPLE: &str = "Write FROM t CROSS JOIN UNNEST(t.elements) AS e (element).";
 
-/// An `UNNEST(…)` in the FROM clause.
+/// An `UNNEST(…)` or a user-defined table function in the FROM clause.
 pub(crate) struct Unnested<'e> {
     array: &'e ast::Expr,
     alias: Option<&'e TableAlias>,
     ordinality: bool,
+    /// Whether `array` is the call of a table function.
+    is_function: bool,
     at: Location,
+}
+
+impl<'e> Unnested<'e> {
+    /// Describes the call of a table function.
+    pub(super) fn of_function(call: &'e ast::Expr, alias: Option<&'e TableAlias>, at: Location) -> Self {
+        Self { array: call, alias, ordinality: false, is_function: true, at: start(call.span(), at) }
+    }
 }
 
 /// Returns the parts of a FROM relation if it is an UNNEST.
@@ -35,21 +44,25 @@ pub(crate) fn unnested(factor: &TableFactor, at: Location) -> Result<Option<Unne
                 return Err(unsupported(at, "UNNEST of several arrays", "Use a separate join for each UNNEST."));
             };
             let at = start(array.span(), at);
-            Ok(Some(Unnested { array, alias: alias.as_ref(), ordinality: *with_ordinality, at }))
+            Ok(Some(Unnested { array, alias: alias.as_ref(), ordinality: *with_ordinality, is_function: false, at }))
         }
         TableFactor::Function { lateral: true, name, args, with_ordinality, alias } => {
+            if name.to_string().eq_ignore_ascii_case("TABLE")
+                && let [FunctionArg::Unnamed(FunctionArgExpr::Expr(call))] = args.as_slice()
+            {
+                return Ok(Some(Unnested {
+                    ordinality: *with_ordinality,
+                    ..Unnested::of_function(call, alias.as_ref(), at)
+                }));
+            }
             if !name.to_string().eq_ignore_ascii_case("UNNEST") {
                 let what = format!("the table function {name}");
-                return Err(unsupported(
-                    at,
-                    what,
-                    "The supported table functions are UNNEST and the window functions.",
-                ));
+                return Err(unsupported(at, what, "Write LATERAL TABLE(f(…)) for a user-defined function."));
             }
             let [FunctionArg::Unnamed(FunctionArgExpr::Expr(array))] = args.as_slice() else {
                 return Err(invalid(at, "UNNEST takes one array").with_hint(EXAMPLE));
             };
-            Ok(Some(Unnested { array, alias: alias.as_ref(), ordinality: *with_ordinality, at }))
+            Ok(Some(Unnested { array, alias: alias.as_ref(), ordinality: *with_ordinality, is_function: false, at }))
         }
         _ => Ok(None),
     }
@@ -64,9 +77,9 @@ impl Binder<'_> {
         outer: bool,
         condition: Option<&ast::Expr>,
     ) -> Result<Source> {
-        let Unnested { array, alias, ordinality, at } = unnested;
+        let Unnested { array, alias, ordinality, is_function, at } = unnested;
         let cx = self.context(left.scope(), *at);
-        let mut value = cx.bind(array)?;
+        let mut value = if *is_function { cx.table_function(array)? } else { cx.bind(array)? };
         if is_multiset(&left.rel, &value.expr) {
             value = cx.call("$elements", vec![value])?;
         }
@@ -80,7 +93,7 @@ impl Binder<'_> {
             found.iter_mut().for_each(|column| column.nullable = true);
         }
         let visible = width + usize::from(*ordinality);
-        name(&mut found[..visible], *alias, *at)?;
+        name(&mut found[..visible], *alias, if *is_function { "the function" } else { "UNNEST" }, *at)?;
         let first = left.rel.columns.len();
         let mut columns = passed_on(&left.rel.columns);
         columns.extend(found);
@@ -147,7 +160,7 @@ fn elements(data_type: &DataType) -> Option<Vec<Column>> {
 }
 
 /// Applies the alias `AS t (a, b)`. If there is only one unnamed column, `AS x` names it too.
-fn name(found: &mut [Column], alias: Option<&TableAlias>, at: Location) -> Result<()> {
+fn name(found: &mut [Column], alias: Option<&TableAlias>, what: &str, at: Location) -> Result<()> {
     let Some(TableAlias { explicit: _, name, columns, at: other }) = alias else { return Ok(()) };
     refuse_if(other.is_some(), name.span.start, "AT in an alias", "Remove it.")?;
     if columns.is_empty() {
@@ -159,7 +172,7 @@ fn name(found: &mut [Column], alias: Option<&TableAlias>, at: Location) -> Resul
         return Ok(());
     }
     if columns.len() != found.len() {
-        let message = format!("{} names specified for the {} columns of UNNEST", columns.len(), found.len());
+        let message = format!("{} names specified for the {} columns of {what}", columns.len(), found.len());
         return Err(invalid(start(name.span, at), message).with_hint(format!(
             "Its columns are {}.",
             found.iter().map(|column| column.name.as_str()).collect::<Vec<_>>().join(", ")

@@ -50,7 +50,7 @@ impl Binder<'_> {
         let mut columns: Vec<Vec<Value>> = Vec::new();
         for row in &values.rows {
             let place = start(row.opening_token.0.span, at);
-            let cx = Context::new(Scope::nameless(&[]), place, self.time_zone);
+            let cx = Context::new(Scope::nameless(&[]), place, self.time_zone).with_functions(&self.catalog.functions);
             if columns.is_empty() {
                 columns = vec![Vec::with_capacity(values.rows.len()); row.content.len()];
             }

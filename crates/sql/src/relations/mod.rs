@@ -15,6 +15,7 @@ pub(crate) mod shapes;
 pub(crate) mod simplify;
 mod table;
 pub(crate) mod text;
+pub(crate) mod user_call;
 mod walk;
 
 pub(crate) use column::{Column, Role, column, column_index, columns_of, internal, numbered_schema, substitute};

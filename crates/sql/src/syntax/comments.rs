@@ -19,12 +19,13 @@ pub(super) fn with_dashes(script: &str) -> Cow<'_, str> {
             }
             [b'-', b'-', ..] => length_through(rest, 2, b"\n"),
             [b'/', b'*', ..] => length_through(rest, 2, b"*/"),
+            [b'$', b'$', ..] => length_through(rest, 2, b"$$"),
             [b'e' | b'E', b'\'', ..] => escaped_string_length(rest),
             // A doubled quote reads as the start of another string, which ends in the same place.
             [quote @ (b'\'' | b'"' | b'`'), ..] => length_through(rest, 1, &[*quote]),
             // Skip the whole word, so that the last letter of `DATE'…'` is not mistaken for the prefix of an `E'…'`
             // string.
-            _ => rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count().max(1),
+            _ => rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"_$".contains(byte)).count().max(1),
         };
     }
     rewritten
@@ -57,9 +58,14 @@ mod tests {
     fn two_slashes_begin_a_comment_outside_strings_names_comments_and_urls() {
         assert_eq!(with_dashes("SELECT 'ä' // it's // one\n, 4 / 2 //"), "SELECT 'ä' -- it's // one\n, 4 / 2 --");
         assert_eq!(with_dashes("-- it's\n/* ` */ DATE'\\' // a"), "-- it's\n/* ` */ DATE'\\' -- a");
-        for unchanged in
-            ["'a''//b' `c//d` /* // */ -- //", r"E'\'//' E'a''\'//'", "SET dir = file:///tmp/x;", "'//", "E'\\"]
-        {
+        for unchanged in [
+            "'a''//b' `c//d` /* // */ -- //",
+            r"E'\'//' E'a''\'//'",
+            "SET dir = file:///tmp/x;",
+            "'//",
+            "$$ 7 // 2 $$",
+            "E'\\",
+        ] {
             assert_eq!(with_dashes(unchanged), unchanged);
         }
     }

@@ -25,6 +25,6 @@ pub(crate) mod temporary;
 mod whole_table;
 
 pub(crate) use statement::{
-    Alter, ColumnDefinition, ColumnKind, CreateTable, CreateView, DropFunction, Insert, NamePattern, Show, Shown,
-    Statement, StatementKind, TableHint, TableOption,
+    Alter, ColumnDefinition, ColumnKind, CreateFunction, CreateTable, CreateView, DropFunction, ExternalFunction,
+    FunctionBody, Insert, NamePattern, Show, Shown, SqlFunction, Statement, StatementKind, TableHint, TableOption,
 };

@@ -160,6 +160,12 @@ impl Reader<'_> {
             self.word("EXTENDED");
             return Ok(StatementKind::Describe(self.table_name_or_path()?));
         }
+        if self.words(&["ADD", "JAR"]) {
+            return self.text("a path in single quotes").map(StatementKind::AddJar);
+        }
+        if self.words(&["REMOVE", "JAR"]) {
+            return self.text("a path in single quotes").map(StatementKind::RemoveJar);
+        }
         let known = [
             "ANALYZE", "ADD", "REMOVE", "LOAD", "UNLOAD", "DELETE", "UPDATE", "TRUNCATE", "CALL", "MERGE", "COMPILE",
             "REFRESH",
@@ -189,7 +195,7 @@ impl Reader<'_> {
             return self.create_database();
         }
         if self.words(&["SYSTEM", "FUNCTION"]) || self.word("FUNCTION") {
-            return Ok(StatementKind::CreateFunction(self.create_function()?));
+            return Ok(StatementKind::CreateFunction(self.create_function(is_temporary)?));
         }
         if self.word("TABLE") {
             return self.table(is_temporary, replace);

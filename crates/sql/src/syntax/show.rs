@@ -44,7 +44,7 @@ impl Reader<'_> {
             let name = self.places.known_catalog(&catalog)?;
             Shown::Names("result", vec![format!("CREATE CATALOG `{name}` WITH ('type' = 'generic_in_memory');")])
         } else if self.word("JARS") {
-            Shown::Names("jars", Vec::new())
+            Shown::Jars
         } else if self.word("MODULES") || self.words(&["FULL", "MODULES"]) {
             Shown::Names("module name", vec!["core".to_owned()])
         } else if self.words(&["USER", "FUNCTIONS"]) {

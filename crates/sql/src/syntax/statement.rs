@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use sqlparser::ast::{Expr, Ident, Query, VisitMut, visit_expressions_mut};
 use sqlparser::tokenizer::Location;
 use weir_types::access::Secret;
+use weir_types::function::Language;
 
 use super::data_type::SqlType;
 use super::jobs::JobStatement;
@@ -32,6 +33,8 @@ pub(crate) enum StatementKind {
         if_exists: bool,
     },
     DropFunction(DropFunction),
+    AddJar(String),
+    RemoveJar(String),
     Set {
         key: String,
         value: String,
@@ -77,7 +80,12 @@ impl StatementKind {
             Self::Insert(insert) => each_expression(&mut insert.query, visit),
             Self::Explain(inserts) => inserts.iter_mut().for_each(|insert| each_expression(&mut insert.query, visit)),
             Self::Query(query) | Self::ExplainQuery(query) => each_expression(query, visit),
+            Self::CreateFunction(CreateFunction { body: FunctionBody::Sql(function), .. }) => {
+                each_expression(&mut function.expression, visit)
+            }
             Self::AlterTable(_)
+            | Self::AddJar(_)
+            | Self::RemoveJar(_)
             | Self::CreateFunction(_)
             | Self::Drop { .. }
             | Self::DropFunction(_)
@@ -235,6 +243,8 @@ pub(crate) enum Shown {
     Definition(Ident),
     /// The documentation of a function.
     Function(Ident),
+    /// The JARs that `ADD JAR` has added.
+    Jars,
     Functions {
         with_builtin: bool,
     },
@@ -304,8 +314,37 @@ pub(crate) struct Insert {
 pub(crate) struct CreateFunction {
     pub(crate) name: Ident,
     pub(super) if_not_exists: bool,
-    pub(super) class: String,
-    pub(super) class_at: Location,
+    pub(crate) is_temporary: bool,
+    pub(crate) body: FunctionBody,
+    /// The source text after the name.
+    pub(super) written: String,
+}
+
+/// The implementation of a created function.
+#[derive(Clone, Debug)]
+pub(crate) enum FunctionBody {
+    /// A Java class that stands for this built-in function.
+    Builtin(&'static str),
+    Sql(Box<SqlFunction>),
+    External(ExternalFunction),
+}
+
+/// A function whose body is a SQL expression.
+#[derive(Clone, Debug)]
+pub(crate) struct SqlFunction {
+    pub(crate) parameters: Vec<(Ident, SqlType)>,
+    pub(crate) result: SqlType,
+    pub(crate) expression: Expr,
+}
+
+/// A function that runs in a worker process. See [`weir_types::function::FunctionDefinition`].
+#[derive(Clone, Debug)]
+pub(crate) struct ExternalFunction {
+    pub(crate) language: Language,
+    pub(crate) identifier: String,
+    pub(crate) source: Option<String>,
+    /// The paths of the USING clause.
+    pub(crate) files: Vec<String>,
 }
 
 /// `DROP FUNCTION`.

@@ -11,6 +11,7 @@ use weir_types::{Error, Result};
 
 use super::inferred::InferenceState;
 use super::{create, upsert};
+use crate::bind::function_catalog::FunctionCatalog;
 use crate::error::invalid;
 use crate::relations::depth::RelDepths;
 use crate::relations::{Kind, Rel, Table};
@@ -73,8 +74,8 @@ pub(crate) struct Catalog {
     pub(crate) places: Places,
     /// The CREATE statements of tables and views, including dropped ones.
     pub(crate) written: BTreeMap<String, DeclarationText>,
-    /// The CREATE statement of each created function.
-    pub(crate) functions: BTreeMap<String, String>,
+    /// The created functions.
+    pub(crate) functions: FunctionCatalog,
     /// Warnings for the user.
     pub(crate) remarks: RefCell<Vec<String>>,
     /// The tables to which hints were applied since the current view began.

@@ -15,6 +15,7 @@ use weir_types::graph::ConnectorSpec;
 use super::options::connector;
 use super::{declared, flink_options, legacy_options, metadata, unavailable};
 use crate::bind::cast::castable;
+use crate::bind::function_catalog::FunctionCatalog;
 use crate::bind::{Context, Relation, Scope, Value, lengths};
 use crate::error::{invalid, nearest, start};
 use crate::relations::{Column, Origin, Role, Table, Watermark, substitute};
@@ -22,19 +23,30 @@ use crate::syntax::data_type::SqlType;
 use crate::syntax::{ColumnKind, CreateTable, TableOption};
 
 /// Builds the table that a `CREATE TABLE` statement declares.
-pub(crate) fn create(definition: &CreateTable, at: Location, time_zone: &str) -> Result<Table> {
+pub(crate) fn create(
+    definition: &CreateTable,
+    at: Location,
+    time_zone: &str,
+    functions: &FunctionCatalog,
+) -> Result<Table> {
     let table = connector(&definition.options, definition.end)
-        .and_then(|connector| with_connector(definition, connector, at, time_zone));
+        .and_then(|connector| with_connector(definition, connector, at, time_zone, functions));
     match table {
         Err(error) if unavailable::is_named_in(&definition.options) => {
-            let table = with_connector(definition, unavailable::placeholder(), at, time_zone)?;
+            let table = with_connector(definition, unavailable::placeholder(), at, time_zone, functions)?;
             Ok(Table { unusable: Some(error), ..table })
         }
         table => table,
     }
 }
 
-fn with_connector(definition: &CreateTable, connector: ConnectorSpec, at: Location, time_zone: &str) -> Result<Table> {
+fn with_connector(
+    definition: &CreateTable,
+    connector: ConnectorSpec,
+    at: Location,
+    time_zone: &str,
+    functions: &FunctionCatalog,
+) -> Result<Table> {
     let late_rows_table = connector.options.get(LATE_ROWS_TABLE).cloned();
     let mut names = BTreeSet::new();
     for column in &definition.columns {
@@ -59,11 +71,11 @@ fn with_connector(definition: &CreateTable, connector: ConnectorSpec, at: Locati
     // The translation can fail only for an unusable table, which keeps no options.
     record_sources(&mut table, &legacy_options::modern(&definition.options).unwrap_or_default());
     stored_columns(definition, &mut table)?;
-    computed_columns(definition, &mut table, time_zone)?;
+    computed_columns(definition, &mut table, time_zone, functions)?;
     match &definition.watermark {
         // No connector provides source watermarks, so the table has no event time but is otherwise usable.
         Some((name, _)) if definition.has_source_watermark() => drop(position(&table, &name.value, name.span.start)?),
-        Some((name, expr)) => set_watermark(&mut table, name, expr, time_zone)?,
+        Some((name, expr)) => set_watermark(&mut table, name, expr, time_zone, functions)?,
         None => {}
     }
     for name in &definition.primary_key {
@@ -255,7 +267,12 @@ fn stored_columns(definition: &CreateTable, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-fn computed_columns(definition: &CreateTable, table: &mut Table, time_zone: &str) -> Result<()> {
+fn computed_columns(
+    definition: &CreateTable,
+    table: &mut Table,
+    time_zone: &str,
+    functions: &FunctionCatalog,
+) -> Result<()> {
     // A computed column may reference only physical and metadata columns, not itself or other computed columns.
     let visible: Vec<usize> =
         (0..table.columns.len()).filter(|index| !matches!(table.origins[*index], Origin::Computed(_))).collect();
@@ -264,7 +281,7 @@ fn computed_columns(definition: &CreateTable, table: &mut Table, time_zone: &str
     let scope = Scope { columns: &stored, relations: &relations };
     for (index, column) in definition.columns.iter().enumerate() {
         let ColumnKind::Computed(expr) = &column.kind else { continue };
-        let cx = Context::new(scope, start(expr.span(), column.name.span.start), time_zone);
+        let cx = Context::new(scope, start(expr.span(), column.name.span.start), time_zone).with_functions(functions);
         let value = cx.bind(expr)?;
         if value.data_type == DataType::Null {
             return Err(invalid(cx.at, format!("column {} has no type", column.name.value)).with_hint("CAST the NULL."));
@@ -284,6 +301,7 @@ fn set_watermark(
     name: &sqlparser::ast::Ident,
     expr: &sqlparser::ast::Expr,
     time_zone: &str,
+    functions: &FunctionCatalog,
 ) -> Result<()> {
     let at = name.span.start;
     let column = position(table, &name.value, at)?;
@@ -297,7 +315,7 @@ fn set_watermark(
     }
     let relations = [Relation::new(Some(table.name.clone()), 0..table.columns.len())];
     let scope = Scope { columns: &table.columns, relations: &relations };
-    let cx = Context::new(scope, start(expr.span(), at), time_zone);
+    let cx = Context::new(scope, start(expr.span(), at), time_zone).with_functions(functions);
     let value = cx.bind(expr)?;
     if !matches!(value.data_type, DataType::Timestamp(..)) {
         return Err(invalid(cx.at, format!("the watermark is {}, not a TIMESTAMP", value.type_name())));

@@ -97,7 +97,7 @@ impl Catalog {
             definition.options.extend_from_slice(&hint.options);
         }
         let definition = self.with_inferred_columns(&definition)?;
-        let table = Arc::new(create::create(&definition, at, time_zone)?);
+        let table = Arc::new(create::create(&definition, at, time_zone, &self.functions)?);
         let mut tables = self.inference.tables.borrow_mut();
         // Several uses of one path share a source.
         let index = tables.iter().position(|known| known.table.connector == table.connector).unwrap_or(tables.len());

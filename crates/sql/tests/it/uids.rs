@@ -32,6 +32,7 @@ fn uids(script: &str) -> BTreeMap<String, String> {
         OperatorSpec::Join(_) => "join".to_owned(),
         OperatorSpec::LookupJoin(lookup) => format!("lookup {}", lookup.table.table),
         OperatorSpec::Pattern(pattern) => format!("pattern by {}", pattern.keys.len()),
+        OperatorSpec::Call(_) => "call".to_owned(),
         OperatorSpec::Unnest(_) => "unnest".to_owned(),
         OperatorSpec::Sink(sink) => format!("sink {}", sink.table),
     };

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, TimeUnit};
-use weir_functions::user::aggregate_state_fields;
 use weir_types::Result;
+use weir_types::function::aggregate_state_fields;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, Frame, GroupAggregateSpec, JobGraph, JoinSpec, Operator, OperatorSpec, OverMode,
     OverSpec, RankSpec, WindowAggregateSpec, WindowSpec,

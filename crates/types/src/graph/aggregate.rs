@@ -154,6 +154,11 @@ impl AggregateFunction {
 }
 
 impl AggregateSpec {
+    /// Returns the function if it is user-defined.
+    pub fn user_function(&self) -> Option<FunctionId> {
+        if let AggregateFunction::User(id) = self.function { Some(id) } else { None }
+    }
+
     /// Returns the input columns that `calls` read.
     pub(super) fn reads(calls: &[Self]) -> impl Iterator<Item = usize> + '_ {
         calls.iter().flat_map(|call| [call.argument, call.filter]).flatten()

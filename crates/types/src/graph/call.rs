@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::JobGraph;
 use super::validate::Columns;
+use super::{AggregateSpec, JobGraph, OperatorSpec};
 use crate::artifact::ArtifactRef;
 use crate::error::{Error, Result};
 use crate::function::{BoundFunction, FunctionId};
@@ -38,6 +38,17 @@ impl CallSpec {
         let read = self.calls.iter().flat_map(|call| call.arguments.iter().chain(&call.guard));
         columns.reads(0, read.chain(&self.input_columns).copied())?;
         columns.produces(self.input_columns.len() + self.calls.len())
+    }
+}
+
+impl OperatorSpec {
+    /// Returns the user-defined function of each of the operator's calls.
+    pub fn user_functions(&self) -> Vec<FunctionId> {
+        match self {
+            Self::Call(spec) => spec.calls.iter().map(|call| call.function).collect(),
+            Self::GroupAggregate(spec) => spec.aggregates.iter().filter_map(AggregateSpec::user_function).collect(),
+            _ => Vec::new(),
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use arrow::datatypes::{DataType, Field, Schema};
 use weir_state::values::Form;
+use weir_types::function::aggregate_state_fields;
 use weir_types::graph::{AggregateFunction, AggregateSpec};
 use weir_types::{Code, Error, Result};
 
@@ -101,7 +102,10 @@ impl Plan {
             plan.key_fields.push(key.clone().with_data_type(plain(key.data_type()).clone()));
         }
         for (aggregate, out) in aggregates.iter().zip(output.fields().iter().skip(keys.len())) {
-            plan.add_call(aggregate, input, out, &mut names)?;
+            match aggregate.function {
+                AggregateFunction::User(_) => plan.add_user_call(aggregate, input, out, &mut names),
+                _ => plan.add_call(aggregate, input, out, &mut names)?,
+            }
         }
         Ok(plan)
     }
@@ -147,6 +151,22 @@ impl Plan {
             };
         }
         self
+    }
+
+    /// Adds a user-defined call. Its value is a row of its accumulator and its result, which the operator sets.
+    fn add_user_call(&mut self, spec: &AggregateSpec, input: &Schema, out: &Field, names: &mut Names) {
+        let state = DataType::Struct(aggregate_state_fields(out.data_type()));
+        self.calls.push(Call {
+            fold: Fold { function: spec.function, single_precision: false, distinct: false },
+            kind: Kind::Value(Form::Bytes),
+            argument: None,
+            counts: None,
+            filter: spec.filter.map(|column| position(&mut self.filters, column)),
+            of_set: false,
+            argument_type: Some(state.clone()),
+            output_type: state,
+            state_name: names.of_call(spec, out.name(), input),
+        });
     }
 
     fn add_call(&mut self, spec: &AggregateSpec, input: &Schema, out: &Field, names: &mut Names) -> Result<()> {

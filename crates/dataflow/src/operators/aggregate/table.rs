@@ -184,7 +184,7 @@ impl GroupTable {
         Ok(())
     }
 
-    /// Applies `rows`, whose slots are already in `scratch`, to each call that does not use a value set.
+    /// Applies `rows`, whose slots are already in `scratch`, to each built-in call that does not use a value set.
     pub(crate) fn fold(
         &mut self,
         plan: &Plan,
@@ -193,7 +193,11 @@ impl GroupTable {
         scratch: &mut Scratch,
         apply: impl Fn(&mut Accumulator, &Call, Option<&Values>, &[u32], &[u32]) -> Result<()>,
     ) -> Result<()> {
-        let calls = plan.calls.iter().zip(&mut self.accumulators).filter(|(call, _)| !call.of_set);
+        let calls = plan
+            .calls
+            .iter()
+            .zip(&mut self.accumulators)
+            .filter(|(call, _)| !call.of_set && !matches!(call.fold.function, AggregateFunction::User(_)));
         for (call, accumulator) in calls {
             let values = call.argument.map(|argument| &input.arguments[argument]);
             let nulls = values.and_then(|values| values.nulls.as_ref());

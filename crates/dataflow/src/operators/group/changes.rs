@@ -110,7 +110,7 @@ impl Touched {
         self.slots.iter().zip(&self.existed).filter(|(_, existed)| !**existed).map(|(slot, _)| *slot)
     }
 
-    fn was_emptied(&self, slot: u32) -> bool {
+    pub(super) fn was_emptied(&self, slot: u32) -> bool {
         self.seen[slot as usize] != self.batch
     }
 

@@ -41,7 +41,7 @@ impl Closing {
     }
 
     /// Drops and counts late rows: those whose window is closed, or was already passed by their partition's watermark.
-    fn leave_out_late(&mut self, input: &Input, changes: &mut Changes, passed: Watermark) {
+    pub(super) fn leave_out_late(&mut self, input: &Input, changes: &mut Changes, passed: Watermark) {
         let Data::Words(ends) = &input.keys[self.key].data else { return };
         let before = changes.rows.len();
         let in_time = |row: &u32| {
@@ -54,13 +54,8 @@ impl Closing {
 }
 
 impl GroupAggregate {
-    /// Accumulates the rows of a batch without emitting results.
-    pub(super) fn take_in_windows(&mut self, input: &Input, mut changes: Changes, passed: Watermark) -> Result<()> {
-        if let Some(closing) = &mut self.closing {
-            closing.leave_out_late(input, &mut changes, passed);
-        }
-        self.touch(input, &mut changes)?;
-        self.take_in(input, &changes)?;
+    /// Registers the groups that a batch has created, and removes those that it has emptied.
+    pub(super) fn update_windows(&mut self) -> Result<()> {
         let new: Vec<u32> = self.touched.new_ones().filter(|&slot| self.exists(slot)).collect();
         self.open(new.into_iter());
         self.sweep()

@@ -17,6 +17,9 @@ mod running;
 #[cfg(test)]
 mod schema_tests;
 mod snapshot;
+mod user_calls;
+
+use std::task::{Context, Poll};
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, UInt32Array, make_comparator};
 use arrow::buffer::ScalarBuffer;
@@ -24,6 +27,7 @@ use arrow::compute::kernels::cmp::distinct;
 use arrow::compute::{SortOptions, interleave, take};
 use arrow_schema::{ArrowError, SchemaRef};
 use hashbrown::HashMap;
+use weir_functions::user::AccumulateResponse;
 use weir_state::key_hash::hash_values;
 use weir_state::memory::Memory;
 use weir_state::pages::Pages;
@@ -44,6 +48,8 @@ use aging::Aging;
 use changes::{Changes, Touched};
 use closing::Closing;
 use counted::Counted;
+use user_calls::PendingBatch;
+pub(crate) use user_calls::UserAggregate;
 
 /// The `GROUP BY` operator, which emits a changelog of its groups' results.
 #[derive(Debug)]
@@ -71,6 +77,8 @@ pub struct GroupAggregate {
     closing: Option<Closing>,
     /// The restored groups that `finish_restore` still has to process.
     restored: Vec<u32>,
+    user_calls: Vec<UserAggregate>,
+    pending: Option<PendingBatch>,
 }
 
 impl GroupAggregate {
@@ -107,6 +115,8 @@ impl GroupAggregate {
             touched: Touched::default(),
             aging: None,
             restored: Vec::new(),
+            user_calls: Vec::new(),
+            pending: None,
             closing: window_end.map(|key| Closing::new(key, range)),
         })
     }
@@ -129,13 +139,32 @@ impl GroupAggregate {
         if strays > 0 {
             return Err(Error::internal(format!("received {strays} rows outside key range {}", self.range)));
         }
-        if self.closing.is_some() {
-            return self.take_in_windows(&input, changes, out.passed());
+        if let Some(closing) = &mut self.closing {
+            closing.leave_out_late(&input, &mut changes, out.passed());
         }
         self.touch(&input, &mut changes)?;
-        let compares = self.update_before || !self.always_changes;
+        if self.user_calls.is_empty() || changes.rows.is_empty() {
+            return self.apply(&input, &changes, &[], out);
+        }
+        self.pending = Some(self.request(batch, input, changes)?);
+        Ok(())
+    }
+
+    /// Applies a batch to the touched groups. `responses` has the new state of the user-defined calls.
+    fn apply(
+        &mut self,
+        input: &Input,
+        changes: &Changes,
+        responses: &[AccumulateResponse],
+        out: &mut dyn Collector,
+    ) -> Result<()> {
+        let compares = self.closing.is_none() && (self.update_before || !self.always_changes);
         let before = (compares && self.touched.existed.contains(&true)).then(|| self.results()).transpose()?;
-        self.take_in(&input, &changes)?;
+        self.take_in(input, changes)?;
+        self.store(responses)?;
+        if self.closing.is_some() {
+            return self.update_windows();
+        }
         self.table.renew_lists(&self.plan, &self.touched.slots)?;
         self.note_widest();
         self.emit(before.as_deref(), out)?;
@@ -215,7 +244,12 @@ impl GroupAggregate {
     fn results(&self) -> Result<Vec<ArrayRef>> {
         let parts = [TableSlice { table: &self.table, slots: Slots::List(&self.touched.slots) }];
         let calls = self.plan.calls.iter().enumerate();
-        calls.map(|(index, call)| aggregate_column(&parts, index, call)).collect()
+        let mut results =
+            calls.map(|(index, call)| aggregate_column(&parts, index, call)).collect::<Result<Vec<_>>>()?;
+        for call in &self.user_calls {
+            results[call.index] = ArrayRef::clone(results[call.index].as_struct().column(1));
+        }
+        Ok(results)
     }
 
     fn exists(&self, slot: u32) -> bool {
@@ -415,6 +449,19 @@ impl Operator for GroupAggregate {
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
         while self.forget_old()? == Progress::More {}
         self.take_batch(&batch, out)
+    }
+
+    fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
+        self.process(batch, out)?;
+        self.resume_pending(out)
+    }
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.pending.as_mut().map_or(Poll::Ready(()), |pending| pending.poll_ready(cx))
+    }
+
+    fn resume(&mut self, out: &mut dyn Collector) -> Result<Progress> {
+        self.resume_pending(out)
     }
 
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress> {

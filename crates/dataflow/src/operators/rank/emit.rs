@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arrow::array::{Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::buffer::ScalarBuffer;
 use arrow_schema::SchemaRef;
+use hashbrown::HashSet;
 use weir_types::graph::Output;
 use weir_types::{Error, Result};
 
@@ -39,6 +40,15 @@ impl Emitted {
         self.rows.push(ranked.entry.row);
         if self.rank_column {
             self.ranks.push(ranked.rank as i64);
+        }
+    }
+
+    /// Queues the removed and then the inserted rows, without ranks. A row that is in both lists is omitted.
+    pub(super) fn push_net_changes(&mut self, [inserted, removed]: [&[u32]; 2]) {
+        for (op, rows, opposite) in [(RowOp::Delete, removed, inserted), (RowOp::Insert, inserted, removed)] {
+            let opposite: HashSet<u32> = opposite.iter().copied().collect();
+            self.rows.extend(rows.iter().filter(|row| !opposite.contains(*row)));
+            self.ops.resize(self.rows.len(), op as u8);
         }
     }
 

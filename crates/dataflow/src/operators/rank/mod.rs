@@ -56,6 +56,8 @@ pub struct Rank {
     by_place: bool,
     /// See [`RankSpec::is_newest`].
     is_newest: bool,
+    /// Whether every stored row is in the result, so that changes need no comparison of whole lists.
+    emits_all: bool,
     /// Whether each update is preceded by an `UpdateBefore` row.
     update_before: bool,
     range: KeyRange,
@@ -115,6 +117,7 @@ impl Rank {
             ranks: Ranks { function: spec.function, from: spec.from, to: spec.to.unwrap_or(u64::MAX) },
             by_place: spec.updates_places(),
             is_newest: spec.is_newest(),
+            emits_all: spec.from == 1 && spec.to.is_none() && !spec.rank_column && spec.order.is_empty(),
             update_before: spec.update_before,
             range,
             sorted,
@@ -194,6 +197,14 @@ impl Operator for Rank {
         let input = Input::new(&self.sorted.plan, &batch, self.range)?;
         while self.forget_old()? == Progress::More {}
         self.before.clear();
+        if self.emits_all
+            && let Some(changing) = &mut self.changing
+        {
+            changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_, _| (0, 0))?;
+            self.emitted.push_net_changes(changing.came_and_gone());
+            self.pending = Some(Pending { input, touched: Vec::new(), next: 0 });
+            return self.resume(out);
+        }
         if let Some(changing) = &mut self.changing {
             let ranks = self.ranks;
             let places = &mut self.before;

@@ -318,6 +318,7 @@ impl Operator for Spilling {
     }
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        ready!(self.operator.poll_ready(cx));
         ready!(self.disk.poll_ready(cx));
         ready!(self.turn.poll_ready(cx));
         self.restoring.as_mut().map_or(Poll::Ready(()), |restoring| restoring.poll_ready(cx))

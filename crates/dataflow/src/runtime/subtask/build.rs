@@ -28,9 +28,11 @@ use crate::batch_size::BatchSizer;
 use crate::clock::Clock;
 use crate::element::Watermark;
 use crate::operators::calc::Calc;
+use crate::operators::call;
 use crate::operators::local_aggregate::LocalAggregate;
 use crate::operators::lookup::{LookupContext, LookupJoin};
 use crate::operators::unnest::Unnest;
+use crate::operators::user_function::UserFunctions;
 use crate::operators::watermark::WatermarkGenerator;
 use crate::runtime::chain::{Link, Node, OperatorChain, Stage, named};
 use crate::runtime::channel::ChannelSender;
@@ -63,11 +65,13 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         metrics,
         memory,
         debloat,
+        functions,
     } = context;
     let timeout = Duration::from_millis(plan.graph.options.buffer_timeout_ms);
     let limits = BatchLimits { timeout, ..BatchLimits::default() };
     let mut builder = Builder {
         plan: &plan,
+        functions: UserFunctions::open(&plan.graph, &plan.chain.operators, functions.as_deref())?,
         factory,
         io: &io,
         copies: &copies,
@@ -133,6 +137,7 @@ fn in_order<T>(what: &str, endpoints: &[Endpoint], channels: Vec<(ChannelId, T)>
 
 struct Builder<'a> {
     plan: &'a SubtaskPlan,
+    functions: UserFunctions,
     factory: &'a dyn ConnectorFactory,
     io: &'a Handle,
     copies: &'a Arc<LocalCopies>,
@@ -156,7 +161,13 @@ impl<'a> Builder<'a> {
     /// Builds the node of an operator and all of its downstream nodes in the chain.
     fn node(&mut self, operator: &'a Operator) -> futures::future::LocalBoxFuture<'_, Result<Node>> {
         Box::pin(async move {
-            let make = keyed::maker(&self.plan.graph, operator, self.plan.key_range, &Clock::Machine);
+            let make = keyed::maker_with_functions(
+                &self.plan.graph,
+                operator,
+                self.plan.key_range,
+                &Clock::Machine,
+                &self.functions,
+            );
             let mut node = match make.map_err(|error| named(&operator.name, error))? {
                 Some(make) => self.keyed_node(operator, make).await?,
                 None => {
@@ -216,6 +227,9 @@ impl<'a> Builder<'a> {
                 let output = Arc::clone(&operator.schema);
                 let rows = BatchLimits::default().rows;
                 Stage::Operator(Box::new(LookupJoin::new(spec.as_ref().clone(), output, changes, rows).await?))
+            }
+            OperatorSpec::Call(spec) => {
+                Stage::Operator(call::build(spec, Arc::clone(&operator.schema), &self.functions)?)
             }
             OperatorSpec::Unnest(spec) => {
                 let output = Arc::clone(&operator.schema);

@@ -9,10 +9,11 @@ use weir_types::{Error, Result};
 
 use crate::clock::Clock;
 use crate::operator::Keyed;
-use crate::operators::group::GroupAggregate;
+use crate::operators::group::{GroupAggregate, UserAggregate};
 use crate::operators::join::Join;
 use crate::operators::pattern::Matches;
 use crate::operators::ttl::StateTtl;
+use crate::operators::user_function::UserFunctions;
 use crate::operators::window::WindowAggregate;
 use crate::operators::window::session::SessionAggregate;
 use crate::operators::{over, rank};
@@ -30,6 +31,17 @@ pub(super) fn input_schema<'g>(graph: &'g JobGraph, operator: &Operator, input: 
 /// # Errors
 /// `INTERNAL` if the operator has no input.
 pub fn maker(graph: &JobGraph, operator: &Operator, range: KeyRange, clock: &Clock) -> Result<Option<Make>> {
+    maker_with_functions(graph, operator, range, clock, &UserFunctions::default())
+}
+
+/// Like [`maker`], for an operator that may call user-defined functions.
+pub(super) fn maker_with_functions(
+    graph: &JobGraph,
+    operator: &Operator,
+    range: KeyRange,
+    clock: &Clock,
+    functions: &UserFunctions,
+) -> Result<Option<Make>> {
     let rows = BatchLimits::default().rows;
     let uid = operator.uid.as_deref().unwrap_or_default();
     let ttl = |ttl_ms| StateTtl { ttl_ms, clock: clock.clone() };
@@ -56,7 +68,10 @@ pub fn maker(graph: &JobGraph, operator: &Operator, range: KeyRange, clock: &Clo
             let ttl = ttl(graph.options.state_ttl_ms(uid).filter(|_| spec.window_end.is_none()));
             let spec = spec.clone();
             let input = input(0)?;
-            boxed(move || GroupAggregate::new(&spec, &input, output(), range)?.with_ttl(&ttl))
+            let user_calls = UserAggregate::all(&spec, functions)?;
+            boxed(move || {
+                GroupAggregate::new(&spec, &input, output(), range)?.with_user_calls(user_calls.clone()).with_ttl(&ttl)
+            })
         }
         OperatorSpec::Rank(spec) => {
             let spec = spec.clone();
@@ -86,6 +101,7 @@ pub fn maker(graph: &JobGraph, operator: &Operator, range: KeyRange, clock: &Clo
         | OperatorSpec::LocalAggregate(_)
         | OperatorSpec::LookupJoin(_)
         | OperatorSpec::Unnest(_)
+        | OperatorSpec::Call(_)
         | OperatorSpec::Sink(_) => return Ok(None),
     }))
 }

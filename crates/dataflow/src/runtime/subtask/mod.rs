@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use weir_functions::user::FunctionRuntime;
 use weir_state::LocalCopies;
 use weir_types::control::SnapshotDeclined;
 use weir_types::debloat::DebloatTarget;
@@ -112,6 +113,8 @@ pub struct SubtaskContext<'a> {
     pub plan: SubtaskPlan,
     /// Builds its connectors.
     pub factory: &'a dyn ConnectorFactory,
+    /// Starts the workers of its user-defined functions.
+    pub functions: Option<Arc<dyn FunctionRuntime>>,
     /// One receiver for each of the plan's inputs.
     pub inputs: Vec<(ChannelId, ChannelReceiver)>,
     /// One sender for each of the plan's outputs.

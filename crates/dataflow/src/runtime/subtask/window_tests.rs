@@ -287,6 +287,7 @@ async fn build_windows(deployment: &Deployment, files: &Handle, memory: &Arc<Mem
     let plan = plans.into_iter().find(|plan| !plan.inputs.is_empty()).expect("the windows have inputs");
     let inputs = plan.inputs.iter().map(|end| (end.channel.clone(), channel(1, Arc::clone(memory)).1)).collect();
     Subtask::build(SubtaskContext {
+        functions: None,
         plan,
         factory: &TestConnectors::default(),
         inputs,

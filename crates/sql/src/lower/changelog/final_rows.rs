@@ -31,7 +31,7 @@ pub(crate) fn with_final_rows(nodes: Vec<Node>, uids: &mut Uids) -> Result<Vec<N
 }
 
 /// Returns for each node whether it feeds the versioned input of a temporal join, which needs every version of a row.
-fn versioned_nodes(nodes: &[Node]) -> Vec<bool> {
+pub(crate) fn versioned_nodes(nodes: &[Node]) -> Vec<bool> {
     let mut has_versions = vec![false; nodes.len()];
     for (index, node) in nodes.iter().enumerate().rev() {
         let is_temporal_join = matches!(&node.kind, NodeKind::Join(join) if join.has_versions());

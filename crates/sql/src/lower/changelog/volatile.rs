@@ -92,6 +92,17 @@ impl VolatileColumns {
                 }
                 (None, EachKind::Lookup { .. }) => None,
             },
+            NodeKind::Call(spec) => match column.checked_sub(spec.input_columns.len()) {
+                None => {
+                    let operands = self.of_input(&node.inputs, 0, spec.input_columns[column])?;
+                    Some(operands.moved(|read| position(&spec.input_columns, read)))
+                }
+                Some(_) if spec.skips_retractions => Some(Operands::none()),
+                Some(call) => {
+                    let mut read = spec.calls[call].arguments.iter().chain(&spec.calls[call].guard);
+                    read.any(|read| self.of_input(&node.inputs, 0, *read).is_some()).then_some(Operands(None))
+                }
+            },
             // A join emits a retraction with the values that it arrived with.
             NodeKind::Join(join) => {
                 let width = join.meanings[0].len();
