@@ -61,6 +61,9 @@ pub(crate) struct FunctionSettings {
     pub(crate) trusts_determinism: bool,
 }
 
+/// The option with the parameters that user-defined functions can read.
+const JOB_PARAMETERS: &str = "pipeline.global-job-parameters";
+
 /// The option that lists the JARs of Java functions, and that `ADD JAR` changes.
 pub(crate) const JARS: &str = "pipeline.jars";
 
@@ -179,6 +182,10 @@ const TEXTS: &[TextKey] = &[
     }),
     (JARS, "paths separated by semicolons", |settings, value| {
         settings.functions.jars = paths(value, ';');
+        Some(())
+    }),
+    (JOB_PARAMETERS, "a list such as 'key:value,key:value'", |settings, value| {
+        settings.options.other.insert(JOB_PARAMETERS.to_owned(), value.to_owned());
         Some(())
     }),
     ("python.files", "paths separated by commas", |settings, value| {

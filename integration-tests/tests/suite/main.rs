@@ -14,3 +14,4 @@ mod snapshots;
 mod support;
 mod tls;
 mod tutorial;
+mod user_functions;

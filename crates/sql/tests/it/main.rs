@@ -24,4 +24,6 @@ mod scripts;
 #[cfg(test)]
 mod uids;
 #[cfg(test)]
+mod user_functions;
+#[cfg(test)]
 mod windows;

@@ -5,8 +5,6 @@ use super::refusals;
 #[test]
 fn functions_of_users() {
     insta::assert_snapshot!(refusals(&[
-        r#"CREATE FUNCTION f AS 'com.example.MyUdf';"#,
-        r#"CREATE FUNCTION count_char AS 'com.github.nexmark.flink.udf.CountChar' LANGUAGE PYTHON;"#,
         r#"DROP FUNCTION nothing;"#,
         r#"INSERT INTO out SELECT a, REGEXP_EXTRACT(b, '(?U)xy') FROM t;"#,
         r#"INSERT INTO out SELECT a, DATE_FORMAT(ts, 'yyyy-jj') FROM t;"#,
@@ -23,12 +21,6 @@ fn functions_of_users() {
         r#"INSERT INTO out SELECT a, b FROM t WHERE (a, b) < (1, 'x');"#,
         r#"INSERT INTO out SELECT a, b FROM t WHERE a OVERLAPS a;"#,
     ]), @r##"
-CREATE FUNCTION f AS 'com.example.MyUdf';
-    UNSUPPORTED: line 3, column 22: the function class com.example.MyUdf is not supported (Known classes: com.github.nexmark.flink.udf.CountChar.)
-    hint: User-defined functions (UDFs) cannot run in Weir; docs/sql/functions.md lists the built-in functions.
-CREATE FUNCTION count_char AS 'com.github.nexmark.flink.udf.CountChar' LANGUAGE PYTHON;
-    UNSUPPORTED: line 3, column 81: a function in a language other than JAVA or SCALA is not supported
-    hint: User-defined functions (UDFs) cannot run in Weir; docs/sql/functions.md lists the built-in functions.
 DROP FUNCTION nothing;
     INVALID_SQL: line 3, column 15: function nothing does not exist
     hint: Only functions that the script has created can be dropped.
