@@ -1,6 +1,7 @@
 //! Tests that jobs recover from killed processes, lost connections and damaged files.
 
 mod chaos;
+mod databases;
 mod fallback;
 mod kills;
 mod local_copies;

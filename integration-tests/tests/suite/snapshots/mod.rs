@@ -9,6 +9,7 @@ mod explain;
 mod health;
 mod imports;
 mod incremental;
+mod input_history;
 mod inspect;
 mod join_order;
 mod limits;

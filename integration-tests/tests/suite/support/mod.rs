@@ -1,5 +1,6 @@
 //! Input and scripts that several tests use.
 
+pub(crate) mod capture;
 pub(crate) mod exactly_once;
 pub(crate) mod jobmanagers;
 pub(crate) mod leftovers;
