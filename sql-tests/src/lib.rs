@@ -10,7 +10,6 @@
 
 pub mod cases;
 mod connectors;
-pub mod duckdb;
 pub mod job;
 pub mod nexmark;
 pub mod rows;

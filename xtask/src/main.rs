@@ -16,6 +16,7 @@ Usage: cargo xtask COMMAND [ARGUMENTS]
   quickstart [--release] [ARG…]  build the binaries, then run `weir quickstart ARG…`
   sim [SEEDS]                    run so many seeds of the simulations (default 10000)
   random [QUERIES]               compare so many random queries with DuckDB (default 10000)
+  updates [SEEDS]                update so many random jobs while killing processes, and compare with DuckDB (default 200)
   steady [CHECKPOINTS]           check that the state of every operator levels off over so many checkpoints (default 10000)
   flink DIR [PART…]              let Flink, which lies or comes into DIR, answer the cases of sql-tests anew: all, or files whose path has PART
   soak [--debug] [--FLAG VALUE…]  chaos test of a cluster of hosts in containers: --minutes (30), --seed, --faults, --report FILE,
@@ -43,6 +44,7 @@ fn dispatch(arguments: &[String]) -> Result<()> {
         "quickstart" => run::quickstart(rest),
         "sim" => run::simulate(rest),
         "random" => run::random(rest),
+        "updates" => run::updates(rest),
         "steady" => run::steady(rest),
         "flink" => run::flink(rest),
         "soak" => run::soak(rest),

@@ -111,6 +111,17 @@ pub(crate) fn random(arguments: &[String]) -> Result<()> {
     succeed(cargo().args(arguments).env("WEIR_RANDOM_QUERIES", queries).env("WEIR_RANDOM_SEED", seed))
 }
 
+/// Updates many random jobs. The first seed is `WEIR_UPDATE_SEED`, or else is derived from the current time.
+pub(crate) fn updates(arguments: &[String]) -> Result<()> {
+    let seeds = if arguments.is_empty() { "200" } else { count(arguments)? };
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
+    let seed = std::env::var("WEIR_UPDATE_SEED").unwrap_or_else(|_| (now * 1_000).to_string());
+    let binaries = build_binaries(Profile::Dev)?;
+    let mut command = cargo();
+    command.args(["test", "--workspace", "--locked", "--test", "suite", "random_updates", "--", "--nocapture"]);
+    succeed(command.env(BIN_DIR_VARIABLE, binaries).env("WEIR_UPDATE_SEEDS", seeds).env("WEIR_UPDATE_SEED", seed))
+}
+
 /// Runs the long steady-state test, which checks that the memory, disk and checkpoint sizes of every stateful operator
 /// stay bounded.
 pub(crate) fn steady(arguments: &[String]) -> Result<()> {

@@ -1,1 +1,215 @@
-//! Tests of the verdict for each kind of change.
+//! Tests of the verdict for each kind of change. In a script, `[old|new]` marks an edit.
+
+use weir_sql::{PlanContext, plan};
+use weir_types::graph::JobGraph;
+use weir_types::migration::{OperatorComparison, StateVerdict};
+
+use super::*;
+
+const TABLES: &str = "
+    CREATE TABLE t (k INT, v INT, a STRING, b STRING, r ROW<x INT, y INT>, l ARRAY<INT>, ts TIMESTAMP_LTZ(3),
+      p AS PROCTIME(), WATERMARK FOR ts AS ts) WITH ('connector' = 'stream-store', 'stream' = 't');
+    CREATE TABLE u (k INT, w INT) WITH ('connector' = 'stream-store', 'stream' = 'u');";
+const SUMS: &str = "SELECT k, SUM(v) s FROM t GROUP BY k";
+const WINDOWS: &str = "SELECT k, COUNT(*) n FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR))
+    GROUP BY window_start, window_end, k";
+
+fn version(script: &str, number: usize, context: &PlanContext) -> JobGraph {
+    let script: String = script.split(['[', ']']).map(|part| part.split('|').nth(number).unwrap_or(part)).collect();
+    plan(&script, context).unwrap_or_else(|error| panic!("{script}: {error}")).graph.unwrap()
+}
+
+fn script(tables: &str, query: &str) -> String {
+    format!("{tables} CREATE TABLE o WITH ('connector' = 'blackhole') AS {query}")
+}
+
+fn versions(script: &str) -> [JobGraph; 2] {
+    [0, 1].map(|number| version(script, number, &PlanContext::default()))
+}
+
+/// Summarises the verdicts of the stateful operators, and whether the sink's results change. They must not depend on
+/// the parallelism, which decides whether aggregations have two phases.
+fn verdicts(tables: &str, query: &str) -> String {
+    let describe = |operator: &OperatorComparison| match &operator.state {
+        _ if operator.name.starts_with("Source") => None,
+        _ if operator.name.starts_with("Sink") => operator.changed_results.as_ref().map(|_| "other results".to_owned()),
+        StateVerdict::Kept => Some("kept".to_owned()),
+        StateVerdict::Migrated { changes } => Some(changes.join(", ")),
+        StateVerdict::Rebuilt { reason } => Some(format!("rebuilt: {reason}")),
+    };
+    let summary = |old: &JobGraph, new: &JobGraph| {
+        let comparison = compare(&without_secrets(old), new).unwrap();
+        comparison.operators.iter().filter_map(describe).collect::<Vec<_>>().join("; ")
+    };
+    let script = script(tables, query);
+    let [old, new] = versions(&script);
+    let [parallel, _] = versions(&format!("SET 'parallelism.default' = '2'; {script}"));
+    assert_eq!(summary(&parallel, &old).replace("kept", "").replace("; ", ""), "", "{query}");
+    summary(&old, &new)
+}
+
+fn check(cases: &[(&str, &str)]) {
+    let found: Vec<_> = cases.iter().map(|(query, expected)| (query, verdicts(TABLES, query), expected)).collect();
+    let wrong: Vec<_> = found.iter().filter(|(_, found, expected)| found != **expected).collect();
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn aggregate_calls_are_matched_by_their_meaning() {
+    check(&[
+        (
+            "SELECT n, s FROM (SELECT [COUNT(*) n, AVG(v) s|AVG(v) s, COUNT(*) n] FROM t GROUP BY k)",
+            "the aggregate calls are reordered",
+        ),
+        ("SELECT COUNT([*|1]) n FROM t GROUP BY k", "COUNT(1) continues from COUNT(*)"),
+        ("SELECT [MIN(r.x) m,|] SUM(r.y) s FROM t GROUP BY k", "MIN(r.x) is removed; other results"),
+        ("SELECT COUNT([*|v]) n FROM t GROUP BY k", "rebuilt: COUNT(v) is not in the old state; other results"),
+        (
+            "SELECT COUNT([*|DISTINCT 1]) n FROM t GROUP BY k",
+            "rebuilt: COUNT(DISTINCT 1) is not in the old state; other results",
+        ),
+        (
+            "SELECT COUNT(*) n FROM t GROUP BY [k, v|v, k]",
+            "rebuilt: GROUP BY changed from (k, v) to (v, k); other results",
+        ),
+        ("SELECT SUM(v) [|+ 1] s FROM t GROUP BY k", "kept; other results"),
+        (
+            "SELECT MAX(x) m FROM ([SELECT v x FROM t UNION ALL SELECT w FROM u|SELECT w x FROM u UNION ALL SELECT v FROM t])",
+            "kept",
+        ),
+    ]);
+}
+
+#[test]
+fn a_condition_is_migrated_only_if_it_is_stricter_and_its_columns_are_stored() {
+    check(&[
+        ("SELECT SUM(v) s FROM t WHERE k > [1|2] GROUP BY k", "rows that fail k > 2 are removed; other results"),
+        (
+            "SELECT SUM(v) s FROM t WHERE k [>|>=] 2 GROUP BY k",
+            "rebuilt: the condition k > 2 was removed; other results",
+        ),
+        ("SELECT SUM(v) s FROM t [|WHERE v > 2] GROUP BY k", "rebuilt: the condition v > 2 was added; other results"),
+        ("SELECT SUM(v) s FROM t WHERE [k > 1 AND v > 2|v > 2 AND k > 1] GROUP BY k", "kept"),
+        (
+            "SELECT a FROM t JOIN u ON t.k = u.k WHERE a IN ('x'[, 'y'|])",
+            "rows that fail a = 'x' are removed; other results",
+        ),
+        (
+            "SELECT a FROM t JOIN u ON t.k = u.k [|WHERE b = 'x']",
+            "rebuilt: the condition b = 'x' was added; other results",
+        ),
+        ("SELECT v, w FROM t JOIN u ON t.k = u.k [|WHERE v > w]", "kept; other results"),
+        (
+            "SELECT w FROM t LEFT JOIN (SELECT * FROM u [|WHERE w > 1]) u ON t.k = u.k",
+            "rebuilt: the condition w > 1 was added; other results",
+        ),
+        (
+            "SELECT SUM(v) s FROM t JOIN u ON t.k = u.k [|WHERE v > 1] GROUP BY w",
+            "rows that fail v > 1 are removed; rebuilt: the condition v > 1 was added; other results",
+        ),
+        (
+            "SELECT SUM(v) s FROM t JOIN u ON t.k = u.k [|WHERE w > 1] GROUP BY w",
+            "rows that fail w > 1 are removed; rows that fail w > 1 are removed; other results",
+        ),
+        ("SELECT v FROM t [|WHERE v > 1] ORDER BY v LIMIT 2", "rebuilt: the condition v > 1 was added; other results"),
+    ]);
+}
+
+#[test]
+fn stored_rows_are_matched_by_their_origin() {
+    check(&[
+        ("SELECT a, w FROM [t LEFT JOIN u|u RIGHT JOIN t] ON t.k = u.k", "the inputs are swapped"),
+        (
+            "SELECT a, w FROM [t LEFT JOIN u|u LEFT JOIN t] ON t.k = u.k",
+            "rebuilt: the join type has changed; other results",
+        ),
+        ("SELECT [a,|] b FROM t JOIN u ON t.k = u.k", "column a is removed; other results"),
+        ("SELECT [a|b] x, v FROM t ORDER BY v LIMIT 2", "rebuilt: b is not in the old state; other results"),
+        (
+            "SELECT v FROM t ORDER BY v LIMIT [2|3]",
+            "rebuilt: the limit changed from the top 2 to the top 3; other results",
+        ),
+        (
+            "SELECT SUM(v) s FROM (SELECT v FROM t ORDER BY v LIMIT [3|2])",
+            "the limit changed from the top 3 to the top 2; \
+             rebuilt: the limit changed from the top 3 to the top 2; other results",
+        ),
+        (
+            "SELECT MAX(x) m FROM t MATCH_RECOGNIZE (ORDER BY ts MEASURES [A|B].v AS x PATTERN (A B) DEFINE B AS B.v > 1)",
+            "kept; rebuilt: MAX(LAST(v)) is computed from other values or types; other results",
+        ),
+        ("SELECT [x|y] z FROM (SELECT RAND() x, RAND() y FROM t) WHERE x * x < y * y", "other results"),
+        ("SELECT [MIN(v) m,|] SUM(e) s FROM t CROSS JOIN UNNEST(l) AS x (e)", "MIN(v) is removed; other results"),
+        (
+            "SELECT SUM(w) s FROM t JOIN u FOR SYSTEM_TIME AS OF t.p ON t.[k|v] = u.k",
+            "rebuilt: its input is new or has changed; other results",
+        ),
+    ]);
+}
+
+#[test]
+fn tables_and_settings_affect_only_the_state_that_depends_on_them() {
+    let changed = |from: &str, to: &str, query: &str| {
+        verdicts(&TABLES.replacen(from, to, 1), query).replace("; other results", "")
+    };
+    let wide = |query| changed("v INT", "v [INT|BIGINT]", query);
+    assert_eq!(wide("SELECT v FROM t WHERE v > 1 GROUP BY v"), "column v is widened from INT to BIGINT");
+    assert_eq!(wide(SUMS), "kept");
+    assert_eq!(wide("SELECT SUM(v * v) s FROM t"), "rebuilt: SUM(v * v) is computed from other values or types");
+    assert_eq!(changed("v INT", "v [BIGINT|INT]", SUMS), "rebuilt: column v of table t changed from BIGINT to INT");
+    let delayed = |query| changed("AS ts)", "AS ts [|- INTERVAL '1' SECOND])", query);
+    assert_eq!([delayed(SUMS), delayed(WINDOWS)], ["kept", "rebuilt: the watermark of table t has changed"]);
+    assert_eq!(changed("'t'", "'t' [|, 'group' = 'g']", SUMS), "kept");
+    assert_eq!(
+        changed("'t'", "'t' [, 'json.ignore-parse-errors' = 'true'|]", SUMS),
+        "rebuilt: the option 'json.ignore-parse-errors' of table t has changed"
+    );
+    let expiring = |query| changed("", "[SET 'table.exec.state.ttl' = '1 h';|]", query);
+    assert_eq!([expiring(SUMS), expiring(WINDOWS)], ["rebuilt: the state TTL has changed", "kept"]);
+    let zoned = |query| changed("", "[|SET 'table.local-time-zone' = 'Asia/Kolkata';]", query);
+    assert_eq!(zoned(SUMS), "kept");
+    assert!(zoned(WINDOWS).starts_with("rebuilt"));
+    assert!(zoned("SELECT COUNT(*) n FROM t GROUP BY CAST(ts AS DATE)").starts_with("rebuilt"));
+}
+
+#[test]
+fn a_renamed_table_keeps_its_uid_in_later_restores() {
+    let script = script(&TABLES.replace("TABLE t", "TABLE [t|s]"), &SUMS.replace("FROM t", "FROM [t|s]"));
+    let [old, new] = versions(&script);
+    assert!(renamed_tables(&old, &new, false).is_empty());
+    let uid_aliases = renamed_tables(&old, &new, true);
+    let renamed = version(&script, 1, &PlanContext { uid_aliases: uid_aliases.clone(), ..PlanContext::default() });
+    assert!(compare(&old, &renamed).unwrap().operators.iter().all(|operator| operator.changed_results.is_none()));
+    assert_eq!(renamed_tables(&without_secrets(&renamed), &new, false), uid_aliases);
+}
+
+#[test]
+fn a_new_hint_discards_state_only_if_the_user_allows_it() {
+    let [old, new] = versions(&script(TABLES, &SUMS.replace("SELECT", "SELECT [|/*+ STATE_UID('x') */]")));
+    assert_eq!([false, true].map(|may_discard| compare_for_restore(&old, &new, may_discard).unwrap().1.len()), [1, 0]);
+}
+
+#[test]
+fn a_materializer_does_not_take_one_column_for_another() {
+    let [old, new] = versions(&format!(
+        "SET 'parallelism.default' = '2'; {TABLES}
+         CREATE TABLE o (n BIGINT, x STRING, PRIMARY KEY (n) NOT ENFORCED)
+           WITH ('connector' = 'stream-store', 'stream' = 'o', 'changelog.mode' = 'upsert');
+         INSERT INTO o SELECT COUNT(*), [UPPER|LOWER](a) FROM t GROUP BY a"
+    ));
+    let (comparison, migrations) = compare_for_restore(&old, &new, true).unwrap();
+    let materializer = &comparison.operators[2];
+    assert_eq!(materializer.replaced_columns, ["value0"]);
+    assert_eq!(migrations[&materializer.uid].from, None);
+}
+
+#[test]
+fn a_stored_plan_has_no_secrets() {
+    let table = "CREATE TABLE t (k INT, v INT) WITH ('connector' = 'filesystem', 'path' = 's3://bucket/t',
+        'format' = 'json', 's3.access-key' = 'name', 's3.secret-key' = '[old|new]-secret');";
+    let [old, _] = versions(&script(table, SUMS));
+    let plan = without_secrets(&old);
+    let weir_types::graph::OperatorSpec::Source(source) = &plan.operators[0].spec else { panic!("not a source") };
+    assert!(source.connector.options.values().all(|value| !value.contains("secret")));
+    assert_eq!(verdicts(table, SUMS), "kept");
+}

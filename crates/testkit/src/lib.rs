@@ -3,6 +3,7 @@
 pub mod configuration;
 pub mod database;
 pub mod disk;
+pub mod duckdb;
 pub mod issuer;
 pub mod kafka;
 pub mod kill;

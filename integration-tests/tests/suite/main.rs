@@ -8,6 +8,7 @@ mod failures;
 mod jobmanagers;
 mod manual;
 mod python;
+mod query_changes;
 mod released;
 mod results;
 mod snapshots;

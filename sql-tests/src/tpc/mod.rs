@@ -9,9 +9,8 @@ mod tpch;
 use std::fmt::Write as _;
 use std::path::Path;
 
+use weir_testkit::duckdb::DuckDb;
 use weir_types::{Error, Result};
-
-use crate::duckdb::DuckDb;
 
 /// One in this many rows is updated, and another one is deleted.
 const CHANGED: usize = 20;

@@ -2,7 +2,7 @@
 //! kind, and `WEIR_RANDOM_SEED` sets the first seed.
 
 use weir_sql_tests::cases::{Asked, Exactness, Input, Run, Way, random, related, same};
-use weir_sql_tests::duckdb::DuckDb;
+use weir_testkit::duckdb::DuckDb;
 
 /// The number of queries that run on each generated data set.
 const QUERIES: u64 = 24;

@@ -8,9 +8,9 @@ use std::path::Path;
 use weir_integration_tests::jobs::checkpoint_after;
 use weir_sql::{PlanContext, plan};
 use weir_sql_tests::cases::rows_left;
-use weir_sql_tests::duckdb::DuckDb;
 use weir_sql_tests::job::{Leg, run};
 use weir_sql_tests::tpc::{Query, Suite, is_as_expected};
+use weir_testkit::duckdb::DuckDb;
 
 use crate::processes::{cluster, finished};
 

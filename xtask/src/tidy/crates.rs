@@ -144,6 +144,7 @@ const MAY_LINK: [(&str, &[&str]); 34] = [
         "weir-sql-tests",
         &[
             "weir-types",
+            "weir-testkit",
             "weir-connector-kinds",
             "weir-connector-control",
             "weir-coordination",

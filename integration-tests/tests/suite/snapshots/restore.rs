@@ -178,7 +178,8 @@ async fn state_that_maps_to_nothing_is_refused_unless_allowed() {
     let expected = format!(
         "error[FAILED_PRECONDITION]: snapshot {id} holds state that matches no operator of the script
   detail: unmatched state: {} ({}); the script's operators: {} ({}), {} ({})
-  hint: Use the script that produced the snapshot, or drop that state with --allow-non-restored-state.
+  hint: Use the script that produced the snapshot, or drop that state with --allow-non-restored-state. To rebuild the
+  state instead, restore the old script and run `weir update`.
 ",
         text(dropped, "uid"),
         text(dropped, "name"),
