@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use weir_connector_kinds::jdbc::certificate_files;
 pub use weir_durable::bounds::Bounds;
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
@@ -11,11 +12,12 @@ const PATH_KEYS: [&str; 3] = ["path", ".location", "schema-file"];
 
 /// Returns the files and directories that a table's options refer to.
 pub fn paths(table: &ConnectorSpec) -> impl Iterator<Item = &Path> {
-    table.options.iter().filter_map(|(key, value)| {
+    let named = table.options.iter().filter_map(|(key, value)| {
         let is_url = key.ends_with("url") && value.trim_start().starts_with("file:");
         let is_path = PATH_KEYS.iter().any(|end| key.ends_with(end));
         (is_url || is_path).then(|| Path::new(value.strip_prefix("file://").unwrap_or(value)))
-    })
+    });
+    named.chain(certificate_files(table).into_iter().flatten().map(Path::new))
 }
 
 /// Checks that all paths of a table are under its permitted roots.

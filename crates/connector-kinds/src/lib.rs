@@ -17,6 +17,7 @@ pub mod client;
 pub mod datagen;
 pub mod faker;
 pub mod filesystem;
+pub mod jdbc;
 pub mod kafka;
 pub mod nexmark;
 pub mod print;
@@ -37,6 +38,7 @@ pub const ALL: &[ConnectorKind] = &[
     filesystem::KIND,
     kafka::KIND,
     kafka::UPSERT_KIND,
+    jdbc::KIND,
     nexmark::KIND,
     datagen::KIND,
     faker::KIND,

@@ -1,1 +1,25 @@
-//! Connections to PostgreSQL, MySQL and MariaDB.
+//! Clients for PostgreSQL, MySQL and MariaDB: connections, table descriptions, and conversions between database values
+//! and Arrow columns.
+//!
+//! Every connection obeys the allowed hosts of its table. Sessions use UTF-8 and UTC, so a value is decoded in the same
+//! way whether it comes from a query or from the log. An error is retryable if the connection was lost, the server is
+//! restarting, or the statement met a deadlock or a timeout.
+
+pub mod mysql;
+pub mod postgres;
+
+mod condition;
+mod decode;
+mod description;
+mod encode;
+mod session;
+mod settings;
+
+pub use weir_connector_kinds::jdbc::{Dialect, TableName};
+
+pub use self::condition::{constants, timestamp_literal, where_condition};
+pub use self::decode::{ColumnDecoder, RowDecoder};
+pub use self::description::{ColumnDescription, TableDescription, ValueType};
+pub use self::encode::{Literals, bytes_literal, check_writable};
+pub use self::session::{Row, Session};
+pub use self::settings::ConnectionSettings;

@@ -30,6 +30,11 @@ pub trait Connector: Send + Sync {
         Takes::Inserts
     }
 
+    /// Returns whether the table, as a sink, replaces and deletes rows by its primary key.
+    fn writes_upserts(&self, table: &ConnectorSpec) -> bool {
+        table.is_upsert()
+    }
+
     /// Returns the kinds of changes that the table produces as a source.
     fn brings(&self, table: &ConnectorSpec) -> Changelog {
         if table.has_change_format() && !table.is_upsert() { Changelog::ALL } else { Changelog::INSERTS }
@@ -499,7 +504,7 @@ pub fn has_url_credentials(key: &str, value: &str) -> bool {
     let key = key.to_lowercase();
     let is_url = ["url", "urls", "uri", "endpoint"].iter().any(|suffix| key.ends_with(suffix));
     let has_bare_login = |address: &str| address.split_once('@').is_some_and(|(login, _)| !login.contains("://"));
-    has_login(value) || (is_url && (value.contains(['?', '#']) || value.split(',').any(has_bare_login)))
+    has_login(value) || (is_url && (value.contains(['?', '#', '=']) || value.split(',').any(has_bare_login)))
 }
 
 /// Returns whether `value` contains a URL with credentials, such as `https://name:password@host`. This is common for

@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 34] = [
+const MAY_LINK: [(&str, &[&str]); 35] = [
     ("weir-types", &[]),
     ("weir-durable", &["weir-types"]),
     ("weir-connector-kinds", &["weir-types"]),
@@ -36,6 +36,7 @@ const MAY_LINK: [(&str, &[&str]); 34] = [
     ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
     ("weir-store-client", &["weir-types", "weir-net", "weir-proto"]),
     ("weir-kafka-client", &["weir-types", "weir-net"]),
+    ("weir-database-client", &["weir-types", "weir-net", "weir-connector-kinds", "weir-kafka-client"]),
     (
         "weir-stream-store",
         &["weir-types", "weir-net", "weir-access", "weir-durable", "weir-proto", "weir-service", "weir-store-client"],
@@ -43,6 +44,7 @@ const MAY_LINK: [(&str, &[&str]); 34] = [
     (
         "weir-connector-control",
         &[
+            "weir-database-client",
             "weir-types",
             "weir-storage",
             "weir-net",
@@ -56,6 +58,7 @@ const MAY_LINK: [(&str, &[&str]); 34] = [
     (
         "weir-connectors",
         &[
+            "weir-database-client",
             "weir-types",
             "weir-storage",
             "weir-net",

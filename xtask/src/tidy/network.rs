@@ -3,7 +3,11 @@
 use super::crates::Source;
 
 /// Code patterns that open a socket, directly or through a library.
-const OPENERS: [&str; 16] = [
+const OPENERS: [&str; 20] = [
+    "Conn::new",
+    "Conn::from_url",
+    "mysql_async::Pool",
+    "outbound::resolve",
     "UnixDatagram::",
     "client::conn",
     "connect_plain",
@@ -25,8 +29,11 @@ const OPENERS: [&str; 16] = [
 /// The directories that are not part of a server or of the CLI.
 const OUTSIDE: [&str; 5] = ["benches/", "crates/testkit/", "integration-tests/", "stream-store/examples/", "xtask/"];
 
-/// The files that may use one of the openers. Connections for tables have no exception: they use `weir_net::outbound`.
-const EXCEPTIONS: [(&str, &str); 6] = [
+/// The files that may use one of the openers. Connections for tables always involve `weir_net::outbound`.
+const EXCEPTIONS: [(&str, &str); 8] = [
+    // The MySQL library opens its own socket, to addresses that `weir_net::outbound` has approved.
+    ("crates/database-client/src/mysql/mod.rs", "Conn::new"),
+    ("crates/database-client/src/mysql/mod.rs", "outbound::resolve"),
     // This implements the connector trait of object_store over connections that `weir_net::outbound` opens.
     ("crates/storage/src/transport.rs", "HttpConnector"),
     ("crates/storage/src/transport.rs", "client::conn"),
@@ -51,7 +58,9 @@ pub(super) fn beside(Source { path, text }: &Source) -> Option<String> {
     let generated = code.split("Client::connect(").collect::<Vec<_>>();
     let dials = generated.iter().rev().skip(1).any(|before| !before.ends_with("Store"));
     let is_forbidden = |opener: &&str| code.contains(opener) && !EXCEPTIONS.contains(&(path.as_str(), opener));
-    let is_connector = path.starts_with("crates/connector") || path.starts_with("crates/kafka-client/");
+    let is_connector = ["crates/connector", "crates/kafka-client/", "crates/database-client/"]
+        .iter()
+        .any(|start| path.starts_with(start));
     if is_connector && code.split("weir_net::").skip(1).any(|item| !item.starts_with("outbound")) {
         return Some(format!("{path}: a connector may use only the module outbound of weir-net"));
     }

@@ -1,6 +1,7 @@
 //! Connections to servers outside the cluster, such as Kafka brokers, token endpoints and schema registries.
 //!
-//! Users choose these addresses, so every such connection is opened by [`connect`], which guarantees the following:
+//! Users choose these addresses, so every such connection is opened by [`connect`], or to an address from
+//! [`resolve`]. This guarantees the following:
 //!
 //! - The host name is resolved once, and only addresses that the [`HostPolicy`] allows are dialled.
 //! - No port of a Weir process on this machine is dialled. That process would take the connection for a local admin's.
@@ -27,14 +28,24 @@ use crate::{connect_plain, own_ports};
 /// How long one address of a host is tried before the next one is tried alongside it.
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(300);
 
+/// How long a connection is silent before [`keep_alive`] probes it.
+pub const KEEP_ALIVE: Duration = Duration::from_secs(30);
+
 /// Opens a TCP connection. The caller sets the deadline.
 ///
 /// # Errors
 /// `PERMISSION_DENIED` if the destination is not allowed, and `UNAVAILABLE` if it cannot be reached.
 pub async fn connect(policy: &HostPolicy, host: &str, port: u16) -> Result<TcpStream> {
-    let unreachable = |error: io::Error| {
-        Error::unavailable(format!("could not reach port {port} of {host}")).with_detail(error.to_string())
-    };
+    connect_any(resolve(policy, host, port).await?).await.map_err(|error| unreachable_host(host, port, &error))
+}
+
+/// Returns the addresses of a host that may be dialled, for a client library that cannot accept an open connection. The
+/// library must not resolve the name again.
+///
+/// # Errors
+/// As for [`connect`].
+pub async fn resolve(policy: &HostPolicy, host: &str, port: u16) -> Result<Vec<SocketAddr>> {
+    let unreachable = |error: io::Error| unreachable_host(host, port, &error);
     let addresses = policy.select(host, lookup_host((host, port)).await.map_err(unreachable)?)?;
     for address in &addresses {
         if own_ports::contains(*address).map_err(unreachable)? {
@@ -42,7 +53,19 @@ pub async fn connect(policy: &HostPolicy, host: &str, port: u16) -> Result<TcpSt
                 .with_hint("Use the address of the external system."));
         }
     }
-    connect_any(addresses).await.map_err(unreachable)
+    Ok(addresses)
+}
+
+/// Makes a connection detect a vanished peer, for protocols in which a response may take arbitrarily long.
+///
+/// # Errors
+/// The error of the operating system.
+pub fn keep_alive(stream: &TcpStream) -> io::Result<()> {
+    socket2::SockRef::from(stream).set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEP_ALIVE))
+}
+
+fn unreachable_host(host: &str, port: u16, error: &io::Error) -> Error {
+    Error::unavailable(format!("could not reach port {port} of {host}")).with_detail(error.to_string())
 }
 
 async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {

@@ -1,0 +1,288 @@
+//! The `jdbc` connector, which reads, writes and looks up tables of PostgreSQL, MySQL and MariaDB.
+
+mod dialect;
+pub mod pushdown;
+mod url;
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use arrow_schema::DataType;
+use weir_types::changelog::Takes;
+use weir_types::connector::{Connector, ConnectorKind, Declared, Descriptor, OptionKind, OptionSpec, Refusal, SECRET};
+use weir_types::graph::ConnectorSpec;
+use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
+use weir_types::{Error, Result};
+
+pub use self::dialect::{Dialect, TableName};
+pub use self::url::{JdbcUrl, certificate_files, driver_property};
+
+/// The connector.
+pub const KIND: ConnectorKind = ConnectorKind::new(&Jdbc);
+
+/// The option that locates the database.
+pub const URL: &str = "url";
+/// The option that names the table in the database.
+pub const TABLE_NAME: &str = "table-name";
+/// The option that limits the time for reconnecting.
+pub const RETRY_TIMEOUT: &str = "connection.max-retry-timeout";
+/// The option that limits the duration of a write or a lookup.
+pub const STATEMENT_TIMEOUT: &str = "connection.statement-timeout";
+/// The option that names the column by which a scan is partitioned.
+pub const PARTITION_COLUMN: &str = "scan.partition.column";
+/// The option that limits the rows in one batch of a scan.
+pub const FETCH_SIZE: &str = "scan.fetch-size";
+/// The option that disables the pushdown of filters with the value `never`.
+pub const FILTER_POLICY: &str = "filter.handling.policy";
+/// The option that limits the retries of a lookup.
+pub const LOOKUP_RETRIES: &str = "lookup.max-retries";
+/// The option that sets the number of buffered rows at which a sink writes.
+pub const FLUSH_ROWS: &str = "sink.buffer-flush.max-rows";
+/// The option that limits the time for which a sink buffers a row.
+pub const FLUSH_INTERVAL: &str = "sink.buffer-flush.interval";
+/// The option that limits the retries of a write.
+pub const SINK_RETRIES: &str = "sink.max-retries";
+/// The internal option with which a catalog requests a list of `databases` or `tables` instead of columns.
+pub const LISTING: &str = "$list";
+
+/// The internal option that is present if the table declares a primary key.
+const HAS_KEY: &str = "$upsert";
+const PARTITION_COUNT: &str = "scan.partition.num";
+const LOWER_BOUND: &str = "scan.partition.lower-bound";
+const UPPER_BOUND: &str = "scan.partition.upper-bound";
+const CACHE: &str = "lookup.cache";
+const CACHE_ROWS: &str = "lookup.partial-cache.max-rows";
+const AFTER_WRITE: &str = "lookup.partial-cache.expire-after-write";
+const AFTER_ACCESS: &str = "lookup.partial-cache.expire-after-access";
+const CACHE_MISSES: &str = "lookup.partial-cache.cache-missing-key";
+const OLD_CACHE_ROWS: &str = "lookup.cache.max-rows";
+const OLD_CACHE_TTL: &str = "lookup.cache.ttl";
+const OLD_CACHE_MISSES: &str = "lookup.cache.caching-missing-key";
+const SINK_PARALLELISM: &str = "sink.parallelism";
+
+const PARTITIONS_MAX: u64 = 10_000;
+
+const OPTIONS: &[OptionSpec] = &[
+    OptionSpec::required(URL, OptionKind::Text, "the database, such as jdbc:postgresql://host:5432/shop"),
+    OptionSpec::required(TABLE_NAME, OptionKind::Text, "the table in the database"),
+    OptionSpec::optional("username", OptionKind::Text, "the database user"),
+    OptionSpec::secret("password", "the user's password"),
+    OptionSpec::optional("driver", OptionKind::Text, "ignored, because the URL determines the protocol"),
+    OptionSpec::optional(RETRY_TIMEOUT, OptionKind::Duration, "how long to try to reconnect"),
+    OptionSpec::optional(STATEMENT_TIMEOUT, OptionKind::Duration, "how long a write or a lookup may take"),
+    OptionSpec::optional(PARTITION_COLUMN, OptionKind::Text, "the column by which a scan is partitioned"),
+    OptionSpec::optional(PARTITION_COUNT, OptionKind::Integer, "the number of partitions"),
+    OptionSpec::optional(LOWER_BOUND, OptionKind::Text, "the smallest value of the first partition"),
+    OptionSpec::optional(UPPER_BOUND, OptionKind::Text, "the largest value of the last partition"),
+    OptionSpec::optional(FETCH_SIZE, OptionKind::Text, "the maximum number of rows in a batch"),
+    OptionSpec::optional("scan.auto-commit", OptionKind::Boolean, "ignored, because results are always streamed"),
+    OptionSpec::optional(FILTER_POLICY, OptionKind::Choice(&["always", "never"]), "whether filters are pushed down"),
+    OptionSpec::optional(CACHE, OptionKind::Choice(&["NONE", "PARTIAL"]), "whether lookups are cached"),
+    OptionSpec::optional(CACHE_ROWS, OptionKind::Integer, "the maximum number of cached rows"),
+    OptionSpec::optional(AFTER_WRITE, OptionKind::Duration, "how long a key stays cached after it was fetched"),
+    OptionSpec::optional(AFTER_ACCESS, OptionKind::Duration, "how long a key stays cached after it was used"),
+    OptionSpec::optional(CACHE_MISSES, OptionKind::Boolean, "whether keys without rows are cached"),
+    OptionSpec::optional(OLD_CACHE_ROWS, OptionKind::Text, "the former name of lookup.partial-cache.max-rows"),
+    OptionSpec::optional(
+        OLD_CACHE_TTL,
+        OptionKind::Duration,
+        "the former name of lookup.partial-cache.expire-after-write",
+    ),
+    OptionSpec::optional(
+        OLD_CACHE_MISSES,
+        OptionKind::Boolean,
+        "the former name of lookup.partial-cache.cache-missing-key",
+    ),
+    OptionSpec::optional(LOOKUP_RETRIES, OptionKind::Integer, "how often a failed lookup is repeated"),
+    OptionSpec::optional(FLUSH_ROWS, OptionKind::Integer, "the number of buffered rows that starts a write"),
+    OptionSpec::optional(FLUSH_INTERVAL, OptionKind::Duration, "how long a row may stay buffered"),
+    OptionSpec::optional(SINK_RETRIES, OptionKind::Integer, "how often a failed write is repeated"),
+    OptionSpec::optional(SINK_PARALLELISM, OptionKind::Integer, "the maximum number of writing subtasks"),
+    OptionSpec::optional(
+        DELIVERY_GUARANTEE,
+        OptionKind::Choice(&[AT_LEAST_ONCE, EXACTLY_ONCE]),
+        "whether rows are committed with snapshots",
+    ),
+];
+
+// The URL is not part of the identity, because its host, password and TLS settings change while the data stays.
+static DESCRIPTOR: Descriptor = Descriptor {
+    source: true,
+    sink: true,
+    lookup: true,
+    projection_push_down: true,
+    ..Descriptor::new("jdbc", OPTIONS, &[TABLE_NAME])
+};
+
+struct Jdbc;
+
+impl Connector for Jdbc {
+    fn descriptor(&self) -> &'static Descriptor {
+        &DESCRIPTOR
+    }
+
+    fn takes(&self, table: &ConnectorSpec) -> Takes {
+        if self.writes_upserts(table) { Takes::AllButUpdateBefore } else { Takes::Inserts }
+    }
+
+    fn writes_upserts(&self, table: &ConnectorSpec) -> bool {
+        table.text(HAS_KEY).is_some()
+    }
+
+    fn is_bounded(&self, _table: &ConnectorSpec) -> bool {
+        true
+    }
+
+    fn output(&self, table: &ConnectorSpec) -> Result<Option<OutputTarget>> {
+        if table.text(DELIVERY_GUARANTEE) != Some(EXACTLY_ONCE) {
+            return Ok(None);
+        }
+        let url = JdbcUrl::parse(table.required(URL)?)?;
+        let name = format!("{}/{}", url.database, url.dialect.parse_table(table.required(TABLE_NAME)?)?);
+        Ok(Some(OutputTarget { what: "database table", name, servers: vec![format!("{}:{}", url.host, url.port)] }))
+    }
+
+    fn check(&self, table: &mut Declared<'_>) -> Result<(), Refusal> {
+        if !table.primary_key.is_empty() {
+            table.connector.options.insert(HAS_KEY.to_owned(), table.primary_key.join(", "));
+        }
+        let Some(name) = table.connector.text(PARTITION_COLUMN) else { return Ok(()) };
+        let is_ordered = |of: &DataType| of.is_numeric() || matches!(of, DataType::Date32 | DataType::Timestamp(..));
+        if table.columns.iter().any(|column| column.field.name() == name && !is_ordered(column.field.data_type())) {
+            return Err(Refusal::of_option(PARTITION_COLUMN, unsuitable_partition_column(name)));
+        }
+        Ok(())
+    }
+
+    fn check_usable(&self, table: &ConnectorSpec) -> Result<(), Refusal> {
+        let of = |key: &'static str| move |error| Refusal::of_option(key, error);
+        let url = table.required(URL).and_then(JdbcUrl::parse).map_err(of(URL))?;
+        if url.properties().any(|(_, value)| value.starts_with(SECRET)) {
+            let error = Error::invalid("a URL cannot refer to a secret").with_hint("Write 'password' = 'secret:NAME'.");
+            return Err(of(URL)(error));
+        }
+        if subquery(table).is_none() {
+            table.required(TABLE_NAME).and_then(|name| url.dialect.parse_table(name)).map_err(of(TABLE_NAME))?;
+        }
+        partitions(table).map_err(of(PARTITION_COLUMN))?;
+        signed(table, FETCH_SIZE).map_err(of(FETCH_SIZE))?;
+        CacheOptions::of(table).map_err(of(CACHE))?;
+        for (key, value) in [
+            (SINK_PARALLELISM, table.integer(SINK_PARALLELISM, 1)),
+            (STATEMENT_TIMEOUT, table.duration_ms(STATEMENT_TIMEOUT, 1)),
+        ] {
+            if value == Ok(0) {
+                return Err(of(key)(Error::invalid(format!("option '{key}' must be greater than 0"))));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the value of `table-name` if it is a subquery with an alias.
+pub fn subquery(table: &ConnectorSpec) -> Option<&str> {
+    table.text(TABLE_NAME).filter(|name| name.trim_start().starts_with('('))
+}
+
+/// Returns the error for a partition column of the wrong type.
+pub fn unsuitable_partition_column(name: &str) -> Error {
+    Error::invalid(format!("a scan cannot be partitioned by column {name}"))
+        .with_hint("Choose a numeric, date or timestamp column.")
+}
+
+/// Returns the ranges of the partition column, whose sizes differ by at most one. An unpartitioned scan has none.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the options are incomplete or out of range.
+pub fn partitions(table: &ConnectorSpec) -> Result<Vec<RangeInclusive<i64>>> {
+    let keys = [PARTITION_COLUMN, PARTITION_COUNT, LOWER_BOUND, UPPER_BOUND];
+    if keys.iter().all(|key| table.text(key).is_none()) {
+        return Ok(Vec::new());
+    }
+    if let Some(missing) = keys.iter().find(|key| table.text(key).is_none()) {
+        return Err(Error::invalid(format!("a partitioned scan needs the option '{missing}'")));
+    }
+    let count = table.integer(PARTITION_COUNT, 1)?;
+    if !(1..=PARTITIONS_MAX).contains(&count) {
+        return Err(Error::invalid(format!("option '{PARTITION_COUNT}' must be between 1 and {PARTITIONS_MAX}")));
+    }
+    let lower = i128::from(signed(table, LOWER_BOUND)?);
+    let values = i128::from(signed(table, UPPER_BOUND)?) - lower + 1;
+    if values < 1 {
+        return Err(Error::invalid(format!("option '{LOWER_BOUND}' must not be greater than '{UPPER_BOUND}'")));
+    }
+    let count = i128::from(count).min(values);
+    let start = |index: i128| lower + values * index / count;
+    Ok((0..count).map(|index| start(index) as i64..=(start(index + 1) - 1) as i64).collect())
+}
+
+/// Returns an integer option that may be negative, or 0 if it is absent.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the value is not an integer.
+pub fn signed(table: &ConnectorSpec, key: &str) -> Result<i64> {
+    let value = table.text(key).unwrap_or("0");
+    value.trim().parse().map_err(|_| Error::invalid(format!("option '{key}' must be an integer, not '{value}'")))
+}
+
+/// The limits of a lookup cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CacheOptions {
+    /// The maximum number of rows. A key without rows counts as one.
+    pub rows_max: u64,
+    /// How long an entry is valid after it was fetched.
+    pub after_write: Duration,
+    /// How long an entry is valid after its last use.
+    pub after_access: Duration,
+    /// Whether keys without rows are cached.
+    pub caches_misses: bool,
+}
+
+impl CacheOptions {
+    /// Returns the cache options of a table, or `None` if it has no cache.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the cache has no limit.
+    pub fn of(table: &ConnectorSpec) -> Result<Option<Self>> {
+        let duration = |key, default| table.duration_ms(key, default).map(Duration::from_millis);
+        if table.text(CACHE) != Some("PARTIAL") {
+            let options = Self {
+                rows_max: u64::try_from(signed(table, OLD_CACHE_ROWS)?).unwrap_or(0),
+                after_write: duration(OLD_CACHE_TTL, 10_000)?,
+                after_access: Duration::MAX,
+                caches_misses: table.boolean(OLD_CACHE_MISSES, true)?,
+            };
+            return Ok((options.rows_max > 0 && !options.after_write.is_zero()).then_some(options));
+        }
+        if [CACHE_ROWS, AFTER_WRITE, AFTER_ACCESS].iter().all(|key| table.text(key).is_none()) {
+            return Err(Error::invalid("the lookup cache has no limit")
+                .with_hint(format!("Set '{CACHE_ROWS}', '{AFTER_WRITE}' or '{AFTER_ACCESS}'.")));
+        }
+        Ok(Some(Self {
+            rows_max: table.integer(CACHE_ROWS, u64::MAX)?,
+            after_write: duration(AFTER_WRITE, u64::MAX)?,
+            after_access: duration(AFTER_ACCESS, u64::MAX)?,
+            caches_misses: table.boolean(CACHE_MISSES, true)?,
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_cover_their_bounds_exactly() {
+        let ranges = |count: i64, lower: i64, upper: i64| {
+            let options = [(PARTITION_COLUMN, 0), (PARTITION_COUNT, count), (LOWER_BOUND, lower), (UPPER_BOUND, upper)];
+            partitions(&ConnectorSpec {
+                kind: KIND,
+                options: options.map(|(key, value)| (key.to_owned(), value.to_string())).into(),
+            })
+        };
+        assert_eq!(ranges(3, -2, 7).unwrap(), [-2..=0, 1..=3, 4..=7]);
+        assert_eq!(ranges(9, 1, 2).unwrap(), [1..=1, 2..=2]);
+        assert_eq!(ranges(2, i64::MIN, i64::MAX).unwrap(), [i64::MIN..=-1, 0..=i64::MAX]);
+        assert!(ranges(0, 1, 2).is_err() && ranges(1, 2, 1).is_err());
+    }
+}

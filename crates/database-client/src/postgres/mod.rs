@@ -1,0 +1,139 @@
+//! Connects to PostgreSQL and classifies its errors.
+
+mod catalog;
+pub(crate) mod copy;
+mod tls;
+
+use std::error::Error as _;
+use std::ops::{Deref, DerefMut};
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::AbortHandle;
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Client, Config, NoTls};
+use weir_types::{Code, Error, Result};
+
+pub use self::catalog::describe;
+pub(crate) use self::catalog::describe_subquery;
+pub use self::copy::copy_fields;
+use crate::{ConnectionSettings, Dialect};
+
+/// The settings that determine the text form of values. Every session whose values are decoded must have them.
+pub const SESSION_SETTINGS: [(&str, &str); 6] = [
+    ("client_encoding", "UTF8"),
+    ("DateStyle", "ISO"),
+    ("TimeZone", "UTC"),
+    ("IntervalStyle", "postgres"),
+    ("extra_float_digits", "3"),
+    ("bytea_output", "hex"),
+];
+
+/// A byte stream to a server.
+pub trait Transport: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Transport for T {}
+
+/// A socket, with TLS if it was negotiated.
+pub type Stream = Box<dyn Transport>;
+
+/// A client whose socket is closed when it is dropped, even while a statement is running.
+pub struct Connection {
+    client: Client,
+    driver: AbortHandle,
+}
+
+impl Deref for Connection {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl DerefMut for Connection {
+    fn deref_mut(&mut self) -> &mut Client {
+        &mut self.client
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.driver.abort();
+    }
+}
+
+/// Connects, logs in and applies [`SESSION_SETTINGS`].
+///
+/// # Errors
+/// `PERMISSION_DENIED` if the host is not allowed, `UNAUTHENTICATED` if TLS or the login fails, and a retryable error if
+/// the server cannot be reached.
+pub async fn connect(settings: &ConnectionSettings) -> Result<Connection> {
+    let mut config = Config::new();
+    // The stream has negotiated TLS already.
+    config.user(&settings.user).application_name("weir").ssl_mode(SslMode::Disable);
+    config.password(settings.password.as_deref().unwrap_or_default());
+    if let Some(database) = &settings.database {
+        config.dbname(database);
+    }
+    let mut setup = SESSION_SETTINGS.map(|(name, value)| format!("SET {name} = '{value}';")).concat();
+    if let Some(path) = &settings.search_path {
+        setup += &format!("SELECT set_config('search_path', {}, false)", Dialect::Postgres.literal(path));
+    }
+    let connecting = async {
+        let (client, driver) = config.connect_raw(open_stream(settings).await?, NoTls).await.map_err(error)?;
+        let connection = Connection { client, driver: tokio::spawn(driver).abort_handle() };
+        connection.batch_execute(&setup).await.map_err(error)?;
+        Ok(connection)
+    };
+    settings.in_time(Box::pin(connecting)).await
+}
+
+/// Opens a socket and negotiates TLS. The caller sends the startup message.
+///
+/// # Errors
+/// As for [`connect`].
+pub async fn open_stream(settings: &ConnectionSettings) -> Result<Stream> {
+    let connecting = async {
+        let socket = weir_net::outbound::connect(&settings.policy, &settings.host, settings.port).await?;
+        weir_net::outbound::keep_alive(&socket).map_err(connection_lost)?;
+        tls::negotiate(socket, settings).await
+    };
+    settings.in_time(Box::pin(connecting)).await
+}
+
+/// Converts an error of the client library.
+pub fn error(error: tokio_postgres::Error) -> Error {
+    if let Some(reported) = error.as_db_error() {
+        return server_error(reported.code().code(), reported.message());
+    }
+    match error.source() {
+        Some(cause) if cause.is::<std::io::Error>() => connection_lost(cause),
+        Some(cause) => {
+            Error::invalid(format!("the request to PostgreSQL failed: {error}")).with_detail(cause.to_string())
+        }
+        None => connection_lost(&error),
+    }
+}
+
+fn connection_lost(cause: impl ToString) -> Error {
+    Error::unavailable("the connection to PostgreSQL was lost").with_detail(cause.to_string())
+}
+
+/// Converts an error that the server has reported. A message that may quote a value becomes the detail.
+pub fn server_error(sqlstate: &str, message: &str) -> Error {
+    let code = match (sqlstate.get(..2).unwrap_or_default(), sqlstate) {
+        (_, "57014" | "55P03" | "25P03") => Code::Timeout,
+        ("08" | "40" | "57", _) | (_, "53300" | "55006" | "25006") => Code::Unavailable,
+        ("28", _) => Code::Unauthenticated,
+        (_, "42501") => Code::PermissionDenied,
+        (_, "3D000" | "3F000" | "42P01" | "42704") => Code::NotFound,
+        (_, "42710" | "42P07" | "23505" | "21000") => Code::AlreadyExists,
+        ("53" | "54", _) => Code::ResourceExhausted,
+        ("55" | "58" | "0A", _) => Code::FailedPrecondition,
+        _ => {
+            return Error::invalid(format!("PostgreSQL rejected a statement (SQLSTATE {sqlstate})"))
+                .with_detail(message);
+        }
+    };
+    Error::new(code, format!("PostgreSQL reported: {message} (SQLSTATE {sqlstate})"))
+}

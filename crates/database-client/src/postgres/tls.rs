@@ -1,0 +1,106 @@
+//! Negotiates TLS on a new connection to PostgreSQL.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use weir_kafka_client::tls::{Store, TlsOptions};
+use weir_types::{Error, Result};
+
+use super::{Stream, connection_lost};
+use crate::settings::{ConnectionSettings, TlsMode, read_pem};
+
+/// The message `SSLRequest`.
+const REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+pub(super) async fn negotiate(mut socket: TcpStream, settings: &ConnectionSettings) -> Result<Stream> {
+    if settings.tls == TlsMode::Disable {
+        return Ok(Box::new(socket));
+    }
+    socket.write_all(&REQUEST).await.map_err(connection_lost)?;
+    match socket.read_u8().await.map_err(connection_lost)? {
+        b'S' => {}
+        b'N' if settings.tls == TlsMode::Prefer => return Ok(Box::new(socket)),
+        b'N' => return Err(settings.tls_error("the server does not offer TLS")),
+        b'E' => return Err(connection_lost("the server could not start a session")),
+        _ => {
+            return Err(Error::invalid(format!(
+                "port {} of {} is not a PostgreSQL server",
+                settings.port, settings.host
+            )));
+        }
+    }
+    let name = ServerName::try_from(settings.host.clone()).map_err(|error| settings.tls_error(error))?;
+    match TlsConnector::from(Arc::new(client_config(settings).await?)).connect(name, socket).await {
+        Ok(stream) => Ok(Box::new(stream)),
+        Err(error) => Err(match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(rustls::CertificateError::Other(reason))) => {
+                settings.tls_error(reason)
+            }
+            Some(cause) => settings.tls_error(cause),
+            None => connection_lost(&error),
+        }),
+    }
+}
+
+async fn client_config(settings: &ConnectionSettings) -> Result<ClientConfig> {
+    let mut options = TlsOptions {
+        trust_store: settings.root_certificates.as_ref().map(|path| Store::file(path, None)),
+        accepts_any_host: settings.tls < TlsMode::VerifyFull,
+        ..TlsOptions::default()
+    };
+    if let Some((certificate, key)) = &settings.identity {
+        let both = [read_pem(key).await?, read_pem(certificate).await?].join("\n");
+        options.key_store = Some(Store::Pem(both.as_str().into()));
+    }
+    let built = tokio::task::spawn_blocking(move || options.client_config()).await;
+    let mut config = built.map_err(|error| settings.tls_error(error))??;
+    if settings.tls < TlsMode::VerifyCa {
+        let schemes = config.crypto_provider().signature_verification_algorithms.supported_schemes();
+        config.dangerous().set_certificate_verifier(Arc::new(EncryptionOnlyVerifier(schemes)));
+    }
+    Ok(config)
+}
+
+/// Accepts every server, as the modes `prefer` and `require` specify.
+#[derive(Debug)]
+struct EncryptionOnlyVerifier(Vec<SignatureScheme>);
+
+impl ServerCertVerifier for EncryptionOnlyVerifier {
+    fn verify_server_cert(
+        &self,
+        _server: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _host: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _message: &[u8],
+        _server: &CertificateDer<'_>,
+        _signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _message: &[u8],
+        _server: &CertificateDer<'_>,
+        _signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.clone()
+    }
+}
