@@ -116,7 +116,8 @@ async fn every_migration_gives_the_state_of_the_new_query() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_in_a_bucket_is_migrated() {
-    in_bucket(BucketKind::S3, async { check(Cluster::start(1, 4), &EDITS[..2], small_input(), "1").await }).await;
+    let Some(cluster) = in_bucket(BucketKind::S3, || Cluster::start(1, 4)) else { return };
+    check(cluster, &EDITS[..2], small_input(), "1").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
