@@ -12,6 +12,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     files.sort();
     let descriptors = protox::compile(&files, ["proto"])?;
     // Ordered maps make the encoding deterministic, which matters because encoded messages are hashed and compared.
-    tonic_prost_build::configure().bytes(".").btree_map(".").compile_fds(descriptors)?;
+    tonic_prost_build::configure()
+        .bytes(".")
+        .btree_map(".")
+        .boxed(".weir.metadata.v1.BeginUpdate.plan")
+        .boxed(".weir.control.v1.Deployment.handover")
+        .compile_fds(descriptors)?;
     Ok(())
 }

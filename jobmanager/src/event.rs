@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use weir_coordination::leader::{self, Draft, SessionId, Unprepared};
-use weir_coordination::metadata::{AccessChange, Command, Declare, NewJob};
+use weir_coordination::metadata::{AccessChange, Command, Declare, NewJob, NewUpdate};
 use weir_proto::pb::client::v1 as pb;
 use weir_state::manifest::Manifest;
 use weir_state::verify::Report;
@@ -39,6 +39,8 @@ pub(crate) enum Event {
     },
     /// A client request.
     Request(Request),
+    /// An update has been planned and can be committed.
+    UpdatePlanned { update: Box<NewUpdate>, warnings: Vec<String>, to: Answer<pb::JobUpdate> },
     /// Planning and source discovery for a script have finished.
     Planned { request: RequestId, answer: Answer<pb::SubmitReply>, planned: Result<(Box<NewJob>, Vec<String>)> },
     /// Planning of a dry-run restore has finished.
@@ -83,6 +85,9 @@ pub(crate) enum Request {
     Cancel(pb::JobRequest, Answer<pb::JobDetail>),
     Trigger(pb::TriggerSnapshotRequest, Answer<pb::Snapshot>),
     Stop(pb::StopJobRequest, Answer<pb::Snapshot>),
+    Update(Box<pb::UpdateJobRequest>, UpdateCaller, Answer<pb::JobUpdate>),
+    DescribeUpdate(pb::JobRequest, Answer<pb::JobUpdate>),
+    CancelUpdate(pb::JobRequest, Answer<pb::JobUpdate>),
     Rescale(pb::RescaleJobRequest, Answer<pb::RescaleJobReply>),
     /// Lists the snapshots in the namespaces that are visible with the given rights.
     Snapshots(pb::ListSnapshotsRequest, Rights, Answer<pb::ListSnapshotsReply>),
@@ -104,4 +109,11 @@ pub(crate) enum Request {
     ReplicationSlots(pb::ListReplicationSlotsRequest, Answer<pb::ListReplicationSlotsReply>),
     Declare(Box<Declare>, Answer<()>),
     Access(Box<AccessChange>, Answer<()>),
+}
+
+/// The client that requests an update.
+#[derive(Debug)]
+pub(crate) struct UpdateCaller {
+    pub(crate) caller: std::sync::Arc<weir_access::Caller>,
+    pub(crate) disconnect: Disconnect,
 }

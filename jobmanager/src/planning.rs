@@ -3,6 +3,8 @@
 //!
 //! Invariant: every problem that can be detected in advance is reported here, before the job starts.
 
+pub(crate) mod updates;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -405,6 +405,7 @@ impl Job {
             checkpoint_root: String::new(),
             store_address: Default::default(),
             markers: false,
+            handover: None,
             roots: Vec::new(),
         })
     }

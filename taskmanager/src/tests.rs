@@ -144,6 +144,7 @@ fn deployment(graph: &JobGraph, attempt: u32, on: &[&Session]) -> Deployment {
         checkpoint_root: String::new(),
         store_address: Default::default(),
         markers: false,
+        handover: None,
         roots: Vec::new(),
     }
 }

@@ -11,6 +11,7 @@ mod reference;
 pub(crate) mod snapshots;
 pub(crate) mod sql;
 mod stream;
+pub(crate) mod update;
 
 use std::path::PathBuf;
 
@@ -179,6 +180,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         namespace: NamespaceArgs,
     },
+    /// Replace the script of a running job, and migrate or rebuild its state
+    #[command(after_help = examples(&["weir update clicks clicks.sql --plan", "weir update clicks clicks.sql", "weir update clicks --cancel"]))]
+    Update(update::UpdateArgs),
     /// Stop a job immediately, without a savepoint
     #[command(after_help = examples(&["weir cancel clicks"]))]
     Cancel {

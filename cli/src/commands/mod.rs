@@ -16,6 +16,7 @@ pub(crate) mod run;
 pub(crate) mod show;
 pub(crate) mod snapshots;
 pub(crate) mod stream;
+mod update;
 
 use clap::CommandFactory;
 use weir_proto::pb::client::v1 as pb;
@@ -53,6 +54,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
         Command::Stop { savepoint_path, drain, job, wait } => {
             snapshots::stop(global, job, savepoint_path, drain, wait).await
         }
+        Command::Update(args) => update::run(global, args).await,
         Command::Rescale { job, parallelism, detached, request_id, namespace } => {
             let namespace = Identity::load(global)?.namespace(&namespace)?;
             let once = connect::Once::new(request_id);

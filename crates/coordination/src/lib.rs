@@ -12,4 +12,5 @@ pub mod liveness;
 pub mod metadata;
 pub mod restore;
 pub mod scheduler;
+pub mod update;
 mod watched;

@@ -166,6 +166,7 @@ pub(crate) fn deployment(graph: JobGraph, attempt: u32, splits: &[(&str, Vec<Spl
         checkpoint_root: String::new(),
         store_address: Default::default(),
         markers: false,
+        handover: None,
         roots: Vec::new(),
     }
 }

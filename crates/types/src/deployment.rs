@@ -10,6 +10,7 @@ use crate::ids::{Attempt, ChainId, JobId, OperatorUid, SubtaskIndex, TaskManager
 use crate::migration::StateMigrations;
 use crate::snapshot::{OperatorSnapshot, SplitPosition};
 use crate::store::StoreAddress;
+use crate::update::Handover;
 
 /// The information that a TaskManager needs to run its subtasks of an attempt. Sent once per TaskManager and attempt.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -36,6 +37,8 @@ pub struct Deployment {
     /// Whether the attempt has a marker file in each directory that it writes to. If so, a TaskManager that cannot see
     /// the marker must not write there. Older releases create no markers.
     pub markers: bool,
+    /// The rows to emit first, if an update has changed the graph since the snapshot.
+    pub handover: Option<Box<Handover>>,
     /// The permitted roots of the job's namespace. A snapshot path under one of them must still be under it on every
     /// machine after symbolic links are resolved.
     pub roots: Vec<String>,

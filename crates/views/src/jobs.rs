@@ -153,6 +153,31 @@ views! {
         attempt: u32 = reply.attempt,
     }
 
+    /// The plan or the progress of an update of a job's script.
+    JobUpdate(update: &pb::JobUpdate) {
+        job_id: String = update.job_id.clone(),
+        /// Counts the job's updates from 1.
+        number: u32 = update.number,
+        /// `PLANNED`, `SAVING`, `REBUILDING`, `SWITCHING`, `COMPLETED`, `FAILED` or `CANCELLED`.
+        state: String = update.state.clone(),
+        /// The savepoint of the old version.
+        savepoint: Option<String> = update.savepoint.clone(),
+        steps: Vec<UpdateStep> = list(&update.steps),
+        /// The progress of a running rebuild, as of the newest checkpoint.
+        records_read: u64 = update.records_read,
+        records_total: u64 = update.records_total,
+        failure: Option<ErrorInfo> = optional(&update.failure),
+        warnings: Vec<String> = update.warnings.clone(),
+    }
+
+    /// The effect of an update on one operator.
+    UpdateStep(step: &pb::UpdateStep) {
+        operator: String = step.operator.clone(),
+        /// `kept`, `migrated`, `rebuilt`, `replayed`, `added`, `corrected`, `filled`, `continued` or `removed`.
+        action: String = step.action.clone(),
+        detail: String = step.detail.clone(),
+    }
+
     /// The job that a SQL statement started.
     StatementJob(job: &pb::StatementJob) {
         id: String = job.job_id.clone(),

@@ -270,6 +270,7 @@ requests! {
         .id(&mut r.request_id).owner(&mut r.owner).directory(Some(&mut r.directory));
     pb::JobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id);
     pb::RescaleJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id);
+    pb::UpdateJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id).owner(&mut r.owner);
     pb::StopJobRequest: |r| job(&mut r.job, &mut r.namespace)
         .id(&mut r.request_id).owner(&mut r.owner).directory(r.directory.as_mut());
     pb::TriggerSnapshotRequest: |r| job(&mut r.job, &mut r.namespace)
@@ -342,6 +343,12 @@ impl Made for pb::SubmitReply {
 impl Made for pb::Snapshot {
     fn made(&self) -> String {
         format!("snapshot {}", self.id)
+    }
+}
+
+impl Made for pb::JobUpdate {
+    fn made(&self) -> String {
+        format!("update {} ({})", self.number, self.state)
     }
 }
 

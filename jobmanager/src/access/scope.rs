@@ -41,7 +41,7 @@ pub(crate) struct AccessScope {
 }
 
 impl AccessScope {
-    pub(super) fn new(config: &AccessConfig, caller: Arc<Caller>, namespace: &str) -> Self {
+    pub(crate) fn new(config: &AccessConfig, caller: Arc<Caller>, namespace: &str) -> Self {
         let namespace = or_default(namespace.to_owned());
         Self {
             caller,

@@ -56,6 +56,11 @@ impl Leader {
             },
             Request::Trigger(request, to) => self.trigger(request, to),
             Request::Stop(request, to) => self.stop(request, to),
+            Request::Update(request, caller, to) => self.update(*request, caller, to),
+            Request::DescribeUpdate(wanted, to) => {
+                answer(to, self.wanted(&wanted).and_then(|job| self.update_view(&job)))
+            }
+            Request::CancelUpdate(wanted, to) => self.cancel_update(&wanted, to),
             Request::Rescale(request, to) => self.rescale(&request, to),
             Request::Snapshots(request, rights, to) => answer(to, self.snapshots_view(&request, &rights)),
             Request::Explain(wanted, to) => self.explain(&wanted, to),

@@ -32,6 +32,7 @@ mod sessions;
 mod snapshots;
 mod store_quotas;
 mod takeover;
+mod updates;
 mod verifying;
 mod views;
 
@@ -91,6 +92,8 @@ enum Then {
     QuotaSet(RequestId, QuotaLevel, Answer<pb::SetQuotaReply>),
     /// The job no longer waits for its sinks, and is cancelled next.
     Detached(JobId, Answer<pb::JobDetail>),
+    /// Responds with the update that has been started or cancelled, and with the planner's warnings.
+    Update(JobId, Vec<String>, Answer<pb::JobUpdate>),
     /// Only responds to the client.
     Done(Answer<()>),
 }
@@ -229,6 +232,10 @@ impl Leader {
             }
             Event::Request(request) => self.on_request(request),
             Event::Planned { request, answer, planned } => self.on_planned(request, answer, planned),
+            Event::UpdatePlanned { update, warnings, to } => {
+                let then = Then::Update(update.job.clone(), warnings, to);
+                self.commit(Command::BeginUpdate(update), then);
+            }
             Event::RestorePlanned { snapshot, planned, to } => self.on_restore_planned(snapshot, planned, to),
             Event::Unrestorable { snapshot, why, refused } => self.refuse_restore(snapshot, why, refused),
             Event::Deletable { snapshot, command, to } => self.on_deletable(snapshot, command, to),
@@ -295,6 +302,7 @@ impl Leader {
             Then::Submitted(request, job, warnings, to) => self.on_submitted(&request, &job, warnings, reply, to),
             Then::QuotaSet(_, level, to) => self.on_quota_set(level, reply, to),
             Then::Detached(job, to) => self.on_detached(job, reply, to),
+            Then::Update(job, warnings, to) => self.on_update_committed(&job, warnings, reply, to),
             Then::Done(to) => answer(to, reply.map(drop)),
             Then::Marked(snapshot, answer) => self.on_marked_deleted(snapshot, reply, answer),
             Then::Annotated(snapshot, to) => answer(to, reply.and_then(|_| self.snapshot_view(&snapshot))),

@@ -21,7 +21,7 @@ use super::{artifacts, ask, status, tokens};
 use crate::access::{self, AccessScope, Authorizer, Made};
 use crate::cluster::members;
 use crate::disconnect::{self, Disconnect};
-use crate::event::{Answer, Event, Request as Asked};
+use crate::event::{Answer, Event, Request as Asked, UpdateCaller};
 use crate::handle::LeaderHandle;
 use crate::planning::Planner;
 
@@ -169,6 +169,21 @@ impl Client for Service {
 
     async fn stop_job(&self, request: Request<pb::StopJobRequest>) -> Result<Response<pb::Snapshot>, Status> {
         self.ask(request, Asked::Stop).await
+    }
+
+    async fn update_job(&self, request: Request<pb::UpdateJobRequest>) -> Result<Response<pb::JobUpdate>, Status> {
+        let caller = CallContext::of(&request).map_err(status)?.caller;
+        let (_connected, disconnect) = disconnect::signal();
+        self.ask(request, move |request, to| Asked::Update(Box::new(request), UpdateCaller { caller, disconnect }, to))
+            .await
+    }
+
+    async fn describe_update(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobUpdate>, Status> {
+        self.ask(request, Asked::DescribeUpdate).await
+    }
+
+    async fn cancel_update(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobUpdate>, Status> {
+        self.ask(request, Asked::CancelUpdate).await
     }
 
     async fn rescale_job(

@@ -13,6 +13,7 @@ use weir_types::ids::{Attempt, JobId, OperatorUid, SnapshotId};
 use weir_types::job::JobState;
 use weir_types::snapshot::{OperatorSnapshot, SourcePositions, SplitPosition};
 use weir_types::time::Millis;
+use weir_types::update::ShadowRole;
 use weir_types::{Code, Error, Result};
 
 /// Finds the splits of all sources of a new job, which may resume from a snapshot. Also returns the connectors' warnings.
@@ -133,7 +134,9 @@ pub(crate) async fn acknowledge_groups(
 /// Advances the retained positions to those of a completed snapshot. A failure loses nothing: it only retains more data
 /// than necessary.
 pub(crate) async fn keep_positions(store: &StoreClient, job: &JobRecord, entry: &SnapshotEntry) {
-    for (connector, sources) in by_connector(store, job, |connector| connector.positions) {
+    for (connector, mut sources) in by_connector(store, job, |connector| connector.positions) {
+        // A shadow source without a reader group of its own would move the consumer group of the old version.
+        sources.reads.retain(|reads| reads.source.group.is_some() || ShadowRole::parse(&reads.source.uid).is_none());
         if let Err(error) = connector.commit_positions(&sources, entry).await {
             tracing::warn!(snapshot = %entry.id, code = %error.code, %error, "could not advance the reader groups");
         }

@@ -87,6 +87,7 @@ impl From<&Deployment> for pb::Deployment {
             checkpoint_root,
             store_address,
             markers,
+            handover,
             roots,
         } = deployment;
         let StoreAddress { address, id, token } = store_address;
@@ -103,6 +104,7 @@ impl From<&Deployment> for pb::Deployment {
             store: id.as_ref().map(ToString::to_string),
             store_token: token.as_ref().map(|token| token.reveal().to_owned()),
             markers: *markers,
+            handover: handover.as_deref().map(|handover| Box::new(handover.into())),
             roots: roots.clone(),
         }
     }
@@ -125,6 +127,7 @@ impl TryFrom<pb::Deployment> for Deployment {
             store,
             store_token,
             markers,
+            handover,
             roots,
         } = deployment;
         Ok(Self {
@@ -142,6 +145,7 @@ impl TryFrom<pb::Deployment> for Deployment {
                 token: store_token.map(Secret::new),
             },
             markers,
+            handover: handover.map(|handover| (*handover).try_into()).transpose()?.map(Box::new),
             roots,
         })
     }
@@ -239,6 +243,7 @@ mod tests {
                 token: Some(Secret::new("t")),
             },
             markers: true,
+            handover: None,
             roots: vec!["/data/shop".to_owned()],
         };
         let message = ToTaskManager::Deploy(Box::new(deployment));

@@ -277,6 +277,7 @@ async fn run(
     };
     let ready = async {
         let mut subtask = Subtask::build(context).await?;
+        subtask.set_connectors(connectors.clone());
         subtask.ready().await?;
         Ok::<_, Error>(subtask)
     };

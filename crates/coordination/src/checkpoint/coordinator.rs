@@ -213,6 +213,12 @@ impl Coordinator {
         self.in_flight.as_mut().filter(|flight| flight.reservation.snapshot == *snapshot)
     }
 
+    /// Replaces the settings, for example after the job's script has changed.
+    pub(crate) fn reconfigure(&mut self, now: Millis, config: Config) {
+        self.periodic_at = self.running.as_ref().and(config.interval_ms).map(|interval_ms| now.plus(interval_ms));
+        self.config = config;
+    }
+
     fn started(&mut self, now: Millis, attempt: RunningAttempt) {
         self.running = Some(attempt);
         self.resuming = false;

@@ -101,6 +101,10 @@ pub enum Trigger {
     User,
     /// The job will resume from the snapshot with a different parallelism.
     Rescale,
+    /// An update saves the old version or checks its progress.
+    Update,
+    /// An update pauses the sources, so that the job can resume from the checkpoint with another graph.
+    UpdatePause,
     /// The job stops after the snapshot.
     Stop(StopMode),
     /// The snapshot is imported from another cluster.
@@ -111,10 +115,14 @@ impl Trigger {
     /// Returns whether and how the job stops after the snapshot.
     pub fn stop_mode(self) -> StopMode {
         match self {
-            Trigger::Periodic | Trigger::Scheduled | Trigger::User | Trigger::Rescale | Trigger::Import => {
-                StopMode::Continue
-            }
+            Trigger::Periodic
+            | Trigger::Scheduled
+            | Trigger::User
+            | Trigger::Rescale
+            | Trigger::Import
+            | Trigger::Update => StopMode::Continue,
             Trigger::Stop(mode) => mode,
+            Trigger::UpdatePause => StopMode::Suspend,
         }
     }
 
@@ -136,6 +144,7 @@ impl Trigger {
             Trigger::Scheduled => "scheduled",
             Trigger::User => "user",
             Trigger::Rescale => "rescale",
+            Trigger::Update | Trigger::UpdatePause => "update",
             Trigger::Stop(_) => "stop",
             Trigger::Import => "import",
         }

@@ -149,7 +149,7 @@ impl Core {
     ) {
         let Some(record) = turn.job(&job).filter(|_| self.is_wanted(&job, attempt)) else { return };
         let task_managers = self.scheduler.task_managers_of(&job);
-        let Prepared { splits, restore, .. } = prepared;
+        let Prepared { splits, restore, handover, .. } = prepared;
         let deployment = Deployment {
             term: turn.term,
             job: job.clone(),
@@ -165,6 +165,7 @@ impl Core {
                 token: None,
             },
             markers: true,
+            handover,
             roots: Vec::new(),
         };
         tracing::info!(%job, %attempt, task_managers = task_managers.len(), "deploying");

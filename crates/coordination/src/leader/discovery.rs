@@ -126,8 +126,9 @@ impl Core {
         let sources = live.discovery.due(turn.now.clock);
         // A TaskManager of another release may not understand `AddSplits`, so discovery pauses while the job runs on
         // one.
-        let takes_splits =
-            self.scheduler.state(job) == Some(JobState::Running) && !self.scheduler.is_on_other_release(job);
+        let takes_splits = self.scheduler.state(job) == Some(JobState::Running)
+            && !self.scheduler.is_on_other_release(job)
+            && turn.job(job).is_some_and(|record| !record.awaits_switch());
         if let Some(record) = turn.record(job).filter(|_| takes_splits && !sources.is_empty()) {
             live.discovery.stage = Stage::Looking;
             turn.act(Effect::LookForSplits { record, sources });

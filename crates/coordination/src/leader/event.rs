@@ -62,6 +62,8 @@ pub enum Then {
     Unrestorable(RestoreId, SnapshotId, Error),
     /// The new parallelism is committed, and the job can be restarted.
     Rescaled(Box<Rescaling>),
+    /// A transition of an update was committed or rejected.
+    UpdateChanged(JobId),
     /// The log has recorded that a settlement of the job's output was carried out.
     OutputCommitted(JobId),
     /// The log has recorded that the job may have open transactions. Its first attempt is deployed.
@@ -163,6 +165,8 @@ pub enum Event {
     PoliciesChanged,
     /// A rescale was requested. The response is [`Effect::Rescaled`].
     Rescale(Rescale),
+    /// A user's request to start or cancel an update has been committed.
+    UpdateRequested(JobId),
     /// The verification of a snapshot was requested. The response is [`Effect::VerificationEnded`].
     Verify(SnapshotId),
     /// The verification of a snapshot has ended.

@@ -77,6 +77,11 @@ fn log_start(job: &JobId, attempt: Attempt, point: Option<&RecoveryPoint>) {
 impl Core {
     /// Handles an attempt that could not be prepared.
     pub(super) fn on_unprepared(&mut self, turn: &mut Turn<'_>, job: JobId, attempt: Attempt, unprepared: Unprepared) {
+        if let Unprepared::Failed(error) | Unprepared::CutOff(error) = &unprepared
+            && self.fail_rebuild(turn, &job, attempt, error)
+        {
+            return;
+        }
         let (error, is_damage) = match unprepared {
             Unprepared::Failed(error) => {
                 return self.schedule(turn, scheduler::Event::Unprepared(job, attempt, error));

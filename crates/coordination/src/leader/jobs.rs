@@ -69,10 +69,12 @@ impl Core {
         let coordinator = Coordinator::new(job.clone(), config, record.last_barrier);
         self.jobs.insert(job.clone(), LiveJob::new(coordinator));
         let plan = JobPlan::new(job.clone(), &record.graph, record.parallelism_wanted, recovered);
+        self.enter_update(turn, job);
+        self.configure_snapshots(turn, record);
         self.schedule(turn, scheduler::Event::Submitted(plan));
     }
 
-    fn snapshots_config(&self, record: &JobRecord) -> Config {
+    pub(super) fn snapshots_config(&self, record: &JobRecord) -> Config {
         let checkpoints = self.config.checkpoint_root.clone();
         let savepoints = self.config.savepoint_root.clone();
         Config::new(&record.graph.options, checkpoints, savepoints)
@@ -167,6 +169,7 @@ impl Core {
         let (job, attempt) = match self.awaited.remove(&request) {
             Some(Awaited::Grow(job, attempt)) => (job, attempt),
             Some(Awaited::Rescale(rescaling)) => return self.on_rescale_snapshot(turn, rescaling, result),
+            Some(Awaited::Update(job, number)) => return self.on_update_snapshot(turn, &job, number, result),
             Some(Awaited::Join(job, attempt, splits)) => return self.on_splits_joined(turn, &job, attempt, &splits),
             None => return turn.act(Effect::Answer(request, result)),
         };

@@ -12,7 +12,7 @@
 //! - [`output`] commits the output of sinks.
 //! - [`discovery`] finds new splits.
 //! - [`policies`] and [`idleness`] decide when snapshots and deletions are due.
-//! - [`rescales`] and [`verifications`] handle those user requests.
+//! - [`rescales`], [`updates`] and [`verifications`] handle those user requests.
 //! - [`retry_queue`] retries operations until they succeed.
 //!
 //! Invariants:
@@ -48,6 +48,7 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 mod turn;
+mod updates;
 mod verifications;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,6 +83,7 @@ use sessions::Sessions;
 use sweeps::Sweeps;
 pub use turn::Now;
 use turn::Turn;
+use updates::UpdateDriver;
 pub use verifications::Verdict;
 use verifications::Verifications;
 
@@ -121,6 +123,8 @@ enum Awaited {
     Grow(JobId, Attempt),
     /// Restarting a job with the parallelism that a user requested.
     Rescale(Rescaling),
+    /// Taking the next step of the update with this number.
+    Update(JobId, u32),
     /// Releasing new splits for reading.
     Join(JobId, Attempt, Vec<SplitAssignment>),
 }
@@ -160,6 +164,8 @@ pub struct Core {
     output_errors: BTreeMap<JobId, Error>,
     policies: Policies,
     verifications: Verifications,
+    /// The updates in progress.
+    updates: BTreeMap<JobId, UpdateDriver>,
     /// The operations that wait for a checkpoint, by the checkpoint's request id.
     awaited: BTreeMap<RequestId, Awaited>,
 }
@@ -186,6 +192,7 @@ impl Core {
             policies: Policies::default(),
             verifications: Verifications::default(),
             awaited: BTreeMap::new(),
+            updates: BTreeMap::new(),
             config,
         }
     }
@@ -193,7 +200,9 @@ impl Core {
     /// Handles an event and returns the effects to execute, in order.
     pub fn on(&mut self, now: Now, state: &State, event: Event) -> Vec<Effect> {
         let mut turn = Turn::new(now, self.term, state);
+        self.follow_updates(&mut turn);
         self.take(&mut turn, event);
+        self.drive_updates(&mut turn);
         for job in self.jobs.take_changed() {
             self.deadlines.set(&job, self.jobs.get(&job).and_then(LiveJob::next_deadline));
         }
@@ -222,6 +231,7 @@ impl Core {
             Event::Step(job, event) => self.coordinate(turn, &job, event),
             Event::PoliciesChanged => self.keep_policies(turn),
             Event::Rescale(wanted) => self.rescale(turn, wanted),
+            Event::UpdateRequested(job) => self.enter_update(turn, &job),
             Event::Verify(snapshot) => self.verify(turn, snapshot),
             Event::Verified { snapshot, found } => self.on_verified(turn, snapshot, found),
             Event::Unrestorable { restore, snapshot, why } => self.on_unrestorable(turn, restore, snapshot, why),
@@ -287,6 +297,7 @@ impl Core {
                 }
             }
             Then::OutputLost(job) => self.on_output_changed(turn, &job, reply),
+            Then::UpdateChanged(job) => self.on_update_changed(&job),
             Then::Enforced => self.on_enforced(turn, reply),
         }
     }
@@ -344,6 +355,7 @@ impl Core {
             self.scheduler.next_deadline(),
             self.retry_queue.next_deadline(),
             self.deadlines.next(),
+            self.updates.values().filter_map(UpdateDriver::next_deadline).min(),
         ];
         due.into_iter().flatten().fold(self.heartbeat_at, Millis::min)
     }

@@ -79,9 +79,20 @@ impl Core {
             let migrations = if point.own { Default::default() } else { record.graph.options.state_migrations.clone() };
             Restore { directory: point.directory.clone(), operators, migrations }
         });
-        match lay_out(&record, restore, point.is_some_and(|point| point.own)) {
+        let barrier = point
+            .filter(|point| point.own)
+            .and_then(|point| turn.entry(point.snapshot.as_ref()?))
+            .map(|entry| entry.barrier);
+        let update = record.update.as_ref().filter(|update| Some(update.handover_barrier) == barrier);
+        let prepared = match (update.and_then(|update| update.plan.as_ref()), restore) {
+            (Some(plan), Some(restore)) => crate::update::lay_out_handover(&record, plan, restore),
+            (_, restore) => lay_out(&record, restore, point.is_some_and(|point| point.own)),
+        };
+        match prepared {
             Ok(prepared) => {
                 let prepared = Box::new(prepared);
+                // The snapshot has not pinned the input of the sources that an update adds.
+                let pins_start = pins_start || prepared.handover.is_some();
                 let retained = self.scheduler.retained_by(&job);
                 turn.act(Effect::Prepare { record, attempt, placements, prepared, pins_start, retained });
             }

@@ -103,6 +103,7 @@ impl Core {
         self.clean_up_after(turn, &statuses);
         for status in &mut statuses {
             self.suspect(turn, status);
+            self.blame_rebuild(turn, status);
             self.note_final_transactions(status);
         }
         let slots = SlotsOf { id: task_manager, slots, data_address, of_other_release };
@@ -190,6 +191,7 @@ impl Core {
                 if let SubtaskState::Failed(error) = &status.state {
                     tracing::warn!(subtask = %status.subtask, code = %error.code, %error, "subtask failed");
                 }
+                self.blame_rebuild(turn, &mut status);
                 let job = status.subtask.job.clone();
                 self.schedule(turn, scheduler::Event::Status(status));
                 turn.touch(&job);

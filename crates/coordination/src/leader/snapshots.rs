@@ -21,7 +21,7 @@ impl Core {
     /// Passes an event to a job's coordinator and executes the resulting actions.
     pub(super) fn coordinate(&mut self, turn: &mut Turn<'_>, job: &JobId, event: Step) {
         if let Step::Requested(request) = &event
-            && let Err(error) = check_takes_snapshots(turn, job)
+            && let Err(error) = check_takes_snapshots(turn, job, request.trigger)
         {
             if matches!(request.trigger, Trigger::Stop(_)) {
                 self.act(turn, job, Action::AbandonStop);
@@ -253,6 +253,7 @@ impl Core {
         // A manifest that a previous JobManager published has no grant here, so use its own size.
         contents.manifest_bytes = self.grants.manifest_bytes(&snapshot).unwrap_or(contents.manifest_bytes);
         self.grants.close(&snapshot);
+        self.note_event_times(job, &contents);
         let completion = Completion::new(snapshot.clone(), nonce, contents);
         turn.commit(Command::Complete(Box::new(completion)), Then::Completed(job.clone(), snapshot));
     }
@@ -300,7 +301,12 @@ impl Core {
 }
 
 /// Rejects snapshots of a job that overwrites a table, because they would commit part of its result.
-fn check_takes_snapshots(turn: &Turn<'_>, job: &JobId) -> Result<()> {
+fn check_takes_snapshots(turn: &Turn<'_>, job: &JobId, trigger: Trigger) -> Result<()> {
+    if !matches!(trigger, Trigger::Update | Trigger::UpdatePause)
+        && let Some(record) = turn.job(job)
+    {
+        record.check_not_updating()?;
+    }
     if turn.job(job).is_some_and(|job| CommittedSink::of(&job.graph).iter().any(CommittedSink::overwrites)) {
         return Err(Error::new(
             Code::FailedPrecondition,

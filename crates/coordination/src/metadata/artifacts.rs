@@ -66,7 +66,8 @@ impl State {
     pub fn unused_artifacts(&self) -> Artifacts {
         let mut used = BTreeSet::new();
         for job in self.jobs.values() {
-            for artifact in job.graph.artifacts() {
+            let planned = job.update.iter().flat_map(|update| &update.plan).flat_map(|plan| plan.new.graph.artifacts());
+            for artifact in job.graph.artifacts().into_iter().chain(planned) {
                 if !job.state.is_terminal() || self.snapshots_of(&job.id).iter().any(|entry| !entry.is_over()) {
                     used.insert(key(&job.namespace, &artifact.hash));
                 }

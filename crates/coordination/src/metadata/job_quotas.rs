@@ -29,6 +29,12 @@ impl State {
         self.check_slots(&QuotaLevel::of(&job.namespace, &job.owner, &job.name), additional)
     }
 
+    /// Checks that a job may reserve the additional slots that it needs with another graph.
+    pub(super) fn check_update_quota(&self, job: &JobRecord, graph: &JobGraph) -> Result<()> {
+        let additional = slots_needed(graph, job.parallelism_wanted).saturating_sub(slots_reserved(job));
+        self.check_slots(&QuotaLevel::of(&job.namespace, &job.owner, &job.name), additional)
+    }
+
     /// Returns the jobs of a level that have not ended.
     pub(super) fn running_jobs_at(&self, level: &QuotaLevel) -> impl Iterator<Item = &JobRecord> {
         self.jobs
@@ -57,7 +63,7 @@ fn slots_reserved(job: &JobRecord) -> u64 {
 }
 
 /// Returns the parallelism of the widest chain if the job runs at `parallelism`.
-fn slots_needed(graph: &JobGraph, parallelism: Parallelism) -> u64 {
+pub fn slots_needed(graph: &JobGraph, parallelism: Parallelism) -> u64 {
     let maxima = graph.chains().into_iter().map(|chain| graph.parallelism_max(&chain.operators));
     let widest = maxima.map(|max| max.map_or(parallelism, |max| max.min(parallelism))).max();
     widest.map_or(0, |widest| u64::from(widest.get()))

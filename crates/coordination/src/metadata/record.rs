@@ -12,7 +12,7 @@ use weir_types::snapshot::{Annotations, SnapshotKind, SnapshotState, SourcePosit
 use weir_types::stream::StreamName;
 use weir_types::time::Millis;
 
-use super::{Claim, Deletion, Failures, Fallback, Origin, Output};
+use super::{Claim, Deletion, Failures, Fallback, JobUpdate, Origin, Output};
 use crate::checkpoint::{SubtaskShare, Trigger};
 
 /// A job.
@@ -69,6 +69,8 @@ pub struct JobRecord {
     pub fallback: Option<Fallback>,
     /// The commit state of the job's output.
     pub output: Output,
+    /// The latest update of the job's query.
+    pub update: Option<JobUpdate>,
     /// Whether the job may write committed output again.
     pub allow_duplicates: bool,
 }

@@ -97,6 +97,9 @@ impl State {
         let mut passed_over = Vec::new();
         let completed = self.snapshots.of_job(&job.id).into_iter().flat_map(|sums| sums.completed.iter().rev());
         for entry in completed.filter_map(|(_, id)| self.snapshots.get(id)) {
+            if entry.barrier < job.first_usable_barrier() {
+                break;
+            }
             let Some(reason) = entry.fault() else {
                 if let Err(error) = check_behind(job, Some((&entry.id, entry.barrier))) {
                     return Recovery::Lost(error);
@@ -108,7 +111,9 @@ impl State {
             };
             passed_over.push(PassedOver { snapshot: entry.id.to_string(), reason });
         }
-        if let Some(restore) = &job.restore {
+        if let Some(restore) = &job.restore
+            && job.first_usable_barrier() == BarrierId(0)
+        {
             let entry = restore.snapshot.as_ref().map(|id| self.snapshots.get(id));
             let fault = entry.and_then(|entry| entry.map_or_else(|| Some("it was deleted".to_owned()), |e| e.fault()));
             let directory = restore.directory.clone();

@@ -148,6 +148,7 @@ impl State {
                 record.stopped_by = Some(snapshot.clone());
             }
             record.took_snapshot = true;
+            record.complete_update();
         }
         let retired = self.retire_superseded(now, &job, spares_failed);
         Ok(Applied { job: Some(job), snapshot: Some(snapshot), retired, ..Applied::default() })

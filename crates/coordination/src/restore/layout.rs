@@ -11,6 +11,7 @@ use weir_types::ids::OperatorUid;
 use weir_types::migration::stored_uid;
 use weir_types::snapshot::SplitPosition;
 use weir_types::transaction::SinkTransaction;
+use weir_types::update::Handover;
 use weir_types::{Error, Result};
 
 use crate::metadata::JobRecord;
@@ -25,6 +26,8 @@ pub struct Prepared {
     pub restore: Option<Restore>,
     /// The transactions in the snapshot of another job, including those of sinks that this job does not have.
     pub transactions: Vec<SinkTransaction>,
+    /// The rows to emit first, if an update has changed the graph since the snapshot.
+    pub handover: Option<Box<Handover>>,
 }
 
 /// Computes an attempt's split assignments and restored state from its snapshot, if it has one. Splits in the snapshot
@@ -65,5 +68,5 @@ pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>, is_own: boo
         let uids: BTreeSet<_> = uids.filter_map(|uid| stored_uid(&restore.migrations, uid)).collect();
         restore.operators.retain(|part| uids.contains(&part.uid) || part.is_in_flight());
     }
-    Ok(Prepared { splits, restore, transactions })
+    Ok(Prepared { splits, restore, transactions, handover: None })
 }

@@ -422,6 +422,25 @@ impl Execution {
         self.scaling.did_not_grow();
     }
 
+    /// Restarts the job with another graph. This does not count as a failure.
+    pub(super) fn replan(&mut self, now: Millis, config: Config, plan: JobPlan, out: &mut Vec<Action>) {
+        if self.stopped || self.state.next(JobChange::Restart).is_none() {
+            return;
+        }
+        self.suspicion = None;
+        self.retain_nothing(now, config, out);
+        self.scaling =
+            Scaling::new(plan.chains.clone(), plan.parallelism, plan.parallelism_min, self.scaling.current());
+        self.scaling.restarts();
+        if plan.restart != self.plan.restart {
+            self.restarts = Restarts::new(&plan.job, plan.restart.clone(), 0, Vec::new());
+        }
+        self.plan = plan;
+        self.change(JobChange::Restart, None, out);
+        let error = Error::new(weir_types::Code::Cancelled, format!("job {} is being updated", self.plan.job));
+        self.end_attempt(now, config, error, out);
+    }
+
     pub(super) fn cancel(&mut self, now: Millis, config: Config, out: &mut Vec<Action>) {
         if self.state.next(JobChange::Cancel).is_none() {
             return;

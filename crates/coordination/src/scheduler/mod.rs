@@ -123,6 +123,8 @@ pub enum Event {
     TaskManagerLost(TaskManagerId, Error),
     /// A job was accepted, or recovered.
     Submitted(JobPlan),
+    /// An update has changed a job's graph, so all of its subtasks must restart.
+    Replanned(JobPlan),
     /// The attempt was committed and is being deployed.
     Deployed(JobId, Attempt),
     /// A subtask has changed its state.
@@ -217,6 +219,9 @@ impl Scheduler {
                 let job = plan.job.clone();
                 let execution = Execution::new(now, self.config, order, plan, &mut out);
                 self.jobs.insert(job, execution);
+            }
+            Event::Replanned(plan) => {
+                self.with(&plan.job.clone(), |execution, config| execution.replan(now, config, plan, &mut out));
             }
             Event::Deployed(job, attempt) => {
                 if let Some(execution) = self.jobs.get_mut(&job).filter(|execution| execution.attempt() == attempt) {

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use weir_types::graph::{Exchange, JobGraph};
 use weir_types::ids::ChainId;
+use weir_types::update::ShadowRole;
 
 use crate::checkpoint::SubtaskKey;
 
@@ -32,7 +33,17 @@ pub(super) fn links(graph: &JobGraph) -> Vec<Link> {
             let one_to_one = edge.exchange == Exchange::Forward;
             Some(Link { from: chain_of(edge.from)?, to: chain_of(edge.to)?, one_to_one })
         })
+        .chain(shadow_links(graph))
         .collect()
+}
+
+/// Connects all chains of a job that rebuilds state, because a shadow source must restart with the source that it follows.
+fn shadow_links(graph: &JobGraph) -> Vec<Link> {
+    let sources = graph.operators.iter().filter(|operator| operator.spec.inputs() == 0);
+    if !sources.filter_map(|source| source.uid.as_deref()).any(|uid| ShadowRole::parse(uid).is_some()) {
+        return Vec::new();
+    }
+    graph.chains().windows(2).map(|pair| Link { from: pair[0].id, to: pair[1].id, one_to_one: false }).collect()
 }
 
 /// Returns the subtasks of `all` that share a region with any of `these`.

@@ -12,6 +12,7 @@
 //! one step of the upstream operators.
 
 mod counters;
+mod injection;
 mod snapshot;
 
 use std::collections::VecDeque;

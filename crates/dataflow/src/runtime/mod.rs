@@ -5,6 +5,7 @@ pub mod chain;
 pub mod channel;
 pub mod exchange;
 pub mod grants;
+mod handover;
 pub mod in_flight;
 pub mod input_gate;
 pub mod late;

@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep_until};
 use weir_state::memory::Memory;
 use weir_types::Result;
 use weir_types::ids::BarrierId;
-use weir_types::snapshot::{Barrier, SnapshotKind};
+use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
 
 use crate::batch_size::BatchSizer;
 use crate::element::Watermark;
@@ -82,6 +82,7 @@ impl OvertakingGate {
     pub(crate) fn on_trigger(&mut self, barrier: &Barrier) {
         if let Some(timeout) = self.timeout
             && barrier.kind == SnapshotKind::Checkpoint
+            && barrier.stop == StopMode::Continue
             && barrier.id > self.finished
         {
             self.cancel(BarrierId(barrier.id.0 - 1));

@@ -13,7 +13,10 @@ use weir_types::ids::{ChainId, OperatorUid, SubtaskId, SubtaskIndex, TaskManager
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::SplitPosition;
 use weir_types::store::StoreAddress;
+use weir_types::update::Handover;
 use weir_types::{Error, Result};
+
+use crate::runtime::source_reader::SourceMarks;
 
 /// The location of the other end of a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +70,10 @@ pub struct SubtaskPlan {
     pub replaces_all: bool,
     /// Whether the attempt has a marker file in the directories that it writes to.
     pub markers: bool,
+    /// The rows to emit first, if an update has changed the graph since the snapshot.
+    pub handover: Option<Arc<Handover>>,
+    /// The positions that the sources of this deployment share with their shadows.
+    pub source_marks: SourceMarks,
     /// The permitted roots against which snapshot directories are checked.
     pub roots: Arc<[String]>,
 }
@@ -96,6 +103,8 @@ struct Planner<'a> {
     this: &'a TaskManagerId,
     graph: Arc<JobGraph>,
     restore: Option<Arc<Restore>>,
+    handover: Option<Arc<Handover>>,
+    source_marks: SourceMarks,
     chains: Vec<Chain>,
     placements: BTreeMap<(ChainId, SubtaskIndex), &'a Placement>,
 }
@@ -129,6 +138,8 @@ impl<'a> Planner<'a> {
             this,
             graph: Arc::new(deployment.graph.clone()),
             restore: deployment.restore.clone().map(Arc::new),
+            handover: deployment.handover.clone().map(Arc::from),
+            source_marks: SourceMarks::default(),
             chains,
             placements,
         })
@@ -155,6 +166,8 @@ impl<'a> Planner<'a> {
             key_range: KeyRange::of_subtask(index, chain.parallelism)?,
             splits: mine.map(|split| split.position.clone()).collect(),
             restore: self.restore.clone(),
+            handover: self.handover.clone(),
+            source_marks: self.source_marks.clone(),
             inputs: self.endpoints(chain, index, |edge| edge.to)?,
             outputs: self.endpoints(chain, index, |edge| edge.from)?,
             store_address: self.deployment.store_address.clone(),

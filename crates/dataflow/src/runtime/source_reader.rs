@@ -16,6 +16,8 @@
 //! Splits can be added at run time ([`SourceReader::add`]). A new split holds back the watermark unless it is still
 //! empty. While more splits can be added, a reader that has finished all of its splits becomes idle instead of ending.
 
+mod following;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -35,6 +37,8 @@ use crate::runtime::metrics::SubtaskMetrics;
 use crate::runtime::split_metrics::SplitMetrics;
 use crate::runtime::subtask::Work;
 use crate::source::{Source, SourceEvent};
+pub(crate) use following::Pairing;
+pub use following::SourceMarks;
 
 /// The settings for turning a source's rows into the rows of its table.
 pub struct ReaderRules {
@@ -100,6 +104,7 @@ pub struct SourceReader {
     ended: bool,
     rows_read: u64,
     total_load: Duration,
+    pairing: Pairing,
 }
 
 /// A batch from one split, with the offset that follows it.
@@ -118,6 +123,8 @@ pub enum ReaderEvent {
     Event(SourceEvent),
     /// Rows are buffered, and the source has nothing more at the moment.
     Pause,
+    /// The source that this one follows has published its positions.
+    Mark,
 }
 
 impl SourceReader {
@@ -141,6 +148,7 @@ impl SourceReader {
             ended: false,
             rows_read: 0,
             total_load: Duration::ZERO,
+            pairing: Pairing::default(),
         }
     }
 
@@ -185,8 +193,10 @@ impl SourceReader {
     /// Returns the position of every split. The reader must not be [partway through a batch](SourceReader::is_between).
     pub fn positions(&self) -> Vec<SplitPosition> {
         let position = |(index, split): (usize, &Split)| match self.source.resume_point(index) {
-            Some((offset, context)) => SplitPosition { offset, context, ..split.position.clone() },
-            None => split.position.clone(),
+            Some((offset, context)) if self.pairing.is_reading(index) => {
+                SplitPosition { offset, context, ..split.position.clone() }
+            }
+            _ => split.position.clone(),
         };
         self.splits.iter().enumerate().map(position).chain(self.held.iter().cloned()).collect()
     }
@@ -231,6 +241,9 @@ impl SourceReader {
         if self.read.is_some() {
             return Ok(ReaderEvent::Rest);
         }
+        if self.pairing.awaits_mark() {
+            return Ok(if self.waiting.is_empty() { self.pairing.next_mark().await } else { ReaderEvent::Pause });
+        }
         if self.is_exhausted {
             return if self.waiting.is_empty() { std::future::pending().await } else { Ok(ReaderEvent::Pause) };
         }
@@ -245,7 +258,13 @@ impl SourceReader {
     /// # Errors
     /// If a row cannot be computed, or the source refers to a split that it was not given.
     pub fn on_found(&mut self, found: ReaderEvent, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
+        if let ReaderEvent::Event(event) = &found
+            && self.on_round_event(event, work)
+        {
+            return Ok(());
+        }
         match found {
+            ReaderEvent::Mark => self.begin_round(work)?,
             ReaderEvent::Pause => self.flush(work),
             ReaderEvent::Event(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms }) => {
                 self.rows_read += rows.num_rows() as u64;
@@ -390,7 +409,9 @@ impl SourceReader {
             self.watermark = Watermark::MAX;
             self.watermark_due = true;
             self.flush(work);
-            work.push_back(Work::Drained);
+            if !self.pairing.is_shadow {
+                work.push_back(Work::Drained);
+            }
         }
     }
 
@@ -441,6 +462,11 @@ impl SourceReader {
             split.idle |= split.idle_at(timeout).is_some_and(|at| now >= at);
         }
         self.advance_event_time(work);
+    }
+
+    /// Starts the idle timeouts anew, after a time in which the source was not read.
+    pub(crate) fn restart_idle_timeouts(&mut self, now: Instant) {
+        self.splits.iter_mut().for_each(|split| split.active_at = now);
     }
 
     /// Excludes `waited`, the time for which the reader was blocked, from the splits' idle timeouts.

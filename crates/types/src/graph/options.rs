@@ -112,6 +112,11 @@ impl JobOptions {
         self.other.insert(UNALIGNED_AFTER_MS.to_owned(), ms.to_string());
     }
 
+    /// Disables unaligned checkpoints.
+    pub fn set_aligned(&mut self) {
+        self.other.remove(UNALIGNED_AFTER_MS);
+    }
+
     /// Returns whether the job is planned for several subtasks per operator. That is always so with unaligned
     /// checkpoints, because in-flight rows need the same plan at every parallelism.
     pub fn has_parallel_plan(&self) -> bool {

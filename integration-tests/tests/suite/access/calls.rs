@@ -58,6 +58,8 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "TriggerSnapshot" => (Operator, message!(client::TriggerSnapshotRequest, job: job)),
         "StopJob" => (Operator, message!(client::StopJobRequest, job: job)),
         "RescaleJob" => (Operator, message!(client::RescaleJobRequest, job: job, parallelism: 2u32)),
+        "UpdateJob" => (Developer, message!(client::UpdateJobRequest, job: job)),
+        "DescribeUpdate" | "CancelUpdate" => (Developer, message!(client::JobRequest, job: job)),
         "CancelJob" => (Operator, message!(client::JobRequest, job: job)),
         "CancelSnapshot" | "VerifySnapshot" => (Operator, message!(client::SnapshotRequest, snapshot: snapshot)),
         "AnnotateSnapshot" => (Operator, message!(client::AnnotateSnapshotRequest, snapshot: snapshot, pinned: true)),

@@ -18,4 +18,5 @@ mod quotas;
 mod restore;
 mod savepoints;
 mod transcripts;
+mod update_command;
 mod verification;

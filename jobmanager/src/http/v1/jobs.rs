@@ -9,7 +9,7 @@ use utoipa::{IntoParams, ToSchema};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
 use weir_views::diagnosis::JobDiagnosis;
-use weir_views::jobs::{Job, JobDetail, Rescaling, SubmittedJob};
+use weir_views::jobs::{Job, JobDetail, JobUpdate, Rescaling, SubmittedJob};
 use weir_views::snapshots::Snapshot;
 
 use super::{NameScope, comma_separated};
@@ -27,6 +27,15 @@ pub(super) fn register(routes: &mut Routes) {
     routes.add(Method::POST, "/jobs/{job}/cancel", "CancelJob", "Stop a job without a savepoint", cancel_job);
     routes.add(Method::POST, "/jobs/{job}/stop", "StopJob", "Take a savepoint and stop the job", stop_job);
     routes.add(Method::POST, "/jobs/{job}/rescale", "RescaleJob", "Change a job's parallelism", rescale_job);
+    routes.add(Method::POST, "/jobs/{job}/update", "UpdateJob", "Replace a running job's script", update_job);
+    routes.add(Method::GET, "/jobs/{job}/update", "DescribeUpdate", "Show a job's latest update", get_update);
+    routes.add(
+        Method::DELETE,
+        "/jobs/{job}/update",
+        "CancelUpdate",
+        "Cancel an update before its switch",
+        cancel_update,
+    );
 }
 
 list_parameters! {
@@ -214,4 +223,41 @@ async fn rescale_job(call: ApiCall, scope: NameScope, body: RescaleRequest) -> R
         parallelism: body.parallelism,
     };
     Ok(Json(Rescaling::from(&rpc!(call.rescale_job(request))?)))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct UpdateRequest {
+    /// The whole new script.
+    sql: String,
+    /// Job options that override the script's `SET` statements.
+    #[serde(default)]
+    options: BTreeMap<String, String>,
+    /// Return the plan and change nothing.
+    #[serde(default)]
+    plan_only: bool,
+}
+
+async fn update_job(call: ApiCall, scope: NameScope, body: UpdateRequest) -> Result<Json<JobUpdate>> {
+    let UpdateRequest { sql, options, plan_only } = body;
+    let request = pb::UpdateJobRequest {
+        request_id: call.request_id(),
+        job: call.path("job"),
+        namespace: scope.namespace,
+        sql,
+        options,
+        plan_only,
+        owner: String::new(),
+    };
+    Ok(Json(JobUpdate::from(&rpc!(call.update_job(request))?)))
+}
+
+async fn get_update(call: ApiCall, scope: NameScope, _: Empty) -> Result<Json<JobUpdate>> {
+    let request = pb::JobRequest { job: call.path("job"), namespace: scope.namespace, ..Default::default() };
+    Ok(Json(JobUpdate::from(&rpc!(call.describe_update(request))?)))
+}
+
+async fn cancel_update(call: ApiCall, scope: NameScope, _: Empty) -> Result<Json<JobUpdate>> {
+    let request = pb::JobRequest { job: call.path("job"), namespace: scope.namespace, ..Default::default() };
+    Ok(Json(JobUpdate::from(&rpc!(call.cancel_update(request))?)))
 }

@@ -256,6 +256,15 @@ impl GroupAggregate {
         self.rows.as_ref().is_none_or(|rows| *rows.get(slot) > 0)
     }
 
+    /// Emits the current result of every group as an insert.
+    pub(crate) fn emit_all(&mut self, out: &mut dyn Collector) -> Result<()> {
+        let slots: Vec<u32> = self.table.keys.held().collect();
+        self.touched.begin(self.table.keys.slots());
+        self.touched.add(&slots, |_| false);
+        self.table.renew_lists(&self.plan, &self.touched.slots)?;
+        self.emit(None, out)
+    }
+
     /// Emits the changes of the touched groups. `before` has their previous results, or is `None` if there are none or
     /// they are not needed.
     fn emit(&self, before: Option<&[ArrayRef]>, out: &mut dyn Collector) -> Result<()> {

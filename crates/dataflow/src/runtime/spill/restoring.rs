@@ -56,7 +56,7 @@ impl StoredState {
     }
 
     /// Returns the number of rows that must be read.
-    pub(super) fn rows(&self) -> u64 {
+    pub(crate) fn rows(&self) -> u64 {
         let blocks = self.parts.iter().flat_map(|part| &part.files).flat_map(|file| &file.blocks);
         blocks.filter(|block| block.hashes.overlaps(self.range)).fold(0, |rows, block| rows.saturating_add(block.rows))
     }

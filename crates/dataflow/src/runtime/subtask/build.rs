@@ -37,6 +37,7 @@ use crate::operators::watermark::WatermarkGenerator;
 use crate::runtime::chain::{Link, Node, OperatorChain, Stage, named};
 use crate::runtime::channel::ChannelSender;
 use crate::runtime::exchange::{BatchLimits, Outputs};
+use crate::runtime::handover;
 use crate::runtime::in_flight::InputEdges;
 use crate::runtime::input_gate::InputGate;
 use crate::runtime::late::Borders;
@@ -44,7 +45,7 @@ use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
 use crate::runtime::migration::StateConverter;
 use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
-use crate::runtime::source_reader::{ReaderRules, SourceReader};
+use crate::runtime::source_reader::{Pairing, ReaderRules, SourceReader};
 use crate::runtime::spill::{Make, Spilling, StoredState};
 use crate::sink::SinkContext;
 use crate::source::SourceContext;
@@ -96,6 +97,8 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         }
     };
     let chain = OperatorChain::new(root, builder.outputs);
+    let initial_rows = handover::initial_rows(&plan)?;
+    let is_held = matches!(input, Input::Source(_)) && handover::must_hold_sources(&plan);
     let incremental = plan.graph.options.checkpoints_incremental;
     let snapshots =
         Snapshots::new(plan.id.clone(), files, grants, events, incremental).with_copies(copies).within(plan.roots);
@@ -112,6 +115,8 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         triggers: std::collections::VecDeque::new(),
         phase: Phase::Reading,
         rows_in: 0,
+        initial_rows,
+        is_held,
         deferred_watermark: DeferredWatermark::default(),
     })
 }
@@ -400,14 +405,16 @@ impl<'a> Builder<'a> {
     fn reader(&self, operator: &Operator, spec: &SourceSpec, limits: BatchLimits) -> Result<SourceReader> {
         let plan = self.plan;
         let sizer = BatchSizer::new(self.debloat, limits.rows, plan.outputs.len());
-        let source = self.factory.source(SourceContext {
+        let mut context = SourceContext {
             spec: spec.clone(),
             splits: plan.splits.clone(),
             batch_size: sizer.size().clone(),
             io: self.io.clone(),
             store_address: plan.store_address.clone(),
             name: format!("{}-{}-{}", plan.id.job, uid(operator)?, plan.id.index),
-        })?;
+        };
+        let pairing = Pairing::new(plan, &uid(operator)?, &mut context);
+        let source = self.factory.source(context)?;
         let calc = spec.calc.as_ref().map(|calc| Calc::from_spec(calc, &spec.scan_schema, &operator.schema));
         let watermark = spec
             .watermark
@@ -421,7 +428,7 @@ impl<'a> Builder<'a> {
             limits,
             sizer,
         };
-        Ok(SourceReader::new(source, plan.splits.clone(), rules, Instant::now()))
+        Ok(SourceReader::new(source, plan.splits.clone(), rules, Instant::now()).paired(pairing))
     }
 }
 

@@ -47,6 +47,7 @@ use crate::runtime::chain::OperatorChain;
 use crate::runtime::channel::{ChannelReceiver, ChannelSender};
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::grants::SnapshotGrants;
+use crate::runtime::handover::{InitialRows, Injection};
 use crate::runtime::in_flight::InputEdges;
 use crate::runtime::input_gate::AlignedBarrier;
 use crate::runtime::memory::MemoryBudget;
@@ -154,6 +155,10 @@ pub struct Subtask {
     phase: Phase,
     rows_in: u64,
     deferred_watermark: DeferredWatermark,
+    /// The rows that precede all input and barriers, until they have been emitted.
+    initial_rows: Option<InitialRows>,
+    /// Whether a source waits for a snapshot, which shows that all sinks have written their corrections.
+    is_held: bool,
 }
 
 /// The input of a chain.
@@ -184,6 +189,8 @@ pub enum Work {
     Watermark(Watermark),
     /// Fire the due processing-time timers.
     Clock,
+    /// Deliver rows of a handover.
+    Inject(Injection),
     /// Mark the outputs as idle.
     Idle,
     /// Take a snapshot.
@@ -208,6 +215,13 @@ enum Phase {
 }
 
 impl Subtask {
+    /// Provides the connectors with which a shadow source of an update opens its table again.
+    pub fn set_connectors(&mut self, connectors: Arc<dyn ConnectorFactory>) {
+        if let Input::Source(reader) = &mut self.input {
+            reader.set_connectors(connectors);
+        }
+    }
+
     /// Returns the id of the subtask.
     pub fn id(&self) -> &SubtaskId {
         &self.id

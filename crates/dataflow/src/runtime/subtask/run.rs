@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::TryStreamExt;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 use weir_types::ids::BarrierId;
-use weir_types::snapshot::{Barrier, StopMode};
+use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
 use weir_types::{Code, Error, Result};
 
 use super::snapshot::{micros, with_in_flight, with_splits};
@@ -21,6 +22,7 @@ use super::{Control, Input, Outcome, Phase, Subtask, SubtaskEvent, Work};
 use crate::clock::Clock;
 use crate::element::{Batch, Watermark};
 use crate::operator::Progress;
+use crate::runtime::handover::Injection;
 use crate::runtime::input_gate::{AlignedBarrier, GateEvent};
 use crate::runtime::source_reader::ReaderEvent;
 
@@ -36,6 +38,8 @@ enum Wake {
     Room,
     Gate(GateEvent),
     Reader(ReaderEvent),
+    /// The next initial rows, or `None` after the last ones.
+    Initial(Option<Injection>),
     Timer,
 }
 
@@ -68,9 +72,7 @@ impl Subtask {
     }
 
     async fn run_loop(mut self) -> Result<Outcome> {
-        if let Input::Source(reader) = &mut self.input {
-            reader.start(&mut self.work);
-        }
+        self.start_source();
         info!(subtask = %self.id, "subtask running");
         let mut room = false;
         let mut stepped_at = Instant::now();
@@ -103,6 +105,11 @@ impl Subtask {
                     room = true;
                     self.count_wait(stepped_at, scheduled_at);
                 }
+                Wake::Initial(Some(rows)) => self.work.push_back(Work::Inject(rows)),
+                Wake::Initial(None) => {
+                    self.initial_rows = None;
+                    self.start_source();
+                }
                 Wake::Gate(event) => self.on_gate(event),
                 Wake::Reader(found) => {
                     if let Input::Source(reader) = &mut self.input {
@@ -121,10 +128,25 @@ impl Subtask {
         }
     }
 
+    /// Returns whether a handover keeps the subtask from reading its input.
+    fn awaits_handover(&self) -> bool {
+        self.initial_rows.is_some() || self.is_held
+    }
+
+    fn start_source(&mut self) {
+        if !self.awaits_handover()
+            && matches!(self.phase, Phase::Reading)
+            && let Input::Source(reader) = &mut self.input
+        {
+            reader.restart_idle_timeouts(Instant::now());
+            reader.start(&mut self.work);
+        }
+    }
+
     /// Waits for the next event. Reads input only if there is downstream capacity and no queued work.
     async fn wake(&mut self, room: bool) -> Result<Wake> {
         let deadline = self.deadline(room);
-        let listening = room && self.work.is_empty() && self.is_reading();
+        let listening = room && self.work.is_empty() && (self.initial_rows.is_some() || self.is_reading());
         if let Input::Source(reader) = &mut self.input
             && self.work.is_empty()
         {
@@ -140,10 +162,14 @@ impl Subtask {
         // A pause must not stop work that has begun, because a barrier may be waiting behind it.
         let has_work = !self.work.is_empty() || matches!(&self.input, Input::Source(reader) if reader.is_between());
         let (input, blocked_gate) = match &mut self.input {
+            _ if self.initial_rows.is_some() => (None, None),
             Input::Gate(gate) if !listening => (None, Some(gate)),
             input => (Some(input), None),
         };
         let input = async {
+            if let Some(rows) = &mut self.initial_rows {
+                return rows.try_next().await.map(Wake::Initial);
+            }
             match input {
                 Some(Input::Gate(gate)) => gate.next().await.map(Wake::Gate),
                 Some(Input::Source(reader)) => reader.next().await.map(Wake::Reader),
@@ -179,14 +205,16 @@ impl Subtask {
     fn is_reading(&self) -> bool {
         match &self.input {
             Input::Gate(_) => true,
-            Input::Source(reader) => matches!(self.phase, Phase::Reading) && !reader.is_ended(),
+            Input::Source(reader) => matches!(self.phase, Phase::Reading) && !reader.is_ended() && !self.is_held,
         }
     }
 
     fn deadline(&mut self, room: bool) -> Option<Instant> {
         let outputs = self.chain.outputs().deadline();
         let idle = match &self.input {
-            Input::Source(reader) if room && matches!(self.phase, Phase::Reading) => reader.deadline(),
+            Input::Source(reader) if room && matches!(self.phase, Phase::Reading) && !self.awaits_handover() => {
+                reader.deadline()
+            }
             _ => None,
         };
         let clock = if room { self.chain.timer_ms() } else { None };
@@ -200,7 +228,8 @@ impl Subtask {
     fn on_timer(&mut self, room: bool) -> Result<()> {
         let now = Instant::now();
         self.chain.outputs().flush_due(now)?;
-        if let Input::Source(reader) = &mut self.input
+        if !self.awaits_handover()
+            && let Input::Source(reader) = &mut self.input
             && room
             && matches!(self.phase, Phase::Reading)
         {
@@ -237,6 +266,11 @@ impl Subtask {
         match work {
             Work::Rows { input, batch, passed } => self.process(input, batch, passed, now)?,
             Work::Join(batches, passed) => self.process(0, Batch::concat(&batches)?, passed, now)?,
+            Work::Inject(rows) => {
+                if self.chain.inject(&rows, now)? == Progress::More {
+                    self.work.push_front(Work::More);
+                }
+            }
             Work::More => {
                 if self.chain.resume(now)? == Progress::More {
                     self.work.push_front(Work::More);
@@ -311,14 +345,14 @@ impl Subtask {
 
     /// Queues the next triggered barrier of a source, after all rows read so far, or a barrier that overtakes rows.
     fn admit_barriers(&mut self) {
-        if !self.work.is_empty() {
+        if !self.work.is_empty() || self.initial_rows.is_some() {
             return;
         }
         let reader = match &mut self.input {
             Input::Source(reader) => reader,
             Input::Gate(gate) => return self.work.extend(gate.take_barrier().map(Work::Barrier)),
         };
-        if reader.is_between() {
+        if reader.is_between() || self.triggers.front().is_some_and(|barrier| reader.delays(barrier)) {
             return;
         }
         let Some(barrier) = self.triggers.pop_front() else { return };
@@ -338,7 +372,7 @@ impl Subtask {
                 return;
             }
         }
-        self.work.push_back(Work::Barrier(AlignedBarrier::at_source(barrier)));
+        reader.queue_barrier(barrier, &mut self.work);
     }
 
     fn on_control(&mut self, control: Option<Control>) -> Result<Turn> {
@@ -370,12 +404,18 @@ impl Subtask {
             Some(Control::Finish) => {
                 if matches!(&self.input, Input::Source(reader) if reader.is_ended())
                     && !matches!(self.phase, Phase::Ending)
+                    && !self.is_paused()
                 {
                     self.end_source();
                 }
             }
         }
         Ok(Turn::On)
+    }
+
+    /// Returns whether an update has paused the source. It then waits for its cancellation or for another barrier.
+    fn is_paused(&self) -> bool {
+        matches!(&self.phase, Phase::Stopping(stop) if stop.kind == SnapshotKind::Checkpoint)
     }
 
     /// Ends a source subtask after its queued work.
@@ -397,10 +437,13 @@ impl Subtask {
             }
         } else {
             self.chain.committed(barrier)?;
+            if std::mem::take(&mut self.is_held) {
+                self.start_source();
+            }
         }
         self.outlive_stop(barrier)?;
         match (&self.phase, failure) {
-            (Phase::Stopping(stop), None) if stop.id == barrier => self.end_source(),
+            (Phase::Stopping(stop), None) if stop.id == barrier && !self.is_paused() => self.end_source(),
             (Phase::Stopping(stop), Some(failure)) if stop.id == barrier => return self.stop_failed(&failure),
             _ => {}
         }

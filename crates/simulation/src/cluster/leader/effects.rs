@@ -443,6 +443,7 @@ pub(super) fn step_of(effect: &Effect) -> Option<&'static str> {
             Command::Grant { .. } => "charge",
             Command::Reserve(_) => "reserve",
             Command::Rescale { .. } => "rescale",
+            Command::BeginUpdate(_) | Command::ChangeUpdate { .. } => "update",
             Command::StartAttempt(_) => "start attempt",
             Command::Swept { .. } => "swept",
             _ => return None,

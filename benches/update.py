@@ -1,0 +1,102 @@
+#!/usr/bin/env python3
+"""Measures `weir update` for an added aggregate call: the pauses in output, and the CPU time against a fresh run.
+
+For example: benches/update.py target/release 10000000 4
+"""
+
+import argparse
+import json
+import os
+import subprocess
+import time
+from collections import defaultdict
+from typing import Any
+
+from files import Cluster, cluster
+
+TASKMANAGER = ("tm-1",)
+POLL_SECONDS = 0.05
+NEW_CALLS = {"n": "COUNT(*)", "total": "SUM(v)"}
+
+
+def ask(running: Cluster, *arguments: str, script: str = "") -> dict[str, Any]:
+    """Runs a command and returns its JSON output."""
+    done = subprocess.run([*running.command, "--json", *arguments], input=script, text=True, stdout=subprocess.PIPE, check=True)
+    return dict(json.loads(done.stdout))
+
+
+def events(options: str = "") -> str:
+    return f"CREATE TABLE events (k BIGINT, v BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'bench/in'{options});"
+
+
+def generator(keys: int, rows: int, rate: int) -> str:
+    return f"""{events()}
+        CREATE TABLE numbers (n BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '{rate}',
+          'fields.n.kind' = 'sequence', 'fields.n.start' = '1', 'fields.n.end' = '{rows}');
+        INSERT INTO events SELECT MOD(n, {keys}), n FROM numbers;"""
+
+
+def aggregation(calls: dict[str, str], stream: str, options: str = "") -> str:
+    columns = ", ".join(f"{name} BIGINT" for name in calls)
+    return f"""{events(options)}
+        CREATE TABLE totals (k BIGINT, {columns}, PRIMARY KEY (k) NOT ENFORCED)
+          WITH ('connector' = 'stream-store', 'stream' = '{stream}', 'changelog.mode' = 'upsert');
+        INSERT INTO totals SELECT k, {", ".join(calls.values())} FROM events GROUP BY k;"""
+
+
+def follow(running: Cluster, job: str) -> None:
+    """Prints the duration, CPU time and longest pause of each step. A pause counts for the step in which it ends."""
+    steps: dict[str, list[float]] = defaultdict(lambda: [0.0, 0.0, 0.0])
+    end = -1
+    polled_at = written_at = time.monotonic()
+    cpu = running.cpu_seconds(TASKMANAGER)
+    while True:
+        time.sleep(POLL_SECONDS)
+        new_end = ask(running, "stream", "describe", "bench/out")["partitions"][0]["end"]
+        now = time.monotonic()
+        update = ask(running, "update", job, "--status")
+        if update["failure"]:
+            raise SystemExit(update["failure"])
+        step = steps[update["state"].replace("COMPLETED", "SWITCHING")]
+        used = running.cpu_seconds(TASKMANAGER) - cpu
+        cpu += used
+        step[0] += now - polled_at
+        step[1] += used
+        polled_at = now
+        if new_end > end:
+            step[2] = max(step[2], now - written_at)
+            end = new_end
+            written_at = now
+            if update["state"] == "COMPLETED":
+                break
+    for state, (seconds, used, pause) in steps.items():
+        print(f"{state}: {seconds:.2f} s, {used:.2f} CPU s, longest pause in output {pause:.2f} s")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("programs", help="the directory of Weir's programs")
+    parser.add_argument("keys", type=int)
+    parser.add_argument("rows_per_key", type=int)
+    arguments = parser.parse_args()
+    rows = arguments.keys * arguments.rows_per_key
+    for name in ("WEIR_JOBMANAGER", "WEIR_STORE"):
+        os.environ.pop(name, None)
+    with cluster(arguments.programs, "--slots", "2") as running:
+        running.run(generator(arguments.keys, rows, 10**9))
+        fresh = running.run(aggregation(NEW_CALLS, "bench/fresh", ", 'scan.bounded.mode' = 'latest'"))
+        running.weir("stream", "delete", "bench/fresh")
+        job = ask(running, "run", "-d", "-", script=aggregation({"n": "COUNT(*)"}, "bench/out"))["id"]
+        while ask(running, "job", "show", job)["rows_in"] < rows:
+            time.sleep(0.5)
+        running.weir("checkpoint", job)
+        # A trickle of input makes every pause visible in the output.
+        ask(running, "run", "-d", "-", script=generator(arguments.keys, 10**9, 200))
+        before = running.cpu_seconds(TASKMANAGER)
+        ask(running, "update", job, "-", "-d", script=aggregation(NEW_CALLS, "bench/out"))
+        follow(running, job)
+        print(f"whole update: {running.cpu_seconds(TASKMANAGER) - before:.2f} CPU s; fresh run: {fresh:.2f} CPU s")
+
+
+if __name__ == "__main__":
+    main()

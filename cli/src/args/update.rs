@@ -1,0 +1,36 @@
+//! The arguments of `weir update`.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueHint};
+
+use crate::identity::NamespaceArgs;
+
+#[derive(Debug, Args)]
+pub(crate) struct UpdateArgs {
+    /// Job name, id, or id prefix of at least 8 digits
+    pub job: String,
+    /// File with the whole new script, or `-` for standard input
+    #[arg(value_hint = ValueHint::FilePath, required_unless_present_any = ["status", "cancel"])]
+    pub script: Option<PathBuf>,
+    /// Show what would be kept, migrated and rebuilt, and change nothing
+    #[arg(long)]
+    pub plan: bool,
+    /// Return as soon as the update has started
+    #[arg(short, long)]
+    pub detached: bool,
+    /// Set a job option, overriding SET in the script; may be repeated
+    #[arg(short = 'D', long = "set", value_name = "KEY=VALUE")]
+    pub set: Vec<String>,
+    /// Show the job's latest update
+    #[arg(long, conflicts_with_all = ["script", "plan", "cancel"])]
+    pub status: bool,
+    /// Cancel an update that has not switched yet
+    #[arg(long, conflicts_with_all = ["script", "plan"])]
+    pub cancel: bool,
+    /// Idempotency key: repeating the command with the same key updates the job only once
+    #[arg(long, value_name = "ID")]
+    pub request_id: Option<String>,
+    #[command(flatten)]
+    pub namespace: NamespaceArgs,
+}

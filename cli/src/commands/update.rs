@@ -1,0 +1,115 @@
+//! `weir update`: replaces the script of a running job and follows the progress.
+
+use std::time::Duration;
+
+use weir_proto::pb::client::v1 as pb;
+use weir_types::{Code, Error, Result};
+use weir_views::jobs::JobUpdate;
+
+use crate::args::Global;
+use crate::args::update::UpdateArgs;
+use crate::artifacts::Uploader;
+use crate::commands::run::{add_working_directory, read_script, settings};
+use crate::connect::{self, JobManager, Once};
+use crate::identity::Identity;
+use crate::output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(crate) async fn run(global: &Global, args: UpdateArgs) -> Result<()> {
+    let namespace = Identity::load(global)?.namespace(&args.namespace)?;
+    let Some(script) = &args.script else {
+        let request = pb::JobRequest { job: args.job, namespace, ..pb::JobRequest::default() };
+        if args.cancel {
+            let cancel = |mut jobmanager: JobManager, request| async move { jobmanager.cancel_update(request).await };
+            return print_state(global, &connect::ask(global, request, cancel).await?);
+        }
+        let update = connect::ask(global, request, describe).await?;
+        print_steps(global, &update)?;
+        return print_state(global, &update);
+    };
+    let mut options = settings(&args.set)?;
+    add_working_directory(global, &mut options);
+    let once = Once::new(args.request_id);
+    let mut sql = read_script(script)?;
+    Uploader { global, owner: "", namespace: namespace.as_deref().unwrap_or_default() }
+        .upload_all(&mut sql, &mut options)
+        .await?;
+    let request = pb::UpdateJobRequest {
+        request_id: once.id.clone(),
+        job: args.job,
+        namespace,
+        sql,
+        options,
+        plan_only: args.plan,
+        owner: String::new(),
+    };
+    let start = |mut jobmanager: JobManager, request| async move { jobmanager.update_job(request).await };
+    let mut update = connect::ask_once(global, &once, request, start).await?;
+    print_steps(global, &update)?;
+    if !args.plan && !args.detached {
+        update = follow(global, update).await?;
+    }
+    print_state(global, &update)
+}
+
+async fn describe(
+    mut jobmanager: JobManager,
+    request: pb::JobRequest,
+) -> Result<tonic::Response<pb::JobUpdate>, tonic::Status> {
+    jobmanager.describe_update(request).await
+}
+
+/// Waits until an update has completed.
+async fn follow(global: &Global, started: pb::JobUpdate) -> Result<pb::JobUpdate> {
+    let request = pb::JobRequest { job: started.job_id.clone(), ..pb::JobRequest::default() };
+    let name = format!("update {} of job {}", started.number, started.job_id);
+    let mut line = output::Progress::new();
+    let result = loop {
+        let update = connect::ask_again(global, request.clone(), describe).await?;
+        if update.number != started.number {
+            break Err(Error::new(
+                Code::FailedPrecondition,
+                format!("{name} has ended, and another update has started"),
+            ));
+        }
+        if let Some(error) = update.failure.clone().map(Error::from) {
+            break Err(Error { message: format!("{name} has failed: {}", error.message), ..error });
+        }
+        match update.state.as_str() {
+            "COMPLETED" => break Ok(pb::JobUpdate { warnings: started.warnings, ..update }),
+            "CANCELLED" => break Err(Error::new(Code::Cancelled, format!("{name} was cancelled"))),
+            _ => line.show(&state_text(&update)),
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    };
+    line.clear();
+    result
+}
+
+fn print_steps(global: &Global, update: &pb::JobUpdate) -> Result<()> {
+    if global.json {
+        return Ok(());
+    }
+    output::warn(&update.warnings);
+    let rows = update.steps.iter().map(|step| vec![step.operator.clone(), step.action.clone(), step.detail.clone()]);
+    output::print(&output::table(&["operator", "action", "detail"], &[], rows))
+}
+
+fn state_text(update: &pb::JobUpdate) -> String {
+    let mut text = format!("Update {} of job {}: {}", update.number, update.job_id, update.state);
+    if update.records_total > 0 {
+        text += &format!(", {} of {} records", output::count(update.records_read), output::count(update.records_total));
+    }
+    text
+}
+
+fn print_state(global: &Global, update: &pb::JobUpdate) -> Result<()> {
+    if global.json {
+        return output::print_view(&JobUpdate::from(update));
+    }
+    let mut text = state_text(update) + "\n";
+    text.extend(update.failure.clone().map(|failure| format!("Failure: {}\n", Error::from(failure))));
+    text.extend(update.savepoint.as_ref().map(|savepoint| format!("Savepoint of the old version: {savepoint}\n")));
+    output::print(&text)
+}

@@ -1,0 +1,276 @@
+//! Drives updates: requests their snapshots, proposes their transitions, and restarts a job whose graph has changed.
+//!
+//! Every step follows from the replicated state, so a new leader continues an update by taking another checkpoint.
+//!
+//! Invariant: before the switch, only this module requests snapshots of the job, because any barrier resumes paused sources.
+
+use weir_types::control::SubtaskStatus;
+use weir_types::deployment::SubtaskState;
+use weir_types::ids::{Attempt, JobId, RequestId, SnapshotId};
+use weir_types::snapshot::SnapshotKind;
+use weir_types::time::Millis;
+use weir_types::{Code, Error, Result};
+
+use super::event::{Effect, Then};
+use super::turn::Turn;
+use super::{Awaited, Core};
+use crate::checkpoint::{Contents, Trigger};
+use crate::metadata::{Command, JobRecord, UpdateChange, UpdateState};
+use crate::scheduler::{self, JobPlan};
+use crate::update::{has_equal_event_times, is_caught_up};
+
+/// The first pause between two checkpoints of a rebuild. It doubles up to the checkpoint interval.
+const PAUSE_MS_MIN: u64 = 100;
+/// The longest pause between two checkpoints of a rebuild.
+const PAUSE_MS_MAX: u64 = 10_000;
+/// A checkpoint that takes less time than this leaves little work for the one that pauses the sources.
+const QUICK_MS: u64 = 500;
+/// The number of slower checkpoints after which the sources are paused anyway.
+const SLOW_CHECKPOINTS_MAX: u32 = 3;
+/// The number of consecutive failed snapshots that fail an update.
+const FAILURES_MAX: u32 = 8;
+
+/// The next step of an update.
+#[derive(Clone, Debug, Default)]
+enum NextStep {
+    /// Take a snapshot while the job runs.
+    #[default]
+    Probe,
+    /// Take a checkpoint that pauses the sources.
+    Pause,
+    /// Propose a transition.
+    Propose(UpdateChange),
+}
+
+/// The leader's own state of an update.
+#[derive(Debug)]
+pub(super) struct UpdateDriver {
+    /// The job as of the last transition that the leader has acted on.
+    known: Box<JobRecord>,
+    next: NextStep,
+    /// The time before which no snapshot is requested.
+    not_before: Option<Millis>,
+    is_proposing: bool,
+    pause_ms: u64,
+    slow_checkpoints: u32,
+    failures: u32,
+    has_equal_event_times: bool,
+    /// Whether the versions were not aligned when the sources last paused.
+    has_missed_switch: bool,
+}
+
+impl UpdateDriver {
+    fn new(record: &JobRecord) -> Self {
+        Self {
+            known: Box::new(record.clone()),
+            next: NextStep::Probe,
+            not_before: None,
+            is_proposing: false,
+            pause_ms: PAUSE_MS_MIN,
+            slow_checkpoints: 0,
+            failures: 0,
+            has_equal_event_times: false,
+            has_missed_switch: false,
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Millis> {
+        self.not_before
+    }
+
+    fn back_off(&mut self, now: Millis) {
+        let longest = self.known.graph.options.checkpoint_interval_ms.unwrap_or(PAUSE_MS_MAX);
+        self.not_before = Some(now.plus(self.pause_ms));
+        self.pause_ms = (self.pause_ms * 2).min(longest).clamp(PAUSE_MS_MIN, PAUSE_MS_MAX);
+    }
+}
+
+fn graph_changes(record: &JobRecord) -> u32 {
+    record.update.as_ref().map_or(0, |update| update.graph_changes)
+}
+
+impl Core {
+    /// Starts to drive a job's update, if one is in progress.
+    pub(super) fn enter_update(&mut self, turn: &mut Turn<'_>, job: &JobId) {
+        let is_active = |record: &&JobRecord| record.update.as_ref().is_some_and(|update| update.plan.is_some());
+        if let Some(record) = turn.job(job).filter(is_active)
+            && !self.updates.contains_key(job)
+        {
+            self.updates.insert(job.clone(), UpdateDriver::new(record));
+            self.configure_snapshots(turn, record);
+        }
+    }
+
+    /// Applies a job's checkpoint options. Periodic checkpoints are off until an update has switched.
+    pub(super) fn configure_snapshots(&mut self, turn: &Turn<'_>, record: &JobRecord) {
+        let mut config = self.snapshots_config(record);
+        if record.awaits_switch() {
+            config.interval_ms = None;
+            config.failures_tolerated = None;
+        }
+        if let Some(live) = self.jobs.get_mut(&record.id) {
+            live.coordinator.reconfigure(turn.now.clock, config);
+        }
+    }
+
+    /// Acts on the transitions in the replicated state. It precedes every event, so that no attempt mixes two graphs.
+    pub(super) fn follow_updates(&mut self, turn: &mut Turn<'_>) {
+        let stage = |record: &JobRecord| record.update.as_ref().map(|update| (update.number, update.state));
+        let changed = self.updates.iter().filter(|(job, driver)| turn.job(job).and_then(stage) != stage(&driver.known));
+        for job in changed.map(|(job, _)| job.clone()).collect::<Vec<_>>() {
+            let Some((driver, record)) = self.updates.remove(&job).zip(turn.job(&job)) else { continue };
+            tracing::info!(%job, state = record.update_state().map(UpdateState::as_str), "the update has changed its state");
+            match record.update_state() {
+                Some(UpdateState::Rebuilding) => turn.reach("update.rebuilding"),
+                Some(UpdateState::Switching) => turn.reach("update.switched"),
+                _ => {}
+            }
+            self.configure_snapshots(turn, record);
+            if graph_changes(record) != graph_changes(&driver.known) {
+                let plan = JobPlan::new(job.clone(), &record.graph, record.parallelism_wanted, None);
+                self.schedule(turn, scheduler::Event::Replanned(plan));
+                release_removed_tables(turn, *driver.known, record);
+            }
+            self.enter_update(turn, &job);
+            turn.touch(&job);
+        }
+    }
+
+    /// Takes the next step of every update that is not waiting.
+    pub(super) fn drive_updates(&mut self, turn: &mut Turn<'_>) {
+        for job in self.updates.keys().cloned().collect::<Vec<_>>() {
+            self.drive_update(turn, &job);
+        }
+    }
+
+    fn drive_update(&mut self, turn: &mut Turn<'_>, job: &JobId) {
+        let Some((driver, record)) = self.updates.get_mut(job).zip(turn.job(job)) else { return };
+        let Some(update) = &record.update else { return };
+        driver.not_before.take_if(|at| *at <= turn.now.clock);
+        let is_failing = matches!(driver.next, NextStep::Propose(UpdateChange::Fail(_)));
+        let is_free =
+            self.jobs.get(job).is_some_and(|live| live.coordinator.runs() && live.coordinator.in_flight().is_none());
+        let is_ready = is_free && driver.not_before.is_none() && record.output.pending.is_none();
+        if driver.is_proposing || !(is_ready || is_failing) {
+            return;
+        }
+        let (kind, trigger) = match std::mem::take(&mut driver.next) {
+            NextStep::Propose(change) => {
+                driver.is_proposing = true;
+                let command = Command::ChangeUpdate { job: job.clone(), number: update.number, change };
+                return turn.commit(command, Then::UpdateChanged(job.clone()));
+            }
+            _ if update.savepoint.is_none() => (SnapshotKind::Savepoint, Trigger::Update),
+            NextStep::Probe => (SnapshotKind::Checkpoint, Trigger::Update),
+            NextStep::Pause => (SnapshotKind::Checkpoint, Trigger::UpdatePause),
+        };
+        let Ok(id) = RequestId::new(format!("update-{}", self.names.next())) else { return };
+        self.awaited.insert(id.clone(), Awaited::Update(job.clone(), update.number));
+        self.request(turn, job, id, kind, trigger);
+    }
+
+    pub(super) fn on_update_changed(&mut self, job: &JobId) {
+        if let Some(driver) = self.updates.get_mut(job) {
+            driver.is_proposing = false;
+        }
+    }
+
+    /// Compares the event times in a snapshot that is about to complete. The catalogue does not store them.
+    pub(super) fn note_event_times(&mut self, job: &JobId, contents: &Contents) {
+        if let Some(driver) = self.updates.get_mut(job) {
+            let plan = driver.known.update.as_ref().and_then(|update| update.plan.as_ref());
+            driver.has_equal_event_times =
+                plan.is_some_and(|plan| has_equal_event_times(&plan.recipe, &contents.operators));
+        }
+    }
+
+    /// Chooses the next step of an update from the outcome of its snapshot.
+    pub(super) fn on_update_snapshot(
+        &mut self,
+        turn: &mut Turn<'_>,
+        job: &JobId,
+        number: u32,
+        result: Result<SnapshotId>,
+    ) {
+        let update = turn.job(job).and_then(|record| record.update.as_ref()).filter(|update| update.number == number);
+        let Some((driver, update)) = self.updates.get_mut(job).zip(update) else { return };
+        if matches!(driver.next, NextStep::Propose(_)) {
+            return;
+        }
+        let entry = match result {
+            Ok(snapshot) => turn.entry(&snapshot),
+            Err(error) => {
+                driver.failures += 1;
+                if driver.known.awaits_switch()
+                    && (error.code == Code::QuotaExceeded || driver.failures >= FAILURES_MAX)
+                {
+                    driver.next = NextStep::Propose(UpdateChange::Fail(error));
+                }
+                return driver.back_off(turn.now.clock);
+            }
+        };
+        let Some((entry, plan)) = entry.zip(update.plan.as_ref()) else { return };
+        driver.failures = 0;
+        let is_saving = update.state == UpdateState::Saving;
+        let is_aligned = is_saving || is_caught_up(&plan.recipe, &entry.sources);
+        if entry.kind == SnapshotKind::Savepoint {
+            driver.next = NextStep::Propose(UpdateChange::Saved(entry.id.clone()));
+        } else if entry.trigger == Trigger::UpdatePause {
+            // Otherwise the next checkpoint follows at once and resumes the sources.
+            driver.has_missed_switch = !(is_aligned && (is_saving || driver.has_equal_event_times));
+            if !driver.has_missed_switch {
+                turn.reach(if is_saving && plan.combined.is_some() { "update.saved" } else { "update.paused" });
+                driver.next = NextStep::Propose(UpdateChange::Advance(entry.id.clone()));
+            }
+        } else if std::mem::take(&mut driver.has_missed_switch) || !is_aligned {
+            driver.slow_checkpoints = 0;
+            driver.back_off(turn.now.clock);
+        } else {
+            driver.slow_checkpoints += 1;
+            let is_quick = entry.ended_at.is_some_and(|at| at.since(entry.triggered_at) < QUICK_MS);
+            if is_quick || driver.slow_checkpoints >= SLOW_CHECKPOINTS_MAX {
+                driver.next = NextStep::Pause;
+            }
+        }
+    }
+
+    /// Fails a rebuild instead of its job, unless the error is transient. Returns whether it has done so.
+    ///
+    /// The shadows share the old version's memory, so they can cause the failure of any subtask. An error of the old
+    /// version itself occurs again after the restart.
+    pub(super) fn fail_rebuild(&mut self, turn: &mut Turn<'_>, job: &JobId, attempt: Attempt, error: &Error) -> bool {
+        let Some(driver) = self.updates.get_mut(job) else { return false };
+        let is_transient = error.code.is_retryable() || matches!(error.code, Code::Cancelled | Code::Fenced);
+        if is_transient
+            || driver.known.update_state() != Some(UpdateState::Rebuilding)
+            || self.scheduler.attempt(job) != Some(attempt)
+        {
+            return false;
+        }
+        driver.next = NextStep::Propose(UpdateChange::Fail(error.clone().without_record_data()));
+        self.schedule(turn, scheduler::Event::Resumed(job.clone(), attempt, error.clone()));
+        true
+    }
+
+    /// Hides the failure of a subtask from the scheduler if it fails a rebuild.
+    pub(super) fn blame_rebuild(&mut self, turn: &mut Turn<'_>, status: &mut SubtaskStatus) {
+        if let SubtaskState::Failed(error) = &status.state
+            && self.fail_rebuild(turn, &status.subtask.job, status.subtask.attempt, error)
+        {
+            status.state = SubtaskState::Cancelled;
+        }
+    }
+}
+
+/// Releases the reader groups and markers of the tables that a job's new graph does not have.
+fn release_removed_tables(turn: &mut Turn<'_>, mut removed: JobRecord, current: &JobRecord) {
+    removed.sources.retain(|old| current.sources.iter().all(|source| source.uid != old.uid));
+    removed.graph.operators.retain(|old| current.graph.operators.iter().all(|operator| operator.uid != old.uid));
+    removed.attempt = current.attempt;
+    if !removed.committed_sinks().is_empty() {
+        turn.act(Effect::ForgetOutput { record: Box::new(removed.clone()), is_abandoned: false });
+    }
+    if !removed.sources.is_empty() {
+        turn.act(Effect::DeleteGroups(Box::new(removed)));
+    }
+}

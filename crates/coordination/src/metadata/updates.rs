@@ -1,0 +1,322 @@
+//! The replicated state of updates, which replace the query of a running job.
+//!
+//! ```text
+//! SAVING ──▶ REBUILDING ──▶ SWITCHING ──▶ COMPLETED      REBUILDING is skipped if no state must be rebuilt
+//!    └───────────┴──▶ FAILED or CANCELLED                the old version runs on
+//! ```
+//!
+//! Invariants:
+//!
+//! - A job has one graph at a time, and only one version has sinks in it.
+//! - An update advances only at the job's newest barrier, which has paused the sources and whose output is committed.
+//! - The entry that changes the graph also ends the attempt, so that no leader adopts subtasks of another graph.
+
+use std::sync::Arc;
+
+use weir_types::graph::JobGraph;
+use weir_types::ids::{BarrierId, JobId, RequestId, SnapshotId, StoreId};
+use weir_types::job::{JobChange, JobState};
+use weir_types::output::CommittedSink;
+use weir_types::update::UpdateRecipe;
+use weir_types::{Code, Error, Result};
+
+use super::{Applied, JobRecord, Reply, SourceRecord, State, next_state, no_job};
+use crate::checkpoint::Trigger;
+
+/// The progress of an update.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum UpdateState {
+    /// The savepoint of the old version is being taken.
+    #[default]
+    Saving,
+    /// The job runs the combined graph.
+    Rebuilding,
+    /// The job runs the new graph, but has no snapshot of it yet.
+    Switching,
+    /// The new version has completed a snapshot.
+    Completed,
+    /// An error has ended the update.
+    Failed,
+    /// A user has ended the update.
+    Cancelled,
+}
+
+impl UpdateState {
+    /// Returns the name that users see and that the log stores.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Saving => "SAVING",
+            Self::Rebuilding => "REBUILDING",
+            Self::Switching => "SWITCHING",
+            Self::Completed => "COMPLETED",
+            Self::Failed => "FAILED",
+            Self::Cancelled => "CANCELLED",
+        }
+    }
+
+    /// Returns the state with this name.
+    pub fn parse(name: &str) -> Option<Self> {
+        let all = [Self::Saving, Self::Rebuilding, Self::Switching, Self::Completed, Self::Failed, Self::Cancelled];
+        all.into_iter().find(|state| state.as_str() == name)
+    }
+}
+
+/// A graph with its sources.
+#[derive(Clone, Debug, PartialEq)]
+pub struct JobVersion {
+    /// The graph.
+    pub graph: JobGraph,
+    /// The sources, at the positions where they start without a snapshot.
+    pub sources: Vec<SourceRecord>,
+}
+
+/// Everything that is needed to carry out an update.
+#[derive(Clone, Debug, PartialEq)]
+pub struct UpdatePlan {
+    /// The new script, with its secrets masked.
+    pub sql: String,
+    /// The new plan as `EXPLAIN` shows it.
+    pub explain: String,
+    /// The store that holds the streams of either version.
+    pub store: Option<StoreId>,
+    /// The version that runs before the update.
+    pub old: JobVersion,
+    /// The graph that runs during the rebuild, if one is needed.
+    pub combined: Option<JobVersion>,
+    /// The version that runs after the switch.
+    pub new: JobVersion,
+    /// The remaining decisions.
+    pub recipe: UpdateRecipe,
+}
+
+/// The effect of an update on one operator, for display.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UpdateStep {
+    /// The operator's name.
+    pub operator: String,
+    /// One word, such as `kept` or `rebuilt`.
+    pub action: String,
+    /// The reason, and the data that is read.
+    pub detail: String,
+}
+
+/// The latest update of a job.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct JobUpdate {
+    /// Counts the job's updates from 1.
+    pub number: u32,
+    /// The progress.
+    pub state: UpdateState,
+    /// The savepoint of the old version.
+    pub savepoint: Option<SnapshotId>,
+    /// The reason why the update has failed.
+    pub failure: Option<Error>,
+    /// The effects on the operators.
+    pub steps: Vec<UpdateStep>,
+    /// The plan, until the update has ended.
+    pub plan: Option<Arc<UpdatePlan>>,
+    /// The number of times that any update has restarted the job with a graph.
+    pub graph_changes: u32,
+    /// The barrier at which this update last advanced.
+    pub handover_barrier: BarrierId,
+    /// The first barrier whose snapshot was taken by the last version that has completed an update, or 0 if there is none.
+    pub version_barrier: BarrierId,
+}
+
+/// A planned update.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NewUpdate {
+    /// The request id that the client chose.
+    pub request: RequestId,
+    /// The job.
+    pub job: JobId,
+    /// The update's number, which rejects a plan that another update has outdated.
+    pub number: u32,
+    /// The plan.
+    pub plan: Arc<UpdatePlan>,
+    /// The effects on the operators.
+    pub steps: Vec<UpdateStep>,
+}
+
+/// A transition of an update that has not switched yet.
+#[derive(Clone, Debug, PartialEq)]
+pub enum UpdateChange {
+    /// The savepoint of the old version is complete.
+    Saved(SnapshotId),
+    /// The job restarts from this checkpoint with its next graph.
+    Advance(SnapshotId),
+    /// The old version runs on because of an error.
+    Fail(Error),
+    /// The old version runs on at a user's request.
+    Cancel,
+}
+
+impl JobRecord {
+    /// Returns the state of the job's latest update.
+    pub fn update_state(&self) -> Option<UpdateState> {
+        self.update.as_ref().map(|update| update.state)
+    }
+
+    /// Returns whether an update is in progress and has not switched yet.
+    pub fn awaits_switch(&self) -> bool {
+        matches!(self.update_state(), Some(UpdateState::Saving | UpdateState::Rebuilding))
+    }
+
+    /// Rejects an operation that must wait for the switch of an update.
+    pub(crate) fn check_not_updating(&self) -> Result<()> {
+        if self.awaits_switch() { Err(self.updating()) } else { Ok(()) }
+    }
+
+    fn updating(&self) -> Error {
+        Error::new(Code::FailedPrecondition, format!("job {} is being updated", self.id))
+            .with_hint("Wait for the update, or end it with `weir update JOB --cancel`.")
+    }
+
+    /// Returns the number of the job's next update.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` if the job cannot be updated now.
+    pub fn next_update(&self) -> Result<u32> {
+        if self.update.as_ref().is_some_and(|update| update.plan.is_some()) {
+            return Err(self.updating());
+        }
+        let runs =
+            matches!(self.state, JobState::Created | JobState::Starting | JobState::Running | JobState::Restarting);
+        if !runs || self.output.ending.is_some() {
+            return Err(Error::new(
+                Code::FailedPrecondition,
+                format!("job {} is {} and cannot be updated", self.id, self.state),
+            )
+            .with_hint("Resume a job that has ended with `weir run -s`, and update it then."));
+        }
+        Ok(self.update.as_ref().map_or(1, |update| update.number.saturating_add(1)))
+    }
+
+    /// Returns the first barrier whose snapshot the job's current graph can start from.
+    pub(super) fn first_usable_barrier(&self) -> BarrierId {
+        match &self.update {
+            None => BarrierId(0),
+            Some(update) if matches!(update.state, UpdateState::Rebuilding | UpdateState::Switching) => {
+                update.handover_barrier
+            }
+            Some(update) => update.version_barrier,
+        }
+    }
+
+    /// Completes an update that has switched, when the job has taken a snapshot or has finished.
+    pub(super) fn complete_update(&mut self) {
+        if let Some(update) = self.update.as_mut().filter(|update| update.state == UpdateState::Switching) {
+            update.state = UpdateState::Completed;
+            update.version_barrier = update.handover_barrier.next();
+            update.plan = None;
+        }
+    }
+
+    /// Ends the update of a job that has ended.
+    pub(super) fn end_update(&mut self) {
+        if self.state == JobState::Finished {
+            self.complete_update();
+        }
+        if let Some(update) = self.update.as_mut().filter(|update| update.plan.is_some()) {
+            let message = format!("job {} became {} during its update", self.id, self.state);
+            update.failure =
+                Some(Error::new(Code::FailedPrecondition, message).with_hint("`weir job show` has the details."));
+            update.state = UpdateState::Failed;
+            update.plan = None;
+        }
+    }
+
+    fn restart_with(&mut self, version: &JobVersion, update: &mut JobUpdate) {
+        let parallelism = self.graph.options.parallelism;
+        self.graph = version.graph.clone();
+        self.sources.clone_from(&version.sources);
+        self.set_parallelism(parallelism);
+        self.state = next_state(self, JobChange::Restart).unwrap_or(self.state);
+        update.graph_changes += 1;
+    }
+
+    fn advance_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate) {
+        update.handover_barrier = self.last_barrier;
+        if update.state == UpdateState::Saving
+            && let Some(combined) = &plan.combined
+        {
+            update.state = UpdateState::Rebuilding;
+            return self.restart_with(combined, update);
+        }
+        let old_sinks = self.committed_sinks();
+        let is_new = |sink: &CommittedSink| old_sinks.iter().all(|old| old.uid != sink.uid);
+        if CommittedSink::of(&plan.new.graph).iter().any(is_new) {
+            // All output so far is confirmed, and earlier attempts have left no markers in the new destinations.
+            self.output.committed = None;
+            self.output.markers_since = None;
+        }
+        self.sql.clone_from(&plan.sql);
+        self.plan.clone_from(&plan.explain);
+        update.state = UpdateState::Switching;
+        self.restart_with(&plan.new, update);
+    }
+
+    fn abandon_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, failure: Option<Error>) {
+        // Once the savepoint exists, the sources may be paused, so the job restarts even if its graph is unchanged.
+        if update.savepoint.is_some() {
+            self.restart_with(&plan.old, update);
+        }
+        update.state = if failure.is_some() { UpdateState::Failed } else { UpdateState::Cancelled };
+        update.failure = failure;
+        update.plan = None;
+    }
+}
+
+impl State {
+    pub(super) fn begin_update(&mut self, new: NewUpdate) -> Reply {
+        let NewUpdate { request: _, job, number, plan, steps } = new;
+        self.check_update_quota(self.job(&job)?, &plan.new.graph)?;
+        for artifact in plan.new.graph.artifacts() {
+            self.check_artifact(&self.job(&job)?.namespace, &artifact.hash)?;
+        }
+        let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
+        if record.next_update()? != number || record.sources != plan.old.sources {
+            return Err(Error::new(
+                Code::FailedPrecondition,
+                format!("job {job} changed while its update was being planned"),
+            )
+            .with_hint("Try again."));
+        }
+        record.store.clone_from(&plan.store);
+        let JobUpdate { graph_changes, version_barrier, .. } = record.update.take().unwrap_or_default();
+        record.update =
+            Some(JobUpdate { number, steps, plan: Some(plan), graph_changes, version_barrier, ..JobUpdate::default() });
+        Ok(Applied { job: Some(job), ..Applied::default() })
+    }
+
+    pub(super) fn change_update(&mut self, job: JobId, number: u32, change: UpdateChange) -> Reply {
+        let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
+        let current = record.update.clone().filter(|update| update.number == number && record.awaits_switch());
+        let Some((plan, mut update)) = current.and_then(|update| Some((update.plan.clone()?, update))) else {
+            return Err(Error::new(
+                Code::FailedPrecondition,
+                format!("update {number} of job {job} has already switched or ended"),
+            )
+            .with_hint("To return to the old query, update the job with the old script."));
+        };
+        match change {
+            UpdateChange::Saved(savepoint) => update.savepoint = Some(savepoint),
+            UpdateChange::Advance(checkpoint) => {
+                let is_paused = self.snapshots.get(&checkpoint).is_some_and(|entry| {
+                    entry.trigger == Trigger::UpdatePause
+                        && entry.is_complete_and_whole()
+                        && entry.attempt == record.attempt
+                        && entry.barrier == record.last_barrier
+                });
+                if !is_paused || record.state != JobState::Running || record.output.pending.is_some() {
+                    return Err(Error::fenced(format!("job {job} is no longer paused at checkpoint {checkpoint}")));
+                }
+                record.advance_update(&plan, &mut update);
+            }
+            UpdateChange::Fail(error) => record.abandon_update(&plan, &mut update, Some(error)),
+            UpdateChange::Cancel => record.abandon_update(&plan, &mut update, None),
+        }
+        record.update = Some(update);
+        Ok(Applied { job: Some(job), ..Applied::default() })
+    }
+}

@@ -1,0 +1,115 @@
+//! Interprets the snapshots of a job that is being updated: how far the rebuild is, and how the next graph starts from one.
+
+use std::collections::BTreeMap;
+
+use weir_types::Result;
+use weir_types::deployment::Restore;
+use weir_types::graph::OperatorSpec;
+use weir_types::ids::OperatorUid;
+use weir_types::snapshot::{OperatorSnapshot, SourcePositions, SplitPosition};
+use weir_types::update::{Handover, ShadowRole, UpdateRecipe, previous_uid};
+
+use super::operators::uid;
+use crate::metadata::{JobRecord, State, UpdatePlan, UpdateState};
+use crate::restore::{Prepared, lay_out};
+
+fn splits<'a>(sources: &'a [SourcePositions], uid: &str) -> BTreeMap<&'a str, &'a SplitPosition> {
+    let splits = sources.iter().filter(|source| source.uid == uid).flat_map(|source| &source.splits);
+    splits.map(|split| (split.split.as_str(), split)).collect()
+}
+
+/// Returns whether every shadow source has read exactly the input of the old version, or has reached its goal.
+pub(crate) fn is_caught_up(recipe: &UpdateRecipe, sources: &[SourcePositions]) -> bool {
+    sources.iter().all(|source| {
+        let Some((_, original)) = ShadowRole::parse(&source.uid) else { return true };
+        let own = splits(sources, &source.uid);
+        let follows = splits(sources, original)
+            .into_iter()
+            .all(|(name, old)| own.get(name).is_some_and(|own| own.offset == old.offset));
+        let mut goals = recipe.goals.iter().filter(|(uid, ..)| *uid == source.uid);
+        follows
+            && goals
+                .all(|(_, name, goal)| own.get(name.as_str()).is_some_and(|own| own.finished || own.offset >= *goal))
+    })
+}
+
+/// Returns whether both versions have closed the same windows. Idle splits can make them differ at equal positions.
+pub(crate) fn has_equal_event_times(recipe: &UpdateRecipe, parts: &[OperatorSnapshot]) -> bool {
+    let time =
+        |uids: &[OperatorUid]| parts.iter().filter(|part| uids.contains(&part.uid)).map(|part| part.watermark_ms).max();
+    recipe.event_times.iter().all(|[old, new]| time(old) == time(new))
+}
+
+/// Returns the number of records that a rebuild has replayed and the number that it must replay, as of the newest snapshot.
+pub fn progress(state: &State, job: &JobRecord) -> (u64, u64) {
+    let positions = state.recovery_point(&job.id).map(|entry| entry.sources.as_slice()).unwrap_or_default();
+    let mut read: u64 = 0;
+    let mut total: u64 = 0;
+    for source in &job.sources {
+        let Some((ShadowRole::Replay | ShadowRole::Past, original)) = ShadowRole::parse(&source.uid) else { continue };
+        let both = [splits(positions, &source.uid), splits(positions, original)];
+        for start in &source.splits {
+            let [own, old] = both
+                .each_ref()
+                .map(|splits| splits.get(start.split.as_str()).map_or(0, |at| at.offset.saturating_sub(start.offset)));
+            read = read.saturating_add(own);
+            total = total.saturating_add(old.max(own));
+        }
+    }
+    (read, total)
+}
+
+fn renamed(parts: &[OperatorSnapshot], from: &str, to: &str) -> Vec<OperatorSnapshot> {
+    parts
+        .iter()
+        .filter(|part| part.uid == from)
+        .map(|part| OperatorSnapshot { uid: to.to_owned(), ..part.clone() })
+        .collect()
+}
+
+/// Prepares an attempt that starts from the checkpoint at which an update changed the job's graph.
+pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: Restore) -> Result<Prepared> {
+    let parts = restore.operators.clone();
+    restore.migrations = job.graph.options.state_migrations.clone();
+    let mut handover = Handover { previous: plan.old.graph.clone(), seeded_edges: Vec::new(), corrections: Vec::new() };
+    if job.update_state() == Some(UpdateState::Rebuilding) {
+        handover.seeded_edges.clone_from(&plan.recipe.seeded_edges);
+        for source in &plan.old.sources {
+            restore.operators.extend(renamed(&parts, &source.uid, &ShadowRole::Next.uid(&source.uid)));
+        }
+    } else {
+        handover.corrections.clone_from(&plan.recipe.corrections);
+        if let Some(combined) = &plan.combined {
+            handover.previous = combined.graph.clone();
+            restore.operators = promote_shadows(job, &parts);
+        }
+    }
+    let mut prepared = lay_out(job, Some(restore), true)?;
+    if let Some(restore) = &mut prepared.restore {
+        let paths = || handover.corrections.iter().flat_map(|correction| correction.old.iter().chain(&correction.new));
+        for origin in &handover.previous.operators {
+            if paths().any(|path| path.is_previous && path.origin == origin.id) {
+                restore.operators.extend(renamed(&parts, uid(origin), &previous_uid(uid(origin))));
+            }
+        }
+    }
+    prepared.handover = Some(Box::new(handover));
+    Ok(prepared)
+}
+
+/// Gives each operator of the new graph the state of its shadow. A source without a shadow keeps its old positions.
+fn promote_shadows(job: &JobRecord, parts: &[OperatorSnapshot]) -> Vec<OperatorSnapshot> {
+    let mut promoted = Vec::new();
+    for operator in &job.graph.operators {
+        let own = uid(operator);
+        let candidates = match operator.spec {
+            OperatorSpec::Source(_) => vec![ShadowRole::Replay.uid(own), ShadowRole::Next.uid(own), own.to_owned()],
+            OperatorSpec::Sink(_) => Vec::new(),
+            _ => vec![ShadowRole::Next.uid(own)],
+        };
+        promoted.extend(
+            candidates.iter().map(|from| renamed(parts, from, own)).find(|found| !found.is_empty()).unwrap_or_default(),
+        );
+    }
+    promoted
+}

@@ -1,0 +1,127 @@
+//! Plans an update from the comparison of the old and the new graph: which state is copied, which is rebuilt and from
+//! what, and which sinks must be corrected.
+//!
+//! Invariant: a plan yields the state that the new query would have had from the start, or the update is rejected.
+
+mod handover;
+mod operators;
+mod shadow;
+mod sinks;
+mod sources;
+mod steps;
+
+use std::collections::BTreeMap;
+
+use weir_types::graph::{JobGraph, OperatorSpec, ScalarExpr};
+use weir_types::ids::OperatorUid;
+use weir_types::migration::{PlanComparison, StateMigrations, StateVerdict};
+use weir_types::output::CommittedSink;
+use weir_types::update::{ShadowRole, UpdateRecipe};
+use weir_types::{Code, Error, Result};
+
+use crate::metadata::{JobRecord, JobVersion, SourceRecord, UpdateStep};
+use crate::restore::Extent;
+pub use handover::progress;
+pub(crate) use handover::{has_equal_event_times, is_caught_up, lay_out_handover};
+use shadow::Branch;
+pub use sources::{SourceHistory, source_histories};
+
+/// The facts from which an update is planned.
+#[derive(Debug)]
+pub struct UpdateInput<'a> {
+    /// The running job.
+    pub job: &'a JobRecord,
+    /// The update's number.
+    pub number: u32,
+    /// The graph of the new script.
+    pub graph: &'a JobGraph,
+    /// The sources that a new job with that graph would have.
+    pub sources: &'a [SourceRecord],
+    /// The comparison of both graphs.
+    pub comparison: &'a PlanComparison,
+    /// The input that each old source has read.
+    pub histories: BTreeMap<OperatorUid, SourceHistory>,
+    /// The available offsets of old and new sources, by split.
+    pub extents: BTreeMap<OperatorUid, BTreeMap<String, Extent>>,
+    /// Returns whether an expression can have another value when it is evaluated again.
+    pub is_volatile: fn(&ScalarExpr) -> bool,
+}
+
+/// The result of planning an update.
+#[derive(Debug)]
+pub struct UpdateDesign {
+    /// The graph that runs during the rebuild, if one is needed.
+    pub combined: Option<JobVersion>,
+    /// The version that runs after the switch.
+    pub new: JobVersion,
+    /// The remaining decisions.
+    pub recipe: UpdateRecipe,
+    /// The effects on the operators.
+    pub steps: Vec<UpdateStep>,
+}
+
+/// Plans an update.
+///
+/// # Errors
+/// `FAILED_PRECONDITION` if the results would not be exact. The error names the obstacle, the changes and the choices.
+pub fn plan(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
+    for graph in [&input.job.graph, input.graph] {
+        if graph.is_query() || CommittedSink::of(graph).iter().any(CommittedSink::overwrites) {
+            return Err(Error::new(
+                Code::FailedPrecondition,
+                "only jobs that consist of INSERT INTO statements can be updated",
+            ));
+        }
+    }
+    design(input).map_err(|error| {
+        error.with_detail(steps::changes(input)).with_hint(
+            "The job is unchanged. Undo this part of the edit; or run the script as a new job with new sinks; or accept results \
+             that differ, with `weir stop` and `weir run -s SAVEPOINT -n`.",
+        )
+    })
+}
+
+fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
+    let mut next = Branch::new(input.graph, ShadowRole::Next);
+    let mut past = Branch::new(&input.job.graph, ShadowRole::Past);
+    for operator in input.graph.operators.iter().filter(|operator| operators::is_stateful(operator)) {
+        let compared = input.comparison.operator(operators::uid(operator));
+        if compared.is_none_or(|compared| matches!(compared.state, StateVerdict::Rebuilt { .. })) {
+            next.rebuilt.insert(operator.id);
+        }
+    }
+    let mut recipe = UpdateRecipe::default();
+    let all_sinks = || input.graph.operators.iter().filter(|operator| matches!(operator.spec, OperatorSpec::Sink(_)));
+    for sink in all_sinks() {
+        recipe.corrections.extend(sinks::correction(input, sink, &mut next, &mut past)?);
+    }
+    let mut graph = input.graph.clone();
+    let mut combined = None;
+    if next.rebuilt.is_empty() && past.rebuilt.is_empty() {
+        graph.options.state_migrations = input.comparison.exact_migrations();
+    } else {
+        let mut both = input.job.graph.clone();
+        both.options.state_migrations = StateMigrations::default();
+        both.options.set_aligned();
+        next.append_to(&mut both, input, &mut recipe)?;
+        past.append_to(&mut both, input, &mut recipe)?;
+        for sink in all_sinks() {
+            match recipe.corrections.iter_mut().find(|correction| correction.sink == sink.id) {
+                Some(correction) => {
+                    next.locate_collectors(&mut correction.new);
+                    past.locate_collectors(&mut correction.old);
+                }
+                None => sinks::keep_consistent(input, sink, &mut recipe),
+            }
+            sinks::align_event_time(input, sink, &mut recipe)?;
+        }
+        combined = Some(sources::combine(input, both, &mut recipe)?);
+    }
+    let new = sources::carry_over(input, graph)?;
+    let steps = steps::describe(input, &next, combined.as_ref(), &recipe);
+    Ok(UpdateDesign { combined, new, recipe, steps })
+}
+
+fn obstacle(reason: String) -> Error {
+    Error::new(Code::FailedPrecondition, format!("the update cannot produce exact results: {reason}"))
+}

@@ -1,0 +1,105 @@
+//! The properties of operators that determine how their state can be rebuilt.
+
+use std::collections::BTreeSet;
+
+use weir_types::graph::{AggregateFunction, JobGraph, JoinKind, Operator, OperatorSpec, OverMode, ScalarExpr};
+use weir_types::ids::OperatorId;
+
+/// Returns an operator's uid, or an empty string if it has none.
+pub(super) fn uid(operator: &Operator) -> &str {
+    operator.uid.as_deref().unwrap_or_default()
+}
+
+pub(super) fn find<'g>(graph: &'g JobGraph, wanted: &str) -> Option<&'g Operator> {
+    graph.operators.iter().find(|operator| uid(operator) == wanted)
+}
+
+pub(super) fn is_stateful(operator: &Operator) -> bool {
+    use OperatorSpec::{GroupAggregate, Join, Over, Pattern, Rank, WindowAggregate};
+    matches!(operator.spec, WindowAggregate(_) | GroupAggregate(_) | Rank(_) | Over(_) | Pattern(_) | Join(_))
+}
+
+/// Returns whether the progress of time makes the operator emit or drop rows.
+pub(super) fn is_timed(operator: &Operator) -> bool {
+    match &operator.spec {
+        OperatorSpec::WindowAggregate(_) | OperatorSpec::Pattern(_) => true,
+        OperatorSpec::GroupAggregate(group) => group.window_end.is_some(),
+        OperatorSpec::Rank(rank) => rank.window_end.is_some(),
+        OperatorSpec::Over(over) => !matches!(over.mode, OverMode::Updates { .. }),
+        OperatorSpec::Join(join) => join.bounds.is_some(),
+        _ => false,
+    }
+}
+
+/// Returns whether the operator's state depends on the order of its input, so that current results cannot fill it.
+pub(super) fn needs_history(operator: &Operator) -> bool {
+    use AggregateFunction::{ArrayAgg, FirstValue, LastValue};
+    is_timed(operator)
+        || match &operator.spec {
+            OperatorSpec::GroupAggregate(group) => {
+                group.aggregates.iter().any(|call| matches!(call.function, FirstValue | LastValue | ArrayAgg))
+            }
+            OperatorSpec::Rank(rank) => rank.order.is_empty(),
+            _ => false,
+        }
+}
+
+pub(super) fn has_ttl(graph: &JobGraph, operator: &Operator) -> bool {
+    match &operator.spec {
+        OperatorSpec::Over(_) => graph.options.state_ttl_ms(uid(operator)).is_some(),
+        _ if is_timed(operator) || !is_stateful(operator) => false,
+        OperatorSpec::Join(_) => graph.options.join_ttls_ms(uid(operator)) != [None; 2],
+        _ => graph.options.state_ttl_ms(uid(operator)).is_some(),
+    }
+}
+
+/// Returns whether all current results of the operator can be computed from its state.
+pub(super) fn holds_results(graph: &JobGraph, operator: &Operator) -> bool {
+    if is_timed(operator) || has_ttl(graph, operator) || !operator.spec.user_functions().is_empty() {
+        return false;
+    }
+    match &operator.spec {
+        OperatorSpec::GroupAggregate(_) | OperatorSpec::Over(_) => true,
+        OperatorSpec::Rank(rank) => !rank.is_final(),
+        OperatorSpec::Join(join) => {
+            // A join does not store rows with a NULL key, nor the matched rows of an insert-only semi join.
+            let emits_null_keys = |input: usize| {
+                let emits_unmatched = join.kind.pads(input) || (join.kind == JoinKind::Anti && input == 0);
+                let schema = graph.input_schema(operator.id, input);
+                let mut keys = join.inputs[input].keys.iter().zip(&join.nulls_equal);
+                emits_unmatched
+                    && keys.any(|(key, equal)| !equal && schema.is_none_or(|schema| schema.field(*key).is_nullable()))
+            };
+            (join.kind != JoinKind::Semi || join.retracts()) && !emits_null_keys(0) && !emits_null_keys(1)
+        }
+        _ => false,
+    }
+}
+
+/// Returns the scalar expressions that the operator evaluates.
+pub(super) fn expressions(operator: &Operator) -> Vec<&ScalarExpr> {
+    match &operator.spec {
+        OperatorSpec::Calc(calc) => calc.predicate.iter().chain(&calc.projection).collect(),
+        OperatorSpec::Source(source) => {
+            source.calc.iter().flat_map(|calc| calc.predicate.iter().chain(&calc.projection)).collect()
+        }
+        OperatorSpec::Join(join) => join.condition.iter().collect(),
+        OperatorSpec::Unnest(unnest) => unnest.condition.iter().collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the operators upstream of `start`, without passing those for which `stops` is true.
+pub(super) fn upstream(graph: &JobGraph, start: OperatorId, stops: impl Fn(&Operator) -> bool) -> Vec<&Operator> {
+    let mut reached: BTreeSet<OperatorId> = graph.inputs(start).map(|edge| edge.from).collect();
+    let mut found = Vec::new();
+    for operator in graph.operators.iter().rev() {
+        if reached.contains(&operator.id) {
+            found.push(operator);
+            if !stops(operator) {
+                reached.extend(graph.inputs(operator.id).map(|edge| edge.from));
+            }
+        }
+    }
+    found
+}

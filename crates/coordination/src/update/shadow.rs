@@ -1,0 +1,238 @@
+//! Adds the shadow operators of a rebuild to the combined graph.
+//!
+//! A stateful shadow either starts with a copy of old state and needs only further changes, or starts empty and needs its
+//! whole input. A stateless operator or source that feeds both kinds is added twice.
+//!
+//! # Example
+//! A join of kept totals with the orders is new. The totals send their current results along a seeded edge.
+//! ```text
+//! orders (from the current positions) ──▶ totals (copied) ══seeded══▶ join (empty)
+//! orders (from the start) ──────────────────────────────────────────▶
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use weir_types::Result;
+use weir_types::function::FunctionId;
+use weir_types::graph::{AggregateFunction, Edge, Frame, JobGraph, Operator, OperatorSpec, OverMode, join_side};
+use weir_types::ids::OperatorId;
+use weir_types::update::{ResultPath, ShadowRole, UpdateRecipe};
+
+use super::operators::{expressions, has_ttl, holds_results, is_stateful, needs_history, uid, upstream};
+use super::{UpdateInput, obstacle};
+
+/// The part of its input that an operator needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Demand {
+    Changes,
+    Everything,
+}
+
+/// One version of the query, of which a part runs in the combined graph.
+#[derive(Debug)]
+pub(super) struct Branch {
+    /// The version's graph, in which collectors have replaced some sinks.
+    pub(super) graph: JobGraph,
+    /// The stateful operators that start empty.
+    pub(super) rebuilt: BTreeSet<OperatorId>,
+    /// The sinks that collectors have replaced.
+    pub(super) collectors: BTreeSet<OperatorId>,
+    role: ShadowRole,
+    /// The ids of the shadows in the combined graph.
+    shadows: BTreeMap<(OperatorId, Demand), OperatorId>,
+}
+
+impl Branch {
+    pub(super) fn new(graph: &JobGraph, role: ShadowRole) -> Self {
+        Self {
+            graph: graph.clone(),
+            rebuilt: BTreeSet::new(),
+            collectors: BTreeSet::new(),
+            role,
+            shadows: BTreeMap::new(),
+        }
+    }
+
+    /// Also rebuilds the operators that cannot fill a rebuilt one from state, and all that are downstream of a rebuilt one.
+    fn extend_rebuild(&mut self) {
+        loop {
+            let before = self.rebuilt.len();
+            for operator in self.graph.operators.iter().filter(|operator| is_stateful(operator)) {
+                let feeders = upstream(&self.graph, operator.id, is_stateful);
+                if feeders.iter().any(|feeder| self.rebuilt.contains(&feeder.id)) {
+                    self.rebuilt.insert(operator.id);
+                }
+                if !self.rebuilt.contains(&operator.id) {
+                    continue;
+                }
+                let is_ordered = needs_history(operator) && !self.collectors.contains(&operator.id);
+                let feeders = if is_ordered { upstream(&self.graph, operator.id, |_| false) } else { feeders };
+                for feeder in feeders.into_iter().filter(|feeder| is_stateful(feeder)) {
+                    if is_ordered || !holds_results(&self.graph, feeder) {
+                        self.rebuilt.insert(feeder.id);
+                    }
+                }
+            }
+            if self.rebuilt.len() == before {
+                return;
+            }
+        }
+    }
+
+    /// Returns the variant of an operator that serves a consumer with this demand.
+    fn variant(&self, id: OperatorId, demand: Demand) -> (OperatorId, Demand) {
+        match self.graph.operator(id).is_some_and(is_stateful) {
+            true if self.rebuilt.contains(&id) => (id, Demand::Everything),
+            true => (id, Demand::Changes),
+            false => (id, demand),
+        }
+    }
+
+    /// Returns the variants that must run. The new version needs all of its state, and the old one only its collectors.
+    fn variants(&self) -> BTreeSet<(OperatorId, Demand)> {
+        let is_needed = |operator: &&Operator| match self.role {
+            ShadowRole::Past => self.collectors.contains(&operator.id),
+            _ => is_stateful(operator),
+        };
+        let needed = self.graph.operators.iter().filter(is_needed);
+        let mut pending: Vec<_> = needed.map(|operator| self.variant(operator.id, Demand::Changes)).collect();
+        let mut variants = BTreeSet::new();
+        while let Some((id, demand)) = pending.pop() {
+            if variants.insert((id, demand)) {
+                pending.extend(self.graph.inputs(id).map(|edge| self.variant(edge.from, demand)));
+            }
+        }
+        variants
+    }
+
+    /// Appends the branch's shadows to the combined graph.
+    pub(super) fn append_to(
+        &mut self,
+        combined: &mut JobGraph,
+        input: &UpdateInput<'_>,
+        recipe: &mut UpdateRecipe,
+    ) -> Result<()> {
+        if self.role == ShadowRole::Past {
+            self.rebuilt = self
+                .graph
+                .operators
+                .iter()
+                .filter(|operator| is_stateful(operator))
+                .map(|operator| operator.id)
+                .collect();
+        } else {
+            self.extend_rebuild();
+        }
+        for (original, demand) in self.variants() {
+            let Some(operator) = self.graph.operator(original) else { continue };
+            self.check_repeatable(operator, demand, input)?;
+            let id = OperatorId(combined.operators.last().map_or(0, |last| last.id.0 + 1));
+            let replays = matches!(operator.spec, OperatorSpec::Source(_)) && demand == Demand::Everything;
+            let role = if replays && self.role == ShadowRole::Next { ShadowRole::Replay } else { self.role };
+            let mut shadow = Operator {
+                id,
+                uid: operator.uid.as_ref().map(|uid| role.uid(uid)),
+                name: format!("{} (update)", operator.name),
+                ..operator.clone()
+            };
+            if is_stateful(operator) {
+                self.copy_ttls(uid(operator), uid(&shadow), combined);
+                let migration =
+                    input.comparison.operator(uid(operator)).and_then(|compared| compared.migration.clone());
+                if demand == Demand::Changes
+                    && let Some(migration) = migration
+                {
+                    combined.options.state_migrations.insert(uid(&shadow).to_owned(), migration);
+                }
+            }
+            self.copy_functions(&mut shadow.spec, combined)?;
+            combined.operators.push(shadow);
+            for edge in self.graph.inputs(original) {
+                let feeder = self.variant(edge.from, demand);
+                if feeder.1 != demand {
+                    recipe.seeded_edges.push(combined.edges.len() as u32);
+                }
+                combined.edges.extend(self.shadows.get(&feeder).map(|from| Edge {
+                    from: *from,
+                    to: id,
+                    ..edge.clone()
+                }));
+            }
+            self.shadows.insert((original, demand), id);
+        }
+        Ok(())
+    }
+
+    /// Registers the user-defined functions of a shadow under ids that the old version does not use.
+    fn copy_functions(&self, spec: &mut OperatorSpec, combined: &mut JobGraph) -> Result<()> {
+        let functions = &mut combined.options.functions;
+        let mut copy = |id: &mut FunctionId| -> Result<()> {
+            let function = self.graph.function(*id)?.clone();
+            *id = (0..u32::MAX)
+                .map(FunctionId)
+                .find(|id| functions.get(id).is_none_or(|known| *known == function))
+                .unwrap_or(*id);
+            functions.insert(*id, function);
+            Ok(())
+        };
+        match spec {
+            OperatorSpec::Call(spec) => spec.calls.iter_mut().try_for_each(|call| copy(&mut call.function)),
+            OperatorSpec::GroupAggregate(spec) => {
+                spec.aggregates.iter_mut().try_for_each(|call| match &mut call.function {
+                    AggregateFunction::User(id) => copy(id),
+                    _ => Ok(()),
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn copy_ttls(&self, original: &str, shadow: &str, combined: &mut JobGraph) {
+        let keys = |uid: &str| [uid.to_owned(), join_side(uid, 0), join_side(uid, 1)];
+        for (from, to) in keys(original).into_iter().zip(keys(shadow)) {
+            combined.options.state_ttls.insert(to, self.graph.options.state_ttl_ms(&from).unwrap_or(0));
+        }
+    }
+
+    /// Rejects an operator whose results depend on when it runs.
+    fn check_repeatable(&self, operator: &Operator, demand: Demand, input: &UpdateInput<'_>) -> Result<()> {
+        let name = &operator.name;
+        let uses_clock = match &operator.spec {
+            OperatorSpec::WindowAggregate(window) => window.time_column.is_none(),
+            OperatorSpec::Pattern(pattern) => pattern.time.is_none() && pattern.within_ms.is_some(),
+            OperatorSpec::Over(over) => {
+                matches!((&over.mode, &over.frame), (OverMode::ProcessingTime, Frame::Range { preceding: Some(_) }))
+            }
+            _ => false,
+        };
+        if uses_clock {
+            return Err(obstacle(format!("{name} depends on processing time")));
+        }
+        if demand == Demand::Changes {
+            return Ok(());
+        }
+        if has_ttl(&self.graph, operator) {
+            return Err(obstacle(format!("the state of {name} has a TTL, and past expiries cannot be repeated")));
+        }
+        if matches!(operator.spec, OperatorSpec::LookupJoin(_)) {
+            return Err(obstacle(format!("{name} would need the past contents of its table")));
+        }
+        for id in operator.spec.user_functions() {
+            let function = self.graph.function(id)?;
+            if !function.signature.is_deterministic {
+                return Err(obstacle(format!("function {} is not deterministic", function.definition.name)));
+            }
+        }
+        match expressions(operator).into_iter().find(|expr| (input.is_volatile)(expr)) {
+            Some(expr) => Err(obstacle(format!("{} would have other values for past rows", expr.text))),
+            None => Ok(()),
+        }
+    }
+
+    /// Makes the paths that start at a collector refer to its shadow.
+    pub(super) fn locate_collectors(&self, paths: &mut [ResultPath]) {
+        for path in paths.iter_mut().filter(|path| self.collectors.contains(&path.origin)) {
+            path.origin = self.shadows.get(&(path.origin, Demand::Everything)).copied().unwrap_or(path.origin);
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Determines the splits and reader groups of the shadow sources and of the new version, and checks that past input exists.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
+use weir_types::ids::{GroupName, OperatorUid};
+use weir_types::snapshot::SplitPosition;
+use weir_types::update::{ShadowRole, UpdateRecipe};
+use weir_types::{Error, Result};
+
+use super::operators::{find, uid};
+use super::{UpdateInput, obstacle};
+use crate::checkpoint::short;
+use crate::metadata::{JobRecord, JobVersion, SourceRecord, State};
+
+/// The connectors that return the same rows to a second reader, and that can stop at the position of the first.
+const REPLAYABLE: [&str; 6] = ["stream-store", "kafka", "upsert-kafka", "filesystem", "nexmark", "single-row"];
+
+/// The input that a source has read.
+#[derive(Clone, Debug, Default)]
+pub struct SourceHistory {
+    /// The start offsets by split, before any restore, or `None` if the job that started there is unknown.
+    starts: Option<BTreeMap<String, u64>>,
+    /// The offsets in the job's newest snapshot, by split.
+    offsets: BTreeMap<String, u64>,
+}
+
+/// Returns the history of each source of a job.
+pub fn source_histories(state: &State, job: &JobRecord) -> BTreeMap<OperatorUid, SourceHistory> {
+    let ancestors = std::iter::successors(Some(job), |job| state.jobs.get(&job.restore.as_ref()?.taken.as_ref()?.job));
+    let first = ancestors.take(state.jobs.len()).find(|job| job.restore.is_none());
+    let offsets = |splits: &[SplitPosition]| splits.iter().map(|split| (split.split.clone(), split.offset)).collect();
+    let history = |source: &SourceRecord| {
+        let start = first.and_then(|first| first.sources.iter().find(|other| other.uid == source.uid));
+        let newest =
+            state.recovery_point(&job.id).and_then(|entry| entry.sources.iter().find(|other| other.uid == source.uid));
+        let history = SourceHistory {
+            starts: start.map(|start| offsets(&start.splits)),
+            offsets: offsets(newest.map_or(&source.splits, |newest| &newest.splits)),
+        };
+        (source.uid.clone(), history)
+    };
+    job.sources.iter().map(history).collect()
+}
+
+fn record<'a>(records: &'a [SourceRecord], uid: &str) -> Option<&'a SourceRecord> {
+    records.iter().find(|record| record.uid == uid)
+}
+
+/// Gives a source a reader group that no other graph of the job uses.
+fn rename_group(input: &UpdateInput<'_>, source: &mut SourceRecord) -> Result<()> {
+    if let Some(group) = &mut source.group {
+        group.name = GroupName::new(format!("job-{}-u{}-{}", short(&input.job.id), input.number, source.uid))?;
+    }
+    Ok(())
+}
+
+/// Returns the new version. A table that the job reads already keeps its splits and its reader group.
+pub(super) fn carry_over(input: &UpdateInput<'_>, graph: JobGraph) -> Result<JobVersion> {
+    let mut sources = input.sources.to_vec();
+    for source in &mut sources {
+        let new = find(&graph, &source.uid).and_then(scan);
+        if let Some(old) = record(&input.job.sources, &source.uid) {
+            if find(&input.job.graph, &old.uid).and_then(scan).map(range_options) != new.map(range_options) {
+                return Err(obstacle(format!("table {} starts or ends at another position", source.table)));
+            }
+            source.splits.clone_from(&old.splits);
+            source.group.clone_from(&old.group);
+        } else if source.group.as_ref().map(|group| group.name.as_str())
+            != new.and_then(|new| new.connector.text("group"))
+        {
+            rename_group(input, source)?;
+        }
+    }
+    Ok(JobVersion { graph, sources })
+}
+
+fn scan(operator: &Operator) -> Option<&SourceSpec> {
+    match &operator.spec {
+        OperatorSpec::Source(spec) => Some(spec),
+        _ => None,
+    }
+}
+
+fn range_options(spec: &SourceSpec) -> Vec<(&String, &String)> {
+    let is_range = |key: &str| {
+        ["scan.startup.", "scan.bounded.", "number-of-rows", "events.num"].iter().any(|start| key.starts_with(start))
+    };
+    spec.connector.options.iter().filter(|(key, _)| is_range(key)).collect()
+}
+
+/// Completes the combined graph with the records of its shadow sources.
+pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut UpdateRecipe) -> Result<JobVersion> {
+    let mut sources = input.job.sources.clone();
+    let old_graph = &input.job.graph;
+    let limit = |graph: &JobGraph, id| graph.parallelism_max(&graph.chain_of(id)?.operators);
+    for index in old_graph.operators.len()..graph.operators.len() {
+        let shadow = graph.operators[index].clone();
+        let Some((spec, (role, original))) = scan(&shadow).zip(ShadowRole::parse(uid(&shadow))) else { continue };
+        let table = &spec.table;
+        if !REPLAYABLE.contains(&spec.connector.kind.as_str()) {
+            return Err(obstacle(format!(
+                "table {table} must be read again, which connector {} cannot do",
+                spec.connector.kind
+            )));
+        }
+        if let OperatorSpec::Source(spec) = &mut graph.operators[index].spec {
+            // A shadow must not skip missing records.
+            spec.connector.options.remove("properties.auto.offset.reset");
+        }
+        let known = record(&input.job.sources, original).or_else(|| record(input.sources, original));
+        let mut source = known.ok_or_else(|| Error::internal(format!("table {table} has no splits")))?.clone();
+        if let Some(leader) = find(old_graph, original) {
+            // Each subtask follows the old source's subtask with the same index.
+            graph.operators[index].parallelism_max = limit(old_graph, leader.id);
+            if limit(&graph, shadow.id) != limit(old_graph, leader.id) {
+                return Err(obstacle(format!("table {table} would be read with another parallelism")));
+            }
+            if role != ShadowRole::Next {
+                rewind(input, spec, &mut source)?;
+            }
+        } else {
+            for split in &source.splits {
+                let extent = input.extents.get(original).and_then(|extents| extents.get(&split.split));
+                let is_endless = split.end.is_none() && spec.connector.kind.generator().is_some();
+                let goal = extent.map_or(if is_endless { 0 } else { u64::MAX }, |extent| extent.end);
+                recipe.goals.push((uid(&shadow).to_owned(), split.split.clone(), goal));
+            }
+        }
+        source.uid = uid(&shadow).to_owned();
+        source.chain = graph.chain_of(shadow.id).map_or(source.chain, |chain| chain.id);
+        rename_group(input, &mut source)?;
+        sources.push(source);
+    }
+    graph.validate()?;
+    Ok(JobVersion { graph: graph.at_parallelism(old_graph.options.parallelism)?, sources })
+}
+
+/// Moves a source to the positions at which the job started, and checks that the input still exists from there on.
+fn rewind(input: &UpdateInput<'_>, spec: &SourceSpec, source: &mut SourceRecord) -> Result<()> {
+    let table = &spec.table;
+    let starts = input.histories.get(&source.uid).and_then(|history| history.starts.as_ref());
+    let extents = input.extents.get(&source.uid);
+    let mode = spec.connector.text("scan.startup.mode");
+    let starts_at_head =
+        mode.map_or(!spec.connector.options.contains_key("properties.group.id"), |mode| mode.starts_with("earliest"));
+    if starts.is_none() && !starts_at_head {
+        return Err(obstacle(format!("the position at which table {table} was first read is no longer known")));
+    }
+    let listed = record(input.sources, &source.uid);
+    let names: Option<BTreeSet<&String>> =
+        listed.map(|listed| listed.splits.iter().map(|split| &split.split).collect());
+    for split in &mut source.splits {
+        let name = &split.split;
+        if spec.connector.kind.generator().is_none() && names.as_ref().is_some_and(|names| !names.contains(name)) {
+            return Err(obstacle(format!("split {name} of table {table} no longer exists")));
+        }
+        let fresh = || listed?.splits.iter().find(|fresh| fresh.split == *name);
+        let start = match starts.and_then(|starts| starts.get(name)) {
+            Some(start) => *start,
+            None if extents.is_some() => 0,
+            None => fresh().map_or(0, |fresh| fresh.offset),
+        };
+        if let Some(extent) = extents.and_then(|extents| extents.get(name)).filter(|extent| extent.head > start) {
+            return Err(obstacle(format!(
+                "table {table} no longer has the records from offset {start} to {} of {name}",
+                extent.head - 1
+            )));
+        }
+        if input.job.restore.is_some() {
+            let log_id = split.context.log_id.take();
+            *split = SplitPosition::new(split.split.clone(), start, split.end);
+            split.context.log_id = log_id;
+        }
+    }
+    Ok(())
+}
+
+/// Estimates the number of records that a shadow of the source `original` reads.
+pub(super) fn records_to_read(input: &UpdateInput<'_>, original: &str, shadow: &SourceRecord) -> u64 {
+    let remaining = |split: &SplitPosition| {
+        let end = input.extents.get(original).and_then(|extents| Some(extents.get(&split.split)?.end));
+        let end = end.or_else(|| input.histories.get(original)?.offsets.get(&split.split).copied());
+        end.unwrap_or(0).saturating_sub(split.offset)
+    };
+    shadow.splits.iter().map(remaining).fold(0, u64::saturating_add)
+}

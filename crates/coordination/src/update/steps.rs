@@ -1,0 +1,97 @@
+//! Describes the plan of an update for users.
+
+use weir_types::graph::{Operator, OperatorSpec};
+use weir_types::migration::StateVerdict;
+use weir_types::update::{ShadowRole, UpdateRecipe};
+
+use super::UpdateInput;
+use super::operators::{find, is_stateful, uid, upstream};
+use super::shadow::Branch;
+use super::sources::records_to_read;
+use crate::metadata::{JobVersion, UpdateStep};
+
+/// Lists the differences between the versions that require past input.
+pub(super) fn changes(input: &UpdateInput<'_>) -> String {
+    let mut changes = Vec::new();
+    for operator in &input.graph.operators {
+        let Some(compared) = input.comparison.operator(uid(operator)) else { continue };
+        let reason = match (&operator.spec, &compared.state) {
+            (OperatorSpec::Sink(_), _) if compared.from.is_none() => Some("the sink is new"),
+            (OperatorSpec::Sink(_), _) => compared.changed_results.as_deref(),
+            (_, StateVerdict::Rebuilt { reason }) => Some(reason.as_str()),
+            _ => None,
+        };
+        changes.extend(reason.map(|reason| format!("{}: {reason}", operator.name)));
+    }
+    if changes.is_empty() { "the query itself is unchanged".to_owned() } else { changes.join("; ") }
+}
+
+/// Describes the effect on every source, stateful operator and sink.
+pub(super) fn describe(
+    input: &UpdateInput<'_>,
+    next: &Branch,
+    combined: Option<&JobVersion>,
+    recipe: &UpdateRecipe,
+) -> Vec<UpdateStep> {
+    let step = |operator: &Operator, (action, detail): (&str, String)| UpdateStep {
+        operator: operator.name.clone(),
+        action: action.to_owned(),
+        detail,
+    };
+    let mut steps = Vec::new();
+    for operator in &input.graph.operators {
+        let Some(compared) = input.comparison.operator(uid(operator)) else { continue };
+        let is_new = find(&input.job.graph, uid(operator)).is_none();
+        let effect = match (&operator.spec, &compared.state) {
+            (OperatorSpec::Source(_), _) => source_effect(input, operator, combined),
+            (OperatorSpec::Sink(_), _) if is_new => ("filled", "receives all results so far".to_owned()),
+            (OperatorSpec::Sink(_), _) if compared.changed_results.is_none() => ("kept", String::new()),
+            (OperatorSpec::Sink(_), _)
+                if recipe.corrections.iter().any(|correction| correction.sink == operator.id) =>
+            {
+                ("corrected", "receives the difference between the old and the new results".to_owned())
+            }
+            (OperatorSpec::Sink(_), _) => {
+                ("continued", "append-only: the rows written before the switch stay as they are".to_owned())
+            }
+            (_, StateVerdict::Rebuilt { reason }) => ("rebuilt", format!("from {}: {reason}", origins(next, operator))),
+            _ if next.rebuilt.contains(&operator.id) => (
+                "rebuilt",
+                format!("from {}: it is connected to an operator that needs past rows", origins(next, operator)),
+            ),
+            (_, StateVerdict::Migrated { changes }) => ("migrated", changes.join("; ")),
+            (_, StateVerdict::Kept) => ("kept", String::new()),
+        };
+        steps.push(step(operator, effect));
+    }
+    for old in input.job.graph.operators.iter().filter(|old| old.uid.is_some() && find(input.graph, uid(old)).is_none())
+    {
+        if input.comparison.operators.iter().all(|compared| compared.from != old.uid) {
+            steps.push(step(old, ("removed", String::new())));
+        }
+    }
+    steps
+}
+
+fn source_effect(input: &UpdateInput<'_>, source: &Operator, combined: Option<&JobVersion>) -> (&'static str, String) {
+    if find(&input.job.graph, uid(source)).is_none() {
+        return ("added", "read from its start".to_owned());
+    }
+    let uids = [ShadowRole::Replay, ShadowRole::Past].map(|role| role.uid(uid(source)));
+    let shadows =
+        combined.into_iter().flat_map(|combined| &combined.sources).filter(|shadow| uids.contains(&shadow.uid));
+    match shadows.map(|shadow| records_to_read(input, uid(source), shadow)).reduce(u64::saturating_add) {
+        Some(records) => ("replayed", format!("about {records} records")),
+        None => ("kept", String::new()),
+    }
+}
+
+/// Names the tables and the state from which an operator is rebuilt.
+fn origins(next: &Branch, operator: &Operator) -> String {
+    let is_copied = |operator: &Operator| is_stateful(operator) && !next.rebuilt.contains(&operator.id);
+    let origin = |operator: &Operator| match &operator.spec {
+        OperatorSpec::Source(source) => Some(format!("table {}", source.table)),
+        _ => is_copied(operator).then(|| format!("the state of {}", operator.name)),
+    };
+    upstream(&next.graph, operator.id, is_copied).into_iter().rev().filter_map(origin).collect::<Vec<_>>().join(" and ")
+}

@@ -1,0 +1,191 @@
+//! Produces the difference between the old and the new results of a sink.
+//!
+//! If both versions group their state by the same columns of the sink, a subtask merges two scans of its own key range.
+//! Otherwise it scans all results once per pass, and compares the rows whose hashes belong to that pass.
+
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch, new_null_array};
+use arrow::compute::{cast, concat_batches, filter_record_batch, not};
+use arrow_schema::{DataType, Field, Schema, SchemaRef};
+use datafusion::logical_expr::Expr;
+use weir_functions::codec::decode_logical;
+use weir_state::key_hash::hash_keys;
+use weir_types::changelog::Takes;
+use weir_types::graph::{Operator, OperatorSpec};
+use weir_types::ids::Parallelism;
+use weir_types::key_range::KeyRange;
+use weir_types::update::{ResultPath, SinkCorrection};
+use weir_types::{Error, Result};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::difference::{difference, encode};
+use super::failed;
+use super::results::{ResultScan, graph_of};
+use crate::element::Batch;
+use crate::runtime::plan::SubtaskPlan;
+
+/// The number of state rows whose results one pass holds in memory.
+const PASS_ROWS: u64 = 2_000_000;
+
+/// The correction of one sink subtask.
+pub(super) struct Correction {
+    plan: SubtaskPlan,
+    spec: SinkCorrection,
+    sink_schema: SchemaRef,
+    /// The sink's schema with nullable columns, because old rows lack the new columns.
+    schema: SchemaRef,
+    primary_key: Vec<usize>,
+    update_before: bool,
+    method: Method,
+    /// The scans of the old and of the new results.
+    scans: [Vec<ResultScan>; 2],
+    /// The old and the new rows that have been read but not compared.
+    pending: [Vec<RecordBatch>; 2],
+}
+
+enum Method {
+    /// There are no old results.
+    Copy,
+    /// All scans are ordered by the hash of these columns.
+    Merge(Vec<usize>),
+    Passes {
+        done: u64,
+        total: u64,
+    },
+}
+
+/// Returns the columns of a path's results that are the key of its origin, with their types.
+fn state_key(plan: &SubtaskPlan, path: &ResultPath) -> Option<Vec<(usize, DataType)>> {
+    let graph = graph_of(plan, path);
+    let origin = graph.operator(path.origin)?;
+    let keys = match &origin.spec {
+        OperatorSpec::GroupAggregate(group) => (0..group.keys.len()).collect(),
+        OperatorSpec::Rank(rank) => rank.keys.clone(),
+        OperatorSpec::Over(over) => over.keys.clone(),
+        _ => return None,
+    };
+    let follow = |column: usize, step| {
+        let OperatorSpec::Calc(calc) = &graph.operator(step)?.spec else { return None };
+        let name = graph.input_schema(step, 0)?.fields().get(column)?.name();
+        calc.projection
+            .iter()
+            .position(|expr| matches!(decode_logical(expr), Ok(Expr::Column(read)) if read.name == *name))
+    };
+    let locate = |key: usize| {
+        Some((path.steps.iter().copied().try_fold(key, follow)?, origin.schema.fields().get(key)?.data_type().clone()))
+    };
+    keys.into_iter().map(locate).collect()
+}
+
+/// Returns the sink columns by whose hash all old and new results are ordered, if a row's versions cannot differ in them.
+fn merge_key(plan: &SubtaskPlan, correction: &SinkCorrection) -> Option<Vec<usize>> {
+    let OperatorSpec::Sink(sink) = &plan.graph.operator(correction.sink)?.spec else { return None };
+    let ([old], [new]) = (correction.old.as_slice(), correction.new.as_slice()) else { return None };
+    let key = state_key(plan, new)?;
+    let in_old =
+        |(column, data_type): &(usize, DataType)| Some(((*correction.old_columns.get(*column)?)?, data_type.clone()));
+    let is_shared = key.iter().map(in_old).collect::<Option<Vec<_>>>()? == state_key(plan, old)?;
+    let is_stable = sink.primary_key.is_empty() || key.iter().all(|(column, _)| sink.primary_key.contains(column));
+    (is_shared && is_stable && !key.is_empty()).then(|| key.into_iter().map(|(column, _)| column).collect())
+}
+
+/// Returns whether the sources must wait for a snapshot, because a row's correction and its later changes may be written by
+/// different subtasks.
+pub(crate) fn must_hold_sources(plan: &SubtaskPlan) -> bool {
+    plan.handover.iter().flat_map(|handover| &handover.corrections).any(|correction| {
+        let Some(chain) = plan.graph.chain_of(correction.sink) else { return true };
+        let is_chained = correction.new.iter().all(|path| !path.is_previous && chain.operators.contains(&path.origin));
+        let is_local = is_chained && (correction.old.is_empty() || merge_key(plan, correction).is_some());
+        chain.parallelism > Parallelism::ONE && !is_local
+    })
+}
+
+impl Correction {
+    pub(super) fn new(plan: &SubtaskPlan, spec: &SinkCorrection, sink: &Operator) -> Result<Self> {
+        let OperatorSpec::Sink(table) = &sink.spec else { return Err(Error::internal("only sinks are corrected")) };
+        let fields: Vec<Field> =
+            sink.schema.fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect();
+        let method = match merge_key(plan, spec) {
+            Some(key) => Method::Merge(key),
+            None if spec.old.is_empty() => Method::Copy,
+            None => {
+                let rows: u64 = open(plan, spec, KeyRange::FULL)?.iter().flatten().map(ResultScan::stored_rows).sum();
+                Method::Passes { done: 0, total: rows.div_ceil(PASS_ROWS * u64::from(plan.chain.parallelism.get())) }
+            }
+        };
+        Ok(Self {
+            plan: plan.clone(),
+            spec: spec.clone(),
+            sink_schema: Arc::clone(&sink.schema),
+            schema: Arc::new(Schema::new(fields)),
+            primary_key: table.primary_key.clone(),
+            update_before: table.connector.takes() == Takes::All,
+            method,
+            scans: open(plan, spec, plan.key_range)?,
+            pending: Default::default(),
+        })
+    }
+
+    /// Returns the next changes, which may be empty, or `None` at the end. Not cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Option<Batch>> {
+        if let Method::Passes { done, total } = self.method {
+            if done == total {
+                return Ok(None);
+            }
+            self.scans = open(&self.plan, &self.spec, KeyRange::FULL)?;
+            while let Some((side, rows)) = self.read().await? {
+                let is_due = |hash: u64| self.plan.key_range.contains(hash) && hash % total == done;
+                let mask: BooleanArray =
+                    encode(&rows, &self.primary_key)?.iter().map(|row| Some(is_due(xxh3_64(row.data())))).collect();
+                self.pending[side].push(filter_record_batch(&rows, &mask).map_err(failed)?);
+            }
+            self.method = Method::Passes { done: done + 1, total };
+        } else {
+            let Some((side, rows)) = self.read().await? else { return Ok(None) };
+            self.pending[side].push(rows);
+        }
+        let old = self.take_complete(0)?;
+        let new = self.take_complete(1)?;
+        let mut batch = difference(&old, &new, &self.primary_key, self.update_before)?;
+        if let Ok(rows) = RecordBatch::try_new(Arc::clone(&self.sink_schema), batch.rows.columns().to_vec()) {
+            batch.rows = rows;
+        }
+        Ok(Some(batch))
+    }
+
+    /// Advances the scan that is furthest behind, and returns its side and its rows in the sink's columns.
+    async fn read(&mut self) -> Result<Option<(usize, RecordBatch)>> {
+        let scans =
+            self.scans.iter_mut().enumerate().flat_map(|(side, scans)| scans.iter_mut().map(move |scan| (side, scan)));
+        let Some((side, scan)) = scans.min_by_key(|(_, scan)| scan.complete_through) else { return Ok(None) };
+        let Some(rows) = scan.next().await? else { return Ok(None) };
+        let mut columns = Vec::new();
+        for (index, field) in self.schema.fields().iter().enumerate() {
+            let from = if side == 0 { self.spec.old_columns.get(index).copied().flatten() } else { Some(index) };
+            let nulls = || new_null_array(field.data_type(), rows.num_rows());
+            columns.push(
+                from.and_then(|from| cast(rows.columns().get(from)?, field.data_type()).ok()).unwrap_or_else(nulls),
+            );
+        }
+        Ok(Some((side, RecordBatch::try_new(Arc::clone(&self.schema), columns).map_err(failed)?)))
+    }
+
+    /// Removes and returns the pending rows of one side whose counterparts have been read.
+    fn take_complete(&mut self, side: usize) -> Result<RecordBatch> {
+        let rows = concat_batches(&self.schema, &std::mem::take(&mut self.pending[side])).map_err(failed)?;
+        let Method::Merge(key) = &self.method else { return Ok(rows) };
+        let through = self.scans.iter().flatten().map(|scan| scan.complete_through).min().flatten();
+        let mut hashes = Vec::new();
+        hash_keys(rows.project(key).map_err(failed)?.columns(), &mut hashes)?;
+        let is_complete: BooleanArray = hashes.into_iter().map(|hash| Some(Some(hash) <= through)).collect();
+        self.pending[side].push(not(&is_complete).and_then(|mask| filter_record_batch(&rows, &mask)).map_err(failed)?);
+        filter_record_batch(&rows, &is_complete).map_err(failed)
+    }
+}
+
+fn open(plan: &SubtaskPlan, spec: &SinkCorrection, range: KeyRange) -> Result<[Vec<ResultScan>; 2]> {
+    let scans =
+        |paths: &[ResultPath]| paths.iter().map(|path| ResultScan::new(plan, path, range)).collect::<Result<Vec<_>>>();
+    Ok([scans(&spec.old)?, scans(&spec.new)?])
+}

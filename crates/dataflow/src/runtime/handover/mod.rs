@@ -1,0 +1,81 @@
+//! Produces the rows that a subtask emits before it reads input, after an update has changed the job's graph.
+//!
+//! Invariant: these rows precede the subtask's first barrier. An attempt that fails before its first snapshot produces them again.
+
+mod correction;
+mod difference;
+mod results;
+
+use arrow_schema::ArrowError;
+use futures::StreamExt;
+use futures::stream::{self, LocalBoxStream};
+use weir_types::ids::OperatorUid;
+use weir_types::update::ResultPath;
+use weir_types::{Error, Result};
+
+use crate::element::Batch;
+use crate::runtime::exchange::BatchLimits;
+use crate::runtime::plan::SubtaskPlan;
+use correction::Correction;
+pub(crate) use correction::must_hold_sources;
+use results::ResultScan;
+
+/// Rows that enter a chain at one of its operators.
+#[derive(Clone, Debug)]
+pub struct Injection {
+    pub(crate) operator: OperatorUid,
+    /// The indexes of the operator's outgoing edges that carry the rows. If empty, the operator itself receives them.
+    pub(crate) links: Vec<usize>,
+    pub(crate) batch: Batch,
+}
+
+/// The rows that precede a subtask's input.
+pub(crate) type InitialRows = LocalBoxStream<'static, Result<Injection>>;
+
+/// Returns the initial rows of a subtask, or `None` if it has none.
+pub(crate) fn initial_rows(plan: &SubtaskPlan) -> Result<Option<InitialRows>> {
+    let Some(handover) = &plan.handover else { return Ok(None) };
+    let mut streams = Vec::new();
+    for operator in plan.chain.operators.iter().filter_map(|id| plan.graph.operator(*id)) {
+        let uid = operator.uid.clone().unwrap_or_default();
+        let edges = (0u32..).zip(&plan.graph.edges).filter(|(_, edge)| edge.from == operator.id);
+        let seeded = edges.enumerate().filter(|(_, (edge, _))| handover.seeded_edges.contains(edge));
+        let links: Vec<usize> = seeded.map(|(link, _)| link).collect();
+        let batches: LocalBoxStream<'static, Result<Batch>> = if !links.is_empty() {
+            let path = ResultPath { is_previous: false, origin: operator.id, steps: Vec::new(), is_counted: false };
+            let scan = ResultScan::new(plan, &path, plan.key_range)?;
+            stream::try_unfold(scan, |mut scan| async move {
+                Ok(scan.next().await?.map(|rows| (Batch::inserts(rows), scan)))
+            })
+            .boxed_local()
+        } else if let Some(correction) = handover.corrections.iter().find(|correction| correction.sink == operator.id) {
+            let correction = Correction::new(plan, correction, operator)?;
+            stream::try_unfold(correction, |mut correction| async move {
+                Ok(correction.next().await?.map(|batch| (batch, correction)))
+            })
+            .boxed_local()
+        } else {
+            continue;
+        };
+        let inject =
+            move |batch: Result<Batch>| Ok(Injection { operator: uid.clone(), links: links.clone(), batch: batch? });
+        streams.push(batches.flat_map(|batch| stream::iter(divide(batch))).map(inject));
+    }
+    Ok((!streams.is_empty()).then(|| stream::iter(streams).flatten().boxed_local()))
+}
+
+/// Divides a batch into parts of the usual size.
+fn divide(batch: Result<Batch>) -> Vec<Result<Batch>> {
+    let Ok(mut rest) = batch else { return vec![batch] };
+    let mut parts = Vec::new();
+    while !rest.is_empty() {
+        let rows = rest.cut_within(BatchLimits::default().rows).min(rest.len());
+        parts.push(Ok(rest.slice(0, rows)));
+        rest = rest.slice(rows, rest.len() - rows);
+    }
+    parts
+}
+
+fn failed(error: ArrowError) -> Error {
+    Error::internal("could not compute results from state").with_detail(error.to_string())
+}

@@ -1,0 +1,253 @@
+//! Computes the current results of an operator from its state in a snapshot, a few keys at a time and in order of key hash.
+//!
+//! An aggregate reports its groups. Other operators store input rows, which a new instance processes again.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions, UInt32Array};
+use arrow::compute::{concat_batches, filter_record_batch, sort_to_indices, take_record_batch};
+use arrow::datatypes::Int64Type;
+use arrow_schema::SchemaRef;
+use tokio::sync::mpsc;
+use weir_state::memory::uncounted;
+use weir_state::schema::NUMBER;
+use weir_state::store::check_roots;
+use weir_state::{Horizon, RestoredRows, StateReader, columns, open_store};
+use weir_types::graph::{self, JobGraph, OperatorSpec, Output};
+use weir_types::ids::OperatorId;
+use weir_types::key_range::KeyRange;
+use weir_types::update::{ResultPath, previous_uid};
+use weir_types::{Error, Result};
+
+use super::difference::difference;
+use super::failed;
+use crate::clock::Clock;
+use crate::element::{Batch, RowOp};
+use crate::operator::{Collector, Operator, Progress};
+use crate::operators::calc::Calc;
+use crate::operators::group::GroupAggregate;
+use crate::operators::unnest::Unnest;
+use crate::runtime::exchange::BatchLimits;
+use crate::runtime::migration::StateConverter;
+use crate::runtime::plan::SubtaskPlan;
+use crate::runtime::spill::StoredState;
+use crate::runtime::subtask::keyed_maker;
+
+/// Reads the results of one path.
+pub(super) struct ResultScan {
+    plan: SubtaskPlan,
+    path: ResultPath,
+    stored: Arc<StoredState>,
+    converter: Option<StateConverter>,
+    /// The stateless operators, with their output schemas.
+    steps: Vec<(Box<dyn Operator>, SchemaRef)>,
+    /// Receives the stored rows, followed by `None`.
+    reader: Option<mpsc::Receiver<Result<Option<RestoredRows>>>>,
+    /// The key hash through which all results have been returned.
+    pub(super) complete_through: Option<u64>,
+}
+
+/// Returns the graph that contains the operators of a path.
+pub(super) fn graph_of<'p>(plan: &'p SubtaskPlan, path: &ResultPath) -> &'p JobGraph {
+    match &plan.handover {
+        Some(handover) if path.is_previous => &handover.previous,
+        _ => &plan.graph,
+    }
+}
+
+fn operator(graph: &JobGraph, id: OperatorId) -> Result<&graph::Operator> {
+    graph.operator(id).ok_or_else(|| Error::internal(format!("operator {id} is not in the graph")))
+}
+
+fn input_schema(graph: &JobGraph, id: OperatorId, input: usize) -> Result<&SchemaRef> {
+    graph.input_schema(id, input).ok_or_else(|| Error::internal("the operator has no input schema"))
+}
+
+impl ResultScan {
+    pub(super) fn new(plan: &SubtaskPlan, path: &ResultPath, range: KeyRange) -> Result<Self> {
+        let graph = graph_of(plan, path);
+        let origin = operator(graph, path.origin)?;
+        let restore = plan.restore.as_ref().ok_or_else(|| Error::internal("a handover has no snapshot"))?;
+        let own = origin.uid.clone().unwrap_or_default();
+        let own = if path.is_previous { previous_uid(&own) } else { own };
+        let migration = restore.migrations.get(&own);
+        let uid = migration.and_then(|migration| migration.from.clone()).unwrap_or(own);
+        let mut parts: Vec<_> = restore.operators.iter().filter(|part| part.uid == uid).cloned().collect();
+        let converter = migration.and_then(|migration| StateConverter::new(graph, origin, migration));
+        if let Some(converter) = &converter {
+            converter.select_files(&mut parts);
+        }
+        let mut steps = Vec::new();
+        for id in &path.steps {
+            let graph::Operator { spec, schema, name, .. } = operator(graph, *id)?;
+            let step: Box<dyn Operator> = match spec {
+                OperatorSpec::Calc(calc) => Box::new(Calc::from_spec(calc, input_schema(graph, *id, 0)?, schema)?),
+                OperatorSpec::Unnest(unnest) => {
+                    Box::new(Unnest::new(unnest.clone(), Arc::clone(schema), BatchLimits::default().rows))
+                }
+                _ => return Err(Error::internal(format!("{name} cannot be applied to stored results"))),
+            };
+            steps.push((step, Arc::clone(schema)));
+        }
+        let stored = Arc::new(StoredState { directory: restore.directory.clone(), uid, parts, range });
+        Ok(Self {
+            plan: plan.clone(),
+            path: path.clone(),
+            stored,
+            converter,
+            steps,
+            reader: None,
+            complete_through: None,
+        })
+    }
+
+    /// Returns the number of state rows that the scan reads.
+    pub(super) fn stored_rows(&self) -> u64 {
+        self.stored.rows()
+    }
+
+    /// Returns the results of the next keys, which may be empty, or `None` at the end. Not cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Option<RecordBatch>> {
+        if self.complete_through == Some(u64::MAX) {
+            return Ok(None);
+        }
+        // Let the other subtasks of the slot run.
+        tokio::task::yield_now().await;
+        let reader = self.reader.get_or_insert_with(|| read(Arc::clone(&self.stored), Arc::clone(&self.plan.roots)));
+        let mut chunk = Vec::new();
+        self.complete_through = loop {
+            let received =
+                reader.recv().await.ok_or_else(|| Error::internal("reading the snapshot was interrupted"))?;
+            let Some(mut rows) = received? else { break Some(u64::MAX) };
+            let completes = rows.completes;
+            if let Some(converter) = &self.converter {
+                rows = converter.convert(rows)?;
+            }
+            if rows.rows.num_rows() > 0 {
+                chunk.push(rows);
+            }
+            if completes.is_some() {
+                break completes;
+            }
+        };
+        let mut rows = self.results(chunk)?;
+        for (step, schema) in &mut self.steps {
+            let mut out = Outputs::default();
+            out.process(step.as_mut(), 0, rows)?;
+            rows = out.net(schema)?;
+        }
+        if self.path.is_counted { repeated(&rows).map(Some) } else { Ok(Some(rows)) }
+    }
+
+    fn results(&self, chunk: Vec<RestoredRows>) -> Result<RecordBatch> {
+        let graph = graph_of(&self.plan, &self.path);
+        let origin = operator(graph, self.path.origin)?;
+        let mut out = Outputs::default();
+        if chunk.is_empty() {
+            return out.net(&origin.schema);
+        }
+        if let OperatorSpec::GroupAggregate(spec) = &origin.spec {
+            let input = input_schema(graph, origin.id, 0)?;
+            let mut groups = GroupAggregate::new(spec, input, Arc::clone(&origin.schema), KeyRange::FULL)?;
+            chunk.into_iter().try_for_each(|rows| groups.restore(rows))?;
+            groups.finish_restore(Horizon::restored(&self.stored.parts, self.stored.range))?;
+            groups.emit_all(&mut out)?;
+            return out.net(&origin.schema);
+        }
+        let make = keyed_maker(graph, origin, KeyRange::FULL, &Clock::Machine)?;
+        let mut instance = make.ok_or_else(|| Error::internal(format!("{} has no state", origin.name)))?()?;
+        for input in (0..origin.spec.inputs()).rev() {
+            let of_input = chunk.iter().filter(|rows| usize::from(rows.table == "right") == input);
+            let stored: Vec<&RecordBatch> = of_input.map(|rows| &rows.rows).collect();
+            let Some(first) = stored.first() else { continue };
+            let stored = concat_batches(&first.schema(), stored).map_err(failed)?;
+            let rows = input_rows(stored, instance.key_columns(input), input_schema(graph, origin.id, input)?)?;
+            out.process(instance.as_mut(), input, rows)?;
+        }
+        out.net(&origin.schema)
+    }
+}
+
+fn read(stored: Arc<StoredState>, roots: Arc<[String]>) -> mpsc::Receiver<Result<Option<RestoredRows>>> {
+    let (sender, receiver) = mpsc::channel(1);
+    tokio::task::spawn_blocking(move || {
+        let read_all = || -> Result<()> {
+            check_roots(&stored.directory, &roots)?;
+            let files = open_store(&stored.directory)?;
+            for rows in StateReader::open(files.as_ref(), &stored.parts, stored.range, &uncounted())? {
+                if sender.blocking_send(Ok(Some(rows?))).is_err() {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        let _cancelled = sender.blocking_send(read_all().map(|()| None).map_err(|error| stored.blame(error)));
+    });
+    receiver
+}
+
+/// Turns stored rows, which consist of the hash, the keys and the other columns, into input rows in their order of arrival.
+fn input_rows(mut stored: RecordBatch, keys: &[usize], schema: &SchemaRef) -> Result<RecordBatch> {
+    if let Some(number) = stored.schema_ref().fields().iter().position(|field| columns::id(field) == NUMBER) {
+        let order = sort_to_indices(&stored.remove_column(number), None, None).map_err(failed)?;
+        stored = take_record_batch(&stored, &order).map_err(failed)?;
+    }
+    let mut values = stored.columns().iter().skip(1 + keys.len());
+    let column = |column| match keys.iter().position(|key| *key == column) {
+        Some(key) => stored.columns().get(1 + key).cloned(),
+        None => values.next().cloned(),
+    };
+    let arrays: Vec<ArrayRef> = (0..schema.fields().len()).filter_map(column).collect();
+    let options = RecordBatchOptions::new().with_row_count(Some(stored.num_rows()));
+    RecordBatch::try_new_with_options(Arc::clone(schema), arrays, &options).map_err(failed)
+}
+
+/// Repeats each row as often as its last column specifies.
+fn repeated(rows: &RecordBatch) -> Result<RecordBatch> {
+    let counts = rows.columns().last().and_then(|counts| counts.as_primitive_opt::<Int64Type>());
+    let counts = counts.ok_or_else(|| Error::internal("collected rows have no counts"))?.values();
+    let indexes: UInt32Array =
+        (0u32..).zip(counts.iter()).flat_map(|(row, count)| (0..*count).map(move |_| row)).collect();
+    take_record_batch(rows, &indexes).map_err(failed)
+}
+
+/// The rows that an operator has added and retracted.
+#[derive(Default)]
+struct Outputs {
+    added: Vec<RecordBatch>,
+    retracted: Vec<RecordBatch>,
+}
+
+impl Outputs {
+    fn process(&mut self, operator: &mut dyn Operator, input: usize, rows: RecordBatch) -> Result<()> {
+        if rows.num_rows() > 0 {
+            let mut progress = operator.process_input(input, Batch::inserts(rows), self)?;
+            while progress == Progress::More {
+                progress = operator.resume(self)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the rows that remain.
+    fn net(self, schema: &SchemaRef) -> Result<RecordBatch> {
+        let added = concat_batches(schema, &self.added).map_err(failed)?;
+        let retracted = concat_batches(schema, &self.retracted).map_err(failed)?;
+        Ok(difference(&retracted, &added, &[], false)?.rows)
+    }
+}
+
+impl Collector for Outputs {
+    fn emit(&mut self, _output: Output, batch: Batch) -> Result<()> {
+        let Some(ops) = &batch.ops else {
+            self.added.push(batch.rows);
+            return Ok(());
+        };
+        let is_retraction = |op: u8| op == RowOp::UpdateBefore as u8 || op == RowOp::Delete as u8;
+        for (rows, wanted) in [(&mut self.added, false), (&mut self.retracted, true)] {
+            let mask: BooleanArray = ops.iter().map(|op| Some(is_retraction(*op) == wanted)).collect();
+            rows.push(filter_record_batch(&batch.rows, &mask).map_err(failed)?);
+        }
+        Ok(())
+    }
+}

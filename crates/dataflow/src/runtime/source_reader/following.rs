@@ -1,0 +1,245 @@
+//! Keeps a shadow source of an update in step with the old version's source, which runs in the same slot.
+//!
+//! The old source publishes a mark with its positions at every barrier. The shadow reads in rounds, each with a new connector
+//! instance that ends at the newest mark.
+//!
+//! Invariant: a shadow never passes the old source. If it was waiting for a mark, or if the barrier pauses the job, it
+//! forwards that barrier only at exactly the old source's positions.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::watch;
+use weir_types::graph::{OperatorSpec, SourceSpec};
+use weir_types::ids::{BarrierId, OperatorUid, SubtaskIndex};
+use weir_types::snapshot::{Barrier, SplitPosition, StopMode};
+use weir_types::update::ShadowRole;
+use weir_types::{Error, Result};
+
+use super::{ReaderEvent, SourceReader};
+use crate::ConnectorFactory;
+use crate::element::Watermark;
+use crate::runtime::input_gate::AlignedBarrier;
+use crate::runtime::plan::SubtaskPlan;
+use crate::runtime::subtask::Work;
+use crate::source::{SourceContext, SourceEvent};
+
+/// The progress of a source subtask at a barrier.
+#[derive(Clone, Debug)]
+struct Mark {
+    barrier: BarrierId,
+    positions: BTreeMap<String, SplitPosition>,
+    watermark: Watermark,
+    is_idle: bool,
+}
+
+type MarkSender = watch::Sender<Option<Mark>>;
+
+/// The channels through which the sources of one deployment publish their marks.
+#[derive(Clone, Debug, Default)]
+pub struct SourceMarks(Arc<Mutex<BTreeMap<(OperatorUid, SubtaskIndex), MarkSender>>>);
+
+/// The channels are not part of a plan's value.
+impl PartialEq for SourceMarks {
+    fn eq(&self, _other: &Self) -> bool {
+        true
+    }
+}
+
+impl SourceMarks {
+    fn of(&self, source: &str, index: SubtaskIndex) -> MarkSender {
+        let mut senders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        senders.entry((source.to_owned(), index)).or_insert_with(|| watch::channel(None).0).clone()
+    }
+}
+
+/// The part that a source subtask plays in a rebuild.
+#[derive(Default)]
+pub(crate) struct Pairing {
+    /// Set if shadows follow this source.
+    publisher: Option<MarkSender>,
+    /// Set if this source is a shadow of another.
+    follower: Option<Box<Follower>>,
+    /// Whether the connector cannot stop within a split, as for files.
+    reads_whole_splits: bool,
+    /// Whether the source is a shadow, which keeps the job from finishing before the switch.
+    pub(super) is_shadow: bool,
+}
+
+struct Follower {
+    context: SourceContext,
+    connectors: Option<Arc<dyn ConnectorFactory>>,
+    marks: watch::Receiver<Option<Mark>>,
+    /// The mark at which the current or last round ends.
+    target: Option<Mark>,
+    /// The indexes of the splits that have not reached the target.
+    behind: BTreeSet<usize>,
+    has_same_watermarks: bool,
+}
+
+impl Pairing {
+    /// Finds the part of the source `uid`. For a follower, it changes `context` so that nothing is read before the first round.
+    pub(crate) fn new(plan: &SubtaskPlan, uid: &str, context: &mut SourceContext) -> Self {
+        let sources = plan.graph.operators.iter().filter_map(|operator| match &operator.spec {
+            OperatorSpec::Source(spec) => Some((operator.uid.as_deref()?, spec)),
+            _ => None,
+        });
+        let sources: BTreeMap<&str, &SourceSpec> = sources.collect();
+        let is_followed =
+            sources.keys().any(|other| ShadowRole::parse(other).is_some_and(|(_, original)| original == uid));
+        let original = ShadowRole::parse(uid).map(|(_, original)| original);
+        let follower = original.and_then(|original| sources.get_key_value(original)).map(|(original, spec)| {
+            let mut marks = plan.source_marks.of(original, plan.id.index).subscribe();
+            marks.mark_changed();
+            context.splits.iter_mut().for_each(|split| split.finished = true);
+            let clock = |spec: &SourceSpec| spec.watermark.as_ref().map(|watermark| watermark.expr.text.clone());
+            let has_same_watermarks = clock(spec) == clock(&context.spec);
+            Box::new(Follower {
+                context: context.clone(),
+                connectors: None,
+                marks,
+                target: None,
+                behind: BTreeSet::new(),
+                has_same_watermarks,
+            })
+        });
+        Self {
+            publisher: is_followed.then(|| plan.source_marks.of(uid, plan.id.index)),
+            follower,
+            reads_whole_splits: context.spec.connector.kind.as_str() == "filesystem",
+            is_shadow: original.is_some(),
+        }
+    }
+
+    /// Returns whether a follower has finished its round.
+    pub(super) fn awaits_mark(&self) -> bool {
+        self.follower.as_ref().is_some_and(|follower| follower.behind.is_empty())
+    }
+
+    /// Waits for a mark that the follower has not seen. Cancel safe.
+    pub(super) async fn next_mark(&mut self) -> ReaderEvent {
+        if let Some(follower) = &mut self.follower
+            && follower.marks.changed().await.is_ok()
+        {
+            return ReaderEvent::Mark;
+        }
+        // The old source has ended, so the attempt is about to be cancelled.
+        std::future::pending().await
+    }
+
+    /// Returns whether the current connector instance reads a split.
+    pub(super) fn is_reading(&self, split: usize) -> bool {
+        self.follower.as_ref().is_none_or(|follower| follower.behind.contains(&split))
+    }
+}
+
+impl SourceReader {
+    /// Gives the reader its part in a rebuild.
+    pub(crate) fn paired(mut self, pairing: Pairing) -> Self {
+        if pairing.follower.is_some() {
+            // A split that waits for the next round is not idle.
+            self.rules.idle_timeout = None;
+        }
+        self.pairing = pairing;
+        self.publish_mark(BarrierId(0));
+        self
+    }
+
+    pub(crate) fn set_connectors(&mut self, connectors: Arc<dyn ConnectorFactory>) {
+        if let Some(follower) = &mut self.pairing.follower {
+            follower.connectors = Some(connectors);
+        }
+    }
+
+    fn publish_mark(&self, barrier: BarrierId) {
+        if let Some(publisher) = &self.pairing.publisher {
+            let positions = self.positions().into_iter().map(|position| (position.split.clone(), position)).collect();
+            publisher.send_replace(Some(Mark { barrier, positions, watermark: self.watermark, is_idle: self.idle }));
+        }
+    }
+
+    /// Returns whether the reader must read more before it forwards a barrier.
+    pub(crate) fn delays(&self, barrier: &Barrier) -> bool {
+        let Some(follower) = &self.pairing.follower else {
+            let is_within_split =
+                || self.splits.iter().any(|split| !split.position.finished && split.position.offset > 0);
+            return self.pairing.publisher.is_some() && self.pairing.reads_whole_splits && is_within_split();
+        };
+        let has_mark = follower.target.as_ref().is_some_and(|target| target.barrier >= barrier.id);
+        !self.ended
+            && if follower.behind.is_empty() { !has_mark } else { has_mark || barrier.stop != StopMode::Continue }
+    }
+
+    /// Queues a barrier. At one that pauses the job, a follower adopts the event time that idle splits gave the old source.
+    pub(crate) fn queue_barrier(&mut self, barrier: Barrier, work: &mut VecDeque<Work>) {
+        self.publish_mark(barrier.id);
+        let mut is_idle = false;
+        if let Some(Follower { target: Some(target), has_same_watermarks: true, .. }) = self.pairing.follower.as_deref()
+            && barrier.stop != StopMode::Continue
+            && !self.ended
+            && !self.idle
+        {
+            self.watermark = self.watermark.max(target.watermark);
+            work.push_back(Work::Watermark(self.watermark));
+            is_idle = target.is_idle;
+        }
+        work.extend(is_idle.then_some(Work::Idle));
+        work.push_back(Work::Barrier(AlignedBarrier::at_source(barrier)));
+        work.extend(is_idle.then_some(Work::Watermark(self.watermark)));
+    }
+
+    /// Starts a round that ends at the newest mark.
+    pub(super) fn begin_round(&mut self, work: &mut VecDeque<Work>) -> Result<()> {
+        let Some(follower) = &mut self.pairing.follower else { return Ok(()) };
+        let Some(mark) = follower.marks.borrow_and_update().clone() else { return Ok(()) };
+        let mut context = follower.context.clone();
+        for (index, (split, round)) in self.splits.iter_mut().zip(&mut context.splits).enumerate() {
+            let own = &mut split.position;
+            let target = mark
+                .positions
+                .get(&own.split)
+                .ok_or_else(|| Error::internal(format!("the old version does not read split {}", own.split)))?;
+            *round = own.clone();
+            if self.pairing.reads_whole_splits {
+                round.finished |= !target.finished;
+            } else if own.offset < target.offset {
+                round.end = Some(target.offset);
+            } else {
+                round.finished = true;
+                own.finished = target.finished;
+            }
+            if !round.finished {
+                follower.behind.insert(index);
+            }
+        }
+        follower.target = Some(mark);
+        if !follower.behind.is_empty() {
+            let connectors =
+                follower.connectors.as_ref().ok_or_else(|| Error::internal("a shadow source has no connectors"))?;
+            self.source = connectors.source(context)?;
+        }
+        self.advance_event_time(work);
+        self.end_if_finished(work);
+        Ok(())
+    }
+
+    /// Handles the events that concern a follower's round instead of its table. Returns `false` for any other event.
+    pub(super) fn on_round_event(&mut self, event: &SourceEvent, work: &mut VecDeque<Work>) -> bool {
+        let Some(follower) = &mut self.pairing.follower else { return false };
+        let reached = match event {
+            SourceEvent::Rows { .. } => return false,
+            SourceEvent::Backlog { .. } => return true,
+            SourceEvent::SplitFinished { split } => follower.behind.take(split).into_iter().collect(),
+            SourceEvent::End => std::mem::take(&mut follower.behind),
+        };
+        for index in reached {
+            let own = &mut self.splits[index].position;
+            if let Some(target) = follower.target.as_ref().and_then(|target| target.positions.get(&own.split)) {
+                *own = SplitPosition { watermark_ms: own.watermark_ms, ..target.clone() };
+            }
+        }
+        self.advance_event_time(work);
+        self.end_if_finished(work);
+        true
+    }
+}

@@ -1,0 +1,97 @@
+//! The instructions with which the subtasks of a job move from one version of its query to the next.
+//!
+//! While state is rebuilt, a job runs a combined graph: the old graph, followed by shadow operators that write to no sink.
+//! The uid of a shadow operator is that of its original with a prefix.
+
+use serde::{Deserialize, Serialize};
+
+use crate::graph::JobGraph;
+use crate::ids::{OperatorId, OperatorUid};
+
+/// The role of an operator in a combined graph that is not part of the old version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ShadowRole {
+    /// An operator of the new version. A source starts at the old version's current positions.
+    Next,
+    /// A source of the new version that starts where the job started.
+    Replay,
+    /// An operator that computes the old version's results again, because its state does not contain them.
+    Past,
+}
+
+impl ShadowRole {
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Next => "next-",
+            Self::Replay => "replay-",
+            Self::Past => "past-",
+        }
+    }
+
+    /// Returns the uid of the shadow of an operator.
+    pub fn uid(self, original: &str) -> OperatorUid {
+        format!("{}{original}", self.prefix())
+    }
+
+    /// Splits the uid of a shadow operator into its role and the uid of its original.
+    pub fn parse(uid: &str) -> Option<(Self, &str)> {
+        [Self::Next, Self::Replay, Self::Past]
+            .into_iter()
+            .find_map(|role| Some((role, uid.strip_prefix(role.prefix())?)))
+    }
+}
+
+/// Returns the uid under which a deployment lists the state of an operator of [`Handover::previous`].
+pub fn previous_uid(uid: &str) -> OperatorUid {
+    format!("$previous-{uid}")
+}
+
+/// The rows that an attempt emits before it processes input, because its snapshot was taken with another graph.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Handover {
+    /// The graph with which the snapshot was taken.
+    pub previous: JobGraph,
+    /// The indexes of the edges along which an operator sends its current results.
+    pub seeded_edges: Vec<u32>,
+    /// The sinks that receive the difference between the old and the new results.
+    pub corrections: Vec<SinkCorrection>,
+}
+
+/// Describes how to compute the old and the new contents of a sink from state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SinkCorrection {
+    /// The sink in the new graph.
+    pub sink: OperatorId,
+    /// For each column of the sink, its index in the old results, or `None` if the column is new.
+    pub old_columns: Vec<Option<usize>>,
+    /// The paths whose union is the old result. Empty for a new sink.
+    pub old: Vec<ResultPath>,
+    /// The paths whose union is the new result.
+    pub new: Vec<ResultPath>,
+}
+
+/// An operator whose state contains its results, and the stateless operators between it and a sink.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResultPath {
+    /// Whether the operators belong to [`Handover::previous`] instead of the new graph.
+    pub is_previous: bool,
+    /// The stateful operator.
+    pub origin: OperatorId,
+    /// The stateless operators, in the order in which rows pass them.
+    pub steps: Vec<OperatorId>,
+    /// Whether the origin's last column is the number of times that the rest of the row occurs.
+    pub is_counted: bool,
+}
+
+/// The decisions of an update, apart from its graphs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateRecipe {
+    /// See [`Handover::seeded_edges`]. The edges belong to the combined graph.
+    pub seeded_edges: Vec<u32>,
+    /// See [`Handover::corrections`].
+    pub corrections: Vec<SinkCorrection>,
+    /// Pairs of old and shadow operators that must have the same event time at the switch.
+    pub event_times: Vec<[Vec<OperatorUid>; 2]>,
+    /// The offsets that the sources of new tables must reach before the switch, as source, split and offset.
+    pub goals: Vec<(OperatorUid, String, u64)>,
+}

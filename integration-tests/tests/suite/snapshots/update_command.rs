@@ -1,0 +1,174 @@
+//! Tests `weir update`: the exact rows that sinks receive, rejections, cancellation, and crashes between its steps.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use weir_integration_tests::cluster::{Cluster, DEADLINE};
+
+use crate::support::{covering, read, submit};
+
+const SUMS: &str = "INSERT INTO changes SELECT k, SUM(v) FROM input GROUP BY k;";
+const MAXIMA: &str = "INSERT INTO changes SELECT k, MAX(v) FROM input GROUP BY k;";
+
+fn script(inserts: &str) -> String {
+    let stream = "'connector' = 'stream-store', 'sink.delivery-guarantee' = 'exactly-once', 'stream'";
+    format!(
+        "SET 'execution.checkpointing.interval' = '1 h';
+         CREATE TABLE input (k BIGINT, v BIGINT, t AS TO_TIMESTAMP_LTZ(v, 0), WATERMARK FOR t AS t)
+           WITH ('connector' = 'stream-store', 'stream' = 'test/in');
+         CREATE TABLE changes (k BIGINT, v BIGINT) WITH ({stream} = 'test/out', 'format' = 'debezium-json');
+         CREATE TABLE appended (k BIGINT, v BIGINT) WITH ({stream} = 'test/out');
+         {inserts}"
+    )
+}
+
+/// A job with one input partition and one exactly-once output.
+struct UpdatedJob {
+    cluster: Cluster,
+    id: String,
+    rows_appended: usize,
+    records_seen: usize,
+}
+
+impl UpdatedJob {
+    async fn start(inserts: &str, rows: &[(i64, i64)]) -> Self {
+        let cluster = Cluster::start(1, 2);
+        cluster.weir_json(&["stream", "create", "test/in", "--partitions", "1"]);
+        let id = submit(&cluster, &script(inserts), &["-p", "2"]);
+        let mut job = Self { cluster, id, rows_appended: 0, records_seen: 0 };
+        job.append(rows);
+        job.new_output().await;
+        job
+    }
+
+    fn append(&mut self, rows: &[(i64, i64)]) {
+        let lines: String = rows.iter().map(|(k, v)| json!({ "k": k, "v": v }).to_string() + "\n").collect();
+        self.cluster.weir_json(&["stream", "append", "test/in", &self.cluster.write("rows.jsonl", &lines)]);
+        self.rows_appended += rows.len();
+    }
+
+    fn file(&self, inserts: &str) -> String {
+        self.cluster.write("new.sql", &script(inserts))
+    }
+
+    /// Updates the job, and returns the actions of the plan.
+    fn update(&self, inserts: &str) -> Vec<String> {
+        let update = self.cluster.weir_json(&["update", &self.id, &self.file(inserts)]);
+        assert_eq!(update["state"], "COMPLETED");
+        let steps = update["steps"].as_array().expect("steps").iter();
+        steps
+            .map(|step| step["action"].as_str().expect("an action").to_owned())
+            .filter(|action| action != "removed")
+            .collect()
+    }
+
+    /// Returns the changes that were committed since the last call, sorted, as `+k=v` and `-k=v`.
+    async fn new_output(&mut self) -> Vec<String> {
+        covering(&self.cluster, &self.id, self.rows_appended).await;
+        // A savepoint is reported only when its output is committed.
+        self.cluster.weir_json(&["savepoint", &self.id]);
+        let records = read(&self.cluster, "test/out");
+        let mut changes = Vec::new();
+        for record in &records[self.records_seen..] {
+            let rows = [('-', &record["before"]), ('+', &record["after"]), ('+', record)];
+            let rows = rows.into_iter().filter(|(_, row)| !row["k"].is_null());
+            changes.extend(rows.map(|(sign, row)| format!("{sign}{}={}", row["k"], row["v"])));
+        }
+        self.records_seen = records.len();
+        changes.sort();
+        changes
+    }
+
+    async fn update_reaches(&self, state: &str) {
+        let deadline = Instant::now() + DEADLINE;
+        loop {
+            let ran = self.cluster.weir(&["--json", "update", &self.id, "--status"]);
+            if serde_json::from_str::<Value>(&ran.stdout).is_ok_and(|update| update["state"] == state) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "the update is not {state}: {}{}", ran.stdout, ran.stderr);
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Starts an update, and waits until the JobManager has exited at a fail point.
+    fn crash_at(&mut self, step: &str, inserts: &str) {
+        let reached = self.cluster.path(step);
+        self.cluster.terminate("jobmanager");
+        self.cluster.restart_with("jobmanager", &[("WEIR_FAIL_POINT", format!("{step}={reached}"))]);
+        let mut client = self.cluster.weir_in_background(&["update", &self.id, &self.file(inserts), "-d"]);
+        self.cluster.ended("jobmanager");
+        client.kill().and_then(|()| client.wait()).expect("the client ends");
+        assert_eq!(std::fs::read_to_string(&reached).expect(step), step);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_at_any_step_of_an_update_still_writes_the_difference_once() {
+    let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 2), (2, 5)]).await;
+    let versions = [(MAXIMA, ["+1=2", "-1=3"]), (SUMS, ["+1=3", "-1=2"])];
+    let steps = ["update.begun", "update.saved", "update.rebuilding", "update.paused", "update.switched"];
+    for (step, (inserts, difference)) in steps.into_iter().zip(versions.into_iter().cycle()) {
+        job.crash_at(step, inserts);
+        job.cluster.restart("jobmanager");
+        job.update_reaches("COMPLETED").await;
+        assert_eq!(job.new_output().await, difference, "{step}");
+    }
+    job.append(&[(2, 7)]);
+    assert_eq!(job.new_output().await, ["+2=7", "-2=5"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_old_version_runs_on_after_a_cancelled_or_failed_update() {
+    let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 2)]).await;
+    job.crash_at("update.rebuilding", MAXIMA);
+    // Without its TaskManager, the rebuild cannot finish before it is cancelled.
+    job.cluster.kill("tm-1");
+    job.cluster.restart("jobmanager");
+    job.update_reaches("REBUILDING").await;
+    assert!(job.cluster.weir(&["savepoint", &job.id]).stderr.contains("is being updated"));
+    assert_eq!(job.cluster.weir_json(&["update", &job.id, "--cancel"])["state"], "CANCELLED");
+    job.cluster.restart("tm-1");
+
+    let failing = job.file("INSERT INTO changes SELECT k, SUM(10 / (v - 2)) FROM input GROUP BY k;");
+    let failed = job.cluster.weir(&["update", &job.id, &failing]);
+    assert!(failed.stderr.contains("has failed") && failed.stderr.contains("zero"), "{}", failed.stderr);
+    job.append(&[(1, 4)]);
+    assert_eq!(job.new_output().await, ["+1=7", "-1=3"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_past_input_only_updates_that_use_state_are_accepted() {
+    let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 2), (2, 5), (3, 6)]).await;
+    job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=4", "--force"]);
+    let rejected = job.cluster.weir(&["update", &job.id, &job.file(MAXIMA)]);
+    for part in ["table input no longer has the records from offset 0 to 3 of p-0", "MAX(", "weir run -s"] {
+        assert!(rejected.stderr.contains(part), "{}", rejected.stderr);
+    }
+
+    assert_eq!(job.update(&SUMS.replace(';', " HAVING SUM(v) > 3;")), ["kept", "kept", "corrected"]);
+    assert_eq!(job.new_output().await, ["-1=3"]);
+
+    let nested = "INSERT INTO changes SELECT MOD(s, 2), COUNT(*) FROM (SELECT k, SUM(v) AS s FROM input GROUP BY k) GROUP BY MOD(s, 2);";
+    assert_eq!(job.update(nested), ["kept", "kept", "rebuilt", "corrected"]);
+    assert_eq!(job.new_output().await, ["+0=1", "+1=2", "-2=5", "-3=6"]);
+    job.append(&[(1, 1)]);
+    assert_eq!(job.new_output().await, ["+0=2", "+1=1", "-0=1", "-1=2"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn closed_windows_are_corrected_in_a_changelog_and_not_repeated_in_an_append_only_sink() {
+    for (sink, correction) in [("appended", &[][..]), ("changes", &["+1=3", "-1=2"])] {
+        let windows = |call: &str| {
+            format!(
+                "INSERT INTO {sink} SELECT k, {call} FROM TABLE(TUMBLE(TABLE input, DESCRIPTOR(t), INTERVAL '10' SECOND))
+                 GROUP BY k, window_start, window_end;"
+            )
+        };
+        let mut job = UpdatedJob::start(&windows("COUNT(*)"), &[(1, 1), (1, 2), (1, 11)]).await;
+        job.update(&windows("SUM(v)"));
+        assert_eq!(job.new_output().await, correction);
+        job.append(&[(1, 12), (1, 25)]);
+        assert_eq!(job.new_output().await, ["+1=23"]);
+    }
+}

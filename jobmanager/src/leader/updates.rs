@@ -1,0 +1,116 @@
+//! Handles the requests that plan, start, describe and cancel the update of a job.
+
+use weir_coordination::leader::Event as Decide;
+use weir_coordination::metadata::{Command, Reply, UpdateChange, UpdateState};
+use weir_coordination::update::progress;
+use weir_proto::pb::client::v1 as pb;
+use weir_service::failpoint;
+use weir_types::ids::JobId;
+use weir_types::{Code, Error, Result};
+
+use super::jobs::request_id;
+use super::{Leader, Then, answer};
+use crate::access::AccessScope;
+use crate::disconnect::WaitingCalls;
+use crate::event::{Answer, Event, UpdateCaller};
+use crate::planning::updates::UpdateOrder;
+
+impl Leader {
+    pub(super) fn update(&mut self, request: pb::UpdateJobRequest, caller: UpdateCaller, to: Answer<pb::JobUpdate>) {
+        let plan_only = request.plan_only;
+        if !plan_only && let Some(reply) = request_id(&request.request_id).ok().and_then(|id| self.answered(&id)) {
+            let reused = || Error::invalid("the request id was already used for a different request");
+            return answer(to, reply.and_then(|applied| self.update_view(&applied.job.ok_or_else(reused)?)));
+        }
+        let order = match self.update_order(request, &caller) {
+            Ok(order) => order,
+            Err(error) => return answer(to, Err(error)),
+        };
+        let planner = self.planner.clone();
+        self.work(async move {
+            let (calls, _) = WaitingCalls::new(caller.disconnect);
+            let view = match calls.run(Box::pin(planner.plan_update(order))).await {
+                Ok((update, warnings)) if !plan_only => {
+                    return Some(Event::UpdatePlanned { update: Box::new(update), warnings, to });
+                }
+                planned => planned.map(|(update, warnings)| pb::JobUpdate {
+                    job_id: update.job.to_string(),
+                    number: update.number,
+                    state: "PLANNED".to_owned(),
+                    steps: update.steps.iter().map(Into::into).collect(),
+                    warnings,
+                    ..pb::JobUpdate::default()
+                }),
+            };
+            answer(to, view);
+            None
+        });
+    }
+
+    fn update_order(&mut self, request: pb::UpdateJobRequest, caller: &UpdateCaller) -> Result<UpdateOrder> {
+        let id = self.wanted(&pb::JobRequest {
+            job: request.job.clone(),
+            namespace: request.namespace.clone(),
+            ..pb::JobRequest::default()
+        })?;
+        let job = self.state(|state| state.job(&id).cloned())?;
+        let number = job.next_update()?;
+        Ok(UpdateOrder {
+            id: request_id(&request.request_id)?,
+            number,
+            scope: AccessScope::new(&self.config.access, caller.caller.clone(), &job.namespace),
+            caller: caller.caller.clone(),
+            slots: self.core.scheduler().slots_within_reach(&id),
+            job,
+            request,
+        })
+    }
+
+    pub(super) fn cancel_update(&mut self, wanted: &pb::JobRequest, to: Answer<pb::JobUpdate>) {
+        match self.wanted(wanted).and_then(|job| Ok((self.update_view(&job)?, job))) {
+            Ok((view, job)) if view.state != UpdateState::Cancelled.as_str() => {
+                let command =
+                    Command::ChangeUpdate { job: job.clone(), number: view.number, change: UpdateChange::Cancel };
+                self.commit(command, Then::Update(job, Vec::new(), to));
+            }
+            found => answer(to, found.map(|(view, _)| view)),
+        }
+    }
+
+    pub(super) fn on_update_committed(
+        &mut self,
+        job: &JobId,
+        warnings: Vec<String>,
+        reply: Reply,
+        to: Answer<pb::JobUpdate>,
+    ) {
+        let view = reply.and_then(|_| self.update_view(job));
+        if view.as_ref().is_ok_and(|view| view.state == UpdateState::Saving.as_str()) {
+            failpoint::reach("update.begun");
+        }
+        answer(to, view.map(|view| pb::JobUpdate { warnings, ..view }));
+        self.tell(Decide::UpdateRequested(job.clone()));
+    }
+
+    pub(super) fn update_view(&self, job: &JobId) -> Result<pb::JobUpdate> {
+        self.state(|state| {
+            let record = state.job(job)?;
+            let update = record
+                .update
+                .as_ref()
+                .ok_or_else(|| Error::new(Code::FailedPrecondition, format!("job {job} has never been updated")))?;
+            let (records_read, records_total) = progress(state, record);
+            Ok(pb::JobUpdate {
+                job_id: job.to_string(),
+                number: update.number,
+                state: update.state.as_str().to_owned(),
+                savepoint: update.savepoint.as_ref().map(ToString::to_string),
+                steps: update.steps.iter().map(Into::into).collect(),
+                records_read,
+                records_total,
+                failure: update.failure.as_ref().map(Into::into),
+                warnings: Vec::new(),
+            })
+        })
+    }
+}

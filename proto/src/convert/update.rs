@@ -1,0 +1,201 @@
+//! Converts the updates of jobs: their log entries, their records, and the handover in a deployment.
+
+use std::sync::Arc;
+
+use weir_coordination::metadata::{
+    Command, JobUpdate, JobVersion, NewUpdate, UpdateChange, UpdatePlan, UpdateState, UpdateStep,
+};
+use weir_types::ids::{BarrierId, JobId, RequestId, SnapshotId, StoreId};
+use weir_types::update::Handover;
+use weir_types::{Error, Result};
+
+use super::metadata::sources_to_pb;
+use super::{all, required};
+use crate::pb::client::v1 as client;
+use crate::pb::control::v1 as control;
+use crate::pb::metadata::v1 as pb;
+use crate::pb::metadata::v1::change_update::Change;
+
+fn malformed(error: serde_json::Error) -> Error {
+    Error::invalid("the instructions of an update are malformed").with_detail(error.to_string())
+}
+
+impl From<&Handover> for control::Handover {
+    fn from(handover: &Handover) -> Self {
+        let Handover { previous, seeded_edges, corrections } = handover;
+        Self {
+            previous: Some(previous.into()),
+            seeded_edges: seeded_edges.clone(),
+            corrections: serde_json::to_string(corrections).unwrap_or_default(),
+        }
+    }
+}
+
+impl TryFrom<control::Handover> for Handover {
+    type Error = Error;
+
+    fn try_from(handover: control::Handover) -> Result<Self> {
+        let control::Handover { previous, seeded_edges, corrections } = handover;
+        Ok(Self {
+            previous: required("previous graph", previous)?.try_into()?,
+            seeded_edges,
+            corrections: serde_json::from_str(&corrections).map_err(malformed)?,
+        })
+    }
+}
+
+impl From<&UpdateStep> for client::UpdateStep {
+    fn from(step: &UpdateStep) -> Self {
+        let UpdateStep { operator, action, detail } = step.clone();
+        Self { operator, action, detail }
+    }
+}
+
+impl From<client::UpdateStep> for UpdateStep {
+    fn from(step: client::UpdateStep) -> Self {
+        let client::UpdateStep { operator, action, detail } = step;
+        Self { operator, action, detail }
+    }
+}
+
+impl From<&UpdatePlan> for pb::UpdatePlan {
+    fn from(plan: &UpdatePlan) -> Self {
+        let UpdatePlan { sql, explain, store, old, combined, new, recipe } = plan;
+        let version = |JobVersion { graph, sources }: &JobVersion| pb::JobVersion {
+            graph: Some(graph.into()),
+            sources: sources_to_pb(sources, store.as_ref()),
+        };
+        Self {
+            sql: sql.clone(),
+            explain: explain.clone(),
+            store: store.as_ref().map(ToString::to_string),
+            old: Some(version(old)),
+            combined: combined.as_ref().map(version),
+            new: Some(version(new)),
+            recipe: serde_json::to_string(recipe).unwrap_or_default(),
+        }
+    }
+}
+
+fn version_from_pb(version: pb::JobVersion) -> Result<JobVersion> {
+    Ok(JobVersion { graph: required("job graph", version.graph)?.try_into()?, sources: all(version.sources)? })
+}
+
+fn plan_from_pb(plan: pb::UpdatePlan) -> Result<Arc<UpdatePlan>> {
+    let pb::UpdatePlan { sql, explain, store, old, combined, new, recipe } = plan;
+    Ok(Arc::new(UpdatePlan {
+        sql,
+        explain,
+        store: store.map(StoreId::new).transpose()?,
+        old: version_from_pb(required("old version", old)?)?,
+        combined: combined.map(version_from_pb).transpose()?,
+        new: version_from_pb(required("new version", new)?)?,
+        recipe: serde_json::from_str(&recipe).map_err(malformed)?,
+    }))
+}
+
+impl From<&NewUpdate> for pb::BeginUpdate {
+    fn from(update: &NewUpdate) -> Self {
+        let NewUpdate { request, job, number, plan, steps } = update;
+        Self {
+            request: request.to_string(),
+            job: job.to_string(),
+            number: *number,
+            plan: Some(Box::new(plan.as_ref().into())),
+            steps: steps.iter().map(Into::into).collect(),
+        }
+    }
+}
+
+impl TryFrom<pb::BeginUpdate> for NewUpdate {
+    type Error = Error;
+
+    fn try_from(update: pb::BeginUpdate) -> Result<Self> {
+        let pb::BeginUpdate { request, job, number, plan, steps } = update;
+        Ok(Self {
+            request: RequestId::new(request)?,
+            job: JobId::new(job)?,
+            number,
+            plan: plan_from_pb(*required("plan", plan)?)?,
+            steps: steps.into_iter().map(Into::into).collect(),
+        })
+    }
+}
+
+pub(super) fn change_to_pb(job: &JobId, number: u32, change: &UpdateChange) -> pb::ChangeUpdate {
+    let change = match change {
+        UpdateChange::Saved(snapshot) => Change::Saved(snapshot.to_string()),
+        UpdateChange::Advance(snapshot) => Change::Advance(snapshot.to_string()),
+        UpdateChange::Fail(error) => Change::Fail(error.into()),
+        UpdateChange::Cancel => Change::Cancel(true),
+    };
+    pb::ChangeUpdate { job: job.to_string(), number, change: Some(change) }
+}
+
+pub(super) fn change_from_pb(command: pb::ChangeUpdate) -> Result<Command> {
+    let pb::ChangeUpdate { job, number, change } = command;
+    let change = match required("change", change)? {
+        Change::Saved(snapshot) => UpdateChange::Saved(SnapshotId::new(snapshot)?),
+        Change::Advance(snapshot) => UpdateChange::Advance(SnapshotId::new(snapshot)?),
+        Change::Fail(error) => UpdateChange::Fail(error.into()),
+        Change::Cancel(_) => UpdateChange::Cancel,
+    };
+    Ok(Command::ChangeUpdate { job: JobId::new(job)?, number, change })
+}
+
+impl From<&JobUpdate> for pb::Update {
+    fn from(update: &JobUpdate) -> Self {
+        let JobUpdate {
+            number,
+            state,
+            savepoint,
+            failure,
+            steps,
+            plan,
+            graph_changes,
+            handover_barrier,
+            version_barrier,
+        } = update;
+        Self {
+            number: *number,
+            state: state.as_str().to_owned(),
+            savepoint: savepoint.as_ref().map(ToString::to_string),
+            failure: failure.as_ref().map(Into::into),
+            steps: steps.iter().map(Into::into).collect(),
+            plan: plan.as_deref().map(Into::into),
+            graph_changes: *graph_changes,
+            handover_barrier: handover_barrier.0,
+            version_barrier: version_barrier.0,
+        }
+    }
+}
+
+impl TryFrom<pb::Update> for JobUpdate {
+    type Error = Error;
+
+    fn try_from(update: pb::Update) -> Result<Self> {
+        let pb::Update {
+            number,
+            state,
+            savepoint,
+            failure,
+            steps,
+            plan,
+            graph_changes,
+            handover_barrier,
+            version_barrier,
+        } = update;
+        Ok(Self {
+            number,
+            state: UpdateState::parse(&state)
+                .ok_or_else(|| Error::invalid(format!("unknown update state {state:?}")))?,
+            savepoint: savepoint.map(SnapshotId::new).transpose()?,
+            failure: failure.map(Into::into),
+            steps: steps.into_iter().map(Into::into).collect(),
+            plan: plan.map(plan_from_pb).transpose()?,
+            graph_changes,
+            handover_barrier: BarrierId(handover_barrier),
+            version_barrier: BarrierId(version_barrier),
+        })
+    }
+}
