@@ -169,10 +169,14 @@ pub struct SlotStatus {
     pub log_id: String,
     /// The offset at which the log ends.
     pub log_end: u64,
+    /// Whether the server replays the log of another one, and may not have reached its end.
+    pub is_standby: bool,
     /// The lowest offset from which the slot can be read.
     pub confirmed: u64,
     /// The size of the log that the slot retains.
     pub wal_bytes: Option<u64>,
+    /// Whether a new job would create the slot.
+    pub would_be_created: bool,
     /// The publication that a new job would create.
     pub missing_publication: Option<String>,
 }

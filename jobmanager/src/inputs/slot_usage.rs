@@ -82,6 +82,9 @@ pub(super) enum SlotAction {
 impl SlotUsage {
     /// Decides the next step. The metadata must have been read after `status`.
     pub(super) fn action(&self, status: &SlotStatus) -> SlotAction {
+        let has_reader = self.positions.iter().any(|position| matches!(position.user, SlotUser::Source(..)));
+        // The address may lead to a standby for a while, which says nothing about the slot on the primary.
+        let is_unknown = status.is_standby && status.state == SlotState::Missing;
         let ownership = self.ownership.as_ref().filter(|ownership| ownership.log_id == status.log_id);
         if let Some(ownership) = ownership {
             let offsets =
@@ -89,11 +92,10 @@ impl SlotUsage {
             if offsets.max().is_some_and(|newest| ownership.created_at_offset < newest && newest < status.confirmed) {
                 return SlotAction::DisownAll;
             }
-            if ownership.owns_slot && status.state == SlotState::Missing {
+            if has_reader && ownership.owns_slot && status.state == SlotState::Missing && !is_unknown {
                 return SlotAction::DisownSlot;
             }
         }
-        let has_reader = self.positions.iter().any(|position| matches!(position.user, SlotUser::Source(..)));
         let lowest =
             self.positions.iter().filter(|position| position.holds(status)).map(|position| position.offset).min();
         match lowest {
@@ -102,7 +104,7 @@ impl SlotUsage {
             Some(offset) if status.state == SlotState::Inactive && offset <= status.log_end => {
                 SlotAction::Advance(offset)
             }
-            None if ownership.is_some() && status.state != SlotState::Active => SlotAction::Drop,
+            None if ownership.is_some() && status.state != SlotState::Active && !is_unknown => SlotAction::Drop,
             _ => SlotAction::Keep,
         }
     }

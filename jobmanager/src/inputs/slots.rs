@@ -91,7 +91,7 @@ impl SlotLocks {
                 };
                 if !is_restored {
                     ownership.publications.extend(status.missing_publication);
-                    if status.state == SlotState::Missing {
+                    if status.would_be_created {
                         ownership.owns_slot = true;
                         ownership.created_at_offset = status.log_end;
                     }

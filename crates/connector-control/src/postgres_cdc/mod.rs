@@ -1,0 +1,36 @@
+//! The JobManager side of `postgres-cdc`. It checks the captured tables, and manages publications and replication slots.
+
+pub mod catalog;
+mod history;
+mod slots;
+mod splits;
+
+use std::sync::Arc;
+
+use weir_database_client::{ConnectionSettings, Dialect, postgres};
+use weir_types::Result;
+use weir_types::graph::ConnectorSpec;
+
+use crate::{Capabilities, Registration, bounds, secrets};
+
+pub(crate) const REGISTRATION: Registration = Registration {
+    capabilities: |_| Capabilities {
+        splits: Some(Arc::new(PostgresCdc)),
+        retention: Some(Arc::new(PostgresCdc)),
+        slots: Some(Arc::new(PostgresCdc)),
+        ..Capabilities::default()
+    },
+    discovery_interval: |_| None,
+};
+
+struct PostgresCdc;
+
+/// Connects to the database of a table whose secrets have not been resolved yet.
+async fn connect(table: &ConnectorSpec) -> Result<postgres::Connection> {
+    postgres::connect(&settings(table)?).await
+}
+
+fn settings(table: &ConnectorSpec) -> Result<ConnectionSettings> {
+    bounds::check(table)?;
+    ConnectionSettings::from_host_options(Dialect::Postgres, &secrets::resolved(table)?)
+}
