@@ -1,0 +1,270 @@
+#!/usr/bin/env python3
+"""Measures Weir's PostgreSQL connectors beside Debezium, Flink CDC and Flink's JDBC sink, and the latency of a change.
+
+Needs Java 17, Maven, and the PostgreSQL that .ci/servers installs. For example: benches/databases.py target/release --peers target/peers
+"""
+
+import argparse
+import json
+import os
+import pathlib
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from files import Cluster, cluster
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+PASSWORD = "weir-test"
+COLUMNS = "id BIGINT, customer INT, amount DECIMAL(12, 2), note VARCHAR(100), created TIMESTAMP(3)"
+VALUES = "id, CAST(id % 1000 AS INT), CAST(id AS DECIMAL(12, 2)), 'order number ' || CAST(id AS VARCHAR), TIMESTAMP '2026-01-01 12:30:45.678'"
+TRANSACTION_ROWS = 1000
+LATENCY_SAMPLES = 200
+TIMEOUT_SECONDS = 600
+PROCESSES = ("tm-1", "jobmanager", "store")
+SCENARIOS = ["log", "snapshot", "upsert", "latency"]
+
+
+@dataclass
+class Peer:
+    """A Java program, with the Maven artifacts that it needs."""
+
+    name: str
+    main_class: str
+    artifacts: list[str]
+
+    def install(self, peers: pathlib.Path) -> str:
+        """Fetches the jars and compiles the program if necessary. Returns the class path."""
+        directory = peers.resolve() / self.name.lower().replace(" ", "-")
+        if not (directory / "jars").exists():
+            directory.mkdir(parents=True, exist_ok=True)
+            coordinates = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>"
+            dependencies = "".join(f"<dependency>{coordinates.format(*name.split(':'))}</dependency>" for name in self.artifacts)
+            project = f"<modelVersion>4.0.0</modelVersion>{coordinates.format('weir', 'peer', 1)}"
+            (directory / "pom.xml").write_text(f"<project>{project}<dependencies>{dependencies}</dependencies></project>")
+            subprocess.run(["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=new"], cwd=directory, check=True)
+            (directory / "new").rename(directory / "jars")
+        class_path = ":".join(map(str, [directory, *sorted(directory.glob("jars/*.jar"))]))
+        sources = [ROOT / f"benches/databases/{name}.java" for name in (self.main_class, "RowMeter")]
+        compiled = directory / f"{self.main_class}.class"
+        if not compiled.exists() or any(source.stat().st_mtime > compiled.stat().st_mtime for source in sources):
+            # The two excluded warnings concern the peers' jars.
+            javac = ["java", "-m", "jdk.compiler/com.sun.tools.javac.Main", "-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]
+            subprocess.run([*javac, "-cp", class_path, "-d", str(directory), *map(str, sources)], check=True)
+        return class_path
+
+
+def flink(version: str) -> list[str]:
+    modules = ["clients", "table-api-java-bridge", "table-planner-loader", "table-runtime", "connector-base", "connector-files"]
+    return [f"org.apache.flink:flink-{module}:{version}" for module in modules]
+
+
+DEBEZIUM = Peer("Debezium 3.7.1", "DebeziumPeer", [f"io.debezium:debezium-{name}:3.7.1.Final" for name in ("embedded", "connector-postgres")])
+FLINK_CDC = Peer("Flink CDC 3.5.0", "FlinkPeer", [*flink("1.20.3"), "org.apache.flink:flink-sql-connector-postgres-cdc:3.5.0"])
+JDBC_JARS = [f"org.apache.flink:flink-connector-jdbc-{name}:4.1.0-2.2" for name in ("core", "postgres")]
+FLINK_JDBC = Peer("Flink JDBC 4.1.0", "FlinkPeer", [*flink("2.2.1"), *JDBC_JARS, "org.postgresql:postgresql:42.7.15"])
+
+
+def wait_until(condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"no result after {TIMEOUT_SECONDS} s")
+        time.sleep(0.5)
+
+
+def table(name: str, options: str) -> str:
+    return f"CREATE TABLE {name} ({COLUMNS}, PRIMARY KEY (id) NOT ENFORCED) WITH ({options});"
+
+
+@dataclass
+class Postgres:
+    """A server on the loopback interface."""
+
+    installation: pathlib.Path
+    port: int
+
+    def client(self, program: str) -> list[str]:
+        return [str(self.installation / "bin" / program), "-q", "-h", "127.0.0.1", "-p", str(self.port), "-U", "postgres"]
+
+    def sql(self, statements: str) -> str:
+        command = [*self.client("psql"), "-XAt", "-v", "ON_ERROR_STOP=1"]
+        return subprocess.check_output(command, input=statements, text=True, env={"PGPASSWORD": PASSWORD}).strip()
+
+    def create(self, name: str) -> None:
+        self.sql(f"CREATE TABLE {name} ({COLUMNS}, PRIMARY KEY (id)); ALTER TABLE {name} REPLICA IDENTITY FULL;")
+
+    def source(self, name: str, slot: str, options: str) -> str:
+        return table(name, f"""'connector' = 'postgres-cdc', 'hostname' = '127.0.0.1', 'port' = '{self.port}', 'username' = 'postgres',
+            'password' = '{PASSWORD}', 'database-name' = 'postgres', 'schema-name' = 'public', 'table-name' = '{name}',
+            'slot.name' = '{slot}', 'decoding.plugin.name' = 'pgoutput', {options}""")
+
+    def sink(self, name: str, options: str) -> str:
+        return table(name, f"""'connector' = 'jdbc', 'url' = 'jdbc:postgresql://127.0.0.1:{self.port}/postgres', 'username' = 'postgres',
+            'password' = '{PASSWORD}', 'table-name' = '{name}', {options}""")
+
+
+@contextmanager
+def postgres() -> Iterator[Postgres]:
+    installations = sorted(ROOT.glob("target/servers/postgres-*"))
+    if not installations:
+        raise SystemExit("PostgreSQL is not installed: run .ci/servers")
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        server = Postgres(installations[-1], listener.getsockname()[1])
+    with tempfile.TemporaryDirectory() as directory:
+        serve = ["sh", str(ROOT / "crates/testkit/src/database/serve.sh"), str(server.installation), f"{directory}/data", str(server.port)]
+        with subprocess.Popen([*serve, "--track_commit_timestamp=on", "--log_min_messages=fatal"]) as process:
+            try:
+                wait_until(lambda: process.poll() is not None or subprocess.call(server.client("pg_isready")) == 0)
+                yield server
+            finally:
+                process.send_signal(signal.SIGQUIT)
+
+
+@contextmanager
+def job(running: Cluster, script: str) -> Iterator[Callable[[], int]]:
+    """Runs an unbounded job. Yields a function that returns the number of rows that its source has read."""
+    file = running.directory / "job.sql"
+    file.write_text(script)
+    job_id = json.loads(subprocess.check_output([*running.command, "--json", "run", "-d", str(file)]))["id"]
+
+    def rows_read() -> int:
+        shown = json.loads(subprocess.check_output([*running.command, "--json", "job", "show", job_id]))
+        if shown["restarts"] or shown["state"] == "FAILED":
+            raise RuntimeError(f"the job has failed: {shown['failures']}")
+        return int(shown["rows_in"])
+
+    yield rows_read
+    running.weir("cancel", job_id)
+
+
+@dataclass
+class Bench:
+    """Has one method for each scenario."""
+
+    running: Cluster
+    server: Postgres
+    peers: pathlib.Path | None
+    rows: int
+
+    def load(self) -> None:
+        """Fills the source table, after creating the slots from which its log is read."""
+        self.server.create("orders")
+        self.server.sql("CREATE PUBLICATION dbz_publication FOR TABLE orders WITH (publish_via_partition_root)")
+        self.server.sql("SELECT pg_create_logical_replication_slot(name, 'pgoutput') FROM unnest('{weir_log,peer_log}'::name[]) name")
+        insert = f"INSERT INTO orders SELECT {VALUES} FROM generate_series({{}}, {{}}) id;"
+        starts = range(0, self.rows, TRANSACTION_ROWS)
+        self.server.sql("".join(insert.format(start + 1, min(start + TRANSACTION_ROWS, self.rows)) for start in starts) + "VACUUM ANALYZE orders")
+
+    def check(self, rows: int) -> None:
+        if rows != self.rows:
+            raise RuntimeError(f"expected {self.rows} rows, found {rows}")
+
+    def rate(self, seconds: float) -> str:
+        return f"{self.rows / seconds:,.0f} rows per CPU second ({seconds:.2f} s)"
+
+    def compare(self, scenario: str, own: float, peer: Peer, text: str, *arguments: str) -> None:
+        """Prints Weir's result, then runs the peer with `text` as its input."""
+        own = max(own, 1 / os.sysconf("SC_CLK_TCK"))
+        print(f"{scenario}: Weir {self.rate(own)}", flush=True)
+        if self.peers is None:
+            return
+        flags = ["-Xms2g", "-Xmx2g", "-XX:+UseSerialGC", f"-Drows={self.rows}", f"-Djava.io.tmpdir={self.running.directory}"]
+        flags += [f"--add-opens=java.base/java.{package}=ALL-UNNAMED" for package in ("lang", "util")]
+        command = ["java", *flags, "-cp", peer.install(self.peers), peer.main_class, *arguments]
+        ran = subprocess.run(command, input=text, text=True, capture_output=True, timeout=TIMEOUT_SECONDS, check=False)
+        if ran.returncode:
+            raise RuntimeError(f"{peer.name} has failed: {ran.stderr}")
+        rows, seconds, startup = map(float, ran.stdout.split()[-3:])
+        self.check(int(rows))
+        print(f"{scenario}: {peer.name} {self.rate(seconds)}, excluding {startup:.1f} s of startup; ratio {seconds / own:.1f}", flush=True)
+
+    def reading(self, slot: str, options: str) -> str:
+        nothing = f"CREATE TABLE nothing ({COLUMNS}) WITH ('connector' = 'blackhole');"
+        return f"{self.server.source('orders', slot, options)} {nothing} INSERT INTO nothing SELECT * FROM orders"
+
+    def read(self, script: str) -> float:
+        before = self.running.cpu_seconds(PROCESSES)
+        with job(self.running, script) as rows_read:
+            wait_until(lambda: rows_read() >= self.rows)
+            seconds = self.running.cpu_seconds(PROCESSES) - before
+            self.check(rows_read())
+        return seconds
+
+    def log(self) -> None:
+        own = self.read(self.reading("weir_log", "'scan.startup.mode' = 'committed-offset'"))
+        properties = f"""name=bench topic.prefix=bench connector.class=io.debezium.connector.postgresql.PostgresConnector
+            offset.storage=org.apache.kafka.connect.storage.MemoryOffsetBackingStore plugin.name=pgoutput slot.name=peer_log
+            snapshot.mode=no_data publication.autocreate.mode=disabled database.hostname=127.0.0.1 database.port={self.server.port}
+            database.user=postgres database.password={PASSWORD} database.dbname=postgres"""
+        self.compare("log", own, DEBEZIUM, "\n".join(properties.split()))
+
+    def snapshot(self) -> None:
+        options = "'scan.incremental.snapshot.enabled' = 'true'"
+        own = self.read(self.reading("weir_snapshot", options))
+        self.compare("snapshot", own, FLINK_CDC, self.reading("peer_snapshot", options) + " WHERE counted(id)", "unbounded")
+
+    def upsert(self) -> None:
+        """Writes generated rows to a table that already has half of their keys."""
+        scripts = {}
+        for name in ("weir_target", "peer_target") if self.peers else ("weir_target",):
+            self.server.sql(f"CREATE TABLE {name} (LIKE orders INCLUDING ALL); INSERT INTO {name} SELECT generate_series(1, {self.rows}, 2)")
+            sink = self.server.sink(name, "'sink.buffer-flush.max-rows' = '5000'")
+            scripts[name] = f"""{sink} CREATE TABLE ids (id BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '1000000000',
+                'fields.id.kind' = 'sequence', 'fields.id.start' = '1', 'fields.id.end' = '{self.rows}');
+                INSERT INTO {name} SELECT {VALUES} FROM ids"""
+        own = self.running.run(scripts["weir_target"], PROCESSES)
+        self.compare("upsert", own, FLINK_JDBC, scripts.get("peer_target", "") + " WHERE counted(id)", "bounded")
+        for name in scripts:
+            self.check(int(self.server.sql(f"SELECT count(*) FROM orders NATURAL JOIN {name}")))
+
+    def latency(self) -> None:
+        for interval in ("1s", "10ms"):
+            self.latency_with(interval)
+
+    def latency_with(self, interval: str) -> None:
+        """Compares the server's commit timestamps of single rows in the source and in the target."""
+        source = f"source_{interval}"
+        target = f"target_{interval}"
+        self.server.create(source)
+        self.server.create(target)
+        script = self.server.source(source, source, "'scan.startup.mode' = 'latest-offset'")
+        script += self.server.sink(target, f"'sink.buffer-flush.interval' = '{interval}'")
+        with job(self.running, f"{script} INSERT INTO {target} SELECT * FROM {source}") as rows_read:
+            self.server.sql(f"INSERT INTO {source} VALUES (-1)")
+            wait_until(lambda: rows_read() == 1 and self.server.sql(f"SELECT count(*) FROM {target}") == "1")
+            self.server.sql("".join(f"INSERT INTO {source} VALUES ({key}); SELECT pg_sleep(0.023);" for key in range(LATENCY_SAMPLES)))
+            wait_until(lambda: int(self.server.sql(f"SELECT count(*) FROM {target} WHERE id >= 0")) == LATENCY_SAMPLES)
+        delay = "1000 * extract(epoch FROM pg_xact_commit_timestamp(t.xmin) - pg_xact_commit_timestamp(s.xmin))"
+        percentiles = f"unnest(percentile_disc(ARRAY[0.5, 0.99]) WITHIN GROUP (ORDER BY {delay}))"
+        median, tail = map(float, self.server.sql(f"SELECT {percentiles} FROM {source} s JOIN {target} t USING (id) WHERE id >= 0").split())
+        print(f"latency, flush interval {interval}: median {median:.1f} ms, 99th percentile {tail:.1f} ms", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("programs", help="the directory of Weir's programs")
+    parser.add_argument("scenarios", nargs="*", help=f"of {', '.join(SCENARIOS)}; default: all")
+    parser.add_argument("--peers", type=pathlib.Path, metavar="DIR", help="also run the peers, whose jars are fetched into this directory")
+    parser.add_argument("--rows", type=int, default=1_000_000)
+    arguments = parser.parse_args()
+    if unknown := set(arguments.scenarios) - set(SCENARIOS):
+        parser.error(f"there is no scenario {', '.join(unknown)}")
+    if arguments.rows < TRANSACTION_ROWS:
+        parser.error(f"--rows must be at least {TRANSACTION_ROWS}")
+    for name in ("WEIR_JOBMANAGER", "WEIR_STORE"):
+        os.environ.pop(name, None)
+    with postgres() as server, cluster(arguments.programs) as running:
+        bench = Bench(running, server, arguments.peers, arguments.rows)
+        bench.load()
+        for name in dict.fromkeys(arguments.scenarios or SCENARIOS):
+            getattr(bench, name)()
+
+
+if __name__ == "__main__":
+    main()
