@@ -162,6 +162,11 @@ impl SpilledTables {
         self.resident.allocation_size() + self.replaced.capacity() * size_of::<u64>()
     }
 
+    /// Returns whether over half of the data in the runs is obsolete.
+    pub fn is_mostly_obsolete(&self) -> bool {
+        self.garbage_bytes > self.live_bytes()
+    }
+
     /// Returns the size of the entries that are not obsolete.
     fn live_bytes(&self) -> u64 {
         self.runs.iter().map(|run| run.file.entries_end).sum::<u64>().saturating_sub(self.garbage_bytes)
@@ -246,7 +251,7 @@ impl SpilledTables {
         let lifetime_ms = self.layout.lifetime_ms.unwrap_or(u64::MAX);
         let oldest = self.runs.iter().filter_map(|run| run.oldest).min();
         let is_stale = oldest.is_some_and(|oldest| oldest.0.saturating_add(lifetime_ms.saturating_mul(2)) < now.0);
-        let (places, level) = if is_stale || self.garbage_bytes > self.live_bytes() {
+        let (places, level) = if is_stale || self.is_mostly_obsolete() {
             (0..self.runs.len(), self.runs.first()?.level)
         } else if let Some(places) = self.unfiltered() {
             (places, self.runs[0].level)

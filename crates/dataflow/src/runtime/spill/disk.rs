@@ -28,6 +28,8 @@ pub(super) struct Disk {
     /// The running merge. Its result includes the index of its entry in `tables`.
     merge: Option<Job<(usize, Merged)>>,
     waits_for_merge: bool,
+    /// The size of all runs when the running merge started.
+    bytes_before_merge: u64,
     /// Dropping this cancels the running merge.
     alive: Arc<()>,
     /// The statistics as of the last time that a job returned the tables.
@@ -56,7 +58,7 @@ impl Disk {
         };
         let tables = layouts.into_iter().map(|layout| SpilledTables::new(Arc::clone(&share.space.disk), range, layout));
         let (job, merge, waits_for_merge, alive, summary) = Default::default();
-        Self { tables: tables.collect(), job, merge, waits_for_merge, alive, summary }
+        Self { tables: tables.collect(), job, merge, waits_for_merge, bytes_before_merge: 0, alive, summary }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -126,14 +128,15 @@ impl Disk {
         let mut all: Vec<_> = self.tables.iter_mut().enumerate().collect();
         all.sort_by_key(|(_, tables)| std::cmp::Reverse(tables.runs()));
         let due = all.into_iter().find_map(|(place, tables)| Some((place, tables.merge_due(now_ms, limits)?)));
+        self.bytes_before_merge = self.summary.disk_bytes;
         self.merge = due.map(|(place, merge)| {
             let alive = Arc::downgrade(&self.alive);
             share.space.start_merge(move || Ok((place, merge.run(&|| alive.strong_count() > 0)?)))
         });
     }
 
-    /// Starts a job that installs the result of a finished merge. If there are too many runs, makes the operator wait
-    /// for the running merge.
+    /// Starts a job that installs the result of a finished merge. Makes the operator wait for a merge that has fallen
+    /// behind.
     pub(super) fn adopt_merged(&mut self, share: &Share) -> Result<()> {
         if let Some((place, merged)) = Job::take_if_done(&mut self.merge)? {
             self.start(share, move |tables, limits| {
@@ -141,8 +144,15 @@ impl Disk {
                 Ok(Vec::new())
             });
         }
-        self.waits_for_merge = self.merge.is_some() && self.tables.iter().any(|tables| tables.runs() >= RUNS_MAX);
+        self.waits_for_merge = self.merge.is_some() && self.is_merge_behind();
         Ok(())
+    }
+
+    /// Returns whether there are too many runs, or whether mostly obsolete runs have grown by half during the merge.
+    /// With the merge's output, such runs take four times the size of the state.
+    fn is_merge_behind(&self) -> bool {
+        let has_grown = self.summary.disk_bytes > self.bytes_before_merge + self.bytes_before_merge / 2;
+        self.tables.iter().any(|tables| tables.runs() >= RUNS_MAX || (has_grown && tables.is_mostly_obsolete()))
     }
 
     fn start(
