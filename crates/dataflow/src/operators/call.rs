@@ -12,7 +12,7 @@ use weir_types::Result;
 use weir_types::function::FunctionKind;
 use weir_types::graph::{CallSpec, FunctionCall};
 
-use super::asynchronous::{AsyncFunction, AsyncOperator, PendingBatches};
+use super::asynchronous::{AsyncFunction, AsyncOperator, PendingBatches, Results};
 use super::user_function::{UserFunction, UserFunctions, mismatch};
 use crate::element::{Batch, RowOp};
 use crate::operator::Operator;
@@ -46,7 +46,9 @@ impl AsyncFunction for FunctionCaller {
         let ops = batch.ops;
         Ok(Box::pin(async move {
             output.extend(try_join_all(replies).await?);
-            Ok(vec![Batch { rows: RecordBatch::try_new(schema, output).map_err(mismatch)?, ops }])
+            let rows = RecordBatch::try_new(schema, output).map_err(mismatch)?;
+            let results: Results = Box::new(std::iter::once(Ok(Batch { rows, ops })));
+            Ok(results)
         }))
     }
 }

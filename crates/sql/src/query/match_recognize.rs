@@ -60,7 +60,7 @@ impl Binder<'_> {
         let mut variables = variables::of_pattern(pattern, at)?;
         let skip = variables::skipped(after_match_skip.as_ref(), &variables, at)?;
         let event_time = column_index(&order[0].expr).filter(|_| time == Time::Event);
-        let rows = Rows::new(&source.rel, &variables, event_time, self.time_zone);
+        let rows = Rows::new(&source.rel, &variables, event_time, self);
         let within_ms = rows.define(symbols, &mut variables, at)?;
         let mut columns: Vec<Column> = keys.iter().map(|key| plain(&source.rel.columns[*key])).collect();
         let mut readings = Readings::new(&source.rel, &variables, None);
@@ -169,11 +169,11 @@ struct Rows<'a> {
     columns: Vec<Column>,
     relations: Vec<Relation>,
     event_time: Option<usize>,
-    time_zone: &'a str,
+    binder: &'a Binder<'a>,
 }
 
 impl<'a> Rows<'a> {
-    fn new(input: &'a Rel, variables: &[Variable], event_time: Option<usize>, time_zone: &'a str) -> Self {
+    fn new(input: &'a Rel, variables: &[Variable], event_time: Option<usize>, binder: &'a Binder<'a>) -> Self {
         let width = input.columns.len();
         let own = input.columns.iter().map(|column| Column { nullable: true, ..plain(column) }).collect::<Vec<_>>();
         let columns = std::iter::repeat_n(own, 1 + variables.len()).flatten().collect();
@@ -184,7 +184,7 @@ impl<'a> Rows<'a> {
         };
         let relations = variables.iter().enumerate().map(of_variable);
         let relations = std::iter::once(Relation::new(None, 0..width)).chain(relations).collect();
-        Self { input, columns, relations, event_time, time_zone }
+        Self { input, columns, relations, event_time, binder }
     }
 
     /// Binds an expression, and records in `readings` the values that it reads from the matched rows.
@@ -197,7 +197,7 @@ impl<'a> Rows<'a> {
         let cx = Context {
             navigation: Some(&navigation),
             calls: Some(&calls),
-            ..Context::new(scope, place, self.time_zone).with_functions(&self.catalog.functions)
+            ..Context::new(scope, place, self.binder.time_zone).with_functions(&self.binder.catalog.functions)
         };
         let value = cx.bind(expr)?;
         let steps = navigation.steps.into_inner();
