@@ -333,7 +333,7 @@ pub(crate) async fn new_job(
             let aliases = planner.uid_aliases(&held, &request, &id, &graph, ended).await?;
             (planned, graph) = planner.fitted(&held, &request, (planned, graph), aliases).await?;
             reach.confine(&mut graph).await?;
-            planner.migrate(&request.owner, &mut held, &mut graph).await?;
+            planned.warnings.extend(planner.migrate(&request.owner, &mut held, &mut graph).await?);
             Some((restoring, held))
         }
     };
@@ -406,12 +406,14 @@ pub(crate) async fn plan_restore(
     let aliases = planner.uid_aliases(&held, request, &id, &graph, ended).await?;
     let (planned, mut graph) = planner.fitted(&held, request, (planned, graph), aliases).await?;
     reach.confine(&mut graph).await?;
-    planner.migrate(&request.owner, &mut held, &mut graph).await?;
+    let warning = planner.migrate(&request.owner, &mut held, &mut graph).await?;
     let (sources, _) =
         sources::enumerate(store, &id, &graph, Names::LookOver(ended), Some(&held.manifest.operators)).await?;
     let restoring = restore::identified(restoring, &held, node).await?;
     let restoring = judged(node, store, restoring, (request, reach), &planned, &graph).await?;
-    Ok(restore::planned(store, &restoring, held, &graph, sources).await?.plan)
+    let mut plan = restore::planned(store, &restoring, held, &graph, sources).await?.plan;
+    plan.warnings.extend(warning);
+    Ok(plan)
 }
 
 /// Checks a restore against the planned job, and adds any reasons for rejecting it.

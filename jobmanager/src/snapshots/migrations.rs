@@ -34,15 +34,32 @@ impl Planner {
     }
 
     /// Compares a job with the plan of the snapshot that it restores. Stores the migrations in `graph`, and the
-    /// comparison in `held`.
-    pub(crate) async fn migrate(&self, owner: &str, held: &mut OpenedSnapshot, graph: &mut JobGraph) -> Result<()> {
-        let Some(old) = held.plan.take() else { return Ok(()) };
+    /// comparison in `held`. Returns a warning if the restore must proceed without them.
+    pub(crate) async fn migrate(
+        &self,
+        owner: &str,
+        held: &mut OpenedSnapshot,
+        graph: &mut JobGraph,
+    ) -> Result<Option<String>> {
+        let Some(old) = held.plan.take() else { return Ok(None) };
         let new = Box::new(graph.clone());
         let may_discard = held.may_discard;
-        let (comparison, migrations) =
-            self.run(owner, move || weir_migration::compare_for_restore(&old, &new, may_discard)).await?;
-        held.comparison = Some(comparison);
-        graph.options.state_migrations = migrations;
-        Ok(())
+        let [old_uids, new_uids] = [&old, &new]
+            .map(|graph| graph.operators.iter().filter_map(|operator| operator.uid.clone()).collect::<Vec<_>>());
+        match self.run(owner, move || weir_migration::compare_for_restore(&old, &new, may_discard)).await {
+            Ok((comparison, migrations)) => {
+                held.comparison = Some(comparison);
+                graph.options.state_migrations = migrations;
+            }
+            // The limits of a comparison must not prevent the restore of an unchanged script.
+            Err(error) if old_uids == new_uids => {
+                return Ok(Some(format!(
+                    "state is matched by uid alone, because the comparison of the plans failed: {}",
+                    error.message
+                )));
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(None)
     }
 }
