@@ -16,7 +16,8 @@ use weir_types::migration::{StateMigration, TableMigration};
 use weir_types::snapshot::OperatorSnapshot;
 use weir_types::{Code, Error, Result};
 
-use crate::operators::aggregate::names::SEEN;
+/// The id of the column with the mask of `FILTER` conditions that a distinct value has passed.
+const SEEN: &str = "seen";
 
 /// Converts the state tables of one operator.
 #[derive(Debug)]
