@@ -75,7 +75,7 @@ async fn an_endless_loop_an_exception_and_a_crash_affect_only_their_own_jobs() {
                 def f(n: int) -> int:
                     {body}
              $$ LANGUAGE PYTHON;
-             SELECT f(n) FROM (VALUES (1), (0)) AS t(n);"
+             SELECT f(MAX(n)) FROM (VALUES (1), (0)) AS t(n) GROUP BY n;"
         )
     };
     let checkpoints = ["-D", "execution.checkpointing.interval=100ms", "-D", "execution.checkpointing.timeout=100ms"];
