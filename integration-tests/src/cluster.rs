@@ -260,6 +260,7 @@ impl Cluster {
             .arg("--address-file")
             .arg(&file)
             .envs(self.storage.environment())
+            .envs(weir_testkit::programs::find_installed("flink").map(|home| ("FLINK_HOME", home)))
             .envs(environment.iter().map(|(name, value)| (*name, value.as_str())))
             .stdin(Stdio::null())
             .stdout(out.try_clone().expect("a second handle"))

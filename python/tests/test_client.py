@@ -145,3 +145,12 @@ def test_tls_requires_the_clusters_ca():
 def test_a_client_with_a_token_cannot_be_created_for_a_remote_address_without_tls():
     with pytest.raises(ValueError, match="without TLS"):
         weir.Client("http://weir.invalid", token="secret")
+
+
+def test_an_uploaded_file_defines_a_function(tmp_path):
+    file = tmp_path / "answers.py"
+    file.write_text("def answer() -> int: return 42")
+    client = connect(ADMIN_TOKEN)
+    uri = client.upload(file)
+    client.execute(f"CREATE TEMPORARY FUNCTION answer AS 'answers.answer' LANGUAGE PYTHON USING FILE '{uri}'")
+    assert list(client.query("SELECT answer() AS n")) == [{"n": 42}]

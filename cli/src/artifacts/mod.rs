@@ -19,7 +19,9 @@ use crate::args::Global;
 use crate::connect::{self, JobManager};
 use crate::sql::statements::{literals_after, split, words};
 
-const PYTHON_FILES: &str = "python.files";
+/// The settings that list files, and the separators of their lists.
+const FILE_SETTINGS: [&str; 2] = ["python.files", "pipeline.jars"];
+const SEPARATORS: [char; 2] = [',', ';'];
 
 /// Uploads files to one namespace.
 pub(crate) struct Uploader<'a> {
@@ -35,21 +37,26 @@ impl Uploader<'_> {
             let uris = self.upload_list(&script[range.clone()]).await?;
             script.replace_range(range, &uris);
         }
-        if let Some(paths) = options.get_mut(PYTHON_FILES) {
-            *paths = self.upload_list(paths).await?;
+        for key in FILE_SETTINGS {
+            if let Some(paths) = options.get_mut(key) {
+                *paths = self.upload_list(paths).await?;
+            }
         }
         Ok(())
     }
 
     async fn upload_list(&self, paths: &str) -> Result<String> {
         let mut uris = Vec::new();
-        for text in paths.split(',') {
+        for item in paths.split_inclusive(SEPARATORS) {
+            let (text, separator) = item.split_at(item.trim_end_matches(SEPARATORS).len());
             uris.push(match location::path(text.trim()).map(Path::new) {
-                Ok(path) if path.is_file() || path.is_dir() => Box::pin(self.upload(path)).await?.to_string(),
-                _ => text.to_owned(),
+                Ok(path) if path.is_file() || path.is_dir() => {
+                    Box::pin(self.upload(path)).await?.to_string() + separator
+                }
+                _ => item.to_owned(),
             });
         }
-        Ok(uris.join(","))
+        Ok(uris.concat())
     }
 
     async fn upload(&self, path: &Path) -> Result<ArtifactRef> {
@@ -102,19 +109,19 @@ fn read_file(path: &Path, used_bytes: usize) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(failed)
 }
 
-/// Returns the positions of the paths, and of the comma-separated lists of paths, in a script.
+/// Returns the positions of the paths, and of the lists of paths, in a script.
 fn path_ranges(script: &str) -> Vec<Range<usize>> {
     let mut paths = Vec::new();
     for statement in split(script) {
         let words = words(statement.text, 6);
         match words.first().map(String::as_str) {
-            Some("ADD" | "REMOVE") => paths.extend(literals_after(statement.text, "JAR")),
+            Some("ADD" | "REMOVE") => paths.extend(literals_after(statement.text, &["JAR"])),
             Some("CREATE" | "ALTER") if words.iter().any(|word| word == "FUNCTION") => {
-                paths.extend(literals_after(statement.text, "JAR"))
+                paths.extend(literals_after(statement.text, &["JAR", "FILE"]))
             }
             Some("SET") => {
                 if let Some((key, value)) = statement.text.get("SET".len()..).and_then(|rest| rest.split_once('='))
-                    && unquoted(key) == PYTHON_FILES
+                    && FILE_SETTINGS.contains(&unquoted(key))
                 {
                     paths.push(unquoted(value));
                 }

@@ -52,13 +52,13 @@ pub(crate) fn words(statement: &str, count: usize) -> Vec<String> {
     words.take(count).collect()
 }
 
-/// Returns the contents of the string literals that directly follow a keyword.
-pub(crate) fn literals_after<'t>(statement: &'t str, keyword: &str) -> Vec<&'t str> {
+/// Returns the contents of the string literals that directly follow one of the keywords.
+pub(crate) fn literals_after<'t>(statement: &'t str, keywords: &[&str]) -> Vec<&'t str> {
     let mut literals = Vec::new();
     let mut parts = Parts::of(statement);
     while let Some(part) = parts.next() {
         let rest = &statement[parts.at..];
-        if matches!(part, Lexeme::Word(word) if word.eq_ignore_ascii_case(keyword))
+        if matches!(part, Lexeme::Word(word) if keywords.iter().any(|keyword| word.eq_ignore_ascii_case(keyword)))
             && let Some((literal, _)) = rest[blank(rest)..].strip_prefix('\'').and_then(|rest| rest.split_once('\''))
         {
             literals.push(literal);

@@ -28,6 +28,9 @@ fn compare(page: &str, server: &str, defaults: &Value) -> Vec<String> {
     if defaults.get("object_storage").is_some() {
         rows.extend(self::rows(page, "Object storage"));
     }
+    if defaults.get("functions").is_some() {
+        rows.extend(self::rows(page, "Function workers"));
+    }
     let mut keys = BTreeMap::new();
     flatten("", defaults, &mut keys);
     let mut found: Vec<String> = rows

@@ -4,6 +4,7 @@ pub mod configuration;
 pub mod database;
 pub mod disk;
 pub mod duckdb;
+pub mod functions;
 pub mod issuer;
 pub mod kafka;
 pub mod kill;

@@ -133,18 +133,26 @@ impl Drop for Programs {
 /// # Panics
 /// If it is missing and `CI` is set, because CI must not skip tests.
 pub fn installed(name: &str) -> Option<PathBuf> {
-    let servers = env::var_os("WEIR_TEST_SERVERS")
-        .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/servers"), PathBuf::from);
-    let is_it = |path: &PathBuf| {
-        path.file_name().and_then(|file| file.to_str()?.strip_prefix(name)?.strip_prefix('-')).is_some()
-    };
-    let found = fs::read_dir(&servers).into_iter().flatten().flatten().map(|entry| entry.path()).find(is_it);
+    let found = find_installed(name);
     if found.is_none() {
-        let missing = format!("there is no {name} in {}: .ci/servers fetches it", servers.display());
+        let missing = format!("there is no {name} in {}: .ci/servers fetches it", servers_directory().display());
         assert!(env::var_os("CI").is_none(), "CI is set, but {missing}");
         eprintln!("skipped: {missing}");
     }
     found
+}
+
+/// Like [`installed`], for a program that the test may not need.
+pub fn find_installed(name: &str) -> Option<PathBuf> {
+    let is_it = |path: &PathBuf| {
+        path.file_name().and_then(|file| file.to_str()?.strip_prefix(name)?.strip_prefix('-')).is_some()
+    };
+    fs::read_dir(servers_directory()).into_iter().flatten().flatten().map(|entry| entry.path()).find(is_it)
+}
+
+fn servers_directory() -> PathBuf {
+    env::var_os("WEIR_TEST_SERVERS")
+        .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/servers"), PathBuf::from)
 }
 
 /// Unwraps the result of starting a server.

@@ -35,7 +35,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the pipes are still read after a worker has exited. Its children may keep them open.
 const DRAIN_TIME: Duration = Duration::from_millis(100);
 const LINE_BYTES_MAX: u64 = 2000;
-/// The number of output lines that explain a crash.
+/// The number of output lines that explain a failed start.
 const RECENT_LINES: usize = 20;
 /// The limits on the text of an error, which a job's failure history stores.
 const MESSAGE_CHARACTERS_MAX: usize = 500;
@@ -240,8 +240,13 @@ impl Supervisor {
             sleep(DRAIN_TIME / RECENT_LINES as u32).await;
         }
         let output = Vec::from(self.recent_output.take()).join("\n");
-        let detail = (!output.is_empty()).then(|| shortened(&output));
-        Error { detail, ..Error::invalid(format!("its worker ended with {status}")) }
+        let error = Error::new(Code::Io, format!("its worker ended with {status}"));
+        // Viewers see the detail of this error, so it has the output only if the worker has processed no rows.
+        if !output.is_empty() && self.unanswered.borrow().front().is_some_and(|request| request.is_start) {
+            error.with_detail(shortened(&output))
+        } else {
+            error.with_hint("The server's log has the worker's output.")
+        }
     }
 
     async fn enforce_limits(&self, pid: u32) -> Error {

@@ -16,3 +16,4 @@ mod support;
 mod tls;
 mod tutorial;
 mod user_functions;
+mod workers;

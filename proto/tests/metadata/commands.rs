@@ -2,6 +2,8 @@
 
 use weir_types::quota::QuotaDimension;
 
+use weir_coordination::metadata::{ArtifactChange, ArtifactKey};
+
 use super::*;
 
 fn kind() -> impl Strategy<Value = SnapshotKind> {
@@ -90,6 +92,16 @@ fn access() -> impl Strategy<Value = Command> {
         .prop_map(|change| Command::Access(Box::new(change)))
 }
 
+fn artifact() -> impl Strategy<Value = Command> {
+    let change = prop_oneof![
+        (0u64..3).prop_map(|bytes| ArtifactChange::Upload { owner: "ada".into(), bytes }),
+        (0u64..3).prop_map(|at| ArtifactChange::Mark { uploaded_at: Millis(at) }),
+        Just(ArtifactChange::Remove),
+    ];
+    ("[a-b]", change)
+        .prop_map(|(hash, change)| Command::Artifact(ArtifactKey { namespace: "shop".into(), hash }, change))
+}
+
 fn declare() -> impl Strategy<Value = Command> {
     let change = (prop::sample::select(ObjectKind::ALL.to_vec()), "[a-c]", "[x-z]", 0u32..3);
     let change = change.prop_map(|(kind, name, text, how)| {
@@ -156,7 +168,7 @@ fn command() -> impl Strategy<Value = Command> {
             policy,
             by: "ada".into()
         }),
-        declare(),
+        prop_oneof![declare(), artifact()],
         access(),
         Just(Command::EnforcePolicies),
         Just(Command::ClocksSetBack),

@@ -1,10 +1,13 @@
 """The operations on jobs, snapshots, tables and streams."""
 
+import base64
+import hashlib
 import importlib.util
 import os
 import time
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
+from pathlib import Path
 from typing import Literal
 from urllib.parse import quote
 
@@ -16,6 +19,7 @@ from ._transport import Events, Transport, read_events, read_object
 _PAGE_ITEMS = 1000
 _POLL_SECONDS = 0.2
 _BATCH_BYTES = 1 << 20
+_ARTIFACT_PART_BYTES = 4 << 20
 _RECORD_OVERHEAD_BYTES = 100
 
 
@@ -91,6 +95,17 @@ class Client:
         submitted = self.request("POST", "jobs", script, idempotency_key=idempotency_key)
         report_warnings(submitted)
         return self.job(submitted["id"])
+
+    def upload(self, path: str | os.PathLike[str]) -> str:
+        """Uploads a jar, a Python file or a ZIP archive, and returns its URI for `ADD JAR` or `python.files`."""
+        contents = Path(path).read_bytes()
+        digest = hashlib.sha256(contents).hexdigest()
+        file = {**self._scope, "name": Path(path).name, "hash": digest, "bytes": len(contents)}
+        progress = self.request("POST", "artifacts", file)
+        while (offset := progress["stored_bytes"]) < len(contents):
+            data = base64.b64encode(contents[offset : offset + _ARTIFACT_PART_BYTES]).decode()
+            progress = self.request("POST", "artifacts", {**file, "offset": offset, "data": data})
+        return str(progress["uri"])
 
     def job(self, job: Job | str) -> Job:
         """Returns the current state of a job."""

@@ -1,0 +1,127 @@
+"""Applies an open function to the rows of a request."""
+
+from __future__ import annotations
+
+import dataclasses
+import pickle
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from itertools import repeat, starmap
+from typing import Any
+
+from . import columns
+from .channel import Buffers, Channel
+from .datatypes import DataType, UsageError
+from .loader import UserFunction
+from .row import Row
+
+ACCUMULATOR_TYPE = DataType("BYTES")
+# A fixed version, so that another interpreter can restore a snapshot.
+PICKLE_PROTOCOL = 4
+
+
+@dataclasses.dataclass
+class Call:
+    """A function, with the types of the columns that it receives and returns."""
+
+    function: UserFunction
+    arguments: list[DataType]
+    result: DataType
+    channel: Channel
+
+    def evaluate(self, buffers: Buffers, rows: int) -> list[bytes]:
+        if self.function.func_type != "general":
+            return self._evaluate_vectors(buffers, rows)
+        arguments = [columns.decode(argument, buffers, rows) for argument in self.arguments]
+        method = self.function.method
+        calls: Iterator[Any] = map(method, *arguments) if arguments else starmap(method, repeat((), rows))
+        if self.function.kind == "table":
+            calls = map(table_rows, calls, repeat(self.result.entries()))
+        results = self.channel.collect(calls, rows)
+        with converting_results():
+            return columns.encode(self.result, results)
+
+    def accumulate(self, buffers: Buffers, rows: int, groups: int) -> list[bytes]:
+        stored = columns.decode(ACCUMULATOR_TYPE, buffers, groups)
+        row_groups = columns.decode(DataType("INT"), buffers, rows)
+        retractions = columns.decode(DataType("BOOLEAN"), buffers, rows)
+        if self.function.func_type != "general":
+            return columns.encode(ACCUMULATOR_TYPE, [None] * groups) + self._reduce_vectors(buffers, row_groups, groups)
+        arguments = [columns.decode(argument, buffers, rows) for argument in self.arguments]
+        instance = self.function.instance
+        accumulators = [instance.create_accumulator() if data is None else pickle.loads(data) for data in stored]
+        targets = map(accumulators.__getitem__, row_groups)
+        calls: Iterator[Any]
+        if any(retractions):
+            changes = zip(retractions, zip(targets, *arguments))
+            calls = (
+                (instance.retract if is_retraction else instance.accumulate)(*row) for is_retraction, row in changes
+            )
+        else:
+            calls = map(instance.accumulate, targets, *arguments)
+        self.channel.collect(calls, rows)
+        values = self.channel.collect(map(instance.get_value, accumulators), groups)
+        stored = [pickle.dumps(accumulator, PICKLE_PROTOCOL) for accumulator in accumulators]
+        with converting_results():
+            return columns.encode(ACCUMULATOR_TYPE, stored) + columns.encode(self.result, values)
+
+    def _evaluate_vectors(self, buffers: Buffers, rows: int) -> list[bytes]:
+        from . import vectors
+
+        arguments = [vectors.decode(vectors.arrow_type(argument), buffers, rows) for argument in self.arguments]
+        result = self.function.method(*(vectors.to_argument(column, self.function.func_type) for column in arguments))
+        with converting_results():
+            if len(result) != rows:
+                raise UsageError(f"it returned {len(result)} values for {rows} rows")
+            return vectors.encode(vectors.to_array(result, vectors.arrow_type(self.result)))
+
+    def _reduce_vectors(self, buffers: Buffers, row_groups: list[int], groups: int) -> list[bytes]:
+        from . import vectors
+
+        function = self.function
+        arguments = [
+            vectors.decode(vectors.arrow_type(argument), buffers, len(row_groups)) for argument in self.arguments
+        ]
+        members: list[list[int]] = [[] for _ in range(groups)]
+        for row, group in enumerate(row_groups):
+            members[group].append(row)
+
+        def reduce(rows: list[int]) -> Any:
+            if not rows:
+                return None
+            group = [vectors.to_argument(column.take(rows), function.func_type) for column in arguments]
+            if not function.has_accumulator:
+                return function.method(*group)
+            accumulator = function.instance.create_accumulator()
+            function.method(accumulator, *group)
+            return function.instance.get_value(accumulator)
+
+        values = self.channel.collect(map(reduce, members), groups)
+        with converting_results():
+            values = [tuple(value) if isinstance(value, Row) else value for value in values]
+            return vectors.encode(vectors.to_array(values, vectors.arrow_type(self.result)))
+
+
+@contextmanager
+def converting_results() -> Iterator[None]:
+    try:
+        yield
+    except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
+        raise UsageError("it returned a value that does not fit its result type") from error
+
+
+def table_rows(result: Any, row_type: DataType) -> list[Any]:
+    """Lists the rows of one call. As in PyFlink, a function may return a single row, or nothing."""
+    if result is None:
+        return []
+    rows = result if isinstance(result, (list, range, set, Iterator)) else [result]
+    return [table_row(row, row_type) for row in rows]
+
+
+def table_row(value: Any, row_type: DataType) -> Any:
+    if isinstance(value, (tuple, Row)):
+        return tuple(value)
+    if len(row_type.children) > 1:
+        return value
+    is_record = dataclasses.is_dataclass(value) or (isinstance(value, Mapping) and row_type.children[0].name != "MAP")
+    return value if is_record else (value,)

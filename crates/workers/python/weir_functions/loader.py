@@ -1,0 +1,193 @@
+"""Imports a function, and derives its signature from its decorator or its type hints."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import importlib
+import inspect
+import os
+import sys
+import typing
+import zipfile
+from collections import abc
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from .api import Declaration, FunctionContext, TableFunction
+from .datatypes import DataType, UsageError, declared_type, hinted_type, row_of, without_none
+
+ARCHIVE_SUFFIXES = (".zip", ".whl", ".egg")
+ROW_SOURCES = (abc.Iterator, abc.Iterable, abc.Generator)
+VECTOR_LIBRARIES = {"pandas": "pandas", "pyarrow": "arrow"}
+INTEGERS = ("TINYINT", "SMALLINT", "INT", "BIGINT")
+
+
+def load(definition: dict[str, Any]) -> UserFunction:
+    for file in reversed(definition["files"]):
+        add_to_path(Path(file).absolute())
+    module_name, _, name = definition["identifier"].rpartition(".")
+    if definition["source"] is not None:
+        module_name = write_module(name, definition["source"])
+    if not module_name:
+        raise UsageError(f"{name!r} does not have the form 'module.name'")
+    importlib.invalidate_caches()
+    try:
+        module = importlib.import_module(module_name)
+    except ModuleNotFoundError as error:
+        raise UsageError(f"module {error.name} is neither in 'python.files' nor installed in {sys.prefix}") from error
+    if not hasattr(module, name):
+        raise UsageError(f"its module does not define {name}")
+    found = getattr(module, name)
+    return UserFunction(found if isinstance(found, Declaration) else Declaration(found))
+
+
+def add_to_path(file: Path) -> None:
+    directory = str(file.parent)
+    if directory in sys.path:
+        return
+    if file.suffix in ARCHIVE_SUFFIXES:
+        # The server deletes the files, and may be another user.
+        mask = os.umask(0)
+        with zipfile.ZipFile(file) as archive:
+            archive.extractall(directory)
+        os.umask(mask)
+    sys.path.insert(0, directory)
+
+
+def write_module(function: str, source: str) -> str:
+    """Stores source code from a script, under a name that survives edits because pickled accumulators contain it."""
+    name = "inline_" + "".join(character if character.isalnum() else "_" for character in function)
+    while (file := Path(__file__).parents[1] / f"{name}.py").exists() and file.read_bytes() != source.encode():
+        name += "_"
+    file.write_bytes(source.encode())
+    return name
+
+
+class UserFunction:
+    """An instance of a function, with the properties that its declaration states or implies."""
+
+    def __init__(self, declaration: Declaration) -> None:
+        self.declaration = declaration
+        self.instance = instantiate(declaration.target)
+        self.has_accumulator = hasattr(self.instance, "create_accumulator")
+        self.method: Any = getattr(self.instance, "accumulate" if self.has_accumulator else "eval", self.instance)
+        if not callable(self.method) or inspect.iscoroutinefunction(self.method):
+            raise UsageError("it is not a synchronous function, and has no such method eval or accumulate")
+        self.declared_result = declaration.result_type
+        if self.declared_result is None and hasattr(self.instance, "get_result_type"):
+            self.declared_result = self.instance.get_result_type()
+        # As in PyFlink, hints mean nothing if the result type is declared.
+        self.hints: dict[str, Any] = {}
+        if self.declared_result is None:
+            self.hints = type_hints(self.method)
+            if self.has_accumulator:
+                self.hints["return"] = type_hints(self.instance.get_value).get("return")
+        libraries = filter(None, map(vector_library, self.hints.values()))
+        self.func_type = declaration.func_type or next(libraries, "general")
+        if self.func_type not in ("general", *VECTOR_LIBRARIES.values()):
+            raise UsageError(f"func_type is {self.func_type!r}, but must be 'general', 'pandas' or 'arrow'")
+        self.kind = self._infer_kind()
+
+    def open(self, context: FunctionContext) -> None:
+        if hasattr(self.instance, "open"):
+            self.instance.open(context)
+
+    def close(self) -> None:
+        if hasattr(self.instance, "close"):
+            self.instance.close()
+
+    def signature(self, given: list[DataType]) -> dict[str, Any]:
+        deterministic = self.declaration.deterministic
+        if deterministic is None:
+            deterministic = not hasattr(self.instance, "is_deterministic") or self.instance.is_deterministic()
+        return {
+            "kind": self.kind,
+            "arguments": [dataclasses.asdict(argument) for argument in self._argument_types(given)],
+            "result": dataclasses.asdict(self._result_type()),
+            "deterministic": bool(deterministic),
+        }
+
+    def _infer_kind(self) -> str:
+        declared = self.declaration.kind
+        result = self.hints.get("return")
+        if self.func_type != "general":
+            reduces = declared is None and result is not None and not vector_library(result)
+            return "whole_group_aggregate" if reduces or self.has_accumulator or declared == "aggregate" else "scalar"
+        if self.has_accumulator:
+            return "retracting_aggregate" if hasattr(self.instance, "retract") else "aggregate"
+        if declared == "aggregate":
+            raise UsageError("an aggregate needs the method create_accumulator, or func_type='pandas'")
+        yields_rows = isinstance(self.instance, TableFunction) or typing.get_origin(result) in ROW_SOURCES
+        return declared or ("table" if yields_rows else "scalar")
+
+    def _result_type(self) -> DataType:
+        hint = self.hints.get("return")
+        if isinstance(self.declared_result, (list, tuple)):
+            return row_of(map(declared_type, self.declared_result))
+        if self.declared_result is not None:
+            result = declared_type(self.declared_result)
+        elif hint is None:
+            raise UsageError("it has no result type; add a hint such as '-> int', or use @udf(result_type=...)")
+        elif self.kind == "table" and typing.get_origin(hint) in (list, *ROW_SOURCES):
+            result = hinted_type(typing.get_args(hint)[0])
+        else:
+            result = hinted_type(hint)
+        return row_of([result]) if self.kind == "table" and result.name != "ROW" else result
+
+    def _argument_types(self, given: list[DataType]) -> list[DataType]:
+        declared = self.declaration.input_types
+        if declared is not None:
+            declared = declared if isinstance(declared, (list, tuple)) else [declared]
+            if len(declared) != len(given):
+                raise UsageError(f"it takes {len(declared)} arguments, not {len(given)}")
+            return list(map(declared_type, declared))
+        accumulator = [()] if self.has_accumulator else []
+        try:
+            bound = inspect.signature(self.method).bind(*accumulator, *given)
+        except TypeError as error:
+            raise UsageError(f"the call does not match its parameters: {error}") from None
+        except ValueError:
+            # Some native functions have no signature.
+            return given
+        expected = []
+        for name, value in bound.arguments.items():
+            values = value if isinstance(value, tuple) else (value,)
+            expected += [argument_type(self.hints.get(name), item) for item in values if isinstance(item, DataType)]
+        return expected
+
+
+def instantiate(target: Any) -> Any:
+    if isinstance(target, type):
+        return target()
+    # Each call has its own instance, unless the instance holds a resource that cannot be copied.
+    with suppress(TypeError):
+        return copy.deepcopy(target)
+    return target
+
+
+def type_hints(function: Any) -> dict[str, Any]:
+    routine = function if hasattr(function, "__name__") else type(function).__call__
+    return typing.get_type_hints(routine, include_extras=True)
+
+
+def vector_library(hint: Any) -> str | None:
+    """Returns the `func_type` that a hint such as `pandas.Series` implies."""
+    if typing.get_origin(hint) is typing.Annotated:
+        hint = typing.get_args(hint)[0]
+    if not getattr(hint, "__name__", "").endswith(("Series", "DataFrame", "Array")):
+        return None
+    return VECTOR_LIBRARIES.get(hint.__module__.partition(".")[0])
+
+
+def argument_type(hint: Any, given: DataType) -> DataType:
+    """Returns the type to which an argument is cast. There is no cast if its values already match the hint."""
+    if typing.get_origin(without_none(hint)) is typing.Annotated:
+        return hinted_type(hint)
+    try:
+        hinted = hinted_type(hint)
+    except UsageError:
+        return given
+    is_integer = hinted.name in INTEGERS and given.name in INTEGERS
+    return given if is_integer or (hinted.name == given.name.removesuffix("_LTZ") and not hinted.children) else hinted

@@ -5,6 +5,7 @@ mod audit;
 mod calls;
 mod dashboard;
 mod declarations;
+mod functions;
 mod hosts;
 mod http;
 mod job_statements;

@@ -50,7 +50,7 @@ impl AccessScope {
                 && record.owner != DEFAULT_NAME
                 && !admins.contains(record.owner.as_str())
         });
-        untrusted.map(|(_, record)| (unqualified(&record.declaration.name), record.owner.clone())).collect()
+        untrusted.map(|(_, record)| (record.declaration.name.to_lowercase(), record.owner.clone())).collect()
     }
 }
 
@@ -78,7 +78,7 @@ struct CheckedResolver {
 impl FunctionResolver for CheckedResolver {
     fn resolve(&self, definition: &FunctionDefinition, arguments: &[DataType]) -> Result<FunctionSignature> {
         let inner = self.inner.clone()?;
-        if let Some(owner) = self.untrusted.get(&unqualified(&definition.name)) {
+        if let Some(owner) = self.untrusted.get(&definition.name.to_lowercase()) {
             let message = format!(
                 "a persistent function named {} belongs to {owner}, who may not run code as the server's user",
                 definition.name
@@ -88,9 +88,4 @@ impl FunctionResolver for CheckedResolver {
         }
         inner.resolve(definition, arguments)
     }
-}
-
-/// Returns the part of a function's name that all of its spellings have in common.
-fn unqualified(name: &str) -> String {
-    name.rsplit('.').next().unwrap_or(name).replace('`', "").to_lowercase()
 }

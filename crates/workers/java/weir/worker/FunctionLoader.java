@@ -1,0 +1,171 @@
+package weir.worker;
+
+import java.lang.reflect.Constructor;
+import java.net.MalformedURLException;
+import java.net.URL;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Optional;
+import java.util.function.UnaryOperator;
+import org.apache.flink.configuration.Configuration;
+import org.apache.flink.configuration.CoreOptions;
+import org.apache.flink.shaded.jackson2.com.fasterxml.jackson.databind.JsonNode;
+import org.apache.flink.table.api.ValidationException;
+import org.apache.flink.table.catalog.DataTypeFactory;
+import org.apache.flink.table.functions.AggregateFunction;
+import org.apache.flink.table.functions.FunctionDefinition;
+import org.apache.flink.table.functions.ScalarFunction;
+import org.apache.flink.table.functions.TableFunction;
+import org.apache.flink.table.functions.UserDefinedFunction;
+import org.apache.flink.table.functions.UserDefinedFunctionHelper;
+import org.apache.flink.table.types.DataType;
+import org.apache.flink.table.types.inference.CallContext;
+import org.apache.flink.table.types.inference.TypeInference;
+import org.apache.flink.table.types.inference.TypeInferenceUtil;
+import org.apache.flink.util.ChildFirstClassLoader;
+
+/** Loads functions from a list of jars, and infers their signatures with Flink's rules. */
+final class FunctionLoader {
+    private final ClassLoader classLoader;
+    private final DataTypeFactory typeFactory;
+
+    FunctionLoader(JsonNode jars) throws MalformedURLException, ReflectiveOperationException {
+        URL[] urls = new URL[jars.size()];
+        for (int index = 0; index < urls.length; index++) {
+            urls[index] = Path.of(jars.get(index).asText()).toUri().toURL();
+        }
+        Configuration defaults = new Configuration();
+        String[] parentFirst = CoreOptions.getParentFirstLoaderPatterns(defaults);
+        classLoader = new ChildFirstClassLoader(urls, getClass().getClassLoader(), parentFirst, error -> {});
+        Thread.currentThread().setContextClassLoader(classLoader);
+        // The public way to this factory is a table environment, which would load Flink's planner.
+        Constructor<?> factory = Class.forName(DataTypeFactory.class.getName() + "Impl").getDeclaredConstructors()[0];
+        factory.setAccessible(true);
+        typeFactory = (DataTypeFactory) factory.newInstance(classLoader, defaults, null);
+    }
+
+    Signature load(JsonNode definition) {
+        UserDefinedFunction function;
+        TypeInference inference;
+        String identifier = definition.get("identifier").asText();
+        try {
+            function = UserDefinedFunctionHelper.instantiateFunction(functionClass(identifier));
+            inference = function.getTypeInference(typeFactory);
+        } catch (ValidationException error) {
+            throw new UsageException("class " + identifier + " is not a valid function", error);
+        }
+        try {
+            String name = definition.get("name").asText();
+            return chooseOverload(name, function, inference, WireType.parseAll(definition.get("arguments")));
+        } catch (ValidationException error) {
+            throw new UsageException("the call matches none of its signatures", error);
+        }
+    }
+
+    private Class<?> functionClass(String name) {
+        Class<?> found;
+        try {
+            found = Class.forName(name, false, classLoader);
+        } catch (ClassNotFoundException error) {
+            throw new UsageException("class " + name + " is in none of the jars of ADD JAR and USING JAR");
+        }
+        List<Class<?>> kinds = List.of(ScalarFunction.class, TableFunction.class, AggregateFunction.class);
+        if (kinds.stream().noneMatch(kind -> kind.isAssignableFrom(found))) {
+            throw new UsageException("class " + name + " is not a ScalarFunction, TableFunction or AggregateFunction");
+        }
+        return found;
+    }
+
+    /**
+     * The server does not report whether arguments can be NULL. This chooses the overload for arguments that cannot,
+     * unless another overload takes the same SQL types and also accepts NULL.
+     */
+    private Signature chooseOverload(
+            String name, UserDefinedFunction function, TypeInference inference, List<WireType> given) {
+        Signature strict = infer(inference, new CallSite(typeFactory, name, function, given, DataType::notNull));
+        try {
+            Signature lenient = infer(inference, new CallSite(typeFactory, name, function, given, DataType::nullable));
+            return lenient.expectedTypes().equals(strict.expectedTypes()) ? lenient : strict;
+        } catch (ValidationException error) {
+            return strict;
+        }
+    }
+
+    // Flink 1 lacks the successor of getAccumulatorTypeStrategy.
+    @SuppressWarnings("deprecation")
+    private static Signature infer(TypeInference inference, CallSite site) {
+        TypeInferenceUtil.Result types = TypeInferenceUtil.runTypeInference(inference, site, null);
+        List<DataType> parameters = types.getExpectedArgumentTypes();
+        DataType accumulator = inference.getAccumulatorTypeStrategy()
+                .flatMap(strategy -> strategy.inferType(site.withTypes(parameters)))
+                .orElse(types.getOutputDataType());
+        return new Signature(site.function(), site.given(), parameters, types.getOutputDataType(), accumulator);
+    }
+
+    /** Describes a call to Flink's type inference. The values of literals are not known. */
+    private record CallSite(
+            DataTypeFactory factory,
+            String name,
+            UserDefinedFunction function,
+            List<WireType> given,
+            List<DataType> types)
+            implements CallContext {
+        CallSite(
+                DataTypeFactory factory,
+                String name,
+                UserDefinedFunction function,
+                List<WireType> given,
+                UnaryOperator<DataType> nullability) {
+            this(factory, name, function, given, given.stream().map(type -> type.toFlink(nullability)).toList());
+        }
+
+        CallSite withTypes(List<DataType> castTypes) {
+            return new CallSite(factory, name, function, given, castTypes);
+        }
+
+        @Override
+        public DataTypeFactory getDataTypeFactory() {
+            return factory;
+        }
+
+        @Override
+        public FunctionDefinition getFunctionDefinition() {
+            return function;
+        }
+
+        @Override
+        public boolean isArgumentLiteral(int position) {
+            return isArgumentNull(position);
+        }
+
+        @Override
+        public boolean isArgumentNull(int position) {
+            return given.get(position).name() == WireType.Name.NULL;
+        }
+
+        @Override
+        public <T> Optional<T> getArgumentValue(int position, Class<T> type) {
+            return Optional.empty();
+        }
+
+        @Override
+        public String getName() {
+            return name;
+        }
+
+        @Override
+        public List<DataType> getArgumentDataTypes() {
+            return types;
+        }
+
+        @Override
+        public Optional<DataType> getOutputDataType() {
+            return Optional.empty();
+        }
+
+        @Override
+        public boolean isGroupedAggregation() {
+            return function instanceof AggregateFunction;
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Tests the types and the kinds of functions of each language. The results of `java.sql` and `pyflink.sql` are those
+//! that Flink 2.2 computes with the same files.
+
+use std::path::Path;
+
+use weir_integration_tests::cluster::Cluster;
+use weir_testkit::functions::{build_jar, flink_lib, pandas_python};
+
+use super::{assert_fails, inline, query};
+
+#[test]
+fn java_functions_give_the_results_of_flink() {
+    if flink_lib().is_none() {
+        return;
+    }
+    let quick_start = [r#"functions.java_options=["-XX:TieredStopAtLevel=1"]"#];
+    let mut cluster = Cluster::start_with(0, 0, &quick_start);
+    cluster.add_task_manager_with("tm-1", 1, &quick_start);
+    build_jar(Path::new(&cluster.path("")), &[("Samples.java", include_str!("samples/Samples.java"))]).expect("a jar");
+    let script = concat!("ADD JAR 'functions.jar';", include_str!("samples/java.sql"));
+    assert_eq!(query(&cluster, script), include_str!("samples/java.csv"));
+    let mismatch =
+        "CREATE TEMPORARY FUNCTION f AS 'Samples$Split' USING JAR 'functions.jar'; SELECT * FROM TABLE(f(1))";
+    assert_fails(&cluster, mismatch, "the call matches none of its signatures");
+}
+
+#[test]
+fn python_functions_take_and_return_every_type() {
+    let Some(python) = pandas_python() else { return };
+    let cluster = Cluster::start(1, 1);
+    cluster.write("decorated.py", include_str!("samples/decorated.py"));
+    cluster.write("hinted.py", include_str!("samples/hinted.py"));
+    let settings =
+        format!("SET 'python.executable' = '{}'; SET 'python.files' = 'decorated.py,hinted.py';", python.display());
+    assert_eq!(
+        query(&cluster, &(settings.clone() + include_str!("samples/pyflink.sql"))),
+        include_str!("samples/pyflink.csv")
+    );
+    assert_eq!(query(&cluster, &(settings + include_str!("samples/hinted.sql"))), include_str!("samples/hinted.csv"));
+}
+
+#[test]
+fn mistakes_in_python_declarations_are_reported_during_planning() {
+    let cluster = Cluster::start(0, 0);
+    for (source, expected) in [
+        ("def f(a): return a", "it has no result type"),
+        ("def f(a) -> set: return a", "has no SQL type"),
+        ("def f(a, b) -> int: return a", "missing a required argument: 'b'"),
+        ("def g(a) -> int: return a", "its module does not define f"),
+        ("def f(a", "SyntaxError was raised"),
+        ("import not_installed", "module not_installed is neither in 'python.files' nor installed"),
+        (
+            "from pyflink.table import TableEnvironment\nTableEnvironment.create()",
+            "TableEnvironment.create is not available",
+        ),
+    ] {
+        assert_fails(&cluster, &(inline(source) + "EXPLAIN SELECT f(1)"), expected);
+    }
+}
