@@ -12,6 +12,8 @@ pub mod secrets;
 
 pub mod filesystem;
 mod kafka;
+pub mod mysql_cdc;
+pub mod postgres_cdc;
 pub mod stream_store;
 
 use std::collections::BTreeSet;
@@ -42,6 +44,8 @@ const CONNECTORS: &[(ConnectorKind, Registration)] = &[
     (kinds::filesystem::KIND, filesystem::REGISTRATION),
     (kinds::kafka::KIND, kafka::REGISTRATION),
     (kinds::kafka::UPSERT_KIND, kafka::REGISTRATION),
+    (kinds::mysql_cdc::KIND, mysql_cdc::REGISTRATION),
+    (kinds::postgres_cdc::KIND, postgres_cdc::REGISTRATION),
     (kinds::stream_store::KIND, stream_store::REGISTRATION),
 ];
 

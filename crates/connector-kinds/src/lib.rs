@@ -19,8 +19,11 @@ pub mod faker;
 pub mod filesystem;
 pub mod jdbc;
 pub mod kafka;
+pub mod mysql_cdc;
 pub mod nexmark;
+pub mod postgres_cdc;
 pub mod print;
+pub mod search;
 pub mod single_row;
 pub mod stream_store;
 
@@ -39,6 +42,13 @@ pub const ALL: &[ConnectorKind] = &[
     kafka::KIND,
     kafka::UPSERT_KIND,
     jdbc::KIND,
+    postgres_cdc::KIND,
+    mysql_cdc::KIND,
+    search::ELASTICSEARCH_6,
+    search::ELASTICSEARCH_7,
+    search::ELASTICSEARCH_8,
+    search::OPENSEARCH,
+    search::OPENSEARCH_2,
     nexmark::KIND,
     datagen::KIND,
     faker::KIND,
@@ -104,11 +114,12 @@ mod tests {
         let read = |path: &Path| fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let overview = read(&here.join("../../docs/connectors/README.md"));
         for kind in nameable() {
-            let page = read(&here.join(format!("../../docs/connectors/{kind}.md")));
+            let name = if search::KINDS.contains(&kind) { "elasticsearch" } else { kind.as_str() };
+            let page = read(&here.join(format!("../../docs/connectors/{name}.md")));
             for option in kind.descriptor().options {
                 assert!(page.contains(option.key), "{kind}: {}", option.key);
             }
-            assert!(overview.contains(&format!("[`{kind}`]({kind}.md)")), "{kind}");
+            assert!(overview.contains(&format!("[`{kind}`]({name}.md)")), "{kind}");
         }
     }
 }

@@ -7,6 +7,7 @@
 //! records after it. A sink makes all output that precedes a barrier durable before the barrier is acknowledged.
 
 mod blackhole;
+mod cdc;
 mod changes;
 mod client;
 mod datagen;
@@ -15,10 +16,13 @@ mod filesystem;
 mod format;
 mod kafka;
 mod lookup;
+mod mysql_cdc;
 pub mod nexmark;
 mod not_null;
+mod postgres_cdc;
 mod print;
 mod random;
+mod search;
 mod shares;
 mod single_row;
 mod stream_store;
@@ -44,6 +48,13 @@ const CONNECTORS: &[(ConnectorKind, &dyn Runtime)] = &[
     (kinds::filesystem::KIND, &filesystem::Files),
     (kinds::kafka::KIND, &kafka::Kafka),
     (kinds::kafka::UPSERT_KIND, &kafka::Kafka),
+    (kinds::postgres_cdc::KIND, &postgres_cdc::PostgresCdc),
+    (kinds::mysql_cdc::KIND, &mysql_cdc::MySqlCdc),
+    (kinds::search::ELASTICSEARCH_6, &search::Search),
+    (kinds::search::ELASTICSEARCH_7, &search::Search),
+    (kinds::search::ELASTICSEARCH_8, &search::Search),
+    (kinds::search::OPENSEARCH, &search::Search),
+    (kinds::search::OPENSEARCH_2, &search::Search),
     (kinds::nexmark::KIND, &nexmark::Nexmark),
     (kinds::datagen::KIND, &datagen::Datagen),
     (kinds::faker::KIND, &faker::Faker),

@@ -5,6 +5,7 @@
 //! would remain.
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use arrow::array::{Array, BooleanArray, RecordBatch};
 use arrow::buffer::ScalarBuffer;
@@ -106,6 +107,10 @@ impl Sink for DropNullRows {
 
     async fn ready(&mut self) -> Result<()> {
         self.sink.ready().await
+    }
+
+    fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
+        self.sink.poll_broken(cx)
     }
 
     fn advance(&mut self, watermark: Watermark) {

@@ -27,6 +27,7 @@ pub(crate) struct Table {
     pub(crate) connector: ConnectorSpec,
     pub(crate) schema: SchemaRef,
     pub(crate) metadata: BTreeMap<usize, String>,
+    pub(crate) primary_key: Vec<usize>,
     pub(crate) store_address: StoreAddress,
     /// Whether a sink has to look for a marker file.
     pub(crate) has_marker: bool,
@@ -51,7 +52,14 @@ impl Table {
         let connector = ConnectorSpec { kind, options };
         let metadata = BTreeMap::new();
         let store_address = StoreAddress::default();
-        Self { connector, schema: Arc::new(schema), metadata, store_address, has_marker: false }
+        Self {
+            connector,
+            schema: Arc::new(schema),
+            metadata,
+            primary_key: Vec::new(),
+            store_address,
+            has_marker: false,
+        }
     }
 
     pub(crate) fn with_metadata(mut self, metadata: &[(usize, &str)]) -> Self {
@@ -64,18 +72,22 @@ impl Table {
         self
     }
 
+    pub(crate) fn spec(&self) -> SourceSpec {
+        SourceSpec {
+            table: "t".to_owned(),
+            connector: self.connector.clone(),
+            scan_schema: Arc::clone(&self.schema),
+            metadata: self.metadata.clone(),
+            split_filter: None,
+            pushed_filters: Vec::new(),
+            calc: None,
+            watermark: None,
+        }
+    }
+
     pub(crate) fn source(&self, splits: Vec<SplitPosition>, batch_rows: usize) -> Result<Box<dyn Source>> {
         Connectors.source(SourceContext {
-            spec: SourceSpec {
-                table: "t".to_owned(),
-                connector: self.connector.clone(),
-                scan_schema: Arc::clone(&self.schema),
-                metadata: self.metadata.clone(),
-                split_filter: None,
-                pushed_filters: Vec::new(),
-                calc: None,
-                watermark: None,
-            },
+            spec: self.spec(),
             splits,
             batch_size: BatchSize::fixed(batch_rows),
             io: tokio::runtime::Handle::current(),
@@ -109,7 +121,7 @@ impl Table {
                 table: "t".to_owned(),
                 connector: self.connector.clone(),
                 metadata: self.metadata.clone(),
-                primary_key: Vec::new(),
+                primary_key: self.primary_key.clone(),
             },
             schema: Arc::clone(&self.schema),
             io: tokio::runtime::Handle::current(),

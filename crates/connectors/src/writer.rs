@@ -7,8 +7,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
 
 use async_trait::async_trait;
+use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -128,6 +130,7 @@ struct Shared {
     room: Notify,
     /// Set once, before the command channel closes.
     failure: Mutex<Option<Error>>,
+    failure_waker: AtomicWaker,
 }
 
 /// The sink's end of the queue.
@@ -146,6 +149,7 @@ impl<P: Send + 'static> Writer<P> {
         let task = io.spawn(async move {
             if let Err(error) = drive(&mut queue, output, &theirs).await {
                 *theirs.failure.lock() = Some(error);
+                theirs.failure_waker.wake();
             }
             theirs.room.notify_one();
         });
@@ -177,6 +181,12 @@ impl<P: Send + 'static> Writer<P> {
             // `Notify` stores a permit, so a notification between the check and the wait is not lost.
             self.shared.room.notified().await;
         }
+    }
+
+    /// Returns the output's error as soon as it has failed, for a sink that flushes while it receives no rows.
+    pub(crate) fn poll_broken(&self, cx: &Context<'_>) -> Poll<Error> {
+        self.shared.failure_waker.register(cx.waker());
+        self.check().err().map_or(Poll::Pending, Poll::Ready)
     }
 
     /// Queues a prepare request. The future resolves when the output has carried it out.

@@ -46,7 +46,7 @@ pub const SINK_RETRIES: &str = "sink.max-retries";
 pub const LISTING: &str = "$list";
 
 /// The internal option that is present if the table declares a primary key.
-const HAS_KEY: &str = "$upsert";
+pub(crate) const HAS_KEY: &str = "$upsert";
 const PARTITION_COUNT: &str = "scan.partition.num";
 const LOWER_BOUND: &str = "scan.partition.lower-bound";
 const UPPER_BOUND: &str = "scan.partition.upper-bound";

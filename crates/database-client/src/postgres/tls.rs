@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use weir_kafka_client::tls::{Store, TlsOptions};
+use weir_kafka_client::tls::{Store, TlsOptions, accept_any_certificate};
 use weir_types::{Error, Result};
 
 use super::{Stream, connection_lost};
@@ -60,47 +59,7 @@ async fn client_config(settings: &ConnectionSettings) -> Result<ClientConfig> {
     let built = tokio::task::spawn_blocking(move || options.client_config()).await;
     let mut config = built.map_err(|error| settings.tls_error(error))??;
     if settings.tls < TlsMode::VerifyCa {
-        let schemes = config.crypto_provider().signature_verification_algorithms.supported_schemes();
-        config.dangerous().set_certificate_verifier(Arc::new(EncryptionOnlyVerifier(schemes)));
+        accept_any_certificate(&mut config);
     }
     Ok(config)
-}
-
-/// Accepts every server, as the modes `prefer` and `require` specify.
-#[derive(Debug)]
-struct EncryptionOnlyVerifier(Vec<SignatureScheme>);
-
-impl ServerCertVerifier for EncryptionOnlyVerifier {
-    fn verify_server_cert(
-        &self,
-        _server: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _host: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _server: &CertificateDer<'_>,
-        _signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _message: &[u8],
-        _server: &CertificateDer<'_>,
-        _signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.clone()
-    }
 }

@@ -9,6 +9,7 @@ mod identity;
 mod store;
 #[cfg(test)]
 mod tests;
+mod unverified;
 mod verifier;
 
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use weir_types::{Error, Result};
 
 use crate::config::Secret;
 use identity::Identities;
+pub use unverified::accept_any_certificate;
 use verifier::ServerVerifier;
 
 /// The certificates that a client trusts and presents. The default trusts the certificate authorities of the operating system.

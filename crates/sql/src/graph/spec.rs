@@ -6,7 +6,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::common::Column as DfColumn;
 use datafusion::prelude::Expr;
 use weir_connector_kinds::formats::{DECLARED_FIELDS, JSON_STRICT, PRIMARY_KEY};
-use weir_connector_kinds::row_group_filter;
+use weir_connector_kinds::{row_group_filter, search};
 use weir_functions::encode_expr;
 use weir_functions::shape::Shape;
 use weir_types::connector::KEY_FIELDS;
@@ -210,9 +210,13 @@ pub(super) fn sink_spec(table: &Table) -> Result<OperatorSpec> {
         Origin::Metadata { key, .. } => Some((position, key.clone())),
         Origin::Physical | Origin::Computed(_) => None,
     });
+    let mut connector = table.connector.clone();
+    if search::KINDS.contains(&connector.kind) {
+        connector.options.insert(search::TIME_ZONE.to_owned(), table.time_zone.clone());
+    }
     Ok(OperatorSpec::Sink(SinkSpec {
         table: table.name.clone(),
-        connector: table.connector.clone(),
+        connector,
         metadata: metadata.collect(),
         primary_key: table.primary_key.iter().filter_map(position).collect(),
     }))

@@ -1,0 +1,133 @@
+//! The `mysql-cdc` source, which implements [`crate::cdc::database`] for MySQL and MariaDB.
+//!
+//! - [`binlog`] turns events into changes, with [`table_map`], [`values`] and [`json`] for rows and [`statements`] for SQL.
+//! - [`snapshot`] copies tables without locks, and [`keys`] lets the server compare their keys.
+//!
+//! Both produce a [`rows::Row`] with the values that a `SELECT` returns, so a single decoder converts them to columns.
+
+mod binlog;
+mod json;
+mod keys;
+mod rows;
+mod snapshot;
+mod statements;
+mod table_map;
+mod values;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arrow::array::RecordBatch;
+use async_trait::async_trait;
+use tokio::sync::Mutex;
+use weir_connector_control::mysql_cdc::fingerprint;
+use weir_connector_control::mysql_cdc::server::{BinlogPosition, Connection};
+use weir_connector_control::mysql_cdc::table::TableSchema;
+use weir_connector_kinds::cdc::LogPosition;
+use weir_connector_kinds::mysql_cdc::TableFilter;
+use weir_database_client::{ConnectionSettings, Dialect, TableName};
+use weir_dataflow::source::{Source, SourceContext};
+use weir_types::{Code, Error, Result};
+
+use self::binlog::BinlogReader;
+use self::keys::CopyKey;
+use self::rows::Row;
+use self::snapshot::TableSnapshot;
+use crate::Runtime;
+use crate::cdc::database::{CapturedTable, Database, Log, Snapshot};
+
+const RESTART_HINT: &str = "Start the job without a savepoint to take a new initial snapshot.";
+
+/// The runtime of the `mysql-cdc` connector.
+pub(crate) struct MySqlCdc;
+
+impl Runtime for MySqlCdc {
+    fn source(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+        let prefixes = ["hostname", "port", "username", "jdbc.properties.", "debezium.database."];
+        let options = context.spec.connector.options.iter();
+        let shared = options.filter(|(key, _)| prefixes.iter().any(|prefix| key.starts_with(prefix)));
+        let group = shared.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join("\n");
+        crate::cdc::source::<MySql>(context, group)
+    }
+}
+
+/// Returns the error for a change that cannot be represented. A restart would meet it again.
+fn unreadable(message: impl Into<String>) -> Error {
+    Error::new(Code::Unsupported, message).with_hint(RESTART_HINT)
+}
+
+/// A source, and the MySQL tables that it captures.
+struct Capture {
+    table: CapturedTable,
+    filter: TableFilter,
+}
+
+impl Capture {
+    /// Describes one of the tables, and checks that its values still have the meaning that they had at the job's creation.
+    async fn schema(&self, connection: &mut Connection, name: &TableName) -> Result<Arc<TableSchema>> {
+        let schema = TableSchema::load(connection, name, &self.table.spec).await?;
+        match fingerprint::changed_column(&self.table.position.table_ids, &schema) {
+            Some(column) => Err(table_map::changed_type(&schema, column)),
+            None => Ok(Arc::new(schema)),
+        }
+    }
+}
+
+struct MySql {
+    settings: ConnectionSettings,
+    captures: Vec<Arc<Capture>>,
+    connection: Mutex<Connection>,
+    /// The offset up to which the binlog has been read.
+    read_offset: Arc<AtomicU64>,
+}
+
+#[async_trait]
+impl Database for MySql {
+    type Row = Row;
+
+    async fn connect(tables: Vec<CapturedTable>) -> Result<Self> {
+        let first = tables.first().ok_or_else(|| Error::internal("a CDC reader has no table"))?;
+        let settings = ConnectionSettings::from_host_options(Dialect::MySql, &first.spec.connector)?;
+        let connection = Connection::open(&settings).await?;
+        let read_offset = tables.iter().map(|table| table.position.log.offset).min().unwrap_or(0);
+        let mut captures = Vec::new();
+        for table in tables {
+            connection.check_log_id(&table.position)?;
+            captures.push(Arc::new(Capture { filter: TableFilter::of(&table.spec.connector)?, table }));
+        }
+        Ok(Self { settings, captures, connection: Mutex::new(connection), read_offset: Arc::new(read_offset.into()) })
+    }
+
+    async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>> {
+        Ok(Arc::new(TableSnapshot::take(&self.settings, Arc::clone(&self.captures[table])).await?))
+    }
+
+    async fn open_log(&self, from: &LogPosition) -> Result<Box<dyn Log<Row>>> {
+        let progress = Arc::clone(&self.read_offset);
+        Ok(Box::new(BinlogReader::open(&self.settings, self.captures.clone(), from.into(), progress).await?))
+    }
+
+    /// Offsets jump between files. So that the lag is proportional to the unread bytes, this returns the offset that the
+    /// end would have if the later files were appended to the current one.
+    async fn log_end(&self) -> Result<u64> {
+        let offset = self.read_offset.load(Ordering::Relaxed);
+        let current = BinlogPosition::from(&LogPosition { offset, detail: Vec::new() });
+        let mut connection = self.connection.lock().await;
+        let end = connection.binlog_end().await?;
+        if end.file <= current.file {
+            return Ok(end.offset());
+        }
+        let files = connection.binlog_files().await?;
+        let unread = files.all().iter().filter(|file| file.number >= current.file);
+        let start = BinlogPosition { position: 0, ..current }.offset();
+        Ok(unread.fold(start, |sum, file| sum.saturating_add(file.size)).min(end.offset()))
+    }
+
+    async fn are_copied(&self, _table: usize, through: &[u8], rows: &[&Row]) -> Result<Vec<bool>> {
+        CopyKey::decode(through)?.covers(&mut *self.connection.lock().await, rows).await
+    }
+
+    fn decode(&self, table: usize, rows: &[Row], ops: &[u8]) -> Result<RecordBatch> {
+        rows::decode(&self.captures[table].table.spec, rows, ops)
+    }
+}

@@ -1,0 +1,285 @@
+//! Finds out what the SQL statements in the binlog do to tables. The server has accepted them, so they are not validated.
+
+use weir_database_client::TableName;
+
+/// The effect of a statement on a table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    /// Rows were removed without row events.
+    RemovesRows(&'static str),
+    /// Rows may have appeared or changed without row events.
+    ChangesRows(&'static str),
+    /// An online schema tool has replaced the table with its copy.
+    SwapsCopy,
+    /// A data change that mentions the table was logged as a statement.
+    LogsStatement,
+    /// A column has got its name by being added or renamed, or has lost it.
+    NamesColumn(String),
+    /// A column was placed after another one, or first.
+    PlacesColumn { column: String, after: Option<String> },
+}
+
+#[derive(Clone, Debug)]
+struct Token {
+    text: String,
+    is_quoted: bool,
+}
+
+impl Token {
+    fn is(&self, keyword: &str) -> bool {
+        !self.is_quoted && self.text.eq_ignore_ascii_case(keyword)
+    }
+}
+
+/// Splits a statement into words, quoted names and punctuation. Strings become empty tokens.
+fn tokenize(mut text: &str) -> Vec<Token> {
+    let is_word =
+        |character: char| character.is_ascii_alphanumeric() || !character.is_ascii() || "_$".contains(character);
+    let mut tokens = Vec::new();
+    loop {
+        text = text.trim_ascii_start();
+        let Some(first) = text.chars().next() else { return tokens };
+        if let Some(code) = text.strip_prefix("/*!").or(text.strip_prefix("/*M!")) {
+            text = code.trim_start_matches(|character: char| character.is_ascii_digit());
+        } else if let Some(rest) = text.strip_prefix("*/") {
+            text = rest;
+        } else if let Some(comment) = text.strip_prefix("/*") {
+            text = comment.split_once("*/").map_or("", |(_, rest)| rest);
+        } else if first == '#' || text.strip_prefix("--").is_some_and(|rest| rest.starts_with(char::is_whitespace)) {
+            text = text.split_once('\n').map_or("", |(_, rest)| rest);
+        } else if "`\"'".contains(first) {
+            let mut content = String::new();
+            let mut characters = text[1..].chars();
+            while let Some(character) = characters.next() {
+                if character == first && !characters.as_str().starts_with(first) {
+                    break;
+                }
+                let is_escape = character == first || (character == '\\' && first != '`');
+                content.extend(if is_escape { characters.next() } else { Some(character) });
+            }
+            text = characters.as_str();
+            tokens.push(Token { text: if first == '\'' { String::new() } else { content }, is_quoted: true });
+        } else {
+            let (word, rest) = text.split_at(text.find(|character| !is_word(character)).unwrap_or(text.len()).max(1));
+            tokens.push(Token { text: word.to_owned(), is_quoted: false });
+            text = rest;
+        }
+    }
+}
+
+/// Returns the effects of a statement whose default database is `database`. An empty table name stands for all tables
+/// of a database.
+pub(super) fn effects(database: &str, statement: &str) -> Vec<(TableName, Effect)> {
+    let tokens = tokenize(statement);
+    let mut parser = Parser { database, tokens: &tokens, effects: Vec::new() };
+    parser.statement();
+    parser.effects
+}
+
+struct Parser<'a> {
+    database: &'a str,
+    tokens: &'a [Token],
+    effects: Vec<(TableName, Effect)>,
+}
+
+impl<'a> Parser<'a> {
+    /// Consumes a sequence of keywords if all of them are next.
+    fn eat(&mut self, keywords: &str) -> bool {
+        let mut rest = self.tokens.iter();
+        let is_next = keywords.split(' ').all(|keyword| rest.next().is_some_and(|token| token.is(keyword)));
+        if is_next {
+            self.tokens = rest.as_slice();
+        }
+        is_next
+    }
+
+    fn eat_any(&mut self, alternatives: &[&str]) -> bool {
+        alternatives.iter().any(|keywords| self.eat(keywords))
+    }
+
+    fn skip_past(&mut self, keyword: &str) {
+        while !self.tokens.is_empty() && !self.eat(keyword) {
+            self.word();
+        }
+    }
+
+    fn word(&mut self) -> &'a str {
+        self.tokens.split_off_first().map_or("", |token| &token.text)
+    }
+
+    fn table(&mut self) -> TableName {
+        self.eat("IF EXISTS");
+        let first = self.word();
+        let name =
+            if self.eat(".") { TableName::new(first, self.word()) } else { TableName::new(self.database, first) };
+        if !self.eat("NOWAIT") && self.eat("WAIT") {
+            self.word();
+        }
+        name
+    }
+
+    fn column(&mut self) -> String {
+        self.eat("COLUMN");
+        self.eat_any(&["IF EXISTS", "IF NOT EXISTS"]);
+        self.word().to_lowercase()
+    }
+
+    fn affect_next_table(&mut self, effect: Effect) {
+        let table = self.table();
+        if !table.name.is_empty() {
+            self.effects.push((table, effect));
+        }
+    }
+
+    fn statement(&mut self) {
+        if self.eat("SET STATEMENT") {
+            self.skip_past("FOR");
+        }
+        if self.eat_any(&["TRUNCATE TABLE", "TRUNCATE"]) {
+            self.affect_next_table(Effect::RemovesRows("TRUNCATE"));
+        } else if self.eat_any(&["DROP TABLE", "DROP TABLES", "CREATE OR REPLACE TABLE"]) {
+            self.affect_next_table(Effect::RemovesRows("DROP TABLE"));
+            while self.eat(",") {
+                self.affect_next_table(Effect::RemovesRows("DROP TABLE"));
+            }
+        } else if self.eat_any(&["DROP DATABASE", "DROP SCHEMA", "CREATE OR REPLACE DATABASE"]) {
+            let database = self.table().name;
+            self.effects.push((TableName::new(&database, ""), Effect::RemovesRows("DROP DATABASE")));
+        } else if self.eat_any(&["RENAME TABLE", "RENAME TABLES"]) {
+            self.rename();
+        } else if self.eat_any(&["ALTER TABLE", "ALTER ONLINE TABLE"]) {
+            self.alter();
+        } else if self.eat_any(&["ALTER IGNORE TABLE", "ALTER ONLINE IGNORE TABLE"]) {
+            self.affect_next_table(Effect::ChangesRows("ALTER IGNORE TABLE"));
+        } else if self.eat_any(&["INSERT", "REPLACE"]) {
+            while self.eat_any(&["LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "IGNORE", "INTO"]) {}
+            self.affect_next_table(Effect::LogsStatement);
+        } else if self.eat_any(&["UPDATE", "DELETE", "WITH", "LOAD"]) {
+            while !self.tokens.is_empty() {
+                self.affect_next_table(Effect::LogsStatement);
+            }
+        }
+    }
+
+    fn rename(&mut self) {
+        let mut names = vec![self.table()];
+        while self.eat_any(&["TO", ","]) {
+            names.push(self.table());
+        }
+        if let [original, _, copy, target] = names.as_slice()
+            && original == target
+            && ["gho", "new"].iter().any(|suffix| copy.name == format!("_{}_{suffix}", target.name))
+        {
+            self.effects.push((target.clone(), Effect::SwapsCopy));
+            names = names[1..3].to_vec();
+        }
+        self.effects.extend(names.into_iter().map(|name| (name, Effect::ChangesRows("RENAME TABLE"))));
+    }
+
+    fn alter(&mut self) {
+        let table = self.table();
+        let mut depth = 0;
+        let tokens = self.tokens;
+        for clause in tokens.split(|token| {
+            depth += i32::from(token.is("(")) - i32::from(token.is(")"));
+            depth == 0 && token.is(",")
+        }) {
+            self.tokens = clause;
+            let effects = self.alter_clause();
+            self.effects.extend(effects.into_iter().map(|effect| (table.clone(), effect)));
+        }
+    }
+
+    fn alter_clause(&mut self) -> Vec<Effect> {
+        const NOT_COLUMNS: [&str; 10] =
+            ["INDEX", "KEY", "PRIMARY", "FOREIGN", "UNIQUE", "CONSTRAINT", "CHECK", "FULLTEXT", "SPATIAL", "PARTITION"];
+        if self.eat_any(&["DROP PARTITION", "TRUNCATE PARTITION"]) {
+            return vec![Effect::RemovesRows("DROP or TRUNCATE PARTITION")];
+        }
+        if self.eat_any(&["EXCHANGE PARTITION", "CONVERT PARTITION", "CONVERT TABLE", "DISCARD", "IMPORT"]) {
+            let effect = Effect::ChangesRows("an exchange of partitions or tablespaces");
+            self.skip_past("TABLE");
+            self.affect_next_table(effect.clone());
+            return vec![effect];
+        }
+        let verb = self.word().to_uppercase();
+        if self.eat_any(&NOT_COLUMNS) {
+            return Vec::new();
+        }
+        if verb == "RENAME" && !self.eat("COLUMN") {
+            self.eat_any(&["TO", "AS"]);
+            self.affect_next_table(Effect::ChangesRows("RENAME TABLE"));
+            return vec![Effect::ChangesRows("RENAME TABLE")];
+        }
+        let mut column = self.column();
+        let mut effects = Vec::new();
+        match verb.as_str() {
+            "ADD" if column == "(" => {
+                while !self.tokens.is_empty() {
+                    effects.push(Effect::NamesColumn(self.column()));
+                    self.skip_past(",");
+                }
+            }
+            "ADD" | "DROP" => effects.push(Effect::NamesColumn(column.clone())),
+            "CHANGE" | "RENAME" => {
+                self.eat("TO");
+                let old = std::mem::replace(&mut column, self.column());
+                if old != column {
+                    effects.extend([old, column.clone()].map(Effect::NamesColumn));
+                }
+            }
+            "MODIFY" => {}
+            _ => return effects,
+        }
+        while self.tokens.split_last().is_some_and(|(last, _)| last.is(";")) {
+            self.tokens.split_off_last();
+        }
+        match self.tokens {
+            [.., keyword, other] if keyword.is("AFTER") => {
+                effects.push(Effect::PlacesColumn { column, after: Some(other.text.to_lowercase()) });
+            }
+            [.., keyword] if keyword.is("FIRST") => effects.push(Effect::PlacesColumn { column, after: None }),
+            _ => {}
+        }
+        effects
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn effects_are_found_behind_comments_and_quotes() {
+        let names = |column: &str| Effect::NamesColumn(column.to_owned());
+        let places = |column: &str, after: Option<&str>| Effect::PlacesColumn {
+            column: column.to_owned(),
+            after: after.map(str::to_owned),
+        };
+        let cases = [
+            ("/* x */ -- y\n truncate `t`", vec![Effect::RemovesRows("TRUNCATE")]),
+            ("/*!40000 DROP TABLE IF EXISTS u, d.t */", vec![Effect::RemovesRows("DROP TABLE")]),
+            ("DROP TABLE other.t, `t``x`", vec![]),
+            ("DROP /*!40005 TEMPORARY */ TABLE t", vec![]),
+            ("rename /* gh-ost */ table d.t to d._t_del, d._t_gho to d.t", vec![Effect::SwapsCopy]),
+            ("ALTER TABLE u RENAME TO t", vec![Effect::ChangesRows("RENAME TABLE")]),
+            ("ALTER TABLE t ADD KEY (a, b), DROP INDEX a, RENAME KEY a TO b, COMMENT 'it\\'s, DROP a'", vec![]),
+            (
+                "ALTER TABLE t ADD `key` DECIMAL(5, 2) AFTER B, DROP c",
+                vec![names("key"), places("key", Some("b")), names("c")],
+            ),
+            (
+                "ALTER TABLE t CHANGE a a INT FIRST, RENAME COLUMN b TO ä",
+                vec![places("a", None), names("b"), names("ä")],
+            ),
+            ("ALTER TABLE t ADD (a INT, b INT)", vec![names("a"), names("b")]),
+            ("INSERT IGNORE INTO u SELECT * FROM t", vec![]),
+            ("UPDATE u, t SET a = 't'", vec![Effect::LogsStatement]),
+        ];
+        for (statement, expected) in cases {
+            let of_table = effects("d", statement).into_iter().filter(|(table, _)| *table == TableName::new("d", "t"));
+            assert_eq!(of_table.map(|(_, effect)| effect).collect::<Vec<_>>(), expected, "{statement}");
+            statement.char_indices().for_each(|(length, _)| drop(effects("d", &statement[..length])));
+        }
+    }
+}
