@@ -29,6 +29,8 @@ const QUICK_MS: u64 = 500;
 const SLOW_CHECKPOINTS_MAX: u32 = 3;
 /// The number of consecutive failed snapshots that fail an update.
 const FAILURES_MAX: u32 = 8;
+/// How much longer than the idle timeout the event times of the versions may differ before the update fails.
+const ALIGNMENT_MS_MAX: u64 = 120_000;
 
 /// The next step of an update.
 #[derive(Clone, Debug, Default)]
@@ -57,6 +59,7 @@ pub(super) struct UpdateDriver {
     has_equal_event_times: bool,
     /// Whether the versions were not aligned when the sources last paused.
     has_missed_switch: bool,
+    first_missed_at: Option<Millis>,
 }
 
 impl UpdateDriver {
@@ -71,11 +74,18 @@ impl UpdateDriver {
             failures: 0,
             has_equal_event_times: false,
             has_missed_switch: false,
+            first_missed_at: None,
         }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Millis> {
         self.not_before
+    }
+
+    /// Records a missed switch, and returns whether the first one was too long ago.
+    fn is_overdue(&mut self, now: Millis) -> bool {
+        let patience_ms = self.known.graph.options.source_idle_timeout_ms.saturating_add(ALIGNMENT_MS_MAX);
+        now.since(*self.first_missed_at.get_or_insert(now)) > patience_ms
     }
 
     fn back_off(&mut self, now: Millis) {
@@ -221,6 +231,13 @@ impl Core {
             if !driver.has_missed_switch {
                 turn.reach(if is_saving && plan.combined.is_some() { "update.saved" } else { "update.paused" });
                 driver.next = NextStep::Propose(UpdateChange::Advance(entry.id.clone()));
+            } else if driver.is_overdue(turn.now.clock) {
+                let error = Error::new(
+                    Code::FailedPrecondition,
+                    "the new version does not reach the event time of the old one",
+                )
+                .with_hint("Try again while all partitions receive records.");
+                driver.next = NextStep::Propose(UpdateChange::Fail(error));
             }
         } else if std::mem::take(&mut driver.has_missed_switch) || !is_aligned {
             driver.slow_checkpoints = 0;
