@@ -35,7 +35,7 @@ use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
 use crate::snapshots::{fit, restore};
 use crate::tables::schemas::{FileSampler, INFERENCE_TIMEOUT};
-use crate::tables::{output, sources};
+use crate::tables::{checks, output, sources};
 
 /// The maximum size of a script.
 const SCRIPT_BYTES_MAX: usize = 1 << 20;
@@ -344,6 +344,7 @@ pub(crate) async fn new_job(
     let home = if graph.has_streams() { store.identity().await? } else { None };
     let store = &store.only(home.as_ref())?;
     let snapshot = restoring.as_ref().map(|(_, held)| held.manifest.operators.as_slice());
+    planned.warnings.extend(checks::check_tables(store, &graph).await?);
     output::check_new(store, &graph, snapshot.is_some()).await?;
     let slots = Box::pin(planner.slot_locks.reserve(node, store, &graph, &request.namespace, snapshot)).await?;
     let (mut sources, mut source_warnings) =

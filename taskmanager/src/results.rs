@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use weir_connector_kinds::client;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::element::Batch;
-use weir_dataflow::lookup::{Changes, LookupContext};
+use weir_dataflow::lookup::{Changes, LookupClient, LookupContext};
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_net::{Dial, Whom};
@@ -46,6 +46,10 @@ impl ConnectorFactory for WithResults {
             return self.others.sink(context);
         }
         Ok(Box::new(Results::new(&context, self.jobmanager.borrow().clone())?))
+    }
+
+    fn lookup_client(&self, context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {
+        self.others.lookup_client(context)
     }
 
     fn lookup(&self, context: LookupContext) -> Result<Changes> {

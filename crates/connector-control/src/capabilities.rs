@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arrow_schema::Schema;
 use async_trait::async_trait;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_coordination::restore::Extent;
-use weir_types::graph::ConnectorSpec;
+use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
 use weir_types::ids::{Attempt, OperatorUid, SnapshotId};
 use weir_types::input::{InputStatus, ReplicationSlotId, SlotOwnership};
 use weir_types::output::{CommittedSink, Settlement};
@@ -39,6 +40,18 @@ pub struct Capabilities {
     pub positions: Option<Arc<dyn PositionCommitter>>,
     /// Required for an exactly-once sink.
     pub output: Option<Arc<dyn OutputCommitter>>,
+    /// For a connector whose system defines the columns of its tables.
+    pub tables: Option<Arc<dyn TableChecker>>,
+}
+
+/// Compares a declared table with the external one when a job is submitted. An error that is not retryable rejects the job.
+#[async_trait]
+pub trait TableChecker: Send + Sync {
+    /// Checks the table of a scan or a lookup join.
+    async fn check_read(&self, scan: &SourceSpec) -> Result<()>;
+
+    /// Checks the table of a sink whose rows have `schema`. It may return a warning.
+    async fn check_write(&self, sink: &SinkSpec, schema: &Schema) -> Result<Option<String>>;
 }
 
 /// Finds the splits of a table.

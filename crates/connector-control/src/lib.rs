@@ -11,6 +11,7 @@ pub mod object_lines;
 pub mod secrets;
 
 pub mod filesystem;
+pub mod jdbc;
 mod kafka;
 pub mod mysql_cdc;
 pub mod postgres_cdc;
@@ -35,13 +36,14 @@ use weir_types::{Code, Error, Result};
 
 pub use self::capabilities::{
     Capabilities, InputPinner, OutputCommitter, PositionCommitter, RetentionInspector, SlotManager, SlotState,
-    SlotStatus, SplitEnumerator, input_lost,
+    SlotStatus, SplitEnumerator, TableChecker, input_lost,
 };
 pub use self::handle::Handle;
 
 /// The connectors that work with an external system.
 const CONNECTORS: &[(ConnectorKind, Registration)] = &[
     (kinds::filesystem::KIND, filesystem::REGISTRATION),
+    (kinds::jdbc::KIND, jdbc::REGISTRATION),
     (kinds::kafka::KIND, kafka::REGISTRATION),
     (kinds::kafka::UPSERT_KIND, kafka::REGISTRATION),
     (kinds::mysql_cdc::KIND, mysql_cdc::REGISTRATION),
@@ -250,9 +252,9 @@ fn reads<'a>(graph: &'a JobGraph, records: &'a [SourceRecord]) -> Vec<Reads<'a>>
 /// Returns the name of an unbounded source table of the job, if there is one.
 fn endless_table(job: &JobRecord) -> Option<&str> {
     let is_endless = |Reads { source, table }: &Reads<'_>| {
-        // A file split is bounded even though its end is unknown.
-        let has_open_split =
-            table.kind != kinds::filesystem::KIND && source.splits.iter().any(|split| split.end.is_none());
+        // The split of a file or a database scan is bounded even though its end is unknown.
+        let has_open_split = ![kinds::filesystem::KIND, kinds::jdbc::KIND].contains(&table.kind)
+            && source.splits.iter().any(|split| split.end.is_none());
         has_open_split || discovery_interval(table).is_some()
     };
     reads(&job.graph, &job.sources).into_iter().find(is_endless).map(|reads| reads.source.table.as_str())

@@ -1,4 +1,5 @@
-//! The result of schema inference, which the JobManager computes from files and passes to the planner.
+//! The result of schema inference, which the JobManager computes from files or reads from a JDBC catalog, and
+//! passes to the planner.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +12,10 @@ pub struct FileSchema {
     pub partition_columns: Vec<(String, String)>,
     /// The options that the files require and the table does not set, such as the format and the CSV delimiter.
     pub options: BTreeMap<String, String>,
+    /// The primary key of a table in a catalog.
+    pub primary_key: Vec<String>,
+    /// The databases or tables of a catalog, if the planner has requested a list.
+    pub names: Vec<String>,
     /// Warnings about guesses that may be wrong.
     pub warnings: Vec<String>,
 }

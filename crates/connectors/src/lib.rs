@@ -14,6 +14,7 @@ mod datagen;
 mod faker;
 mod filesystem;
 mod format;
+mod jdbc;
 mod kafka;
 mod lookup;
 mod mysql_cdc;
@@ -35,7 +36,7 @@ use async_trait::async_trait;
 use weir_connector_control::{bounds, secrets};
 use weir_connector_kinds as kinds;
 use weir_dataflow::ConnectorFactory;
-use weir_dataflow::lookup::{Changes, LookupContext};
+use weir_dataflow::lookup::{Changes, LookupClient, LookupContext};
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_types::connector::ConnectorKind;
@@ -55,6 +56,7 @@ const CONNECTORS: &[(ConnectorKind, &dyn Runtime)] = &[
     (kinds::search::ELASTICSEARCH_8, &search::Search),
     (kinds::search::OPENSEARCH, &search::Search),
     (kinds::search::OPENSEARCH_2, &search::Search),
+    (kinds::jdbc::KIND, &jdbc::Jdbc),
     (kinds::nexmark::KIND, &nexmark::Nexmark),
     (kinds::datagen::KIND, &datagen::Datagen),
     (kinds::faker::KIND, &faker::Faker),
@@ -76,6 +78,11 @@ trait Runtime: Sync {
     /// Creates the sink that writes the rows of one subtask.
     fn sink(&self, context: &SinkContext) -> Result<Box<dyn Sink>> {
         Err(unsupported(context.spec.connector.kind, "cannot be used as a sink"))
+    }
+
+    /// Creates the client of a lookup table that is queried by key. With `None`, [`Runtime::look_up`] loads the table.
+    fn lookup_client(&self, _context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {
+        Ok(None)
     }
 
     /// Loads a table for a lookup join, and then sends its changes. Runs on a dedicated thread until it returns or the
@@ -114,6 +121,11 @@ impl ConnectorFactory for Connectors {
     fn sink(&self, mut context: SinkContext) -> Result<Box<dyn Sink>> {
         context.spec.connector = opened(&context.spec.connector)?;
         not_null::DropNullRows::around(context, |context| runtime(context.spec.connector.kind)?.sink(&context))
+    }
+
+    fn lookup_client(&self, mut context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {
+        context.spec.table.connector = opened(&context.spec.table.connector)?;
+        runtime(context.spec.table.connector.kind)?.lookup_client(context)
     }
 
     fn lookup(&self, mut context: LookupContext) -> Result<Changes> {

@@ -43,7 +43,7 @@ impl DropNullRows {
             return build(context);
         }
         let connector = &context.spec.connector;
-        let is_replaced = connector.is_upsert() && !connector.has_change_format();
+        let is_replaced = connector.kind.writes_upserts(connector) && !connector.has_change_format();
         let upserted_by = is_replaced.then(|| context.spec.primary_key.clone());
         if upserted_by.is_none() {
             let field = |(index, field): (usize, &Arc<Field>)| {

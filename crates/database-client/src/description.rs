@@ -39,6 +39,8 @@ pub struct ColumnDescription {
     pub has_default: bool,
     /// Whether the column is computed from other columns.
     pub is_generated: bool,
+    /// Whether MySQL replaces NULL with the next number.
+    pub is_auto_increment: bool,
     /// The OID of the PostgreSQL type, or 0.
     pub type_oid: u32,
     /// The MySQL character set.
@@ -109,6 +111,7 @@ impl ColumnDescription {
             is_nullable: true,
             has_default: false,
             is_generated: false,
+            is_auto_increment: false,
             type_oid: 0,
             character_set: None,
             collation: None,

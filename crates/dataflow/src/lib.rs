@@ -20,7 +20,9 @@ pub mod source;
 pub mod testing;
 pub mod warnings;
 
-pub use operators::{calc, group, join, local_aggregate, lookup, over, pattern, portion, rank, ttl, watermark, window};
+pub use operators::{
+    asynchronous, calc, group, join, local_aggregate, lookup, over, pattern, portion, rank, ttl, watermark, window,
+};
 pub use runtime::{
     chain, channel, exchange, grants, in_flight, input_gate, late, memory, metrics, plan, source_reader, spill, subtask,
 };
@@ -39,6 +41,14 @@ pub trait ConnectorFactory: Send + Sync {
     /// # Errors
     /// If the options or the schema are invalid.
     fn sink(&self, context: sink::SinkContext) -> Result<Box<dyn sink::Sink>>;
+
+    /// Creates the client of a lookup table that is queried by key, or returns `None` if the table is held in memory.
+    ///
+    /// # Errors
+    /// If the options are invalid.
+    fn lookup_client(&self, _context: lookup::LookupContext) -> Result<Option<Box<dyn lookup::LookupClient>>> {
+        Ok(None)
+    }
 
     /// Starts reading the table of a lookup join.
     ///

@@ -14,6 +14,7 @@ use weir_types::control::SpillProgress;
 use weir_types::graph::Output;
 
 use crate::element::{Batch, Watermark};
+use crate::operators::asynchronous::AsyncOperator;
 use crate::operators::portion::Portion;
 use crate::runtime::in_flight::InFlightRows;
 
@@ -37,6 +38,9 @@ pub trait Collector {
     /// Declares that [`Collector::passed`] does not apply to the rows that this call emits, because their times may come from stored
     /// rows of other partitions. Downstream operators then judge lateness by their watermark alone.
     fn forget_passed(&mut self) {}
+
+    /// Sets [`Collector::passed`] for the rows that this call emits, because they are the results of an earlier batch.
+    fn set_passed(&mut self, _passed: Watermark) {}
 }
 
 /// Whether an operator has more output for the current watermark or the current batch.
@@ -179,6 +183,11 @@ pub trait Operator {
     /// Returns the same errors as [`Operator::make_room`] and [`Operator::advance`].
     fn fetch(&mut self, _input: usize, batch: &Batch, _out: &mut dyn Collector) -> Result<usize> {
         Ok(batch.len())
+    }
+
+    /// Returns the operator if its results arrive asynchronously, so that the chain must collect them.
+    fn as_async(&mut self) -> Option<&mut AsyncOperator> {
+        None
     }
 
     /// Returns `Poll::Pending` while the operator waits for disk I/O.

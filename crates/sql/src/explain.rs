@@ -10,6 +10,7 @@ use std::fmt::Write;
 use arrow::datatypes::SchemaRef;
 use serde_json::{Value, json};
 use sqlparser::tokenizer::Location;
+use weir_connector_kinds::jdbc::pushdown::{PUSHDOWN, Pushdown};
 use weir_connector_kinds::row_group_filter::{self, ROW_GROUP_FILTER};
 use weir_functions::budget;
 use weir_functions::types;
@@ -280,7 +281,7 @@ fn source_details(source: &SourceSpec, output: &SchemaRef) -> Vec<String> {
         .connector
         .shown()
         .into_iter()
-        .filter(|(key, _)| *key != ROW_GROUP_FILTER)
+        .filter(|(key, _)| *key != PUSHDOWN && *key != ROW_GROUP_FILTER)
         .map(|(key, value)| format!("{key}: {value}"))
         .collect();
     details.push(format!("scan: {}", scan.join(", ")));
@@ -292,6 +293,7 @@ fn source_details(source: &SourceSpec, output: &SchemaRef) -> Vec<String> {
         details.push(format!("pushed filter: {} IN ({})", filter.column, values.join(", ")));
     }
     details.extend(source.split_filter.iter().map(|filter| format!("only files with: {}", filter.text)));
+    details.extend(Pushdown::of(&source.connector).filter.map(|filter| format!("pushed filter: {filter}")));
     let ranges = row_group_filter::load(&source.connector);
     let restricted = ranges.iter().filter_map(|range| source.scan_schema.fields().get(range.column));
     details.extend(restricted.map(|field| format!("skips row groups by: {}", field.name())));

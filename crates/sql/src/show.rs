@@ -40,8 +40,13 @@ pub(crate) fn names<'n>(column: &str, names: impl IntoIterator<Item = &'n str>, 
     answer
 }
 
-/// Lists the views of a database and, if `with_tables` is set, its tables.
-pub(crate) fn tables(catalog: &Catalog, (database, with_tables): (&str, bool), like: &Like) -> Answer {
+/// Lists the views of a database and, if `with_tables` is set, its tables. The `external` names follow.
+pub(crate) fn tables(
+    catalog: &Catalog,
+    (database, with_tables): (&str, bool),
+    external: &[String],
+    like: &Like,
+) -> Answer {
     let shown = catalog.entries.iter().filter(|(_, entry)| with_tables || matches!(entry, Entry::View(_)));
     let own = |name: &String| match database {
         // Names in the default database have no database prefix.
@@ -52,7 +57,11 @@ pub(crate) fn tables(catalog: &Catalog, (database, with_tables): (&str, bool), l
     let shown: BTreeSet<&String> = shown.map(|(name, _)| name).chain(broken.map(|(name, _)| name)).collect();
     let shown = shown.into_iter().filter(|name| own(name));
     let column = if with_tables { "table name" } else { "view name" };
-    names(column, shown.map(|name| name.strip_prefix(database).unwrap_or(name)), like)
+    names(
+        column,
+        shown.map(|name| name.strip_prefix(database).unwrap_or(name)).chain(external.iter().map(String::as_str)),
+        like,
+    )
 }
 
 /// Describes a built-in function, with one property per row.

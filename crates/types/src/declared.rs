@@ -50,7 +50,8 @@ pub struct Declaration {
     pub kind: ObjectKind,
     /// The object's name, qualified as `database.name` unless it is in the default database.
     pub name: String,
-    /// The statement that creates the object. Empty for a database.
+    /// The statement that creates the object. For a database it is empty, except that the default database of a
+    /// JDBC catalog holds the statement that creates the catalog.
     pub text: String,
     /// The current database at the time of the declaration. Unqualified table names in the statement are resolved in
     /// it.

@@ -1,5 +1,6 @@
 //! Management of the external tables that jobs read and write, through their connectors.
 
+pub(crate) mod checks;
 pub(crate) mod duplicates;
 pub(crate) mod extents;
 pub(crate) mod output;

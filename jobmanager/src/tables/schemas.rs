@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
 use weir_connector_control::inference;
+use weir_connector_control::jdbc::catalog;
 use weir_connector_kinds::file_schema::FileSchema;
-use weir_connector_kinds::filesystem;
+use weir_connector_kinds::{filesystem, jdbc};
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
 use weir_types::{Code, Error, Result};
 
@@ -33,8 +34,14 @@ impl FileSampler {
         Self { permits: Arc::new(Semaphore::new(SAMPLES_MAX)) }
     }
 
-    /// See [`inference::infer`].
+    /// See [`inference::infer`] and [`catalog::read`].
     pub(crate) async fn infer(&self, table: ConnectorSpec, deadline: Instant) -> Result<Arc<FileSchema>> {
+        if table.kind == jdbc::KIND {
+            let read = tokio::time::timeout_at(deadline.into(), Box::pin(catalog::read(&table))).await;
+            return read
+                .map_err(|_| Error::new(Code::Timeout, "the catalog's database did not respond in time"))?
+                .map(Arc::new);
+        }
         self.run(deadline, move || inference::infer(&table, deadline).map(Arc::new)).await
     }
 

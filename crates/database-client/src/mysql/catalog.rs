@@ -8,7 +8,7 @@ use super::error;
 use crate::description::table_not_found;
 use crate::{ColumnDescription, Dialect, TableDescription, TableName};
 
-type ColumnRow = (String, String, bool, bool, bool, Option<String>, Option<String>);
+type ColumnRow = (String, String, bool, bool, bool, bool, Option<String>, Option<String>);
 
 /// Describes a table or view.
 ///
@@ -25,12 +25,22 @@ pub async fn describe(connection: &mut Conn, table: &TableName) -> Result<TableD
     let (schema, name, estimated_rows, is_view) = found.ok_or_else(|| table_not_found(table))?;
     let query = format!(
         "SELECT COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE = 'YES', COLUMN_DEFAULT IS NOT NULL OR EXTRA <> '' OR DATA_TYPE = 'enum',
-            COALESCE(GENERATION_EXPRESSION, '') <> '', CHARACTER_SET_NAME, COLLATION_NAME
+            COALESCE(GENERATION_EXPRESSION, '') <> '', EXTRA LIKE '%auto_increment%', CHARACTER_SET_NAME, COLLATION_NAME
          FROM information_schema.COLUMNS {of_table} ORDER BY ORDINAL_POSITION"
     );
-    let column = |(name, type_name, is_nullable, has_default, is_generated, character_set, collation): ColumnRow| {
+    let column = |row: ColumnRow| {
+        let (name, type_name, is_nullable, has_default, is_generated, is_auto_increment, character_set, collation) =
+            row;
         let plain = ColumnDescription::new(dialect, &name, &type_name);
-        ColumnDescription { is_nullable, has_default, is_generated, character_set, collation, ..plain }
+        ColumnDescription {
+            is_nullable,
+            has_default,
+            is_generated,
+            is_auto_increment,
+            character_set,
+            collation,
+            ..plain
+        }
     };
     let columns = rows(connection, query).await?.into_iter().map(column).collect();
     let query = format!(

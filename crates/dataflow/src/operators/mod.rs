@@ -2,6 +2,7 @@
 //! `sorted` for the ordered rows of a key.
 
 mod aggregate;
+pub mod asynchronous;
 pub mod calc;
 pub(crate) mod call;
 pub mod group;

@@ -11,6 +11,7 @@
 //! them. Rows that reach the operator in the meantime are queued in front of it. The queue holds at most the output of
 //! one step of the upstream operators.
 
+mod asynchronous;
 mod counters;
 mod injection;
 mod snapshot;
@@ -73,6 +74,7 @@ pub struct Node {
     /// The memory account of the node's snapshots.
     snapshots: Arc<SnapshotAccount>,
     counters: NodeCounters,
+    async_state: asynchronous::AsyncState,
 }
 
 impl Node {
@@ -92,6 +94,7 @@ impl Node {
             account,
             snapshots,
             counters: NodeCounters::default(),
+            async_state: asynchronous::AsyncState::default(),
         }
     }
 
@@ -254,7 +257,7 @@ impl Node {
             }
             self.watermark = watermark;
         }
-        let watermark = watermark.behind(self.delay_ms());
+        let watermark = self.release_watermark(watermark);
         for (_, link) in &mut self.links {
             match link {
                 Link::Node(node) => {
@@ -419,6 +422,10 @@ impl Collector for Emitter<'_, '_> {
     fn forget_passed(&mut self) {
         self.passed = Watermark::MIN;
     }
+
+    fn set_passed(&mut self, passed: Watermark) {
+        self.passed = passed;
+    }
 }
 
 /// The operators of one subtask and their output exchanges.
@@ -427,12 +434,14 @@ pub struct OperatorChain {
     outputs: Outputs,
     rows_out: u64,
     meter: Arc<LoadMeter>,
+    /// The last watermark that the task loop has delivered.
+    input_watermark: Watermark,
 }
 
 impl OperatorChain {
     /// Creates a chain from its head node and its output edges.
     pub fn new(root: Node, outputs: Outputs) -> Self {
-        Self { root, outputs, rows_out: 0, meter: Arc::default() }
+        Self { root, outputs, rows_out: 0, meter: Arc::default(), input_watermark: Watermark::MIN }
     }
 
     /// Processes a batch for one input of the head operator. `passed` determines lateness; see [`Collector::passed`].
@@ -461,6 +470,7 @@ impl OperatorChain {
     /// # Errors
     /// An operator's error, prefixed with its name.
     pub fn advance(&mut self, watermark: Watermark, now: Instant) -> Result<Progress> {
+        self.input_watermark = watermark;
         if self.root.is_busy() {
             return self.resume(now).map(|_| Progress::More);
         }

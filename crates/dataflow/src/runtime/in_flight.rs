@@ -13,7 +13,7 @@ use arrow_schema::SchemaRef;
 use weir_state::in_flight::{self, InFlightBlock};
 use weir_state::open_store;
 use weir_state::store::SnapshotStore;
-use weir_types::graph::Exchange;
+use weir_types::graph::{Exchange, Operator, OperatorSpec};
 use weir_types::ids::{Parallelism, SubtaskIndex};
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::StateFile;
@@ -61,6 +61,13 @@ fn next_block(batches: &mut impl Iterator<Item = (Batch, Watermark)>) -> Result<
     Ok(InFlightBlock { rows, ops, passed_ms: passed_ms.into() })
 }
 
+/// Returns whether a stateful operator follows `operator` in its chain.
+fn precedes_state(plan: &SubtaskPlan, operator: &Operator) -> bool {
+    let chained = plan.graph.edges.iter().filter(|edge| edge.from == operator.id && edge.exchange == Exchange::Chained);
+    let is_stateful = |next: &Operator| next.uid.is_some() && !matches!(next.spec, OperatorSpec::Sink(_));
+    chained.filter_map(|edge| plan.graph.operator(edge.to)).any(|next| is_stateful(next) || precedes_state(plan, next))
+}
+
 /// The edges from which a subtask receives rows.
 #[derive(Clone, Debug)]
 pub(crate) struct InputEdges {
@@ -95,6 +102,25 @@ impl InputEdges {
             edges.insert(channel, InputEdge { number, schema, keys });
         }
         Ok(Self { edges, index: plan.id.index, parallelism: plan.chain.parallelism, range: plan.key_range })
+    }
+
+    /// Returns the chained edge into `operator`, if its rows can be restored at any parallelism. They have no key, so no
+    /// keyed state may follow in the chain, and updates require a chain that always has one subtask.
+    pub(crate) fn chained(plan: &SubtaskPlan, operator: &Operator) -> Option<Self> {
+        let graph = &plan.graph;
+        let (number, edge) = (0u32..).zip(&graph.edges).find(|(_, edge)| edge.to == operator.id)?;
+        let schema = Arc::clone(graph.edge_schema(edge)?);
+        let is_single = graph.operator(*plan.chain.operators.first()?)?.parallelism_max == Some(Parallelism::ONE);
+        let keeps_order = is_single || graph.changelog(edge.from).is_inserts();
+        if edge.exchange != Exchange::Chained
+            || !keeps_order
+            || !in_flight::can_store(&schema)
+            || precedes_state(plan, operator)
+        {
+            return None;
+        }
+        let edges = BTreeMap::from([(0, InputEdge { number, schema, keys: None })]);
+        Some(Self { edges, index: plan.id.index, parallelism: plan.chain.parallelism, range: plan.key_range })
     }
 
     /// Returns whether the rows of all edges can be stored and restored. Updates need a key: after a rescale, they must

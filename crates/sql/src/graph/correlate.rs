@@ -8,9 +8,9 @@ use weir_functions::shape::ExprType;
 use weir_types::graph::{LookupJoinSpec, OperatorSpec, UnnestSpec};
 use weir_types::{Error, Result};
 
-use super::scan;
 use super::schema::schema_of;
 use super::spec::{calc_spec, source_spec};
+use super::{database, scan};
 use crate::lower::{EachKind, EachNode, Input, Node, NodeKind};
 use crate::relations::{Column, Table, column, internal, numbered_schema};
 
@@ -26,11 +26,12 @@ pub(super) fn spec(each: &EachNode, output: &SchemaRef) -> Result<OperatorSpec> 
             condition: calc_spec(condition.as_ref(), &[], output)?.predicate,
         })),
         EachKind::Lookup { table, keys, filter } => {
+            let lookup_keys = database::lookup_keys(table, keys)?;
             let mut memory = Memory::new(table)?;
             let table_columns = found_columns.iter().map(|found| memory.add(&column(*found))).collect::<Result<_>>()?;
             let keys = keys.iter().map(|(column, found)| Ok((*column, memory.add(found)?))).collect::<Result<_>>()?;
             let primary_key = table.primary_key.iter().map(|key| memory.add(&column(*key))).collect::<Result<_>>()?;
-            let scan = memory.scan(filter.clone())?;
+            let scan = memory.scan(filter.clone(), lookup_keys)?;
             Ok(OperatorSpec::LookupJoin(Box::new(LookupJoinSpec {
                 table: scan.table,
                 scanned: scan.scanned,
@@ -86,7 +87,7 @@ impl Memory {
         Ok(self.exprs.len() - 1)
     }
 
-    fn scan(self, filter: Option<Expr>) -> Result<Scan> {
+    fn scan(self, filter: Option<Expr>, lookup_keys: Vec<(usize, String)>) -> Result<Scan> {
         let source = Node {
             kind: NodeKind::Source(Arc::clone(&self.table)),
             columns: self.table.columns.clone(),
@@ -100,7 +101,9 @@ impl Memory {
             uid: None,
         };
         let mut nodes = [source, calc];
-        let scan = scan::finish(&mut nodes, 0)?;
+        let mut scan = scan::finish(&mut nodes, 0)?;
+        scan.pushdown.filter = database::filter(&self.table, &scan, nodes[1..].iter());
+        scan.pushdown.lookup_keys = lookup_keys;
         let scanned = schema_of(&nodes[0].columns);
         let NodeKind::Calc { predicate, exprs } = &nodes[1].kind else {
             return Err(Error::internal("a calc is missing"));

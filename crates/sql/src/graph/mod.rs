@@ -1,6 +1,7 @@
 //! Builds the job graph from nodes: plans the scans, simplifies, guards and encodes expressions, and chooses exchanges.
 
 mod correlate;
+mod database;
 mod pattern;
 pub(crate) mod phases;
 mod placed;
@@ -42,6 +43,7 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
             if let NodeKind::Source(table) = &nodes[index].kind {
                 let readers = nodes.iter().filter(|node| node.inputs.iter().any(|input| input.from == index));
                 scan.split_filter = splits::filter(table, &scan, readers.clone());
+                scan.pushdown.filter = database::filter(table, &scan, readers.clone());
                 scan.row_group_ranges = row_groups::ranges(table, &scan, readers);
             }
             scans.insert(index, scan);

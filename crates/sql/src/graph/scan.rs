@@ -12,6 +12,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, Tr
 use datafusion::common::{ScalarValue, plan_err};
 use datafusion::logical_expr::{BinaryExpr, Operator, lit};
 use datafusion::prelude::Expr;
+use weir_connector_kinds::jdbc::pushdown::Pushdown;
 use weir_connector_kinds::row_group_filter::ColumnRange;
 use weir_types::graph::PushedFilter;
 use weir_types::{Error, Result};
@@ -33,6 +34,8 @@ pub(crate) struct Scan {
     pub(crate) split_filter: Option<Expr>,
     /// The ranges that skip parts of files. See [`super::row_groups`].
     pub(crate) row_group_ranges: Vec<ColumnRange>,
+    /// The conditions for a database. See [`super::database`].
+    pub(crate) pushdown: Pushdown,
     /// The source's output as expressions over `columns`, or `None` if it emits `columns` unchanged.
     pub(crate) exprs: Option<Vec<Expr>>,
     /// The rowtime column's output index, the watermark expression over the output, and its constant delay in ms, if
@@ -118,6 +121,7 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
         filters: filter.into_iter().map(|filter| filter.pushed).collect(),
         split_filter: None,
         row_group_ranges: Vec::new(),
+        pushdown: Pushdown::default(),
         exprs,
         watermark,
     })

@@ -78,6 +78,7 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
     if connector.boolean(JSON_STRICT, false)? {
         connector.options.insert(DECLARED_FIELDS.to_owned(), formats::declared_fields(table));
     }
+    scan.pushdown.store(&mut connector);
     row_group_filter::store(&scan.row_group_ranges, &mut connector);
     let split_filter = scan.split_filter.map(|filter| encode(&filter, &scan_schema)).transpose()?;
     let calc = scan.exprs.map(|exprs| calc_spec(None, &exprs, &scan_schema)).transpose()?;

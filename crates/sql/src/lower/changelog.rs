@@ -381,7 +381,11 @@ fn refuse(nodes: &[Node], input: &Produced, sink: &SinkNode) -> Result<()> {
         sink.table.name,
         name(nodes, origin)
     );
-    let hint = "Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole.";
+    let hint = if sink.table.kind() == weir_connector_kinds::jdbc::KIND {
+        "Declare a PRIMARY KEY for the table, so that its rows can be updated."
+    } else {
+        "Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole."
+    };
     let error = invalid(sink.at, message).with_hint(hint);
     let is_stream =
         |node: &Node| matches!(&node.kind, NodeKind::Source(table) if !table.kind().is_bounded(&table.connector));
@@ -462,7 +466,7 @@ fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
                 NodeKind::Sink(sink) => match sink.table.connector.takes() {
                     Takes::Inserts => false,
                     Takes::AllButUpdateBefore => {
-                        sink.table.connector.is_upsert() && !has_key(input, &sink.key_columns())
+                        sink.table.kind().writes_upserts(&sink.table.connector) && !has_key(input, &sink.key_columns())
                     }
                     Takes::All => true,
                 },

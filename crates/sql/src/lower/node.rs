@@ -121,7 +121,8 @@ impl SinkNode {
     /// Returns whether the sink applies changes by PRIMARY KEY, so that the changes of a key must arrive in order.
     pub(crate) fn is_keyed(&self) -> bool {
         let connector = &self.table.connector;
-        (connector.is_upsert() || connector.has_change_format()) && !self.table.primary_key.is_empty()
+        (connector.kind.writes_upserts(connector) || connector.has_change_format())
+            && !self.table.primary_key.is_empty()
     }
 
     /// Returns the indexes of the record key among the written columns. Records with the same key must stay in order.

@@ -34,10 +34,21 @@ impl Planner<'_> {
         match &definition.query {
             Some(query) => self.create_table_as(definition, query, at),
             None => {
-                let definition = table_like::resolved(definition, &self.catalog.definitions)?;
+                let definition = self.with_like_expanded(definition)?;
                 self.declare(&self.with_file_columns(definition, at)?, at)
             }
         }
+    }
+
+    /// Expands the LIKE clause, which may name a table of a JDBC catalog.
+    fn with_like_expanded(&self, definition: &CreateTable) -> Result<CreateTable> {
+        if let Some(like) = &definition.like
+            && !self.catalog.definitions.contains_key(&like.table.value)
+            && let Some(other) = self.catalog.database_definition(&like.table)?
+        {
+            return table_like::resolved(definition, &[(like.table.value.clone(), other)].into());
+        }
+        table_like::resolved(definition, &self.catalog.definitions)
     }
 
     /// Infers the physical columns of a file table that declares none, unless the table is valid without them.

@@ -35,8 +35,18 @@ impl Planner<'_> {
         Ok(match what {
             Shown::Names(column, names) => show::names(column, names.iter().map(String::as_str), like),
             Shown::Tables { database, with_tables } => {
-                show::tables(&self.catalog, (database.as_str(), *with_tables), like)
+                let (catalog, name) = database.trim_end_matches('.').split_once('.').unwrap_or_default();
+                let external = match self.catalog.places.jdbc_catalog(catalog) {
+                    Some(catalog) if *with_tables => self.catalog.database_names(catalog, Some(name))?,
+                    _ => Vec::new(),
+                };
+                show::tables(&self.catalog, (database.as_str(), *with_tables), &external, like)
             }
+            Shown::Databases(catalog) => show::names(
+                "database name",
+                self.catalog.database_names(catalog, None)?.iter().map(String::as_str),
+                like,
+            ),
             Shown::Columns(name) => {
                 let found = match self.catalog.find(name)? {
                     Some(entry) => entry,
@@ -50,7 +60,13 @@ impl Planner<'_> {
                 let written = written.filter(|_| self.catalog.entries.contains_key(&name.value));
                 let text = match written {
                     Some(written) => written.shown.clone(),
-                    None => show::definition(&file_table(name)?.definition, |_, _| MASK.to_owned()),
+                    None => {
+                        let definition = match self.catalog.database_definition(name)? {
+                            Some(definition) => definition,
+                            None => file_table(name)?.definition,
+                        };
+                        show::definition(&definition, |_, _| MASK.to_owned())
+                    }
                 };
                 show::Answer { rows: vec![serde_json::json!({ "result": text })], text }
             }

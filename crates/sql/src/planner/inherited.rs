@@ -14,8 +14,10 @@ use weir_types::{Code, Error, Result};
 
 use super::{PlanContext, Planner, TableUse};
 use crate::error::invalid;
+use crate::syntax::jdbc_catalog::JdbcCatalog;
 use crate::syntax::places::Places;
 use crate::syntax::{DropFunction, Statement, StatementKind, script};
+use crate::tables::jdbc_catalog::listing_request;
 use crate::tables::{Broken, DeclarationText, Entry};
 
 /// The prefix of a value in a session's table that stands for the same option of a persistent table, whose name follows.
@@ -44,7 +46,8 @@ impl<'c> Inherited<'c> {
     pub(super) fn all(script: &str, context: &'c PlanContext) -> Self {
         let PlanContext { catalogue, session, .. } = context;
         let is_database = |declared: &&Declaration| declared.kind == ObjectKind::Database;
-        let databases = Places::of(catalogue.iter().filter(is_database).map(|declared| declared.name.clone()));
+        let mut databases = Places::of(catalogue.iter().filter(is_database).map(|declared| declared.name.clone()));
+        catalogue.iter().filter(is_database).filter_map(stored_catalog).for_each(|catalog| databases.attach(catalog));
         let temporary: &[Declaration] = session.as_ref().map_or(&[], |session| session.temporary.as_slice());
         let is_hidden = |declared: &&Declaration| temporary.iter().any(|own| same_name(own, declared));
         let shared = catalogue.iter().filter(|declared| !is_database(declared) && !is_hidden(declared));
@@ -135,6 +138,9 @@ impl<'c> Inherited<'c> {
     }
 
     fn persistent_option(&self, table: &str, key: &str) -> Option<Secret> {
+        if let Some(catalog) = self.databases.stored_catalog(table) {
+            return catalog.options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.clone());
+        }
         let declared = self.persistent.iter().find(|other| other.kind == ObjectKind::Table && other.name == table)?;
         budget::charge(declared.text.len());
         let StatementKind::CreateTable(table) = self.statement(declared).ok()?.kind else { return None };
@@ -186,6 +192,16 @@ impl<'c> Inherited<'c> {
 }
 
 const START: Location = Location { line: 1, column: 1 };
+
+/// Parses the JDBC catalog that is stored with a database, if there is one.
+fn stored_catalog(database: &Declaration) -> Option<JdbcCatalog> {
+    let StatementKind::Places(places) = script::parse(&database.text, Places::default()).ok()?.pop()?.kind else {
+        return None;
+    };
+    let mut catalog = places.stored_catalog(&database.name)?.clone();
+    catalog.options.iter_mut().for_each(|(option, _)| option.source = Some(database.name.clone()));
+    Some(catalog)
+}
 
 fn is_called(declared: &Declaration, name: &str) -> bool {
     match declared.kind {
@@ -252,7 +268,8 @@ impl Planner<'_> {
             return known;
         }
         let databases = self.catalog.places.databases();
-        known.extend(databases.map(|name| ((ObjectKind::Database, name.clone()), String::new())));
+        let catalog = |database: &str| self.catalog.places.stored_catalog(database).map(JdbcCatalog::statement);
+        known.extend(databases.map(|name| ((ObjectKind::Database, name.clone()), catalog(name).unwrap_or_default())));
         let functions = self.catalog.functions.entries.values();
         known.extend(functions.map(|entry| ((ObjectKind::Function, entry.name.clone()), entry.text.clone())));
         for (name, entry) in &self.catalog.entries {
@@ -322,7 +339,16 @@ impl Planner<'_> {
                  'filesystem', 'path' = '…').",
             ));
         }
-        Ok(tables.into_iter().map(|table| TableUse::of(table)).collect())
+        let mut uses: Vec<_> = tables.into_iter().map(|table| TableUse::of(table)).collect();
+        for change in changes {
+            if let DeclarationChange::Create(new) | DeclarationChange::Replace(new) = change
+                && let Some(catalog) = self.catalog.places.stored_catalog(&new.name)
+            {
+                let request = listing_request(catalog, None)?;
+                uses.push(TableUse { connector: request.connector, option_sources: request.option_sources });
+            }
+        }
+        Ok(uses)
     }
 
     /// See [`super::Planned::session_tables`].

@@ -183,7 +183,7 @@ impl Binder<'_> {
             let able = weir_connector_kinds::nameable().filter(|kind| kind.descriptor().lookup);
             let mut able: Vec<String> = able.map(|kind| format!("'{kind}'")).collect();
             able.sort();
-            return Err(unsupported(at, what, format!("Lookup joins support the connectors {}.", able.join(" and "))));
+            return Err(unsupported(at, what, format!("Lookup joins support the connectors {}.", able.join(", "))));
         }
         refuse_if(
             !table.connector.brings().is_inserts() || table.connector.is_upsert(),

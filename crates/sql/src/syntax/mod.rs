@@ -9,6 +9,7 @@ pub(crate) mod create_function;
 mod create_table;
 pub(crate) mod data_type;
 pub(crate) mod dialect;
+pub(crate) mod jdbc_catalog;
 pub(crate) mod jobs;
 pub(crate) mod legacy;
 pub(crate) mod masking;

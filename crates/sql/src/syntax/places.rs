@@ -3,12 +3,14 @@
 //! the default catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
-use crate::error::{invalid, nearest, unsupported};
+use super::jdbc_catalog::JdbcCatalog;
+use crate::error::{invalid, nearest, refuse_if, unsupported};
 
 /// The default catalog, which always exists.
 pub(crate) const CATALOG: &str = "default_catalog";
@@ -25,6 +27,8 @@ pub(crate) struct Places {
     current: String,
     /// The default database of each catalog, which `USE CATALOG` selects.
     firsts: BTreeMap<String, String>,
+    /// The JDBC catalogs by name. Only their default databases are in `databases`; any other is assumed to exist.
+    jdbc: BTreeMap<String, Arc<JdbcCatalog>>,
 }
 
 impl Default for Places {
@@ -34,6 +38,7 @@ impl Default for Places {
             lent: BTreeSet::new(),
             current: DATABASE.to_owned(),
             firsts: BTreeMap::new(),
+            jdbc: BTreeMap::new(),
         }
     }
 }
@@ -54,7 +59,7 @@ impl Places {
 
     /// Returns a copy with `database` as the current database, or the default database if it does not exist.
     pub(crate) fn within(&self, database: &str) -> Self {
-        let current = if self.databases.contains(database) { database } else { DATABASE };
+        let current = if self.exists(database) { database } else { DATABASE };
         Self { current: current.to_owned(), ..self.clone() }
     }
 
@@ -113,13 +118,14 @@ impl Places {
         Ok(())
     }
 
-    pub(super) fn create_catalog(&mut self, catalog: &Ident, first: &str, if_not_exists: bool) -> Result<()> {
+    /// Creates a catalog and returns whether it is new.
+    pub(super) fn create_catalog(&mut self, catalog: &Ident, first: &str, if_not_exists: bool) -> Result<bool> {
         let name = &catalog.value;
         let at = catalog.span.start;
         let is_own = |database: &String| apart(database).0 == name && !self.lent.contains(database);
         if self.databases.iter().any(is_own) {
             let taken = invalid(at, format!("catalog {name} already exists")).with_hint("Write IF NOT EXISTS.");
-            return if if_not_exists { Ok(()) } else { Err(taken) };
+            return if if_not_exists { Ok(false) } else { Err(taken) };
         }
         if self.databases.contains(name) || name.contains('.') || first.contains('.') {
             return Err(unsupported(
@@ -132,7 +138,38 @@ impl Places {
         self.lent.remove(&first);
         self.databases.insert(first.clone());
         self.firsts.insert(name.clone(), first);
-        Ok(())
+        self.jdbc.remove(name);
+        Ok(true)
+    }
+
+    /// Connects an existing catalog to its server.
+    pub(crate) fn attach(&mut self, catalog: JdbcCatalog) {
+        self.firsts.insert(catalog.name.clone(), catalog.stored_name());
+        self.jdbc.insert(catalog.name.clone(), Arc::new(catalog));
+    }
+
+    pub(crate) fn jdbc_catalog(&self, name: &str) -> Option<&JdbcCatalog> {
+        self.jdbc.get(name).map(Arc::as_ref)
+    }
+
+    /// Returns the JDBC catalog whose default database this is.
+    pub(crate) fn stored_catalog(&self, database: &str) -> Option<&JdbcCatalog> {
+        self.jdbc_catalog(apart(database).0).filter(|catalog| catalog.stored_name() == database)
+    }
+
+    fn exists(&self, database: &str) -> bool {
+        self.databases.contains(database) || self.jdbc.contains_key(apart(database).0)
+    }
+
+    /// Rejects a change to the databases of a JDBC catalog.
+    fn check_changeable(&self, database: &Ident) -> Result<()> {
+        let is_external = self.jdbc.contains_key(apart(&database.value).0);
+        refuse_if(
+            is_external,
+            database.span.start,
+            "changing the databases of a JDBC catalog",
+            "Use the server's own client.",
+        )
     }
 
     /// Drops a catalog and returns whether it existed.
@@ -150,6 +187,7 @@ impl Places {
             ));
         }
         let found = self.known_catalog(catalog);
+        self.jdbc.remove(name);
         self.databases.retain(|database| apart(database).0 != name);
         if if_exists { Ok(found.is_ok()) } else { found.map(|_| true) }
     }
@@ -164,7 +202,7 @@ impl Places {
     }
 
     pub(super) fn known(&self, database: &str, at: Location) -> Result<()> {
-        if self.databases.contains(database) {
+        if self.exists(database) {
             return Ok(());
         }
         let error = invalid(at, format!("database {database} does not exist"));
@@ -181,6 +219,7 @@ impl Places {
     }
 
     pub(super) fn create(&mut self, database: &Ident, if_not_exists: bool) -> Result<()> {
+        self.check_changeable(database)?;
         let name = &database.value;
         if self.catalogs().contains(name.as_str()) {
             return Err(unsupported(
@@ -199,6 +238,7 @@ impl Places {
 
     /// Drops a database and returns whether it existed.
     pub(super) fn remove(&mut self, database: &Ident, if_exists: bool) -> Result<bool> {
+        self.check_changeable(database)?;
         let name = &database.value;
         let at = database.span.start;
         if *name == self.current {

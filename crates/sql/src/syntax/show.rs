@@ -4,6 +4,7 @@ use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
 use super::jobs::JobStatement;
+use super::masking::without_secrets;
 use super::places::{apart, prefix};
 use super::reader::Reader;
 use super::statement::{NamePattern, Show, Shown, StatementKind};
@@ -32,7 +33,10 @@ impl Reader<'_> {
             let named = if self.word("FROM") || self.word("IN") { Some(self.identifier()?) } else { None };
             let catalog = named.as_ref().map_or(Ok(self.places.catalog()), |named| self.places.known_catalog(named))?;
             let own = self.places.databases().map(|database| apart(database)).filter(|(of, _)| *of == catalog);
-            Shown::Names("database name", own.map(|(_, database)| database.to_owned()).collect())
+            match self.places.jdbc_catalog(catalog) {
+                Some(catalog) => Shown::Databases(catalog.clone()),
+                None => Shown::Names("database name", own.map(|(_, database)| database.to_owned()).collect()),
+            }
         } else if self.words(&["CURRENT", "DATABASE"]) {
             Shown::Names("current database name", vec![apart(self.places.current()).1.to_owned()])
         } else if self.word("CATALOGS") {
@@ -42,7 +46,11 @@ impl Reader<'_> {
         } else if self.words(&["CREATE", "CATALOG"]) {
             let catalog = self.identifier()?;
             let name = self.places.known_catalog(&catalog)?;
-            Shown::Names("result", vec![format!("CREATE CATALOG `{name}` WITH ('type' = 'generic_in_memory');")])
+            let statement = match self.places.jdbc_catalog(name) {
+                Some(catalog) => without_secrets(&catalog.statement()),
+                None => format!("CREATE CATALOG `{name}` WITH ('type' = 'generic_in_memory');"),
+            };
+            Shown::Names("result", vec![statement])
         } else if self.word("JARS") {
             Shown::Jars
         } else if self.word("MODULES") || self.words(&["FULL", "MODULES"]) {
@@ -66,7 +74,8 @@ impl Reader<'_> {
         self.expect_word("CATALOG")?;
         self.word("EXTENDED");
         let catalog = self.identifier()?;
-        let said = format!("{}: generic_in_memory", self.places.known_catalog(&catalog)?);
+        let kind = if self.places.jdbc_catalog(&catalog.value).is_some() { "jdbc" } else { "generic_in_memory" };
+        let said = format!("{}: {kind}", self.places.known_catalog(&catalog)?);
         Ok(StatementKind::Show(Show { what: Shown::Names("catalog", vec![said]), like: None }))
     }
 

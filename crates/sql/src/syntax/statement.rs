@@ -237,6 +237,8 @@ pub(crate) enum Shown {
         database: String,
         with_tables: bool,
     },
+    /// The databases of a JDBC catalog.
+    Databases(super::jdbc_catalog::JdbcCatalog),
     /// The columns of a table.
     Columns(Ident),
     /// The CREATE statement of a table or view.

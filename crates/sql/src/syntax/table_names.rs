@@ -4,12 +4,13 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Token;
 use weir_types::Result;
 
+use super::jdbc_catalog::JdbcCatalog;
 use super::reader::Reader;
 use super::statement::StatementKind;
 use crate::error::{invalid, unsupported};
 
 /// The catalog option that names the catalog's default database.
-const FIRST_DATABASE: &str = "default-database";
+pub(super) const FIRST_DATABASE: &str = "default-database";
 
 impl Reader<'_> {
     /// Parses the name of a table or view and resolves it to the planner's name.
@@ -53,9 +54,20 @@ impl Reader<'_> {
         }
         let options = if self.word("WITH") { self.options()? } else { Vec::new() };
         let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.reveal());
+        if given("type") == Some("jdbc") {
+            let definition = JdbcCatalog::new(&catalog, options)?;
+            if self.places.create_catalog(&catalog, &definition.database, if_not_exists)? {
+                self.places.attach(definition);
+            }
+            return Ok(StatementKind::Places(self.places.clone()));
+        }
         if given("type") != Some("generic_in_memory") {
             let hint = "Declare the tables with CREATE TABLE.";
-            return Err(unsupported(catalog.span.start, "a catalog 'type' other than 'generic_in_memory'", hint));
+            return Err(unsupported(
+                catalog.span.start,
+                "a catalog 'type' other than 'generic_in_memory' and 'jdbc'",
+                hint,
+            ));
         }
         if let Some((other, _)) =
             options.iter().find(|(option, _)| !["type", FIRST_DATABASE].contains(&option.key.as_str()))

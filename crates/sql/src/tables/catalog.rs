@@ -88,6 +88,8 @@ pub(crate) struct Catalog {
     pub(crate) depths: RefCell<RelDepths>,
     /// The schemas of files, and the tables that `FROM 'file'` has created.
     pub(crate) inference: InferenceState,
+    /// The tables of JDBC catalogs that the script has used.
+    pub(super) database_tables: RefCell<BTreeMap<String, Entry>>,
     /// The counter for `number`.
     numbers: Cell<usize>,
     /// The shared single-row table. See [`crate::query::values`].
@@ -123,6 +125,7 @@ impl Catalog {
         if let Some(error) = self.templates.get(&name.value).filter(|_| found.is_none()) {
             return Err(error.clone());
         }
+        let found = if found.is_some() { found } else { self.database_table(name)? };
         let Some(Entry::Table(declared, _)) = &found else { return Ok(found) };
         let Some(hint) = self.hints.iter().find(|hint| hint.taken_by(name)) else { return Ok(found) };
         let table = create::with_options(declared, &hint.options, hint.at)?;

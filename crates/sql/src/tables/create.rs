@@ -127,7 +127,8 @@ pub(crate) fn with_options(table: &Table, given: &[(TableOption, Secret)], at: L
             .iter()
             .any(|(option, _)| option.key == key || option.key.strip_prefix(metadata::VALUE_PREFIX) == Some(key))
     };
-    let own = table.connector.options.iter().filter(|(key, _)| !is_given(key));
+    // The connector's check derives its internal options again.
+    let own = table.connector.options.iter().filter(|(key, _)| !is_given(key) && !key.starts_with('$'));
     let own = own.map(|(key, value)| (option(key), Secret::new(value)));
     let options: Vec<_> = std::iter::once((option("connector"), Secret::new(kind.as_str()))).chain(own).collect();
     if given.iter().any(|(option, _)| option.key == "connector") {

@@ -109,15 +109,19 @@ impl Catalog {
         Ok(Some(tables[index].clone()))
     }
 
+    /// Returns the caller's response to a request. If there is none yet, records the request and fails.
+    pub(super) fn requested_schema(&self, request: SchemaRequest, at: Location) -> Result<Arc<FileSchema>> {
+        let Some((_, schema)) = self.inference.schemas.iter().find(|(table, _)| *table == request.connector) else {
+            self.inference.request.get_or_init(|| request);
+            return Err(invalid(at, "the schema of the table is not known"));
+        };
+        schema.clone().map_err(|error| placed(at, error))
+    }
+
     /// Adds the columns, partitions and options of its files to a definition.
     pub(crate) fn with_inferred_columns(&self, definition: &CreateTable) -> Result<CreateTable> {
         let span = definition.name.span;
-        let request = schema_request(definition)?;
-        let Some((_, schema)) = self.inference.schemas.iter().find(|(table, _)| *table == request.connector) else {
-            self.inference.request.get_or_init(|| request);
-            return Err(invalid(span.start, "the schema of the files is not known"));
-        };
-        let schema = schema.clone().map_err(|error| placed(span.start, error))?;
+        let schema = self.requested_schema(schema_request(definition)?, span.start)?;
         for warning in &schema.warnings {
             self.remark(format!("table {}: {warning}", definition.name.value));
         }

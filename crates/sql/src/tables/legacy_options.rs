@@ -73,6 +73,12 @@ pub(crate) fn modern(options: &[(TableOption, Secret)]) -> Result<Options> {
             None => Ok(options.to_vec()),
         };
     };
+    if connector == "jdbc" {
+        let renamed = |(option, value): &(TableOption, Secret)| {
+            Some((TableOption { key: current_key(&option.key, options)?, ..option.clone() }, value.clone()))
+        };
+        return Ok(options.iter().filter_map(renamed).collect());
+    }
     let mut modern = Options::with_capacity(options.len());
     for (option, value) in options {
         let key = option.key.as_str();

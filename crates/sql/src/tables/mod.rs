@@ -5,6 +5,7 @@ pub(crate) mod create;
 mod declared;
 pub(crate) mod flink_options;
 pub(crate) mod inferred;
+pub(crate) mod jdbc_catalog;
 mod legacy_options;
 pub(crate) mod metadata;
 pub(crate) mod options;

@@ -52,7 +52,7 @@ fn dml_sync_warns_that_it_cannot_wait_for_an_unbounded_insert() {
 #[test]
 fn a_table_that_no_job_can_use_is_rejected_only_when_one_does() {
     for (options, code, says) in [
-        ("'connector' = 'jdbc', 'url' = 'x'".to_owned(), Code::InvalidSql, "there is no connector 'jdbc'"),
+        ("'connector' = 'hbase', 'url' = 'x'".to_owned(), Code::InvalidSql, "there is no connector 'hbase'"),
         (format!("{KAFKA}, 'value.format' = 'orc'"), Code::InvalidArgument, "unknown format 'orc'"),
         (
             "'connector' = 'filesystem', 'path' = 'hdfs://b/x', 'format' = 'json'".to_owned(),
@@ -260,8 +260,8 @@ fn the_hint_for_old_options_has_each_current_key_once() {
     let hint =
         |options: &str| rejected(&format!("CREATE TABLE o (a INT) WITH ({options}); SELECT * FROM o")).hint.unwrap();
     assert_eq!(
-        hint("'connector.type' = 'jdbc', 'connector.write.flush.max-rows' = '1'"),
-        "Write WITH ('connector' = 'jdbc', 'sink.buffer-flush.max-rows' = '1')."
+        hint("'connector.type' = 'hbase', 'connector.write.flush.max-rows' = '1'"),
+        "Write WITH ('connector' = 'hbase', 'sink.buffer-flush.max-rows' = '1')."
     );
     assert_eq!(
         hint(

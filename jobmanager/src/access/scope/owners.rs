@@ -71,9 +71,9 @@ impl AccessScope {
         Ok(())
     }
 
-    /// Returns the scope of the owner of a table or view, or `None` if that is the caller or has never had a token.
+    /// Returns the scope of the owner of a table, view or catalog, or `None` if that is the caller or has never had a token.
     fn of_owner(&self, state: &State, name: &str) -> Result<Option<Self>> {
-        let kinds = [ObjectKind::Table, ObjectKind::View];
+        let kinds = [ObjectKind::Table, ObjectKind::View, ObjectKind::Database];
         let owner = kinds.into_iter().find_map(|kind| state.declared.owner(&self.namespace, kind, name));
         let Some(user) = owner.filter(|owner| owner != DEFAULT_NAME && self.caller.owner() != Some(owner)) else {
             return Ok(None);

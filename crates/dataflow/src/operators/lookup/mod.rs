@@ -3,14 +3,17 @@
 //!
 //! All rows of the table are held in memory by key, and a separate reader keeps them up to date (see
 //! [`crate::ConnectorFactory::lookup`]). They are not part of the state, so a restarted job reads the table again.
+//! A table in a database is instead queried for each batch, through a [`LookupClient`].
 //!
 //! Matches are emitted in steps, so that a key with many rows cannot exhaust memory.
 
 mod finder;
 mod index;
+pub(crate) mod remote;
 #[cfg(test)]
 mod tests;
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt8Array, UInt32Array};
@@ -26,6 +29,7 @@ use weir_types::{Error, Result};
 
 pub use self::index::Index;
 use self::index::Matches;
+pub use self::remote::LookupClient;
 use crate::element::{Batch, Watermark, row_bytes};
 use crate::operator::{Collector, Frozen, Operator, Progress};
 use crate::operators::portion::Room;
@@ -59,10 +63,15 @@ pub type Changes = mpsc::Receiver<Result<Change>>;
 
 /// An operator that joins each row with the current contents of a lookup table.
 pub struct LookupJoin {
-    spec: LookupJoinSpec,
+    probe: Probe,
+    changes: Changes,
+}
+
+/// Joins one batch at a time with the rows of an index.
+struct Probe {
+    spec: Rc<LookupJoinSpec>,
     schema: SchemaRef,
     index: Index,
-    changes: Changes,
     /// The batch that is being joined, and the size of each of its rows in bytes.
     pending: Option<(Batch, Vec<u32>)>,
     matches: Matches,
@@ -86,10 +95,7 @@ impl LookupJoin {
             },
             None => return Err(Error::internal("the reader of a lookup table has stopped")),
         };
-        let pending = None;
-        let matches = Matches::default();
-        let batch_rows = batch_rows.max(1);
-        Ok(Self { spec, schema, index, changes, pending, matches, batch_rows })
+        Ok(Self { probe: Probe::new(Rc::new(spec), schema, index, batch_rows), changes })
     }
 
     /// Applies the table changes that have arrived so far.
@@ -97,16 +103,35 @@ impl LookupJoin {
         // A closed channel is not an error: the reader has finished and has no more changes.
         while let Ok(change) = self.changes.try_recv() {
             match change? {
-                Change::Read(index) => self.index = *index,
-                Change::Added(rows) => self.index.append(rows)?,
+                Change::Read(index) => self.probe.index = *index,
+                Change::Added(rows) => self.probe.index.append(rows)?,
             }
         }
         Ok(())
     }
+}
 
-    /// Emits a batch of pairs.
-    fn step(&mut self, out: &mut dyn Collector) -> Result<Progress> {
-        let Some((batch, bytes)) = self.pending.take() else { return Ok(Progress::Done) };
+impl Probe {
+    fn new(spec: Rc<LookupJoinSpec>, schema: SchemaRef, index: Index, batch_rows: usize) -> Self {
+        Self { spec, schema, index, pending: None, matches: Matches::default(), batch_rows: batch_rows.max(1) }
+    }
+
+    fn keys(&self, batch: &Batch) -> Vec<ArrayRef> {
+        self.spec.keys.iter().map(|(column, _)| Arc::clone(batch.rows.column(*column))).collect()
+    }
+
+    /// Finds the matches of a batch.
+    fn start(&mut self, batch: Batch) -> Result<()> {
+        self.index.find(&self.keys(&batch), self.spec.outer, &mut self.matches)?;
+        let passed = self.spec.input_columns.iter().map(|column| Arc::clone(batch.rows.column(*column)));
+        let bytes = row_bytes(&passed.collect::<Vec<_>>(), batch.len());
+        self.pending = Some((batch, bytes));
+        Ok(())
+    }
+
+    /// Returns the next batch of pairs, or `None` if no pair is left.
+    fn next_batch(&mut self) -> Result<Option<Batch>> {
+        let Some((batch, bytes)) = self.pending.take() else { return Ok(None) };
         self.index.list(self.spec.outer, self.batch_rows, &mut self.matches);
         let Matches { rows, asked, aligned, emitted: start, .. } = &self.matches;
         let start = *start;
@@ -115,15 +140,12 @@ impl LookupJoin {
             bytes[asked] as usize + self.index.row_bytes(rows[pair])
         };
         let end = start + Room::new(self.batch_rows).take_some((start..rows.len()).map(pair_bytes));
-        if start < end {
-            out.emit(Output::Main, self.joined(&batch, start, end)?)?;
-        }
+        let joined = if start < end { Some(self.joined(&batch, start, end)?) } else { None };
         self.matches.emitted = end;
-        if self.matches.is_done() {
-            return Ok(Progress::Done);
+        if !self.matches.is_done() {
+            self.pending = Some((batch, bytes));
         }
-        self.pending = Some((batch, bytes));
-        Ok(Progress::More)
+        Ok(joined)
     }
 
     /// Builds the output batch for the listed pairs `start..end`.
@@ -177,17 +199,15 @@ impl Operator for LookupJoin {
 
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         self.update()?;
-        let keys: Vec<ArrayRef> =
-            self.spec.keys.iter().map(|(column, _)| Arc::clone(batch.rows.column(*column))).collect();
-        self.index.find(&keys, self.spec.outer, &mut self.matches)?;
-        let passed = self.spec.input_columns.iter().map(|column| Arc::clone(batch.rows.column(*column)));
-        let bytes = row_bytes(&passed.collect::<Vec<_>>(), batch.len());
-        self.pending = Some((batch, bytes));
-        self.step(out)
+        self.probe.start(batch)?;
+        self.resume(out)
     }
 
     fn resume(&mut self, out: &mut dyn Collector) -> Result<Progress> {
-        self.step(out)
+        if let Some(joined) = self.probe.next_batch()? {
+            out.emit(Output::Main, joined)?;
+        }
+        Ok(if self.probe.pending.is_some() { Progress::More } else { Progress::Done })
     }
 
     fn advance(&mut self, _watermark: Watermark, _out: &mut dyn Collector) -> Result<Progress> {
@@ -199,6 +219,6 @@ impl Operator for LookupJoin {
     }
 
     fn state_bytes(&self) -> u64 {
-        self.index.bytes()
+        self.probe.index.bytes()
     }
 }

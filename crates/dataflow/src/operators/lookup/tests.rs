@@ -129,7 +129,7 @@ async fn matches_of_a_frequent_key_are_emitted_one_batch_at_a_time() {
         if progress == Progress::Done {
             break;
         }
-        assert!(join.matches.rows.len() <= 4, "no more are listed than a batch and a key need");
+        assert!(join.probe.matches.rows.len() <= 4, "no more are listed than a batch and a key need");
         progress = join.resume(&mut out).unwrap();
     }
     let more = |values: &str| (values.to_owned(), Progress::More);

@@ -30,7 +30,7 @@ use crate::element::Watermark;
 use crate::operators::calc::Calc;
 use crate::operators::call;
 use crate::operators::local_aggregate::LocalAggregate;
-use crate::operators::lookup::{LookupContext, LookupJoin};
+use crate::operators::lookup::{LookupContext, LookupJoin, remote};
 use crate::operators::unnest::Unnest;
 use crate::operators::user_function::UserFunctions;
 use crate::operators::watermark::WatermarkGenerator;
@@ -39,7 +39,7 @@ use crate::runtime::channel::ChannelSender;
 use crate::runtime::exchange::{BatchLimits, Outputs};
 use crate::runtime::handover;
 use crate::runtime::in_flight::InputEdges;
-use crate::runtime::input_gate::InputGate;
+use crate::runtime::input_gate::{GateEvent, InputGate};
 use crate::runtime::late::Borders;
 use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
 use crate::runtime::migration::StateConverter;
@@ -115,6 +115,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         triggers: std::collections::VecDeque::new(),
         phase: Phase::Reading,
         rows_in: 0,
+        is_idle_deferred: false,
         initial_rows,
         is_held,
         deferred_watermark: DeferredWatermark::default(),
@@ -181,6 +182,12 @@ impl<'a> Builder<'a> {
                 }
             };
             node.report_as(operator.id);
+            if matches!(operator.spec, OperatorSpec::LookupJoin(_))
+                && let Some(input) = InputEdges::chained(self.plan, operator)
+            {
+                let restored = self.in_flight_rows(&input).await?;
+                node.store_queued_rows(input, restored)?;
+            }
             let plan = self.plan;
             for (number, edge) in (0u32..).zip(&plan.graph.edges) {
                 if edge.from != operator.id {
@@ -222,15 +229,19 @@ impl<'a> Builder<'a> {
             | OperatorSpec::Pattern(_)
             | OperatorSpec::Join(_) => return Err(Error::internal("the operator unexpectedly has keyed state")),
             OperatorSpec::LookupJoin(spec) => {
-                let changes = self.factory.lookup(LookupContext {
+                let context = LookupContext {
                     spec: spec.as_ref().clone(),
                     io: self.io.clone(),
                     store_address: self.plan.store_address.clone(),
                     name: format!("{}-{}-{}", self.plan.id.job, operator.id, self.plan.id.index),
                     warnings: self.lookup_warnings.clone(),
-                })?;
+                };
                 let output = Arc::clone(&operator.schema);
                 let rows = BatchLimits::default().rows;
+                if let Some(client) = self.factory.lookup_client(context.clone())? {
+                    return Ok(Stage::Operator(Box::new(remote::operator(spec, output, client, rows)?)));
+                }
+                let changes = self.factory.lookup(context)?;
                 Stage::Operator(Box::new(LookupJoin::new(spec.as_ref().clone(), output, changes, rows).await?))
             }
             OperatorSpec::Call(spec) => {
@@ -391,15 +402,18 @@ impl<'a> Builder<'a> {
         let sizer = BatchSizer::new(self.debloat, BatchLimits::default().rows, 1);
         let memory = SnapshotAccount::new(Arc::clone(self.memory), &head.name);
         let mut gate = OvertakingGate::new(aligned, timeout, sizer, memory);
-        if let Some(stored) = self.stored(Some(IN_FLIGHT_UID.to_owned())).await? {
-            let edges = edges.clone();
-            let reading =
-                tokio::task::spawn_blocking(move || edges.restore(&stored).map_err(|error| stored.blame(error)));
-            for event in reading.await.unwrap_or_else(|error| Err(cut_short(&error)))? {
-                gate.push(event);
-            }
+        for event in self.in_flight_rows(edges).await? {
+            gate.push(event);
         }
         Ok(gate)
+    }
+
+    /// Reads this subtask's share of the rows that the restored checkpoint holds for `edges`.
+    async fn in_flight_rows(&self, edges: &InputEdges) -> Result<Vec<GateEvent>> {
+        let Some(stored) = self.stored(Some(IN_FLIGHT_UID.to_owned())).await? else { return Ok(Vec::new()) };
+        let edges = edges.clone();
+        let reading = tokio::task::spawn_blocking(move || edges.restore(&stored).map_err(|error| stored.blame(error)));
+        reading.await.unwrap_or_else(|error| Err(cut_short(&error)))
     }
 
     fn reader(&self, operator: &Operator, spec: &SourceSpec, limits: BatchLimits) -> Result<SourceReader> {

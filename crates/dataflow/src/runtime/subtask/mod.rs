@@ -155,6 +155,8 @@ pub struct Subtask {
     phase: Phase,
     rows_in: u64,
     deferred_watermark: DeferredWatermark,
+    /// Whether the input is idle, but the outputs are not because asynchronous results are outstanding.
+    is_idle_deferred: bool,
     /// The rows that precede all input and barriers, until they have been emitted.
     initial_rows: Option<InitialRows>,
     /// Whether a source waits for a snapshot, which shows that all sinks have written their corrections.
@@ -183,6 +185,8 @@ pub enum Work {
     },
     /// Emit more output for the last batch.
     More,
+    /// Emit the results of asynchronous operators.
+    Results,
     /// Concatenate small batches and process them as one. The watermark determines lateness.
     Join(Vec<Batch>, Watermark),
     /// Advance the watermark.

@@ -36,6 +36,8 @@ enum Wake {
     /// Reading ahead has found a barrier.
     BarrierFound,
     Room,
+    /// An asynchronous operator has results.
+    Results,
     Gate(GateEvent),
     Reader(ReaderEvent),
     /// The next initial rows, or `None` after the last ones.
@@ -110,6 +112,14 @@ impl Subtask {
                     self.initial_rows = None;
                     self.start_source();
                 }
+                Wake::Results => {
+                    if !room {
+                        self.count_wait(stepped_at, Instant::now());
+                        stepped_at = Instant::now();
+                        scheduled_at = stepped_at;
+                    }
+                    self.work.push_back(Work::Results);
+                }
                 Wake::Gate(event) => self.on_gate(event),
                 Wake::Reader(found) => {
                     if let Input::Source(reader) = &mut self.input {
@@ -182,13 +192,20 @@ impl Subtask {
                 None => std::future::pending().await,
             }
         };
+        // A full chain gets no room for input. Queued work, such as a barrier, still proceeds.
+        let awaits_results =
+            if room { self.work.is_empty() && self.chain.awaits_results() } else { !has_work && self.chain.is_full() };
         let chain = async {
+            if awaits_results {
+                self.chain.results().await;
+                return Ok(Wake::Results);
+            }
             if room {
                 Err(self.chain.broken().await)
             } else if has_work {
-                self.chain.room().await
+                self.chain.room().await.map(|()| Wake::Room)
             } else {
-                self.chain.room_for_input().await
+                self.chain.room_for_input().await.map(|()| Wake::Room)
             }
         };
         tokio::select! {
@@ -196,7 +213,7 @@ impl Subtask {
             control = self.control.recv() => Ok(Wake::Control(control)),
             ended = self.snapshots.ended(), if !self.snapshots.is_empty() => ended.map(|()| Wake::SnapshotEnded),
             found = read_ahead => found.map(|()| Wake::BarrierFound),
-            ready = chain => ready.map(|()| Wake::Room),
+            wake = chain => wake,
             () = timer => Ok(Wake::Timer),
             wake = input, if listening => wake,
         }
@@ -263,6 +280,12 @@ impl Subtask {
     /// Performs one step of the first queued work item.
     fn step(&mut self, now: Instant) -> Result<Turn> {
         let Some(work) = self.deferred_watermark.next_work(&mut self.work, &self.chain) else { return Ok(Turn::On) };
+        if self.drain_before(&work) == Progress::More {
+            self.work.push_front(work);
+            self.work.push_front(Work::Results);
+            return Ok(Turn::On);
+        }
+        self.is_idle_deferred &= !matches!(work, Work::Rows { .. } | Work::Join(..) | Work::Watermark(_));
         match work {
             Work::Rows { input, batch, passed } => self.process(input, batch, passed, now)?,
             Work::Join(batches, passed) => self.process(0, Batch::concat(&batches)?, passed, now)?,
@@ -286,6 +309,14 @@ impl Subtask {
                     self.work.push_front(Work::Clock);
                 }
             }
+            Work::Results => {
+                if self.chain.emit_results(now)? == Progress::More {
+                    self.work.push_front(Work::Results);
+                } else if std::mem::take(&mut self.is_idle_deferred) {
+                    self.work.push_front(Work::Idle);
+                }
+            }
+            Work::Idle if self.chain.awaits_results() => self.is_idle_deferred = true,
             Work::Idle => self.chain.outputs().idle(now)?,
             Work::Barrier(aligned) => match self.chain.prepare_freeze()? {
                 Progress::More => self.work.push_front(Work::Barrier(aligned)),
@@ -300,6 +331,18 @@ impl Subtask {
         }
         self.deferred_watermark.release(&mut self.work, &self.chain);
         Ok(Turn::On)
+    }
+
+    /// Returns [`Progress::More`] if asynchronous operators must emit their results before `work`.
+    fn drain_before(&mut self, work: &Work) -> Progress {
+        match work {
+            Work::Barrier(aligned) => {
+                let barrier = aligned.barrier();
+                self.chain.drain(barrier.kind == SnapshotKind::Checkpoint && barrier.stop == StopMode::Continue)
+            }
+            Work::End => self.chain.drain(false),
+            _ => Progress::Done,
+        }
     }
 
     /// Processes up to the row limit of a batch, and requeues the rest at the front.
@@ -330,12 +373,12 @@ impl Subtask {
         self.chain.outputs().barrier(barrier, now)?;
         match frozen {
             Ok(mut frozen) => {
+                let mut in_flight = self.chain.queued_rows();
                 match &self.input {
                     Input::Source(reader) => with_splits(&mut frozen, reader.positions()),
-                    Input::Gate(gate) => {
-                        with_in_flight(&mut frozen, self.input_edges.collect(gate.backlog()), self.chain.watermark())
-                    }
+                    Input::Gate(gate) => in_flight.extend(self.input_edges.collect(gate.backlog())),
                 }
+                with_in_flight(&mut frozen, in_flight, self.chain.watermark());
                 self.snapshots.start(aligned, frozen, open, now.elapsed());
             }
             Err(error) => self.snapshots.not_frozen(barrier, error),

@@ -1,0 +1,109 @@
+//! The JobManager code of the `jdbc` connector: it checks tables, partitions scans, reads catalogs and commits staged
+//! output. The TaskManagers share the modules that define the statements.
+
+pub mod catalog;
+mod commit;
+pub mod staging;
+pub mod target;
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use arrow_schema::Schema;
+use async_trait::async_trait;
+use weir_connector_kinds::jdbc::{JdbcUrl, PARTITION_COLUMN, URL, partitions, unsuitable_partition_column};
+use weir_database_client::{ConnectionSettings, RowDecoder, Session, TableDescription};
+use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
+use weir_types::snapshot::SplitPosition;
+use weir_types::{Code, Error, Result};
+
+use self::target::{Conflict, Target};
+use crate::{Capabilities, DiscoveredSplits, NewSource, Registration, SplitEnumerator, TableChecker, bounds, secrets};
+
+pub(crate) const REGISTRATION: Registration = Registration {
+    capabilities: |_| Capabilities {
+        splits: Some(Arc::new(Jdbc)),
+        tables: Some(Arc::new(Jdbc)),
+        output: Some(Arc::new(Jdbc)),
+        ..Capabilities::default()
+    },
+    discovery_interval: |_| None,
+};
+
+/// The name of the split of an unpartitioned scan.
+const WHOLE_TABLE: &str = "all";
+
+struct Jdbc;
+
+/// Returns the values of the partition column that a split reads, or `None` if it reads the whole table.
+pub fn split_range(split: &str) -> Option<RangeInclusive<i64>> {
+    let (first, last) = split.split_once("..")?;
+    Some(first.parse().ok()?..=last.parse().ok()?)
+}
+
+async fn connect(table: &ConnectorSpec) -> Result<Session> {
+    let table = table.clone();
+    let table = crate::blocking(move || bounds::check(&table).and_then(|()| secrets::resolved(&table))).await?;
+    Session::connect(&ConnectionSettings::from_url_options(&table)?).await
+}
+
+async fn describe(table: &ConnectorSpec) -> Result<TableDescription> {
+    let mut session = connect(table).await?;
+    let description = session.describe_declared(table).await;
+    session.close();
+    description
+}
+
+#[async_trait]
+impl SplitEnumerator for Jdbc {
+    async fn splits(&self, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
+        let table = &source.spec.connector;
+        let mut scanned = format!("database {}", JdbcUrl::parse(table.required(URL)?)?.database);
+        scanned.extend(table.text(PARTITION_COLUMN).map(|column| format!(", partitioned by {column}")));
+        // A restored scan keeps its partitions, because different ones would repeat rows.
+        if let Some(restored @ [first, ..]) = source.restored_splits {
+            if let Some(before) = first.context.log_id.as_ref().filter(|before| **before != scanned) {
+                return Err(Error::new(
+                    Code::FailedPrecondition,
+                    format!("the scan of table {} differs from the one in the snapshot", source.spec.table),
+                )
+                .with_detail(format!("The snapshot reads {before}; the script reads {scanned}."))
+                .with_hint("Restore the original options, or start without the snapshot."));
+            }
+            return Ok(restored.to_vec().into());
+        }
+        let mut names: Vec<String> =
+            partitions(table)?.iter().map(|range| format!("{}..{}", range.start(), range.end())).collect();
+        if names.is_empty() {
+            names.push(WHOLE_TABLE.to_owned());
+        }
+        let split = |name| {
+            let mut split = SplitPosition::new(name, 0, None);
+            split.context.log_id = Some(scanned.clone());
+            split
+        };
+        Ok(names.into_iter().map(split).collect::<Vec<_>>().into())
+    }
+}
+
+#[async_trait]
+impl TableChecker for Jdbc {
+    async fn check_read(&self, scan: &SourceSpec) -> Result<()> {
+        let table = describe(&scan.connector).await?;
+        if let Some(name) = scan.connector.text(PARTITION_COLUMN) {
+            let values = &table.column(name)?.value_type;
+            if !values.is_number() && !values.has_date() {
+                return Err(unsuitable_partition_column(name));
+            }
+        }
+        RowDecoder::new(Arc::clone(&scan.scan_schema), &table).map(drop)
+    }
+
+    async fn check_write(&self, sink: &SinkSpec, schema: &Schema) -> Result<Option<String>> {
+        let target = Target::new(&describe(&sink.connector).await?, sink, schema)?;
+        Ok((target.conflict == Conflict::Skip).then(|| {
+            "rows that violate a unique key of the database table are skipped; declare a PRIMARY KEY to update them"
+                .to_owned()
+        }))
+    }
+}

@@ -1,0 +1,102 @@
+//! The staging table in which an exactly-once sink keeps its changes until a snapshot has completed.
+//!
+//! The table is in the target's schema. Each writer (a subtask in one attempt) numbers its changes from 1, so repeating
+//! an insert has no effect. Its row 0 holds the number of its last committed change. A commit moves a range of changes to
+//! the target and advances that number in one database transaction, so repeating a commit has no effect either.
+//!
+//! ```text
+//! weir_writer  weir_row  weir_state  id  total
+//! 4294967296   0         40                      changes up to 40 are committed
+//! 4294967296   41        1           7           delete key 7
+//! 4294967296   42        0           8   15      insert or update key 8
+//! ```
+
+use serde::{Deserialize, Serialize};
+use weir_database_client::{Dialect, TableName};
+use weir_types::ids::JobId;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::target::{Conflict, StatementFrame, Target};
+
+pub(super) const PREFIX: &str = "weir_staging_";
+
+/// The columns that precede those of the target.
+pub(super) const OWN_COLUMNS: [&str; 3] = ["weir_writer", "weir_row", "weir_state"];
+
+/// The handle of a prepared transaction: a range of one writer's changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StagedRange {
+    /// The schema of both tables.
+    pub schema: Option<String>,
+    /// The name of the staging table.
+    pub staging: String,
+    /// The name of the target.
+    pub target: String,
+    /// The handling of rows that exist in the target.
+    pub conflict: Conflict,
+    /// The attempt in the upper 32 bits, and the subtask in the lower ones.
+    pub writer: u64,
+    /// The number of the last change before the range.
+    pub after: u64,
+    /// The number of the last change in the range.
+    pub last: u64,
+}
+
+/// Returns the common beginning of the names of a sink's staging tables. It has several if its columns have changed.
+pub(super) fn family(job: &JobId, uid: &str) -> String {
+    format!("{PREFIX}{:016x}_", xxh3_64(format!("{job}/{uid}").as_bytes()))
+}
+
+impl StagedRange {
+    /// Returns the empty range with which a writer begins.
+    pub fn first(target: &Target, job: &JobId, uid: &str, attempt: u32, subtask: u32) -> Self {
+        Self {
+            schema: target.name.schema.clone(),
+            staging: format!("{}{:08x}", family(job, uid), xxh3_64(column_definitions(target).as_bytes()) as u32),
+            target: target.name.name.clone(),
+            conflict: target.conflict.clone(),
+            writer: u64::from(attempt) << 32 | u64::from(subtask),
+            after: 0,
+            last: 0,
+        }
+    }
+
+    pub(super) fn staging_table(&self) -> TableName {
+        TableName { schema: self.schema.clone(), name: self.staging.clone() }
+    }
+
+    pub(super) fn target_table(&self) -> TableName {
+        TableName { schema: self.schema.clone(), name: self.target.clone() }
+    }
+
+    /// Returns the statements that create the staging table and the writer's row 0, unless they exist.
+    pub fn setup(&self, target: &Target) -> [String; 2] {
+        let dialect = target.dialect;
+        let table = self.staging_table();
+        let engine = if dialect == Dialect::MySql { " ENGINE = InnoDB" } else { "" };
+        let create = format!(
+            "CREATE TABLE IF NOT EXISTS {} (weir_writer BIGINT, weir_row BIGINT, weir_state BIGINT, {}, \
+             PRIMARY KEY (weir_writer, weir_row)){engine}",
+            dialect.quote_table(&table),
+            column_definitions(target)
+        );
+        let StatementFrame { head, tail } =
+            StatementFrame::insert(dialect, &table, &OWN_COLUMNS.map(String::from), &Conflict::Skip);
+        [create, format!("{head}VALUES ({}, 0, 0){tail}", self.writer)]
+    }
+
+    /// Returns the statement that stages changes with the given columns of the target.
+    pub fn insert(&self, dialect: Dialect, columns: &[String]) -> StatementFrame {
+        let columns = [&OWN_COLUMNS.map(String::from), columns].concat();
+        StatementFrame::insert(dialect, &self.staging_table(), &columns, &Conflict::Skip)
+    }
+}
+
+/// The columns have the target's types and collations, so values are validated and keys are compared as in the target.
+fn column_definitions(target: &Target) -> String {
+    let columns = target.columns.iter().map(|(_, column)| {
+        let collation = column.collation.as_ref().map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+        format!("{} {}{collation} NULL", target.dialect.quote(&column.name), column.type_name)
+    });
+    columns.collect::<Vec<_>>().join(", ")
+}

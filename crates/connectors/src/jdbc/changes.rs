@@ -1,0 +1,156 @@
+//! Reduces buffered rows to one change for each key, and turns them into statements.
+//!
+//! Deletes precede upserts. If the database considers two different keys equal, as a case-insensitive collation does, a
+//! delete therefore never removes a row of the same batch.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, UInt32Array};
+use arrow::compute::take;
+use arrow::row::{RowConverter, SortField};
+use weir_connector_control::jdbc::staging::StagedRange;
+use weir_connector_control::jdbc::target::{StatementFrame, Target};
+use weir_database_client::Literals;
+use weir_dataflow::element::{Batch, RowOp};
+use weir_types::{Error, Result};
+
+use super::{KEYS_PER_STATEMENT, internal};
+
+/// The size at which a statement takes no further row. It is well below MySQL's default packet limit.
+const STATEMENT_BYTES: usize = 1 << 20;
+
+/// The order in which upserts are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Order {
+    /// By key, so that concurrent writers take their locks in the same order.
+    Key,
+    /// By arrival, so that the last change wins among keys that only the database considers equal.
+    Arrival,
+}
+
+/// The net changes of a batch as SQL constants.
+pub(super) struct ChangeSet<'a> {
+    target: &'a Target,
+    deletes: Tuples,
+    upserts: Tuples,
+}
+
+/// Some columns of some rows.
+struct Tuples {
+    names: Vec<String>,
+    columns: Vec<Literals>,
+    count: usize,
+}
+
+impl<'a> ChangeSet<'a> {
+    pub(super) fn new(target: &'a Target, batch: &Batch, order: Order) -> Result<Self> {
+        let mut rows = last_of_each_key(target, batch)?;
+        if order == Order::Arrival {
+            rows.sort_unstable();
+        }
+        let retractions = [RowOp::Delete as u8, RowOp::UpdateBefore as u8];
+        let (deleted, written): (Vec<u32>, Vec<u32>) = rows
+            .into_iter()
+            .partition(|row| batch.ops.as_ref().is_some_and(|ops| retractions.contains(&ops[*row as usize])));
+        Ok(Self {
+            target,
+            deletes: Tuples::new(target, batch, target.key.iter().copied(), deleted)?,
+            upserts: Tuples::new(target, batch, 0..target.columns.len(), written)?,
+        })
+    }
+
+    /// Returns the statements that apply the changes, with at most `rows_max` rows in each INSERT.
+    pub(super) fn statements(&self, rows_max: usize) -> Vec<String> {
+        let Target { dialect, name, conflict, .. } = self.target;
+        let delete = format!(
+            "DELETE FROM {} WHERE ({}) IN (",
+            dialect.quote_table(name),
+            dialect.quote_list(&self.deletes.names)
+        );
+        let mut statements = self.deletes.statements(&delete, ")", KEYS_PER_STATEMENT, |_| {});
+        let StatementFrame { head, tail } = StatementFrame::insert(*dialect, name, &self.upserts.names, conflict);
+        statements.extend(self.upserts.statements(&(head + "VALUES "), &tail, rows_max, |_| {}));
+        statements
+    }
+
+    /// Returns the statements that stage the changes, and extends `range` by them.
+    pub(super) fn staging_statements(&self, range: &mut StagedRange) -> Vec<String> {
+        let writer = format!("{},", range.writer);
+        let mut statements = Vec::new();
+        for (tuples, state) in [(&self.deletes, ",1,"), (&self.upserts, ",0,")] {
+            let StatementFrame { head, tail } = range.insert(self.target.dialect, &tuples.names);
+            statements.extend(tuples.statements(&(head + "VALUES "), &tail, usize::MAX, |sql| {
+                range.last += 1;
+                sql.push_str(&writer);
+                push_number(range.last, sql);
+                sql.push_str(state);
+            }));
+        }
+        statements
+    }
+}
+
+fn push_number(number: u64, sql: &mut String) {
+    if number >= 10 {
+        push_number(number / 10, sql);
+    }
+    sql.push(char::from(b'0' + (number % 10) as u8));
+}
+
+/// Returns the last row of each key in the order of the keys, or all rows if the sink has no key.
+fn last_of_each_key(target: &Target, batch: &Batch) -> Result<Vec<u32>> {
+    if target.key.is_empty() {
+        return Ok((0..batch.len() as u32).collect());
+    }
+    let columns: Vec<_> = target.key.iter().map(|key| Arc::clone(batch.rows.column(target.columns[*key].0))).collect();
+    let fields = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
+    let keys = RowConverter::new(fields).and_then(|converter| converter.convert_columns(&columns)).map_err(internal)?;
+    let mut rows: Vec<(&[u8], u32)> = keys.iter().map(|key| key.data()).zip(0..).collect();
+    rows.sort_unstable();
+    Ok(rows.chunk_by(|one, next| one.0 == next.0).map(|changes| changes[changes.len() - 1].1).collect())
+}
+
+impl Tuples {
+    fn new(target: &Target, batch: &Batch, columns: impl Iterator<Item = usize>, rows: Vec<u32>) -> Result<Self> {
+        let mut tuples = Self { names: Vec::new(), columns: Vec::new(), count: rows.len() };
+        let rows = UInt32Array::from(rows);
+        for (index, column) in columns.map(|column| &target.columns[column]) {
+            let values = take(batch.rows.column(*index), &rows, None).map_err(internal)?;
+            // A staging table would accept the row, and its commit could never succeed.
+            if values.null_count() > 0 && !column.is_nullable && !column.is_auto_increment {
+                return Err(Error::invalid(format!(
+                    "column {} of database table {} does not accept NULL",
+                    column.name, target.name
+                )));
+            }
+            tuples.names.push(column.name.clone());
+            tuples.columns.push(Literals::encode(&values, column)?);
+        }
+        Ok(tuples)
+    }
+
+    /// Lists the rows between `head` and `tail`. `prefix` appends the leading values of each row.
+    fn statements(&self, head: &str, tail: &str, rows_max: usize, mut prefix: impl FnMut(&mut String)) -> Vec<String> {
+        let mut statements = Vec::new();
+        let mut rows = 0..self.count;
+        while !rows.is_empty() {
+            let mut sql = head.to_owned();
+            for row in rows.by_ref().take(rows_max) {
+                sql.push('(');
+                prefix(&mut sql);
+                for column in &self.columns {
+                    sql.push_str(column.get(row));
+                    sql.push(',');
+                }
+                sql.pop();
+                sql.push_str("),");
+                if sql.len() >= STATEMENT_BYTES {
+                    break;
+                }
+            }
+            sql.pop();
+            statements.push(sql + tail);
+        }
+        statements
+    }
+}

@@ -1,0 +1,166 @@
+//! A database connection that reconnects and repeats failed requests.
+//!
+//! A session that has reported an error is discarded, which rolls back its transaction. The server's time limit is
+//! shorter than the client's, so a statement that the client abandons no longer holds locks.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::time::{Instant, sleep, timeout};
+use weir_connector_kinds::jdbc::{RETRY_TIMEOUT, STATEMENT_TIMEOUT};
+use weir_database_client::{ConnectionSettings, Session, TableDescription};
+use weir_dataflow::warnings::SourceWarnings;
+use weir_types::backoff::Backoff;
+use weir_types::graph::ConnectorSpec;
+use weir_types::{Code, Error, Result};
+
+pub(super) const RETRIES_DEFAULT: u64 = 3;
+const TIMEOUT_DEFAULT_MS: u64 = 60_000;
+
+/// How much longer than the server the client waits for a statement.
+const CLIENT_GRACE: Duration = Duration::from_secs(10);
+
+/// Work that can be repeated on a new session.
+#[async_trait]
+pub(super) trait Request: Send {
+    type Response: Send;
+
+    async fn send(&mut self, session: &mut Session) -> Result<Self::Response>;
+
+    /// Returns a number that grows when a failed attempt has made progress. Such an attempt resets the retries.
+    fn progress(&self) -> u64 {
+        0
+    }
+}
+
+/// Requests the description of a declared table.
+pub(super) struct DescribeRequest<'a>(pub(super) &'a ConnectorSpec);
+
+#[async_trait]
+impl Request for DescribeRequest<'_> {
+    type Response = TableDescription;
+
+    async fn send(&mut self, session: &mut Session) -> Result<TableDescription> {
+        session.describe_declared(self.0).await
+    }
+}
+
+pub(super) struct Link {
+    /// The table's name in the script.
+    name: String,
+    settings: ConnectionSettings,
+    session: Option<Session>,
+    retries: u64,
+    reconnect_timeout: Duration,
+    statement_timeout: Option<Duration>,
+    /// Receives the errors that are retried. Without it they are only logged.
+    warnings: Option<SourceWarnings>,
+}
+
+impl Link {
+    /// Creates a link, which connects on its first request.
+    pub(super) fn new(
+        name: &str,
+        table: &ConnectorSpec,
+        retries: u64,
+        warnings: Option<SourceWarnings>,
+    ) -> Result<Self> {
+        let duration = |key| table.duration_ms(key, TIMEOUT_DEFAULT_MS).map(Duration::from_millis);
+        Ok(Self {
+            name: name.to_owned(),
+            settings: ConnectionSettings::from_url_options(table)?,
+            session: None,
+            retries,
+            reconnect_timeout: duration(RETRY_TIMEOUT)?,
+            statement_timeout: Some(duration(STATEMENT_TIMEOUT)?),
+            warnings,
+        })
+    }
+
+    /// Removes the time limit, for a scan that lasts as long as the job takes to process its rows.
+    pub(super) fn without_statement_timeout(mut self) -> Self {
+        self.statement_timeout = None;
+        self
+    }
+
+    /// Sends a request until it succeeds, fails permanently or has used up its retries.
+    pub(super) async fn run<R: Request>(&mut self, request: &mut R) -> Result<R::Response> {
+        let limit = self.statement_timeout.map_or(Duration::MAX, |limit| limit + CLIENT_GRACE);
+        let mut backoff = Backoff::default();
+        let mut failures = 0;
+        loop {
+            let mut session = match self.session.take() {
+                Some(session) => session,
+                None => self.reconnect().await?,
+            };
+            let progress = request.progress();
+            let error = match timeout(limit, request.send(&mut session)).await {
+                Ok(Ok(response)) => {
+                    self.session = Some(session);
+                    return Ok(response);
+                }
+                Ok(Err(error)) => error,
+                Err(_) => no_response(),
+            };
+            drop(session);
+            failures = if request.progress() > progress { 1 } else { failures + 1 };
+            if !error.code.is_retryable() || failures > self.retries {
+                return Err(error);
+            }
+            self.report(error);
+            sleep(backoff.failed()).await;
+        }
+    }
+
+    async fn reconnect(&mut self) -> Result<Session> {
+        let started = Instant::now();
+        let mut backoff = Backoff::default();
+        loop {
+            match connect(&self.settings, self.statement_timeout).await {
+                Ok(session) => {
+                    if let Some(warnings) = &self.warnings {
+                        warnings.clear(&self.name);
+                    }
+                    return Ok(session);
+                }
+                Err(error) if error.code.is_retryable() && started.elapsed() < self.reconnect_timeout => {
+                    let pause = backoff.failed();
+                    if backoff.is_news() {
+                        self.report(error);
+                    }
+                    sleep(pause).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn report(&self, error: Error) {
+        match &self.warnings {
+            Some(warnings) => warnings
+                .raise(&self.name, Error { message: format!("table {}: {}", self.name, error.message), ..error }),
+            None => tracing::warn!(table = self.name, %error, "retrying a database request"),
+        }
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        if let Some(idle) = self.session.take() {
+            idle.close();
+        }
+    }
+}
+
+async fn connect(settings: &ConnectionSettings, statement_timeout: Option<Duration>) -> Result<Session> {
+    let mut session = Session::connect(settings).await?;
+    if let Some(limit) = statement_timeout {
+        timeout(settings.connect_timeout, session.limit_statements(limit)).await.map_err(|_| no_response())??;
+    }
+    Ok(session)
+}
+
+fn no_response() -> Error {
+    Error::new(Code::Timeout, "the database did not respond in time")
+        .with_hint(format!("Check the server, or raise '{STATEMENT_TIMEOUT}'."))
+}

@@ -1,0 +1,60 @@
+//! The `jdbc` connector, which scans, looks up and writes tables of PostgreSQL, MySQL and MariaDB.
+
+mod cache;
+mod changes;
+mod link;
+mod lookup;
+mod partition;
+mod sink;
+mod source;
+
+use weir_connector_kinds::jdbc::pushdown::Pushdown;
+use weir_connector_kinds::jdbc::subquery;
+use weir_database_client::{ColumnDescription, Dialect, TableDescription, where_condition};
+use weir_dataflow::lookup::{LookupClient, LookupContext};
+use weir_dataflow::sink::{Sink, SinkContext};
+use weir_dataflow::source::{Source, SourceContext};
+use weir_types::graph::SourceSpec;
+use weir_types::{Error, Result};
+
+use crate::Runtime;
+
+/// The number of keys in one condition. PostgreSQL expands a list of composite keys recursively.
+const KEYS_PER_STATEMENT: usize = 500;
+
+pub(crate) struct Jdbc;
+
+impl Runtime for Jdbc {
+    fn source(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+        Ok(Box::new(source::JdbcSource::new(context)?))
+    }
+
+    fn sink(&self, context: &SinkContext) -> Result<Box<dyn Sink>> {
+        Ok(Box::new(sink::JdbcSink::new(context)?))
+    }
+
+    fn lookup_client(&self, context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {
+        Ok(Some(Box::new(lookup::JdbcLookup::new(context)?)))
+    }
+}
+
+/// Returns the query for the scanned columns followed by `extra`. It ends in a WHERE clause with the pushed filter.
+fn select(
+    dialect: Dialect,
+    scan: &SourceSpec,
+    table: &TableDescription,
+    extra: &[&ColumnDescription],
+) -> Result<String> {
+    let scanned =
+        scan.scan_schema.fields().iter().map(|field| table.column(field.name())).collect::<Result<Vec<_>>>()?;
+    let columns: Vec<String> = scanned.iter().chain(extra).map(|column| column.select_expression()).collect();
+    let columns = if columns.is_empty() { "1".to_owned() } else { columns.join(", ") };
+    let from = subquery(&scan.connector).map_or_else(|| dialect.quote_table(&table.name), str::to_owned);
+    let filter =
+        Pushdown::of(&scan.connector).filter.and_then(|filter| where_condition(&filter, &scan.scan_schema, table));
+    Ok(format!("SELECT {columns} FROM {from} WHERE {}", filter.as_deref().unwrap_or("TRUE")))
+}
+
+fn internal(cause: impl ToString) -> Error {
+    Error::internal("could not process database rows").with_detail(cause.to_string())
+}

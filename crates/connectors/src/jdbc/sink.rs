@@ -1,0 +1,196 @@
+//! Writes rows to a database table, or to its staging table for exactly-once delivery.
+//!
+//! Each flush is one transaction, whose statements are kept until it has committed. The COMMIT is a separate request, so a
+//! statement that was waiting for a lock when its writer died cannot overwrite newer rows.
+
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Fuse};
+use tokio::time::Instant;
+use weir_connector_control::jdbc::staging::StagedRange;
+use weir_connector_control::jdbc::target::Target;
+use weir_connector_kinds::jdbc::{FLUSH_INTERVAL, FLUSH_ROWS, SINK_RETRIES};
+use weir_database_client::{Dialect, Session};
+use weir_dataflow::element::Batch;
+use weir_dataflow::sink::{Prepared, Sink, SinkContext};
+use weir_types::ids::BarrierId;
+use weir_types::output::END_OF_INPUT;
+use weir_types::snapshot::Barrier;
+use weir_types::{Code, Error, Result};
+
+use super::changes::{ChangeSet, Order};
+use super::internal;
+use super::link::{DescribeRequest, Link, RETRIES_DEFAULT, Request};
+use crate::writer::{Output, Writer};
+
+/// The buffer sizes at which rows are flushed regardless of the options.
+const BUFFERED_ROWS_MAX: u64 = 8192;
+const BUFFERED_BYTES_MAX: usize = 1 << 20;
+
+pub(super) struct JdbcSink {
+    writer: Writer<Batch>,
+    failure: Fuse<BoxFuture<'static, Error>>,
+}
+
+impl JdbcSink {
+    pub(super) fn new(context: &SinkContext) -> Result<Self> {
+        let table = &context.spec.connector;
+        let output = TableOutput {
+            link: Link::new(&context.spec.table, table, table.integer(SINK_RETRIES, RETRIES_DEFAULT)?, None)?,
+            context: context.clone(),
+            target: None,
+            staged: None,
+            flush_rows: table.integer(FLUSH_ROWS, 100)?,
+            flush_interval: Duration::from_millis(table.duration_ms(FLUSH_INTERVAL, 1000)?),
+            buffer: Buffer::default(),
+        };
+        let writer = Writer::new(&context.io, context.debloat, output);
+        Ok(Self { failure: writer.stopped().boxed().fuse(), writer })
+    }
+}
+
+#[async_trait(?Send)]
+impl Sink for JdbcSink {
+    fn write(&mut self, batch: &Batch) -> Result<()> {
+        self.writer.write(batch.clone(), batch.bytes())
+    }
+
+    async fn ready(&mut self) -> Result<()> {
+        self.writer.ready().await
+    }
+
+    fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
+        self.failure.poll_unpin(cx)
+    }
+
+    fn prepare(&mut self, barrier: &Barrier) -> Result<Prepared> {
+        Ok(Box::pin(self.writer.prepare(barrier.id)))
+    }
+
+    fn committed(&mut self, barrier: BarrierId) {
+        self.writer.committed(barrier);
+    }
+
+    async fn finish(&mut self) -> Result<Option<Vec<u8>>> {
+        self.writer.prepare(END_OF_INPUT).await
+    }
+}
+
+struct TableOutput {
+    context: SinkContext,
+    link: Link,
+    /// The table, once the output has started.
+    target: Option<Target>,
+    /// The changes that an exactly-once sink has staged since the last barrier.
+    staged: Option<StagedRange>,
+    flush_rows: u64,
+    flush_interval: Duration,
+    buffer: Buffer,
+}
+
+#[derive(Default)]
+struct Buffer {
+    batches: Vec<Batch>,
+    rows: u64,
+    bytes: usize,
+    due: Option<Instant>,
+}
+
+impl TableOutput {
+    async fn flush(&mut self) -> Result<()> {
+        let batches = std::mem::take(&mut self.buffer).batches;
+        let (Some(target), false) = (&self.target, batches.is_empty()) else { return Ok(()) };
+        let batch = Batch::concat(&batches)?;
+        if let Some(range) = &mut self.staged {
+            let statements = ChangeSet::new(target, &batch, Order::Arrival)?.staging_statements(range);
+            return self.link.run(&mut Transaction(statements)).await;
+        }
+        // MySQL silently applies equal keys in the order of the statement. PostgreSQL rejects them.
+        let has_collation = target.key.iter().any(|key| target.columns[*key].1.collation.is_some());
+        let order = if target.dialect == Dialect::MySql && has_collation { Order::Arrival } else { Order::Key };
+        let statements = ChangeSet::new(target, &batch, order)?.statements(usize::MAX);
+        match self.link.run(&mut Transaction(statements)).await {
+            Err(error) if error.code == Code::AlreadyExists && target.dialect == Dialect::Postgres => {
+                let single = ChangeSet::new(target, &batch, Order::Arrival)?.statements(1);
+                self.link.run(&mut Transaction(vec![single.join(";")])).await
+            }
+            result => result,
+        }
+    }
+}
+
+#[async_trait]
+impl Output for TableOutput {
+    type Piece = Batch;
+
+    async fn start(&mut self) -> Result<()> {
+        let SinkContext { spec, schema, job, uid, attempt, subtask, .. } = &self.context;
+        let target = Target::new(&self.link.run(&mut DescribeRequest(&spec.connector)).await?, spec, schema)?;
+        if spec.connector.kind.output(&spec.connector)?.is_some() {
+            let range = StagedRange::first(&target, job, uid, *attempt, *subtask);
+            let mut setup = Transaction(range.setup(&target).into());
+            let created = match self.link.run(&mut setup).await {
+                // Another subtask was creating the table at the same time.
+                Err(error) if error.code == Code::AlreadyExists => self.link.run(&mut setup).await,
+                result => result,
+            };
+            created.map_err(|error| {
+                error.with_hint("An exactly-once sink creates a staging table in the schema of its target.")
+            })?;
+            self.staged = Some(range);
+        }
+        self.target = Some(target);
+        Ok(())
+    }
+
+    async fn write(&mut self, batch: Batch) -> Result<()> {
+        let buffer = &mut self.buffer;
+        buffer.rows += batch.len() as u64;
+        buffer.bytes += batch.bytes();
+        buffer.batches.push(batch);
+        if buffer.rows >= BUFFERED_ROWS_MAX || buffer.bytes >= BUFFERED_BYTES_MAX {
+            return self.flush().await;
+        }
+        if (1..=buffer.rows).contains(&self.flush_rows) {
+            // Batches that are already queued arrive before this deadline is handled, and share the transaction.
+            buffer.due = buffer.due.into_iter().chain([Instant::now()]).min();
+        } else if buffer.due.is_none() && !self.flush_interval.is_zero() {
+            buffer.due = Instant::now().checked_add(self.flush_interval);
+        }
+        Ok(())
+    }
+
+    async fn prepare(&mut self, _at: BarrierId) -> Result<Option<String>> {
+        self.flush().await?;
+        let Some(range) = self.staged.as_mut().filter(|range| range.after < range.last) else { return Ok(None) };
+        let handle = serde_json::to_string(range).map_err(internal)?;
+        range.after = range.last;
+        Ok(Some(handle))
+    }
+
+    fn due(&self) -> Option<Instant> {
+        self.buffer.due
+    }
+
+    async fn on_due(&mut self) -> Result<()> {
+        self.flush().await
+    }
+}
+
+struct Transaction(Vec<String>);
+
+#[async_trait]
+impl Request for Transaction {
+    type Response = ();
+
+    async fn send(&mut self, session: &mut Session) -> Result<()> {
+        session.execute("BEGIN").await?;
+        for statement in &self.0 {
+            session.execute(statement).await?;
+        }
+        session.execute("COMMIT").await
+    }
+}

@@ -1,0 +1,85 @@
+//! The definition of a catalog whose tables are those of a database server.
+
+use sqlparser::ast::Ident;
+use weir_connector_kinds::jdbc::Dialect;
+use weir_connector_kinds::jdbc::{JdbcUrl, TABLE_NAME, TableName, URL};
+use weir_types::Result;
+use weir_types::access::Secret;
+
+use super::TableOption;
+use super::table_names::FIRST_DATABASE;
+use crate::error::{invalid, placed};
+
+const BASE_URL: &str = "base-url";
+const KEYS: [&str; 6] = ["type", BASE_URL, FIRST_DATABASE, "username", "password", "property-version"];
+
+/// A catalog of type `jdbc`.
+#[derive(Clone, Debug)]
+pub(crate) struct JdbcCatalog {
+    pub(crate) name: String,
+    /// The unqualified name of the default database.
+    pub(crate) database: String,
+    pub(crate) options: Vec<(TableOption, Secret)>,
+}
+
+impl JdbcCatalog {
+    /// Validates the options of `CREATE CATALOG`.
+    pub(super) fn new(name: &Ident, options: Vec<(TableOption, Secret)>) -> Result<Self> {
+        if let Some((other, _)) = options.iter().find(|(option, _)| !KEYS.contains(&option.key.as_str())) {
+            return Err(invalid(other.location, format!("a JDBC catalog has no option '{}'", other.key))
+                .with_hint("Its options are base-url, default-database, username and password."));
+        }
+        let at = name.span.start;
+        let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.reveal());
+        let missing = |key: &str| invalid(at, format!("a JDBC catalog needs the option '{key}'"));
+        let url =
+            JdbcUrl::parse(given(BASE_URL).ok_or_else(|| missing(BASE_URL))?).map_err(|error| placed(at, error))?;
+        let database = given(FIRST_DATABASE).unwrap_or(url.database).to_owned();
+        if database.is_empty() {
+            return Err(missing(FIRST_DATABASE));
+        }
+        if !url.database.is_empty() && url.database != database {
+            return Err(invalid(at, format!("'{BASE_URL}' and '{FIRST_DATABASE}' name different databases")));
+        }
+        Ok(Self { name: name.value.clone(), database, options })
+    }
+
+    /// Returns the planner's name for the default database, under which the catalog is stored.
+    pub(crate) fn stored_name(&self) -> String {
+        format!("{}.{}", self.name, self.database)
+    }
+
+    /// Returns the statement that creates the catalog, including its secrets.
+    pub(crate) fn statement(&self) -> String {
+        let option = |(option, value): &(TableOption, Secret)| {
+            format!("'{}' = '{}'", option.key, value.reveal().replace('\'', "''"))
+        };
+        let options: Vec<String> = self.options.iter().map(option).collect();
+        format!("CREATE CATALOG `{}` WITH ({});", self.name.replace('`', "``"), options.join(", "))
+    }
+
+    /// Returns the options of one of the catalog's tables. In PostgreSQL, `table` may begin with a schema.
+    pub(crate) fn table_options(&self, database: &str, table: &str) -> Result<Vec<(TableOption, Secret)>> {
+        let mut options = Vec::new();
+        for (option, value) in &self.options {
+            let mut add = |key: &str, value: &str| {
+                options.push((TableOption { key: key.to_owned(), ..option.clone() }, Secret::new(value)))
+            };
+            match option.key.as_str() {
+                "type" => add("connector", value.reveal()),
+                "username" | "password" => add(&option.key, value.reveal()),
+                BASE_URL => {
+                    let url = JdbcUrl::parse(value.reveal())?;
+                    let name = match table.split_once('.') {
+                        Some((schema, name)) if url.dialect == Dialect::Postgres => TableName::new(schema, name),
+                        _ => TableName { schema: None, name: table.to_owned() },
+                    };
+                    add(URL, &url.with_database(database));
+                    add(TABLE_NAME, &url.dialect.quote_table(&name));
+                }
+                _ => {}
+            }
+        }
+        Ok(options)
+    }
+}
