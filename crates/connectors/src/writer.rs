@@ -202,16 +202,6 @@ impl<P: Send + 'static> Writer<P> {
         }
     }
 
-    /// Returns a future that resolves when the output fails, even if nothing is queued.
-    pub(crate) fn stopped(&self) -> impl Future<Output = Error> + Send + use<P> {
-        let commands = self.commands.clone();
-        let shared = Arc::clone(&self.shared);
-        async move {
-            commands.closed().await;
-            failure(&shared)
-        }
-    }
-
     /// Queues the notification that a snapshot is complete.
     pub(crate) fn committed(&self, at: BarrierId) {
         // An output that has stopped does not need the notification.

@@ -37,6 +37,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
             retention: Some(streams.clone()),
             pins: Some(streams.clone()),
             slots: None,
+            tables: None,
             positions: Some(streams.clone()),
             output: Some(streams),
         }

@@ -53,18 +53,13 @@ pub(super) struct Link {
     retries: u64,
     reconnect_timeout: Duration,
     statement_timeout: Option<Duration>,
-    /// Receives the errors that are retried. Without it they are only logged.
-    warnings: Option<SourceWarnings>,
+    /// Receives the errors that are retried.
+    warnings: SourceWarnings,
 }
 
 impl Link {
     /// Creates a link, which connects on its first request.
-    pub(super) fn new(
-        name: &str,
-        table: &ConnectorSpec,
-        retries: u64,
-        warnings: Option<SourceWarnings>,
-    ) -> Result<Self> {
+    pub(super) fn new(name: &str, table: &ConnectorSpec, retries: u64, warnings: SourceWarnings) -> Result<Self> {
         let duration = |key| table.duration_ms(key, TIMEOUT_DEFAULT_MS).map(Duration::from_millis);
         Ok(Self {
             name: name.to_owned(),
@@ -118,9 +113,7 @@ impl Link {
         loop {
             match connect(&self.settings, self.statement_timeout).await {
                 Ok(session) => {
-                    if let Some(warnings) = &self.warnings {
-                        warnings.clear(&self.name);
-                    }
+                    self.warnings.clear(&self.name);
                     return Ok(session);
                 }
                 Err(error) if error.code.is_retryable() && started.elapsed() < self.reconnect_timeout => {
@@ -136,11 +129,7 @@ impl Link {
     }
 
     fn report(&self, error: Error) {
-        match &self.warnings {
-            Some(warnings) => warnings
-                .raise(&self.name, Error { message: format!("table {}: {}", self.name, error.message), ..error }),
-            None => tracing::warn!(table = self.name, %error, "retrying a database request"),
-        }
+        self.warnings.raise(&self.name, Error { message: format!("table {}: {}", self.name, error.message), ..error });
     }
 }
 

@@ -204,12 +204,9 @@ impl Database {
         let idle = self.links.lock().pop();
         let mut link = match idle {
             Some(link) => link,
-            None => Link::new(
-                name,
-                connector,
-                connector.integer(LOOKUP_RETRIES, RETRIES_DEFAULT)?,
-                Some(self.warnings.clone()),
-            )?,
+            None => {
+                Link::new(name, connector, connector.integer(LOOKUP_RETRIES, RETRIES_DEFAULT)?, self.warnings.clone())?
+            }
         };
         let mut results = Vec::new();
         let mut bytes_left = FETCHED_BYTES_MAX;

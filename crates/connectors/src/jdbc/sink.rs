@@ -7,8 +7,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::FutureExt;
-use futures::future::{BoxFuture, Fuse};
 use tokio::time::Instant;
 use weir_connector_control::jdbc::staging::StagedRange;
 use weir_connector_control::jdbc::target::Target;
@@ -32,14 +30,18 @@ const BUFFERED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct JdbcSink {
     writer: Writer<Batch>,
-    failure: Fuse<BoxFuture<'static, Error>>,
 }
 
 impl JdbcSink {
     pub(super) fn new(context: &SinkContext) -> Result<Self> {
         let table = &context.spec.connector;
         let output = TableOutput {
-            link: Link::new(&context.spec.table, table, table.integer(SINK_RETRIES, RETRIES_DEFAULT)?, None)?,
+            link: Link::new(
+                &context.spec.table,
+                table,
+                table.integer(SINK_RETRIES, RETRIES_DEFAULT)?,
+                context.warnings.clone(),
+            )?,
             context: context.clone(),
             target: None,
             staged: None,
@@ -48,7 +50,7 @@ impl JdbcSink {
             buffer: Buffer::default(),
         };
         let writer = Writer::new(&context.io, context.debloat, output);
-        Ok(Self { failure: writer.stopped().boxed().fuse(), writer })
+        Ok(Self { writer })
     }
 }
 
@@ -63,7 +65,7 @@ impl Sink for JdbcSink {
     }
 
     fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
-        self.failure.poll_unpin(cx)
+        self.writer.poll_broken(cx)
     }
 
     fn prepare(&mut self, barrier: &Barrier) -> Result<Prepared> {

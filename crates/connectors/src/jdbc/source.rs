@@ -32,7 +32,7 @@ pub(super) struct JdbcSource {
 impl JdbcSource {
     pub(super) fn new(context: SourceContext) -> Result<Self> {
         let warnings = SourceWarnings::default();
-        let link = Link::new(&context.spec.table, &context.spec.connector, RETRIES_DEFAULT, Some(warnings.clone()))?;
+        let link = Link::new(&context.spec.table, &context.spec.connector, RETRIES_DEFAULT, warnings.clone())?;
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         let splits = context.splits.clone();
         let split_rows = Arc::new(OnceLock::new());
