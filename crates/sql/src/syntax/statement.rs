@@ -359,7 +359,7 @@ pub(crate) struct DropFunction {
 /// `LIKE other (…)`.
 #[derive(Clone, Debug)]
 pub(crate) struct Like {
-    pub(super) table: Ident,
+    pub(crate) table: Ident,
     /// The merge strategy for each of [`PARTS`].
     pub(super) parts: [Merge; PARTS.len()],
 }
