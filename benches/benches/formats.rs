@@ -83,6 +83,7 @@ async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) ->
         attempt: 1,
         replaces_all: true,
         has_marker: false,
+        warnings: Default::default(),
         has_checkpoints: true,
         debloat: DebloatTarget::OFF,
     };

@@ -133,6 +133,7 @@ impl Table {
             attempt,
             replaces_all,
             has_marker: self.has_marker,
+            warnings: Default::default(),
             has_checkpoints: true,
             debloat: DebloatTarget::OFF,
         })

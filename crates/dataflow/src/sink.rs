@@ -14,6 +14,7 @@ use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, Watermark};
+use crate::warnings::SourceWarnings;
 
 /// The arguments from which a sink connector is built.
 #[derive(Clone, Debug)]
@@ -46,6 +47,8 @@ pub struct SinkContext {
     pub has_checkpoints: bool,
     /// Limits the sink's buffers by the time needed to flush them, because a snapshot must wait for the flush.
     pub debloat: DebloatTarget,
+    /// The warnings that `weir job show` displays. The chain shares them, so a key must include the table's name.
+    pub warnings: SourceWarnings,
 }
 
 /// Resolves when all rows written before the barrier are durable. The result is the data that the snapshot must store

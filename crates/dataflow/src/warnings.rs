@@ -35,7 +35,7 @@ impl SourceWarnings {
         let logged_at = match warnings.remove(key) {
             Some(earlier) if now < earlier.logged_at + LOG_INTERVAL => earlier.logged_at,
             _ => {
-                warn!(warning = %problem, "a source has a problem");
+                warn!(warning = %problem, "a connector has a problem");
                 now
             }
         };
@@ -62,7 +62,7 @@ impl SourceWarnings {
     /// Clears the warning with this key, if there is one.
     pub fn clear(&self, key: &str) {
         if let Some(warning) = self.lock().remove(key) {
-            info!(warning = warning.problem.message, "a source has recovered");
+            info!(warning = warning.problem.message, "a connector has recovered");
         }
     }
 

@@ -12,6 +12,8 @@ mod rows;
 mod snapshot;
 mod statements;
 mod table_map;
+#[cfg(test)]
+mod tests;
 mod values;
 
 use std::sync::Arc;

@@ -58,7 +58,9 @@ impl ColumnDecoder {
     /// # Errors
     /// `INVALID_ARGUMENT` if the types are incompatible.
     pub fn new(declared: &Field, column: &ColumnDescription) -> Result<Self> {
-        if !column.value_type.converts_to(declared.data_type()) {
+        let is_set_as_array = column.type_name.starts_with("set(")
+            && matches!(declared.data_type(), DataType::List(item) if *item.data_type() == DataType::Utf8);
+        if !is_set_as_array && !column.value_type.converts_to(declared.data_type()) {
             return Err(column.mismatch(declared));
         }
         Ok(Self::of(declared, column.dialect, &column.value_type))
@@ -187,6 +189,11 @@ impl ColumnDecoder {
                     _ => bytes.extend_from_slice(text),
                 }
                 offsets.push(i32::try_from(bytes.len()).ok()?);
+            }
+            Values::Lists { offsets, elements } if self.dialect == Dialect::MySql => {
+                let mut members = text.split(|byte| *byte == b',').filter(|member| !member.is_empty());
+                members.try_for_each(|member| elements.try_append(member))?;
+                offsets.push(i32::try_from(elements.nulls.len()).ok()?);
             }
             Values::Lists { offsets, elements } => {
                 text::array(text, &mut self.scratch, &mut |element| match element {

@@ -26,7 +26,7 @@ pub struct SubtaskMetrics {
     pub splits: SplitsMetrics,
     /// The warnings of a source.
     pub warnings: OnceLock<SourceWarnings>,
-    /// The warnings about the tables of its lookup joins.
+    /// The warnings about the tables of its lookup joins and sinks.
     pub lookup_warnings: SourceWarnings,
     /// The current watermark.
     pub watermark_ms: AtomicI64,

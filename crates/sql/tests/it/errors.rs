@@ -292,7 +292,7 @@ fn tables() {
     insta::assert_snapshot!(refusals(&[
         r#"INSERT INTO t SELECT a, b, ts, r FROM t;
 INSERT INTO out SELECT a, b FROM out;"#,
-        r#"CREATE TABLE u (a INT) WITH ('connector' = 'elasticsearch'); TABLE u;"#,
+        r#"CREATE TABLE u (a INT) WITH ('connector' = 'cassandra'); TABLE u;"#,
         r#"CREATE TABLE u (a INT) WITH ('connector' = 'nexmrk'); TABLE u;"#,
         r#"CREATE TABLE u (a INT);"#,
         r#"CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'format' = 'json');"#,
@@ -317,8 +317,8 @@ INSERT INTO out SELECT a, b FROM out;"#,
 INSERT INTO t SELECT a, b, ts, r FROM t;
 INSERT INTO out SELECT a, b FROM out;
     INVALID_SQL: line 4, column 34: table out cannot be read (Connector 'print' is a sink only.)
-CREATE TABLE u (a INT) WITH ('connector' = 'elasticsearch'); TABLE u;
-    INVALID_SQL: line 3, column 44: there is no connector 'elasticsearch'
+CREATE TABLE u (a INT) WITH ('connector' = 'cassandra'); TABLE u;
+    INVALID_SQL: line 3, column 44: there is no connector 'cassandra'
     hint: Connectors are ALL.
 CREATE TABLE u (a INT) WITH ('connector' = 'nexmrk'); TABLE u;
     INVALID_SQL: line 3, column 44: there is no connector 'nexmrk'

@@ -99,6 +99,11 @@ impl DatabaseServer {
         self.programs.wait_for(NAME, || self.try_sql("SELECT 1").map(|_| true))
     }
 
+    /// Returns the product.
+    pub fn product(&self) -> Product {
+        self.product
+    }
+
     /// Returns the port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port.address().port()

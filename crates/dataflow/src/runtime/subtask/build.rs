@@ -263,6 +263,7 @@ impl<'a> Builder<'a> {
                 parallelism: self.plan.chain.parallelism.get(),
                 attempt: self.plan.id.attempt.0,
                 replaces_all: self.plan.replaces_all,
+                warnings: self.lookup_warnings.clone(),
                 has_marker: self.plan.markers,
                 has_checkpoints: self.plan.graph.options.checkpoint_interval_ms.is_some(),
                 debloat: match self.plan.graph.options.unaligned_after_ms() {
