@@ -31,7 +31,7 @@ impl WireConnection {
     pub async fn connect(settings: &ConnectionSettings, parameters: &[(&str, &str)]) -> Result<Self> {
         let (stream, writer) = tokio::io::split(open_stream(settings).await?);
         let mut connection = Self { reader: MessageReader { stream, buffer: BytesMut::new() }, writer };
-        let mut all = vec![("user", settings.user.as_str()), ("client_encoding", "UTF8"), ("application_name", "weir")];
+        let mut all = vec![("user", settings.user.as_str()), ("application_name", "weir")];
         all.extend(settings.database.as_deref().map(|database| ("database", database)));
         all.extend_from_slice(&SESSION_SETTINGS);
         all.extend_from_slice(parameters);
@@ -206,8 +206,8 @@ fn error_response(body: &[u8]) -> Error {
     };
     let state = field(b'C').unwrap_or_default();
     let mut error = server_error(&state, &field(b'M').unwrap_or_default());
-    // The slot is still in use by an earlier connection, no slot is free, or a lock is not available.
-    if ["55006", "53400", "55P03"].contains(&state.as_str()) {
+    // No replication slot is free, perhaps because of another job's temporary slot.
+    if state == "53400" {
         error.code = Code::Unavailable;
     }
     match field(b'H') {

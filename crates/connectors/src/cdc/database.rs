@@ -1,0 +1,145 @@
+//! The traits that a database implements for change data capture.
+//!
+//! After a retryable error, the reader drops all of these objects and connects again. Any other error fails the job.
+//!
+//! # Sample sequence of calls
+//!
+//! A job failed after it had copied the keys up to 500 from a snapshot at offset 10.
+//!
+//! ```text
+//! connect([table])
+//! snapshot(0)                   its position is 30
+//! open_log(10)                  is read up to 30, and dropped
+//! are_copied(0, 500, rows)      only the changes of keys up to 500 are emitted
+//! chunk_end(500) -> 900         read_chunk(0, 500..=900)
+//! chunk_end(900) -> None        read_chunk(1, 900..)
+//! open_log(30)                  all changes are emitted
+//! ```
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use async_trait::async_trait;
+use tokio::sync::mpsc;
+use weir_connector_kinds::cdc::{LogPosition, TablePosition};
+use weir_dataflow::batch_size::BatchSize;
+use weir_types::graph::SourceSpec;
+use weir_types::{Error, Result};
+
+/// A batch ends when its rows have about this size.
+pub(crate) const BATCH_BYTES: usize = 1 << 20;
+
+/// A table that a source reads.
+#[derive(Clone, Debug)]
+pub(crate) struct CapturedTable {
+    /// The scan, with its secrets resolved.
+    pub(crate) spec: SourceSpec,
+    /// The position from which the source continues.
+    pub(crate) position: TablePosition,
+    /// The maximum number of rows in a batch.
+    pub(crate) batch_size: BatchSize,
+}
+
+/// A database with the tables that share one log connection. A `table` argument is an index into those tables.
+#[async_trait]
+pub(crate) trait Database: Sized + Send + Sync + 'static {
+    /// The image of a row in the log, with everything that [`Database::decode`] needs.
+    type Row: Send + Sync + 'static;
+
+    /// Connects, describes the tables, and checks that their positions belong to this server.
+    async fn connect(tables: Vec<CapturedTable>) -> Result<Self>;
+
+    /// Takes a snapshot of a table.
+    async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>>;
+
+    /// Starts to read the log. Fails with `OFFSET_TRUNCATED` if the server no longer has all transactions after `from`.
+    async fn open_log(&self, from: &LogPosition) -> Result<Box<dyn Log<Self::Row>>>;
+
+    /// Returns the offset of the log's end. It is called every second, and may also check that the tables still exist.
+    async fn log_end(&self) -> Result<u64>;
+
+    /// Returns for each row whether its key is at most `through`, in the order of [`Snapshot::read_chunk`].
+    async fn are_copied(&self, table: usize, through: &[u8], rows: &[&Self::Row]) -> Result<Vec<bool>>;
+
+    /// Converts rows to the table's `scan_schema`. `ops` has the change kind of each row.
+    fn decode(&self, table: usize, rows: &[Self::Row], ops: &[u8]) -> Result<RecordBatch>;
+}
+
+/// A stream of committed transactions in commit order.
+#[async_trait]
+pub(crate) trait Log<R>: Send {
+    /// Waits for events, and returns those that have arrived, up to about [`BATCH_BYTES`]. It need not be cancel safe.
+    /// Under backpressure, it is not called for an unlimited time.
+    async fn next(&mut self) -> Result<Vec<LogEvent<R>>>;
+
+    /// Returns a function that lets the server discard the log before an offset, if the server waits for that.
+    fn releaser(&self) -> Option<Box<dyn Fn(u64) + Send + Sync>> {
+        None
+    }
+}
+
+/// An event of a [`Log`].
+#[derive(Debug)]
+pub(crate) enum LogEvent<R> {
+    /// All transactions before this position have been returned, and no part of a later one. A boundary follows every
+    /// transaction, and is also reported while the tables are idle.
+    ///
+    /// The last boundary before a transaction must be the same whenever the log is read. The position at which the log
+    /// was opened counts as a boundary.
+    Boundary(LogPosition),
+    /// A change of one row of a table.
+    Change(usize, RowChange<R>),
+    /// A change of a table that cannot be represented, such as `TRUNCATE`. It fails the job unless the table's snapshot
+    /// already reflects it.
+    Failure(usize, Box<Error>),
+}
+
+/// A change of one row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RowChange<R> {
+    Insert(R),
+    Delete(R),
+    /// The old and the new image of a row whose key is unchanged.
+    Update(R, R),
+    /// The old and the new image of a row whose key has changed.
+    KeyUpdate(R, R),
+}
+
+/// A consistent view of one table, which several connections can read.
+#[async_trait]
+pub(crate) trait Snapshot: Send + Sync {
+    /// Returns the position of the view, which reflects exactly the transactions before it. The log must reach a
+    /// boundary at or after this position without any further write.
+    fn position(&self) -> LogPosition;
+
+    /// Returns the number of chunks that can be read at the same time.
+    fn connections(&self) -> usize;
+
+    /// Estimates the number of rows in the table.
+    fn estimated_rows(&self) -> u64;
+
+    /// Returns the last key of the chunk that follows `after`, or `None` if that chunk is the last. It is called while
+    /// chunks are being read.
+    async fn chunk_end(&self, after: Option<&[u8]>) -> Result<Option<Vec<u8>>>;
+
+    /// Sends the rows of a chunk in key order. No other chunk is using `connection`.
+    async fn read_chunk(&self, connection: usize, chunk: Chunk, output: mpsc::Sender<CopiedRows>) -> Result<()>;
+}
+
+/// A range of keys. `None` means that the range is unbounded on that side.
+#[derive(Clone, Debug)]
+pub(crate) struct Chunk {
+    /// The exclusive lower bound.
+    pub(crate) after: Option<Vec<u8>>,
+    /// The inclusive upper bound.
+    pub(crate) through: Option<Vec<u8>>,
+}
+
+/// A batch of a snapshot's rows.
+#[derive(Debug)]
+pub(crate) struct CopiedRows {
+    /// The rows, in the table's `scan_schema`.
+    pub(crate) rows: RecordBatch,
+    /// The key of the last row. All later rows have greater keys.
+    pub(crate) last_key: Vec<u8>,
+}

@@ -1,0 +1,158 @@
+//! The bounded queue from the shared reader to the source of one table.
+//!
+//! Every batch carries the position that follows it. The feed remembers the last position that it has queued, so the
+//! reader can be interrupted at any point and continue from there.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
+use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::element::Batch;
+use weir_dataflow::warnings::SourceWarnings;
+use weir_types::graph::SourceSpec;
+use weir_types::{Error, Result};
+
+use super::database::CapturedTable;
+
+const QUEUED_BATCHES: usize = 4;
+/// A larger step of the offset is a jump to another log file, which says nothing about the density of rows.
+const LOG_STEP_MAX: u64 = 1 << 31;
+const CONNECTION_WARNING: &str = "connection";
+
+/// An entry of the queue.
+pub(super) struct Delivery {
+    pub(super) batch: Option<Batch>,
+    pub(super) position: TablePosition,
+    pub(super) has_backlog: bool,
+}
+
+/// The sending end of a table's queue, and the state that the reader shares with the source.
+pub(super) struct Feed {
+    pub(super) spec: SourceSpec,
+    pub(super) batch_size: BatchSize,
+    pub(super) warnings: SourceWarnings,
+    /// No retained snapshot needs the log before this offset.
+    pub(super) released_offset: AtomicU64,
+    queue: mpsc::Sender<Result<Delivery>>,
+    progress: Mutex<Progress>,
+}
+
+struct Progress {
+    position: TablePosition,
+    has_backlog: bool,
+    rows_queued: u64,
+    rows_to_copy: Option<u64>,
+    log_end: Option<u64>,
+    /// The rows that were read from the log, and the length of log that contained them.
+    log_rows: u64,
+    log_length: u64,
+}
+
+impl Feed {
+    pub(super) fn new(table: CapturedTable) -> (Self, mpsc::Receiver<Result<Delivery>>) {
+        let (queue, deliveries) = mpsc::channel(QUEUED_BATCHES);
+        let progress = Progress {
+            position: table.position,
+            has_backlog: true,
+            rows_queued: 0,
+            rows_to_copy: None,
+            log_end: None,
+            log_rows: 0,
+            log_length: 0,
+        };
+        let feed = Self {
+            spec: table.spec,
+            batch_size: table.batch_size,
+            warnings: SourceWarnings::default(),
+            released_offset: AtomicU64::new(0),
+            queue,
+            progress: Mutex::new(progress),
+        };
+        (feed, deliveries)
+    }
+
+    /// Returns the position after the queued rows.
+    pub(super) fn position(&self) -> TablePosition {
+        self.progress.lock().position.clone()
+    }
+
+    pub(super) fn table(&self) -> CapturedTable {
+        CapturedTable { spec: self.spec.clone(), position: self.position(), batch_size: self.batch_size.clone() }
+    }
+
+    /// Returns whether the table ends with its initial snapshot.
+    pub(super) fn is_bounded(&self) -> bool {
+        self.spec.connector.kind.is_bounded(&self.spec.connector)
+    }
+
+    pub(super) fn released_offset(&self) -> u64 {
+        self.released_offset.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_log_end(&self, offset: u64) {
+        self.progress.lock().log_end = Some(offset);
+    }
+
+    pub(super) fn set_rows_to_copy(&self, rows: u64) {
+        self.progress.lock().rows_to_copy = Some(rows);
+    }
+
+    /// Queues rows and the position after them. It is cancel safe, and does nothing if the source is gone.
+    pub(super) async fn send(&self, batch: Option<Batch>, position: TablePosition) {
+        self.warnings.clear(CONNECTION_WARNING);
+        let Ok(permit) = self.queue.reserve().await else { return };
+        let mut progress = self.progress.lock();
+        let has_backlog =
+            position.copy != CopyProgress::Complete || progress.log_end.is_none_or(|end| position.log.offset < end);
+        if batch.is_none() && position == progress.position && has_backlog == progress.has_backlog {
+            return;
+        }
+        let rows = batch.as_ref().map_or(0, Batch::len) as u64;
+        if position.copy == progress.position.copy {
+            let step = position.log.offset.saturating_sub(progress.position.log.offset);
+            if step < LOG_STEP_MAX {
+                progress.log_rows += rows;
+                progress.log_length += step;
+            }
+        } else {
+            progress.rows_to_copy = progress.rows_to_copy.map(|left| left.saturating_sub(rows));
+        }
+        progress.rows_queued += rows;
+        progress.has_backlog = has_backlog;
+        progress.position = position.clone();
+        permit.send(Ok(Delivery { batch, position, has_backlog }));
+    }
+
+    /// Reports a lost connection. The table does not become idle while changes may be waiting in the database.
+    pub(super) async fn disconnect(&self, error: Error) {
+        self.warnings.raise(CONNECTION_WARNING, error);
+        let Ok(permit) = self.queue.reserve().await else { return };
+        let mut progress = self.progress.lock();
+        progress.has_backlog = true;
+        permit.send(Ok(Delivery { batch: None, position: progress.position.clone(), has_backlog: true }));
+    }
+
+    /// Fails the source after the queued rows.
+    pub(super) async fn fail(&self, error: Error) {
+        if let Ok(permit) = self.queue.reserve().await {
+            permit.send(Err(error));
+        }
+    }
+
+    /// Estimates the number of unread rows. The unread log is assumed to be as dense as the part that has been read.
+    pub(super) fn lag(&self, rows_emitted: u64) -> Option<u64> {
+        let progress = self.progress.lock();
+        let in_database = if progress.position.copy != CopyProgress::Complete {
+            progress.rows_to_copy?.max(1)
+        } else if self.is_bounded() {
+            0
+        } else {
+            let unread = progress.log_end?.saturating_sub(progress.position.log.offset);
+            let rows = u128::from(unread) * u128::from(progress.log_rows) / u128::from(progress.log_length.max(1));
+            u64::try_from(rows).ok()?
+        };
+        Some(in_database.saturating_add(progress.rows_queued.saturating_sub(rows_emitted)))
+    }
+}

@@ -1,0 +1,118 @@
+//! The source for change data capture (CDC), independent of the database.
+//!
+//! A connector implements the traits in [`database`]. `docs/decisions/change-data-capture.md` explains the design.
+
+mod cursor;
+pub(crate) mod database;
+mod feed;
+#[cfg(test)]
+pub(crate) mod fixture;
+mod reader;
+mod session;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use async_trait::async_trait;
+use tokio::sync::mpsc;
+use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
+use weir_dataflow::element::Batch;
+use weir_dataflow::source::{Source, SourceContext, SourceEvent};
+use weir_dataflow::warnings::SourceWarnings;
+use weir_types::snapshot::OffsetContext;
+use weir_types::{Error, Result};
+
+use self::database::{CapturedTable, Database};
+use self::feed::{Delivery, Feed};
+use self::reader::Membership;
+
+/// Creates the source of a table. The unbounded sources of a job that have the same `group` share one log connection.
+pub(crate) fn source<D: Database>(context: SourceContext, group: String) -> Result<Box<dyn Source>> {
+    let SourceContext { spec, splits, batch_size, io, name, .. } = context;
+    let [split] = splits.as_slice() else {
+        return Err(Error::internal(format!("a CDC source needs one split, but has {}", splits.len())));
+    };
+    let position = TablePosition::from_split(split)?;
+    let is_copied = position.copy == CopyProgress::Complete;
+    let (feed, deliveries) = Feed::new(CapturedTable { spec, position, batch_size });
+    let feed = Arc::new(feed);
+    let job = name.split('-').next().unwrap_or_default();
+    let scope = if feed.is_bounded() { name.as_str() } else { job };
+    let key = format!("{scope} {} {group}", feed.spec.connector.kind);
+    Ok(Box::new(CdcSource {
+        _membership: reader::join::<D>(key, Arc::clone(&feed), &io),
+        feed,
+        deliveries,
+        offset: split.offset,
+        context: split.context.clone(),
+        is_copied,
+        has_backlog: true,
+        reported_backlog: None,
+        rows_emitted: 0,
+    }))
+}
+
+struct CdcSource {
+    _membership: Membership,
+    feed: Arc<Feed>,
+    deliveries: mpsc::Receiver<Result<Delivery>>,
+    offset: u64,
+    context: OffsetContext,
+    is_copied: bool,
+    has_backlog: bool,
+    reported_backlog: Option<bool>,
+    rows_emitted: u64,
+}
+
+#[async_trait(?Send)]
+impl Source for CdcSource {
+    async fn next(&mut self) -> Result<SourceEvent> {
+        loop {
+            if self.is_copied && self.feed.is_bounded() {
+                return Ok(SourceEvent::End);
+            }
+            if self.reported_backlog.replace(self.has_backlog) != Some(self.has_backlog) {
+                return Ok(SourceEvent::Backlog { split: 0, is_empty: !self.has_backlog });
+            }
+            let had_lag = self.lag(0) != Some(0);
+            let delivery =
+                self.deliveries.recv().await.ok_or_else(|| Error::internal("the CDC reader has ended"))??;
+            self.context = delivery.position.context()?;
+            self.offset = delivery.position.log.offset;
+            self.is_copied = delivery.position.copy == CopyProgress::Complete;
+            self.has_backlog = delivery.has_backlog;
+            if let Some(Batch { rows, ops }) = delivery.batch {
+                self.rows_emitted += rows.num_rows() as u64;
+                return Ok(SourceEvent::Rows {
+                    split: 0,
+                    rows,
+                    ops,
+                    next_offset: self.offset,
+                    event_time_max_ms: None,
+                });
+            }
+            if had_lag {
+                // The task loop reads the lag only after an event.
+                self.reported_backlog = None;
+            }
+        }
+    }
+
+    fn lag(&self, _split: usize) -> Option<u64> {
+        self.feed.lag(self.rows_emitted)
+    }
+
+    fn resume_point(&self, _split: usize) -> Option<(u64, OffsetContext)> {
+        Some((self.offset, self.context.clone()))
+    }
+
+    fn warnings(&self) -> Option<&SourceWarnings> {
+        Some(&self.feed.warnings)
+    }
+
+    fn release_before(&mut self, offset: u64) {
+        self.feed.released_offset.store(offset.min(self.offset), Ordering::Relaxed);
+    }
+}

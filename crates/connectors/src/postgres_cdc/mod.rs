@@ -1,0 +1,138 @@
+//! The `postgres-cdc` source, which implements [`crate::cdc`] with logical replication.
+//!
+//! A position's offset is the LSN of a commit, and its detail is the server's timeline.
+
+mod continuity;
+mod key_order;
+mod log;
+mod rows;
+mod snapshot;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arrow::array::RecordBatch;
+use async_trait::async_trait;
+use weir_connector_control::postgres_cdc::catalog::{self, ServerIdentity};
+use weir_connector_kinds::cdc::LogPosition;
+use weir_connector_kinds::postgres_cdc::{SLOT_NAME, publication};
+use weir_database_client::postgres::replication::{ReplicationStream, parse_lsn};
+use weir_database_client::{ConnectionSettings, Dialect, postgres};
+use weir_dataflow::source::{Source, SourceContext};
+use weir_types::{Error, Result};
+
+use self::log::{LogRow, SlotLog};
+use self::rows::{BatchBuilder, TableScan};
+use self::snapshot::TableSnapshot;
+use crate::Runtime;
+use crate::cdc::database::{CapturedTable, Database, Log, Snapshot};
+
+/// The publication is checked once in this many queries of the log's end.
+const POLLS_PER_CHECK: u64 = 5;
+
+pub(crate) struct PostgresCdc;
+
+impl Runtime for PostgresCdc {
+    fn source(&self, context: SourceContext) -> Result<Box<dyn Source>> {
+        let table = &context.spec.connector;
+        let settings = ConnectionSettings::from_host_options(Dialect::Postgres, table)?;
+        let database = table.required("database-name")?;
+        let group = format!("{} {} {} {database}", settings.host, settings.port, table.required(SLOT_NAME)?);
+        crate::cdc::source::<PostgresDatabase>(context, group)
+    }
+}
+
+struct PostgresDatabase {
+    settings: ConnectionSettings,
+    client: postgres::Connection,
+    /// `None` if only a snapshot is read.
+    server: Option<ServerIdentity>,
+    slot: String,
+    publication: String,
+    scans: Vec<Arc<TableScan>>,
+    polls: AtomicU64,
+}
+
+#[async_trait]
+impl Database for PostgresDatabase {
+    type Row = LogRow;
+
+    async fn connect(tables: Vec<CapturedTable>) -> Result<Self> {
+        let first = &tables.first().ok_or_else(|| Error::internal("a CDC reader has no table"))?.spec.connector;
+        let settings = ConnectionSettings::from_host_options(Dialect::Postgres, first)?;
+        let slot = first.required(SLOT_NAME)?.to_owned();
+        let shared_publication = publication(first)?;
+        let client = postgres::connect(&settings).await?;
+        let server = if first.kind.is_bounded(first) { None } else { Some(catalog::identify(&settings).await?) };
+        let mut scans = Vec::new();
+        for table in tables {
+            if publication(&table.spec.connector)? != shared_publication {
+                return Err(Error::invalid(format!(
+                    "the tables of replication slot {slot} have different publications"
+                ))
+                .with_hint("Give them the same 'debezium.publication.name', or different slots."));
+            }
+            if let Some(server) = &server {
+                continuity::check_position(&settings, server, &table.position).await?;
+                continuity::check_slot(&client, &slot, continuity::needed_lsn(&table.position)).await?;
+                catalog::check_published(&client, &table.spec.connector, &table.position.table_ids).await?;
+            }
+            let relations = catalog::relations(&client, &table.spec, &table.position.table_ids).await?;
+            scans.push(Arc::new(TableScan::new(table, relations)?));
+        }
+        Ok(Self { settings, client, server, slot, publication: shared_publication, scans, polls: AtomicU64::new(1) })
+    }
+
+    async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>> {
+        let scan = Arc::clone(&self.scans[table]);
+        let settings = ConnectionSettings::from_host_options(Dialect::Postgres, &scan.spec.connector)?;
+        Ok(Arc::new(TableSnapshot::take(&settings, scan, self.server.as_ref()).await?))
+    }
+
+    async fn open_log(&self, from: &LogPosition) -> Result<Box<dyn Log<LogRow>>> {
+        let server = self.server.clone().ok_or_else(|| Error::internal("a bounded table has no log"))?;
+        let stream = ReplicationStream::start(&self.settings, &self.slot, &self.publication, from.offset).await;
+        // No other client can move the slot once the stream holds it.
+        let confirmed_lsn = continuity::check_slot(&self.client, &self.slot, Some(from.offset)).await?;
+        Ok(Box::new(SlotLog::new(stream?, &self.scans, server, confirmed_lsn)))
+    }
+
+    async fn log_end(&self) -> Result<u64> {
+        if self.polls.fetch_add(1, Ordering::Relaxed).is_multiple_of(POLLS_PER_CHECK) {
+            for scan in &self.scans {
+                let oids: Vec<u32> = scan.relations.iter().map(|relation| relation.oid).collect();
+                catalog::check_published(&self.client, &scan.spec.connector, &oids).await?;
+            }
+        }
+        let sql = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() \
+            ELSE pg_current_wal_flush_lsn() END::text";
+        let row = self.client.query_one(sql, &[]).await.map_err(postgres::error)?;
+        parse_lsn(row.try_get(0).map_err(postgres::error)?)
+    }
+
+    async fn are_copied(&self, table: usize, through: &[u8], rows: &[&LogRow]) -> Result<Vec<bool>> {
+        let scan = &self.scans[table];
+        let bound = key_order::decode(&scan.orders, through)?;
+        let mut keys = Vec::new();
+        for row in rows.iter().filter(|row| row.relation() == bound.relation) {
+            keys.push(row.order_key()?);
+        }
+        let compared = scan.orders[bound.relation].are_at_most(&self.client, &keys, &bound.values).await?;
+        let mut compared = compared.into_iter();
+        let is_copied = |row: &&LogRow| {
+            if row.relation() == bound.relation { compared.next() } else { Some(row.relation() < bound.relation) }
+        };
+        Ok(rows.iter().filter_map(is_copied).collect())
+    }
+
+    fn decode(&self, table: usize, rows: &[LogRow], ops: &[u8]) -> Result<RecordBatch> {
+        let mut builder = BatchBuilder::new(&self.scans[table])?;
+        let mut values = Vec::new();
+        for (row, op) in rows.iter().zip(ops) {
+            row.append_to(&mut builder, *op, &mut values)?;
+        }
+        builder.finish()
+    }
+}
