@@ -5,6 +5,7 @@
 mod access;
 mod commands;
 mod failures;
+mod jdbc;
 mod jobmanagers;
 mod manual;
 mod python;

@@ -1,0 +1,53 @@
+//! Scenarios for TLS, allowed hosts, secrets and stored catalogs.
+
+use std::net::TcpListener;
+
+use weir_testkit::database::PASSWORD;
+
+use super::Site;
+
+pub(super) fn tls_and_allowed_hosts_are_enforced(site: &Site) {
+    site.server.sql("CREATE TABLE one (n INT); INSERT INTO one VALUES (1)");
+    let url = site.server.jdbc_url();
+    let secret = site.cluster.write("password", PASSWORD);
+    let script = |url: &str| {
+        format!(
+            "CREATE TEMPORARY TABLE o (n INT) WITH ('connector.type' = 'jdbc', 'connector.url' = '{url}', 'connector.table' = 'one',
+             'connector.username' = '{}', 'connector.password' = 'secret:file:{secret}'); SELECT * FROM o",
+            site.server.user()
+        )
+    };
+    assert_eq!(
+        site.query(&script(&format!("{url}?sslmode=verify-full&sslrootcert={}", site.server.ca_file().display()))),
+        ["1"]
+    );
+    site.fails(&script(&format!("{url}?sslMode=VERIFY_CA")), "could not set up TLS");
+
+    let other = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = other.local_addr().expect("an address").port();
+    site.fails(&script(&url.replace(&site.server.port().to_string(), &port.to_string())), "are not allowed");
+    other.set_nonblocking(true).expect("a socket");
+    assert!(other.accept().is_err());
+}
+
+pub(super) fn a_catalog_is_stored_and_hides_its_password(site: &Site) {
+    site.server.sql(r#"CREATE SCHEMA "Shop"; CREATE TABLE "Shop".orders AS SELECT 7 AS n"#);
+    let url = format!("{}?user=postgres&password={PASSWORD}", site.server.jdbc_url());
+    site.query(&format!("CREATE CATALOG pg WITH ('type' = 'jdbc', 'base-url' = '{url}')"));
+    let orders = "pg.postgres.`Shop.orders`";
+    assert_eq!(site.query(&format!("CREATE TEMPORARY TABLE t (m AS n + 1) LIKE {orders}; SELECT m FROM t")), ["8"]);
+    let subquery = "/*+ OPTIONS('table-name' = '(SELECT 2 * 3 AS n) q') */";
+    assert_eq!(site.query(&format!("SELECT * FROM {orders} {subquery}")), ["6"]);
+    for (statement, expected) in [
+        ("SHOW DATABASES", "postgres"),
+        ("SHOW TABLES", "Shop.orders"),
+        ("SHOW CREATE CATALOG pg", "'base-url' = '******'"),
+        ("SHOW CREATE TABLE `Shop.orders`", "'url' = '******'"),
+        ("EXPLAIN SELECT * FROM `Shop.orders` WHERE n = 7", "pushed filter: n IN (7)"),
+    ] {
+        let ran = site.cluster.weir(&["sql", "-e", &format!("USE CATALOG pg; {statement}")]);
+        assert!(ran.stdout.contains(expected) && !ran.stdout.contains(PASSWORD), "{}{}", ran.stdout, ran.stderr);
+    }
+    site.query("DROP CATALOG pg");
+    site.fails(&format!("SELECT * FROM {orders}"), "catalog pg does not exist");
+}

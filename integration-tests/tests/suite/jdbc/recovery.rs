@@ -1,0 +1,83 @@
+//! Tests scans, lookups and sinks while the database hangs and processes die.
+
+use weir_testkit::database::Product;
+
+use super::Site;
+use crate::support::capture::becomes;
+use crate::support::jobmanagers::asked;
+use crate::support::{rows_covered, submit};
+
+/// More rows than a lookup join accepts while it waits.
+const ROWS: u64 = 50_000;
+
+pub(super) fn a_deadlock_and_a_restart_are_retried(site: &Site) {
+    site.server.sql("CREATE TABLE contended (id int PRIMARY KEY, n int); INSERT INTO contended VALUES (1, 0), (2, 0)");
+    let write = |n: u32, options: &str| {
+        let table = site.table("contended", "id INT PRIMARY KEY NOT ENFORCED, n INT", options);
+        format!("SET 'restart-strategy.type' = 'none'; {table} INSERT INTO contended VALUES (2, {n}), (1, {n})")
+    };
+    // The sink locks row 1 and waits for row 2. Its deadlock check or its timeout ends the cycle, whichever is still due.
+    let mut rival = site.session("SET deadlock_timeout = '1h'; BEGIN; UPDATE contended SET n = 9 WHERE id = 2");
+    let job =
+        submit(&site.cluster, &write(1, ", 'connection.statement-timeout' = '5 s', 'sink.max-retries' = '99'"), &[]);
+    site.await_blocked("INSERT");
+    rival.execute("UPDATE contended SET n = 9 WHERE id = 1");
+    site.await_blocked("INSERT");
+    site.server.kill();
+    site.server.restart();
+    site.await_finish(&job);
+    assert_eq!(site.server.sql("SELECT n FROM contended"), ["1", "1"]);
+
+    let _lock = site.lock("contended");
+    site.fails(&write(2, ", 'connection.statement-timeout' = '500 ms', 'sink.max-retries' = '0'"), "timeout");
+}
+
+/// Interrupts a scan whose lookups hang, and then the commit of its output. Every row must arrive exactly once.
+fn recovers_exactly(product: Product, key: &str) {
+    let Some(mut site) = Site::start(product) else { return };
+    let numbers = site.either(format!("generate_series(1, {ROWS}) seq"), format!("seq_1_to_{ROWS}"));
+    site.server.sql(&format!(
+        "CREATE TABLE facts (tag VARCHAR(9), id INT, part INT{key}); CREATE TABLE results (id INT, weight INT);
+         INSERT INTO facts SELECT CASE seq % 2 WHEN 0 THEN 'a' ELSE 'B' END, seq, seq % 2 FROM {numbers};
+         CREATE TABLE weights (part INT PRIMARY KEY, weight INT); INSERT INTO weights VALUES (0, 1), (1, 3)"
+    ));
+    let script = format!(
+        "SET 'execution.checkpointing.interval' = '1 h'; {} {} {}
+         INSERT INTO results SELECT id, weight FROM facts f JOIN weights FOR SYSTEM_TIME AS OF f.now w ON f.part = w.part",
+        site.table("facts", "id INT, part INT, now AS PROCTIME()", ""),
+        site.table("weights", "part INT, weight INT", ""),
+        site.table("results", "id INT, weight INT", ", 'sink.delivery-guarantee' = 'exactly-once'")
+    );
+    let weights = site.lock("weights");
+    let job = submit(&site.cluster, &script, &[]);
+    site.await_blocked("weights");
+    assert!((1..ROWS).contains(&rows_covered(&asked(&site.cluster, &["checkpoint", &job]))));
+    site.cluster.kill("taskmanager-1");
+    if !key.is_empty() {
+        // This row has been read. A position that counted rows would now skip another one.
+        site.server.sql("DELETE FROM facts WHERE id = 2");
+    }
+    let results = site.lock("results");
+    drop(weights);
+    site.cluster.restart("taskmanager-1");
+    site.await_blocked("results");
+    site.cluster.kill("jobmanager");
+    drop(results);
+    site.cluster.restart("jobmanager");
+    site.await_finish(&job);
+    assert_eq!(
+        site.server.sql("SELECT COUNT(*), COUNT(DISTINCT id), SUM(weight) FROM results"),
+        [format!("{ROWS}|{ROWS}|{}", 2 * ROWS)]
+    );
+    becomes(["0"], || site.server.sql("SELECT COUNT(*) FROM information_schema.tables WHERE table_name LIKE 'weir%'"));
+}
+
+#[test]
+fn a_scan_without_a_key_and_its_output_recover_exactly() {
+    recovers_exactly(Product::Postgres, "");
+}
+
+#[test]
+fn a_scan_by_a_collated_key_and_its_output_recover_exactly() {
+    recovers_exactly(Product::MariaDb, ", PRIMARY KEY (tag, id)");
+}

@@ -1,0 +1,128 @@
+//! Scenarios for the sink: types, keys and the check at submission.
+
+use serde_json::{Value, json};
+
+use super::Site;
+use crate::support::lines;
+
+const GUARANTEES: [&str; 2] = ["at-least-once", "exactly-once"];
+
+const POSTGRES_TYPES: &str = r#"
+    CREATE TYPE mood AS ENUM ('calm', 'a "b"');
+    CREATE DOMAIN price AS numeric(8, 2) CHECK (VALUE > 0);
+    CREATE TABLE typed (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, "Odd ""name" text, b bool, s int2, l int8, f real,
+        d float8, n price, c char(4), y bytea, day date, t time, ts timestamp, tz timestamptz, u uuid, us uuid[], j jsonb,
+        ms mood[], ns price[], ys bytea[], i interval, twice int GENERATED ALWAYS AS (s * 2) STORED);
+    INSERT INTO typed VALUES (DEFAULT, E'it''s \\N\t\n€', true, -7, -9223372036854775808, 1.1, 'Infinity', 12.34, 'ab', '\x005cff',
+        '0044-03-15 BC', '23:59:59.999999', '1969-12-31 23:59:59.000001', '2024-06-01 12:00+02', gen_random_uuid(),
+        ARRAY[gen_random_uuid(), NULL], '{"a": "\""}', ARRAY['calm', 'a "b"']::mood[], '{1.50}', ARRAY['\x01'::bytea], '1 year 2 s');
+    INSERT INTO typed DEFAULT VALUES;
+    CREATE TABLE copy0 (LIKE typed INCLUDING ALL); CREATE TABLE copy1 (LIKE typed INCLUDING ALL)"#;
+
+const MYSQL_TYPES: &str = r#"
+    CREATE TABLE typed (id INT AUTO_INCREMENT PRIMARY KEY, `Odd ``name` TEXT CHARSET utf8mb4, b BOOL, s TINYINT UNSIGNED,
+        l BIGINT UNSIGNED, f FLOAT, d DOUBLE, n DECIMAL(8, 2), wide DECIMAL(50, 2), c CHAR(4) CHARSET latin1, y BLOB, day DATE,
+        t TIME(6), ts DATETIME(6), tz TIMESTAMP(3) NULL, yr YEAR, j JSON, e ENUM('calm', 'a''b'), flags SET('x', 'y'), one BIT(1),
+        bits BIT(15), twice INT AS (s * 2) STORED);
+    INSERT INTO typed VALUES (1, 'it''s \\N\0😀', TRUE, 255, 18446744073709551615, 1.2345678, 1e-300, -12.34, 1e45, 'é', X'005c27',
+        '1000-01-01', '23:59:59.999999', '1969-12-31 23:59:59.000001', '2024-06-01 12:00:00.5', 2155, '{"a": "b"}', 'a''b', 'x,y', 1,
+        X'4142', DEFAULT);
+    INSERT INTO typed (id) VALUES (2);
+    CREATE TABLE copy0 LIKE typed; CREATE TABLE copy1 LIKE typed"#;
+
+pub(super) fn all_types_survive_a_copy(site: &Site) {
+    site.server.sql(site.either(POSTGRES_TYPES, MYSQL_TYPES));
+    site.run(&format!(
+        "{} INSERT INTO copy0 SELECT * FROM typed;
+         INSERT INTO copy1 /*+ OPTIONS('sink.delivery-guarantee' = 'exactly-once') */ SELECT * FROM typed;",
+        site.catalog()
+    ));
+    let [original, direct, staged] = ["typed", "copy0", "copy1"]
+        .map(|table| site.server.sql(&format!("SELECT *, f * 1e0 FROM {table} ORDER BY id")));
+    assert_eq!([&direct, &staged], [&original; 2]);
+}
+
+/// Declares the table `changes`, which deletes the rows whose `n` is negative and inserts the others.
+fn changes(site: &Site, rows: &[(&str, i32)]) -> String {
+    let event = |(key, n): &(&str, i32)| -> Value {
+        let row = json!({"k": key, "part": 1, "n": n.abs()});
+        if *n < 0 { json!({"op": "d", "before": row}) } else { json!({"op": "c", "after": row}) }
+    };
+    let file = site.cluster.write("changes.json", &lines(&rows.iter().map(event).collect::<Vec<_>>()));
+    format!(
+        "CREATE TABLE changes ({KEYED}) WITH ('connector' = 'filesystem', 'path' = '{file}', 'format' = 'debezium-json');"
+    )
+}
+
+const KEYED: &str = "k STRING, part INT, n INT, PRIMARY KEY (k, part) NOT ENFORCED";
+
+pub(super) fn the_last_change_of_each_key_is_applied(site: &Site) {
+    site.server.sql(site.either(
+        "CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false)",
+        "DO 0",
+    ));
+    let text = site.either("text COLLATE any_case", "VARCHAR(9) COLLATE utf8mb4_general_ci");
+    let rows = [
+        ("gone", -1),
+        ("renamed", -1),
+        ("RENAMED", 2),
+        ("twice", 3),
+        ("TWICE", 4),
+        ("back", 5),
+        ("back", -5),
+        ("back", 6),
+    ];
+    let mut script = changes(site, &rows);
+    for (index, guarantee) in GUARANTEES.iter().enumerate() {
+        site.server.sql(&format!(
+            "CREATE TABLE keyed{index} (k {text}, part INT, n INT, PRIMARY KEY (part, k));
+             INSERT INTO keyed{index} VALUES ('gone', 1, 1), ('renamed', 1, 1), ('Twice', 1, 1);
+             CREATE TABLE appended{index} (id INT PRIMARY KEY, n INT); INSERT INTO appended{index} VALUES (1, 1)"
+        ));
+        let options = format!(", 'sink.delivery-guarantee' = '{guarantee}'");
+        script += &site.table(&format!("keyed{index}"), KEYED, &options);
+        script += &site.table(&format!("appended{index}"), "id INT, n INT", &options);
+        script += &format!(
+            "INSERT INTO keyed{index} SELECT * FROM changes; INSERT INTO appended{index} VALUES (1, 9), (2, 2);"
+        );
+    }
+    site.run(&script);
+    for index in 0..GUARANTEES.len() {
+        let read = |query: &str| site.server.sql(&query.replace('#', &index.to_string()));
+        assert_eq!(read("SELECT lower(k), n FROM keyed# ORDER BY n"), ["renamed|2", "twice|4", "back|6"]);
+        assert_eq!(read("SELECT k FROM keyed# WHERE n = 4"), ["Twice"], "the key is not updated");
+        assert_eq!(read("SELECT * FROM appended# ORDER BY id"), ["1|1", "2|2"]);
+    }
+}
+
+pub(super) fn uuid_keys_are_deleted_and_nul_is_reported(site: &Site) {
+    let keys: Vec<String> = (0..1200).map(|n| format!("00000000-0000-0000-0000-{n:012}")).collect();
+    site.server.sql("CREATE TABLE uuids (k uuid, part int, n int, PRIMARY KEY (k, part)); CREATE TABLE texts (k text)");
+    for (n, keys, count) in [(1, &keys[..], "1200"), (-1, &keys[1..], "1")] {
+        let rows: Vec<_> = keys.iter().map(|key| (key.as_str(), n)).collect();
+        site.run(&(changes(site, &rows) + &site.table("uuids", KEYED, "") + "INSERT INTO uuids SELECT * FROM changes"));
+        assert_eq!(site.server.sql("SELECT count(*) FROM uuids"), [count]);
+    }
+    site.fails(
+        &(site.table("texts", "k STRING", "") + "INSERT INTO texts VALUES ('a' || CHR(0))"),
+        "column k has a NUL character",
+    );
+}
+
+pub(super) fn mismatched_tables_are_rejected_at_submission(site: &Site) {
+    site.server.sql("CREATE TABLE checked (id INT NOT NULL, day DATE)");
+    for (table, column, value, expected) in [
+        ("absent", "id INT", "1", "table absent does not exist in the database"),
+        ("checked", "other INT", "1", "has no column other"),
+        ("checked", "`day` INT", "1", "Declare it as DATE"),
+        ("checked", "`day` DATE", "DATE '2024-01-01'", "is NOT NULL and has no default"),
+        ("checked", "id INT PRIMARY KEY NOT ENFORCED", "1", "has no unique key on (id)"),
+    ] {
+        let file = site
+            .cluster
+            .write("checked.sql", &format!("{} INSERT INTO {table} VALUES ({value})", site.table(table, column, "")));
+        assert_eq!(site.cluster.weir(&["explain", &file]).code, 0);
+        let ran = site.cluster.weir(&["run", "-d", &file]);
+        assert!(ran.code != 0 && ran.stderr.contains(expected), "{}", ran.stderr);
+    }
+}
