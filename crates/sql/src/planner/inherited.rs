@@ -138,8 +138,11 @@ impl<'c> Inherited<'c> {
     }
 
     fn persistent_option(&self, table: &str, key: &str) -> Option<Secret> {
-        if let Some(catalog) = self.databases.stored_catalog(table) {
-            return catalog.options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.clone());
+        if let Some((catalog, database)) = table.split_once('.').filter(|(_, database)| !database.contains('.'))
+            && let Some(catalog) = self.databases.jdbc_catalog(catalog)
+        {
+            let options = catalog.table_options(database, "").ok()?;
+            return options.into_iter().find(|(option, _)| option.key == key).map(|(_, value)| value);
         }
         let declared = self.persistent.iter().find(|other| other.kind == ObjectKind::Table && other.name == table)?;
         budget::charge(declared.text.len());

@@ -80,6 +80,10 @@ impl JdbcCatalog {
                 _ => {}
             }
         }
+        // A session that refers to a secret URL by its source must get the URL of the same database.
+        for (option, _) in options.iter_mut().filter(|(option, _)| option.key == URL && option.source.is_some()) {
+            option.source = Some(format!("{}.{database}", self.name));
+        }
         Ok(options)
     }
 }

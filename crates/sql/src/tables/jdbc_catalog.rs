@@ -41,7 +41,7 @@ impl Catalog {
     pub(super) fn database_table(&self, name: &Ident) -> Result<Option<Entry>> {
         let Some(definition) = self.database_definition(name)? else { return Ok(None) };
         // The time zone affects only computed columns.
-        let table = create::create(&definition, name.span.start, "UTC")?;
+        let table = create::create(&definition, name.span.start, "UTC", &self.functions)?;
         let mut known = self.database_tables.borrow_mut();
         if !matches!(known.get(&name.value), Some(Entry::Table(same, _)) if same.connector == table.connector) {
             known.insert(name.value.clone(), Entry::table(table)?);

@@ -52,14 +52,14 @@ fn recovers_exactly(product: Product, key: &str) {
     let job = submit(&site.cluster, &script, &[]);
     site.await_blocked("weights");
     assert!((1..ROWS).contains(&rows_covered(&asked(&site.cluster, &["checkpoint", &job]))));
-    site.cluster.kill("taskmanager-1");
+    site.cluster.kill("tm-1");
     if !key.is_empty() {
         // This row has been read. A position that counted rows would now skip another one.
         site.server.sql("DELETE FROM facts WHERE id = 2");
     }
     let results = site.lock("results");
     drop(weights);
-    site.cluster.restart("taskmanager-1");
+    site.cluster.restart("tm-1");
     site.await_blocked("results");
     site.cluster.kill("jobmanager");
     drop(results);

@@ -71,10 +71,21 @@ impl AccessScope {
         Ok(())
     }
 
+    /// Returns the owner of the JDBC catalog to which a database belongs.
+    fn catalog_owner(&self, state: &State, database: &str) -> Option<String> {
+        let prefix = &database[..=database.find('.')?];
+        state.declared.iter().find_map(|(namespace, record)| {
+            let stored = &record.declaration;
+            let is_catalog = stored.kind == ObjectKind::Database && stored.name.starts_with(prefix);
+            (is_catalog && namespace == self.namespace).then(|| record.owner.clone())
+        })
+    }
+
     /// Returns the scope of the owner of a table, view or catalog, or `None` if that is the caller or has never had a token.
     fn of_owner(&self, state: &State, name: &str) -> Result<Option<Self>> {
-        let kinds = [ObjectKind::Table, ObjectKind::View, ObjectKind::Database];
+        let kinds = [ObjectKind::Table, ObjectKind::View];
         let owner = kinds.into_iter().find_map(|kind| state.declared.owner(&self.namespace, kind, name));
+        let owner = owner.or_else(|| self.catalog_owner(state, name));
         let Some(user) = owner.filter(|owner| owner != DEFAULT_NAME && self.caller.owner() != Some(owner)) else {
             return Ok(None);
         };
