@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition};
-use weir_connector_kinds::mysql_cdc::{StartupMode, TableFilter};
+use weir_connector_kinds::mysql_cdc::{StartupMode, TIME_ZONE, TableFilter};
 use weir_database_client::{ConnectionSettings, Dialect};
 use weir_types::graph::ConnectorSpec;
 use weir_types::input::InputStatus;
@@ -79,6 +79,14 @@ async fn discover(source: &NewSource<'_>) -> Result<DiscoveredSplits> {
             warnings.extend(table::cascade_warning(&mut connection, name).await?);
         }
         schemas.push(schema);
+    }
+    let is_in_other_zone = "SELECT NOT CONVERT_TZ(NOW(), '+00:00', @@global.time_zone) <=> NOW()";
+    if connector.text(TIME_ZONE).is_none()
+        && schemas.iter().any(|schema| schema.depends_on_time_zone(source.spec))
+        && connection.number(is_in_other_zone).await? == 1
+    {
+        warnings
+            .push(format!("TIMESTAMP values are read in UTC, which is not the server's time zone: set '{TIME_ZONE}'"));
     }
     let mut position = TablePosition {
         log_id: None,

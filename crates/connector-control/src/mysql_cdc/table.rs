@@ -1,5 +1,6 @@
 //! Finds the MySQL tables of a source, and matches their columns with the declared ones.
 
+use arrow_schema::DataType;
 use weir_connector_kinds::cdc::declared_key;
 use weir_connector_kinds::mysql_cdc::{TIME_ZONE, TableFilter};
 use weir_database_client::{ColumnDecoder, ColumnDescription, Dialect, TableName, mysql};
@@ -81,6 +82,14 @@ impl TableSchema {
         let fields = physical_columns(spec).map(|index| spec.scan_schema.field(index));
         let columns = fields.zip(&self.columns);
         columns.map(|(field, column)| ColumnDecoder::new(field, &column.description)?.with_time_zone(zone)).collect()
+    }
+
+    /// Returns whether a MySQL `TIMESTAMP` is read as a local time.
+    pub(super) fn depends_on_time_zone(&self, spec: &SourceSpec) -> bool {
+        physical_columns(spec).zip(&self.columns).any(|(index, column)| {
+            matches!(column.class, ColumnClass::Timestamp(_))
+                && matches!(spec.scan_schema.field(index).data_type(), DataType::Timestamp(_, None))
+        })
     }
 
     /// Returns the names of the table's columns up to the last captured one.
