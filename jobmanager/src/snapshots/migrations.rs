@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use weir_proto::convert::graph::{decode_graph, encode_graph};
 use weir_state::manifest::Manifest;
+use weir_types::function;
 use weir_types::graph::JobGraph;
 use weir_types::migration::PlanComparison;
 use weir_types::{Error, Result};
@@ -26,6 +27,15 @@ pub(super) fn read_plan(manifest: &Manifest) -> Option<JobGraph> {
     .ok()
 }
 
+/// Returns a warning if the code of user-defined functions differs, even if no state depends on them.
+fn changed_functions(old: &JobGraph, new: &JobGraph) -> Option<String> {
+    let [old, new] = [old, new].map(|graph| function::versions(&graph.options.functions));
+    let changed = new.into_iter().filter(|(name, version)| old.get(name).is_some_and(|old| old != version));
+    let names: Vec<String> = changed.map(|(name, _)| name).collect();
+    (!names.is_empty())
+        .then(|| format!("the code of these functions has changed since the snapshot: {}", names.join(", ")))
+}
+
 impl Planner {
     /// Runs [`weir_migration::compare`] within the limits of planning for `owner`.
     pub(crate) async fn compare(&self, owner: &str, old: &JobGraph, new: &JobGraph) -> Result<PlanComparison> {
@@ -34,7 +44,7 @@ impl Planner {
     }
 
     /// Compares a job with the plan of the snapshot that it restores. Stores the migrations in `graph`, and the
-    /// comparison in `held`. Returns a warning if the restore must proceed without them.
+    /// comparison in `held`. Returns a warning if the restore must proceed without them, or if functions have changed.
     pub(crate) async fn migrate(
         &self,
         owner: &str,
@@ -42,6 +52,7 @@ impl Planner {
         graph: &mut JobGraph,
     ) -> Result<Option<String>> {
         let Some(old) = held.plan.take() else { return Ok(None) };
+        let changed_functions = changed_functions(&old, graph);
         let new = Box::new(graph.clone());
         let may_discard = held.may_discard;
         let [old_uids, new_uids] = [&old, &new]
@@ -60,6 +71,6 @@ impl Planner {
             }
             Err(error) => return Err(error),
         }
-        Ok(None)
+        Ok(changed_functions)
     }
 }

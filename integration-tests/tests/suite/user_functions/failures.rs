@@ -52,7 +52,10 @@ async fn results_and_accumulators_survive_a_kill_a_rescale_and_a_new_version() {
 
     let changed = script(&cluster, &MODULE.replace("getrandbits(40)", "getrandbits(50)"));
     let plan = cluster.weir(&["run", "--plan", "-s", first, &cluster.write("changed.sql", &changed)]);
-    assert!(format!("{}{}", plan.stdout, plan.stderr).contains("function noise has changed"), "{plan:?}");
+    assert!(
+        format!("{}{}", plan.stdout, plan.stderr).contains("has changed since the snapshot: noise, total"),
+        "{plan:?}"
+    );
     add_changes(&cluster, 2, 0..0, 100..295);
     let job = submit(&cluster, &changed, &["-s", first]);
     covering(&cluster, &job, 595).await;
@@ -60,7 +63,7 @@ async fn results_and_accumulators_survive_a_kill_a_rescale_and_a_new_version() {
     let last = last["id"].as_str().unwrap();
     let tables = cluster.weir_json(&["snapshots", "query", last, "--tables"]);
     let table = tables.as_array().unwrap().iter().find(|table| table.to_string().contains("checked")).unwrap();
-    let query = format!("SELECT checked['result'] AS n FROM {} ORDER BY 1", table["name"].as_str().unwrap());
+    let query = format!("SELECT checked['result'] AS n FROM {} ORDER BY 1", table["table"].as_str().unwrap());
     let ran = cluster.weir(&["snapshots", "query", last, &query, "--csv"]);
     assert_eq!(ran.stdout, "n\n295\n296\n297\n298\n299\n", "{}", ran.stderr);
 }
