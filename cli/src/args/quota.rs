@@ -32,7 +32,7 @@ pub(crate) enum QuotaCommand {
 }
 
 /// The arguments that change individual limits.
-const LIMIT_ARGS: [&str; 12] = [
+const LIMIT_ARGS: [&str; 13] = [
     "savepoints",
     "retained_checkpoints",
     "bytes",
