@@ -129,7 +129,10 @@ impl Link {
     }
 
     fn report(&self, error: Error) {
-        self.warnings.raise(&self.name, Error { message: format!("table {}: {}", self.name, error.message), ..error });
+        // A retryable code would mark the chain's input as unreachable. Only a scan has no statement timeout.
+        let code = if self.statement_timeout.is_some() { Code::Io } else { error.code };
+        self.warnings
+            .raise(&self.name, Error { message: format!("table {}: {}", self.name, error.message), code, ..error });
     }
 }
 

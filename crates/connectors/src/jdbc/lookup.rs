@@ -224,10 +224,8 @@ impl Database {
             return result;
         }
         let message = format!("lookups in table {} are waiting for the database", self.scan.table);
-        self.warnings.raise(
-            &message,
-            Error::new(Code::Timeout, &message).with_hint("Check for locks, and for an index on the key."),
-        );
+        self.warnings
+            .raise(&message, Error::new(Code::Io, &message).with_hint("Check for locks, and for an index on the key."));
         let result = query.await;
         self.warnings.clear(&message);
         result

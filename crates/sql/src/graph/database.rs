@@ -8,12 +8,12 @@ use datafusion::prelude::Expr;
 use datafusion::scalar::ScalarValue;
 use weir_connector_kinds::jdbc;
 use weir_connector_kinds::jdbc::pushdown::{Constant, Predicate};
-use weir_functions::shape::ExprType;
 use weir_types::{Code, Error, Result};
 
 use super::scan::Scan;
 use crate::lower::{Node, NodeKind};
-use crate::relations::{Column, Origin, Table, column_index, numbered_schema, substitute};
+use crate::relations::shapes::{exact_scale, lossless_column};
+use crate::relations::{Column, Origin, Table, column_index, substitute};
 
 /// The deepest alternation of AND and OR that is pushed down.
 const DEPTH_MAX: usize = 16;
@@ -43,7 +43,7 @@ pub(super) fn lookup_keys(table: &Table, keys: &[(usize, Expr)]) -> Result<Vec<(
         return Ok(Vec::new());
     }
     let usable = keys.iter().enumerate().filter_map(|(key, (_, expr))| {
-        let index = compared_column(expr, &table.columns)?;
+        let index = lossless_column(expr, &table.columns)?;
         let Column { name, data_type, .. } = &table.columns[index];
         let has_constants = exact_scale(data_type).is_some()
             || matches!(
@@ -68,7 +68,7 @@ pub(super) fn lookup_keys(table: &Table, keys: &[(usize, Expr)]) -> Result<Vec<(
 
 /// Returns a predicate that holds wherever `condition` is true.
 fn implied(condition: &Expr, columns: &[Column]) -> Option<Predicate> {
-    let name = |expr: &Expr| Some(columns[compared_column(expr, columns)?].name.clone());
+    let name = |expr: &Expr| Some(columns[lossless_column(expr, columns)?].name.clone());
     let comparison = |left: &Expr, op: Operator, right: &Expr| match (op, constant(right)?) {
         (Operator::Eq, value) => Some(Predicate::In(name(left)?, vec![value])),
         (_, Constant::Boolean(_) | Constant::Text(_) | Constant::Bytes(_)) => None,
@@ -93,29 +93,6 @@ fn implied(condition: &Expr, columns: &[Column]) -> Option<Predicate> {
         Expr::IsNotNull(value) => Some(Predicate::IsNotNull(name(value)?)),
         Expr::Not(value) => Some(Predicate::In(name(value)?, vec![Constant::Boolean(false)])),
         value => Some(Predicate::In(name(value)?, vec![Constant::Boolean(true)])),
-    }
-}
-
-/// Returns the column that `expr` reads, if it is that column or a cast that preserves its values.
-fn compared_column(expr: &Expr, columns: &[Column]) -> Option<usize> {
-    let index = match expr {
-        Expr::Cast(cast) => column_index(&cast.expr)?,
-        Expr::ScalarFunction(call) if call.func.name() == "$cast" => column_index(call.args.first()?)?,
-        _ => return column_index(expr),
-    };
-    let preserves_values = match (&columns[index].data_type, &expr.get_type(&numbered_schema(columns).ok()?).ok()?) {
-        (DataType::Timestamp(from, zone), DataType::Timestamp(to, same)) => from <= to && zone == same,
-        (from, to) => exact_scale(from)? <= exact_scale(to)? && from.primitive_width() <= to.primitive_width(),
-    };
-    preserves_values.then_some(index)
-}
-
-/// Returns the number of fractional digits of an exact numeric type.
-fn exact_scale(data_type: &DataType) -> Option<i8> {
-    if let DataType::Decimal128(_, scale) = data_type {
-        Some(*scale)
-    } else {
-        data_type.is_signed_integer().then_some(0)
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod conditions;
 mod extraction;
+mod lookups;
 
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
@@ -51,6 +52,7 @@ pub(super) fn with_call_nodes(nodes: Vec<Node>, uids: &mut Uids, settings: &Func
             *predicate = conjunction(calc.filters);
             *exprs = calc.exprs;
         }
+        splitter.store_lookup(&mut node, has_versions)?;
         outputs.push(splitter.nodes.len());
         splitter.nodes.push(node);
     }

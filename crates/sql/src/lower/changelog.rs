@@ -20,7 +20,7 @@ use weir_types::{Error, Result};
 
 use super::node::{EachKind, EachNode, Input, JoinNode, Node, NodeKind, SinkNode};
 use crate::error::{invalid, unsupported};
-use crate::relations::columns_of;
+use crate::relations::{Table, columns_of};
 use keys::StandsFor;
 use volatile::VolatileColumns;
 
@@ -305,11 +305,15 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
             let upsert_key = input.upsert_key.as_ref().and_then(|key| keys::passed_on(key, exprs, columns, stands_for));
             Produced { upsert_key, ..input }
         }
+        // A rank follows that stores the results.
+        NodeKind::Correlate(each) if each.is_database_key_lookup() && !input.is_inserts() => {
+            let position = |column: &usize| each.input_columns.iter().position(|passed| passed == column);
+            let upsert_key = input.upsert_key.as_ref().and_then(|key| key.iter().map(position).collect());
+            Produced { upsert_key, ..input }
+        }
         // A retraction might match different rows of the lookup table than the original row did.
         NodeKind::Correlate(EachNode { what: EachKind::Lookup { table, .. }, .. }) if !input.is_inserts() => {
-            let what = format!("a lookup join with table {} for rows that are updated or deleted", table.name);
-            let hint = "Do the lookup before aggregating, or join the table without FOR SYSTEM_TIME AS OF.";
-            return Err(unsupported(table.location, what, hint));
+            return Err(updating_lookup(table));
         }
         NodeKind::Call(call) => {
             let position = |column: &usize| call.input_columns.iter().position(|passed| passed == column);
@@ -365,6 +369,17 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
             input
         }
     })
+}
+
+/// Returns the error for a lookup join that does not support its updating input.
+pub(super) fn updating_lookup(table: &Table) -> Error {
+    let what = format!("a lookup join with table {} for rows that are updated or deleted", table.name);
+    let hint = if table.kind() == weir_connector_kinds::jdbc::KIND {
+        "Declare the table's PRIMARY KEY and join on all of its columns, or join without FOR SYSTEM_TIME AS OF."
+    } else {
+        "Do the lookup before aggregating, or join the table without FOR SYSTEM_TIME AS OF."
+    };
+    unsupported(table.location, what, hint)
 }
 
 /// Rejects updates and deletes at an append-only sink.

@@ -11,6 +11,7 @@ use weir_types::graph::{
 use weir_types::ids::OperatorUid;
 
 use super::pattern::PatternNode;
+use crate::relations::shapes::lossless_column;
 use crate::relations::{Column, Origin, Table};
 
 /// A node of the dataflow. Expressions refer to the columns of the node's input by number.
@@ -203,6 +204,16 @@ pub(crate) enum EachKind {
 }
 
 impl EachNode {
+    /// Returns whether this is a lookup by the whole primary key of a database table, which finds at most one row.
+    pub(crate) fn is_database_key_lookup(&self) -> bool {
+        let EachKind::Lookup { table, keys, .. } = &self.what else { return false };
+        let is_compared =
+            |column: &usize| keys.iter().any(|(_, key)| lossless_column(key, &table.columns) == Some(*column));
+        table.kind() == weir_connector_kinds::jdbc::KIND
+            && !table.primary_key.is_empty()
+            && table.primary_key.iter().all(is_compared)
+    }
+
     /// Returns the operator's display name.
     pub(crate) fn name(&self) -> String {
         match &self.what {

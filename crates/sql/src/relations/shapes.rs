@@ -4,8 +4,32 @@ use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{BinaryExpr, Operator};
 use datafusion::prelude::Expr;
+use weir_functions::shape::ExprType;
 
-use super::column_index;
+use super::{Column, column_index, numbered_schema};
+
+/// Returns the column that `expr` reads, if it is that column or a cast that preserves its values.
+pub(crate) fn lossless_column(expr: &Expr, columns: &[Column]) -> Option<usize> {
+    let index = match expr {
+        Expr::Cast(cast) => column_index(&cast.expr)?,
+        Expr::ScalarFunction(call) if call.func.name() == "$cast" => column_index(call.args.first()?)?,
+        _ => return column_index(expr),
+    };
+    let preserves_values = match (&columns[index].data_type, &expr.get_type(&numbered_schema(columns).ok()?).ok()?) {
+        (DataType::Timestamp(from, zone), DataType::Timestamp(to, same)) => from <= to && zone == same,
+        (from, to) => exact_scale(from)? <= exact_scale(to)? && from.primitive_width() <= to.primitive_width(),
+    };
+    preserves_values.then_some(index)
+}
+
+/// Returns the number of fractional digits of an exact numeric type.
+pub(crate) fn exact_scale(data_type: &DataType) -> Option<i8> {
+    if let DataType::Decimal128(_, scale) = data_type {
+        Some(*scale)
+    } else {
+        data_type.is_signed_integer().then_some(0)
+    }
+}
 
 /// Matches `column = integer literal`, in either order.
 pub(crate) fn equality(expr: &Expr) -> Option<(usize, i64)> {

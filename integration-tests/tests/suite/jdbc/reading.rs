@@ -79,3 +79,26 @@ pub(super) fn missing_keys_are_cached_only_on_request(site: &Site) {
     site.await_blocked("names");
     asked(&site.cluster, &["cancel", &job]);
 }
+
+pub(super) fn a_retraction_undoes_its_own_lookup_after_the_table_has_changed(site: &Site) {
+    site.server.sql(
+        "CREATE TABLE owners (id int PRIMARY KEY, region text); INSERT INTO owners VALUES (1, 'north'), (2, 'north');
+         CREATE TABLE regions (region text PRIMARY KEY, total int)",
+    );
+    let row = |id: i32, n: i32| json!({"id": id, "n": n});
+    let change = |op: &str, id, n| json!({"sensor": "s", "op": op, "before": row(id, id), "after": row(id, n)});
+    append(&site.cluster, "test/accounts", &[3, 1, 2].map(|id| change("c", id, id)));
+    let script = format!(
+        "CREATE TABLE accounts (id INT, n INT, now AS PROCTIME())
+         WITH ('connector' = 'stream-store', 'stream' = 'test/accounts', 'format' = 'debezium-json'); {}
+         INSERT INTO regions SELECT region, SUM(n) FROM default_catalog.default_database.accounts a
+         JOIN owners FOR SYSTEM_TIME AS OF a.now o ON a.id = o.id GROUP BY region",
+        site.catalog()
+    );
+    let job = submit(&site.cluster, &script, &[]);
+    becomes(["north|3"], || site.server.sql("SELECT * FROM regions"));
+    site.server.sql("TRUNCATE owners; INSERT INTO owners VALUES (1, 'south'), (3, 'south')");
+    append(&site.cluster, "test/accounts", &[change("u", 1, 10), change("d", 2, 0), change("u", 3, 30)]);
+    becomes(["south|40"], || site.server.sql("SELECT * FROM regions"));
+    asked(&site.cluster, &["cancel", &job]);
+}

@@ -42,8 +42,7 @@ pub(crate) fn operator(
     let computed = spec.table.calc.as_ref().map(|calc| Calc::from_spec(calc, &spec.table.scan_schema, &spec.scanned));
     let kept = Calc::from_spec(&spec.calc, &spec.scanned, &spec.schema);
     let calcs = computed.into_iter().chain([kept]).collect::<Result<_>>()?;
-    // Fetched rows do not replace each other, even if the declared key is not unique.
-    let spec = Rc::new(LookupJoinSpec { primary_key: Vec::new(), ..spec.clone() });
+    let spec = Rc::new(spec.clone());
     Ok(AsyncOperator::new(RemoteLookup { spec, schema, calcs, client, batch_rows }, BATCHES_IN_FLIGHT))
 }
 

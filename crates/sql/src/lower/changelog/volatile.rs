@@ -90,7 +90,7 @@ impl VolatileColumns {
                 (Some(read), _) | (None, EachKind::Unnest { array: read, .. }) => {
                     Some(self.of_input(&node.inputs, 0, *read)?.moved(|read| position(&each.input_columns, read)))
                 }
-                (None, EachKind::Lookup { .. }) => None,
+                (None, EachKind::Lookup { .. }) => Some(Operands::none()),
             },
             NodeKind::Call(spec) => match column.checked_sub(spec.input_columns.len()) {
                 None => {
