@@ -153,4 +153,4 @@ def test_an_uploaded_file_defines_a_function(tmp_path):
     client = connect(ADMIN_TOKEN)
     uri = client.upload(file)
     client.execute(f"CREATE TEMPORARY FUNCTION answer AS 'answers.answer' LANGUAGE PYTHON USING FILE '{uri}'")
-    assert list(client.query("SELECT answer() AS n")) == [{"n": 42}]
+    assert list(client.query("SELECT answer() AS n").changes()) == [("+I", {"n": 42})]

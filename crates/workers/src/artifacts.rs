@@ -96,7 +96,8 @@ impl ArtifactStore {
         if self.read(hash, target)? == hash {
             Ok(())
         } else if self.parts(hash)?.is_empty() {
-            Err(missing(&self.namespace, hash))
+            // The storage may only be unmounted, so the error must let the job restart.
+            Err(Error { code: Code::FailedPrecondition, ..missing(&self.namespace, hash) })
         } else {
             Err(Error::new(Code::FailedPrecondition, format!("artifact {hash} is incomplete or damaged"))
                 .with_hint("Upload the file again."))
@@ -143,7 +144,7 @@ mod tests {
         };
         let failure = || store.copy_to(HASH_OF_ABC, &mut Vec::new()).err().map(|error| error.code);
         assert_eq!(append("abd").unwrap_err().code, Code::InvalidArgument);
-        assert_eq!(failure(), Some(Code::NotFound));
+        assert_eq!(failure(), Some(Code::FailedPrecondition));
         assert_eq!(append("abc").unwrap(), 3);
         assert_eq!(append("bad").unwrap(), 3);
         assert_eq!(failure(), None);

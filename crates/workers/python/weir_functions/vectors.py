@@ -24,6 +24,7 @@ PLAIN_TYPES = {
     "INTERVAL_DAY": "duration[ms]",
     "INTERVAL_MONTH": "int32",
 }
+LIST_TYPES = (pa.ListType, pa.MapType)
 TIME_UNITS = {3: "ms", 6: "us", 9: "ns"}
 
 
@@ -49,7 +50,7 @@ def arrow_type(data_type: DataType) -> Any:
 def decode(column_type: Any, buffers: Buffers, rows: int) -> Any:
     """Reads the next column without copying it."""
     validity, *data = [next(buffers) for _ in range(column_type.num_buffers)]
-    child_rows = data[0].cast("i")[-1] if isinstance(column_type, pa.ListType) else rows
+    child_rows = data[0].cast("i")[-1] if isinstance(column_type, LIST_TYPES) else rows
     children = [decode(column_type.field(index).type, buffers, child_rows) for index in range(column_type.num_fields)]
     own = [pa.py_buffer(validity) if validity else None, *map(pa.py_buffer, data)]
     return pa.Array.from_buffers(column_type, rows, own, children=children)
@@ -85,7 +86,7 @@ def encode(column: Any) -> list[bytes]:
     own = [buffer.to_pybytes() if buffer else b"" for buffer in column.buffers()[: column.type.num_buffers]]
     if pa.types.is_struct(column.type):
         return own + [buffer for index in range(column.type.num_fields) for buffer in encode(column.field(index))]
-    is_list = isinstance(column.type, pa.ListType)
+    is_list = isinstance(column.type, LIST_TYPES)
     has_offsets = is_list or column.type in (pa.string(), pa.binary())
     own[1] = own[1][: 4 * (len(column) + 1) if has_offsets else (len(column) * column.type.bit_width + 7) // 8]
     return own + encode(column.values) if is_list else own

@@ -45,8 +45,8 @@ public class Samples {
             return date.plusDays(1);
         }
 
-        public LocalTime eval(LocalTime time) {
-            return time.plusHours(1);
+        public @DataTypeHint("TIME(0)") LocalTime eval(@DataTypeHint("TIME(0)") LocalTime time, Integer hours) {
+            return time.plusHours(hours);
         }
 
         public byte[] eval(byte[] bytes) {
