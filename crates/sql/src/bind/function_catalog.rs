@@ -2,11 +2,12 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
-use sqlparser::ast::ObjectName;
+use sqlparser::ast::{self, ObjectName, Select};
 use weir_functions::{budget, types};
 use weir_types::artifact::ArtifactRef;
 use weir_types::function::{BoundFunction, FunctionDefinition, FunctionId, FunctionResolver, JobFunctions, Language};
@@ -69,6 +70,17 @@ impl FunctionCatalog {
         let [name] = name.0.as_slice() else { return None };
         let entry = self.entries.get(&name.as_ident()?.value.to_lowercase())?;
         Some((&entry.name, entry.implementation.as_ref()?))
+    }
+
+    /// Returns whether a SELECT list calls a Python or Java function, whose kind is unknown until the call is bound.
+    pub(crate) fn may_aggregate(&self, select: &Select) -> bool {
+        let is_external = |expr: &ast::Expr| match expr {
+            ast::Expr::Function(call) if matches!(self.find(&call.name), Some((_, Implementation::External(_)))) => {
+                ControlFlow::Break(())
+            }
+            _ => ControlFlow::Continue(()),
+        };
+        !self.entries.is_empty() && ast::visit_expressions(&select.projection, is_external).is_break()
     }
 
     /// Returns the files in which a function and its dependencies are searched.

@@ -61,7 +61,8 @@ impl Binder<'_> {
         let condition = select.selection.as_ref().map(|condition| cx.condition(condition)).transpose()?;
         let conditions = condition.map(|condition| conjuncts(&condition.expr)).unwrap_or_default();
         let is_own = |part: &Expr| matches!(Reads::of(part, width), Reads::Neither | Reads::Right);
-        let aggregates = select.projection.iter().any(|item| looks_around(item, false));
+        let aggregates = select.projection.iter().any(|item| looks_around(item, false))
+            || selected(select).any(|expr| cx.calls_user_aggregates(expr));
         // Extract keys only if they are the sole correlation. Decorrelating the rest separately would cause a cross
         // join.
         let by_key = conditions.iter().all(|part| is_own(part) || Key::of(part, width).is_some())

@@ -84,7 +84,10 @@ impl Binder<'_> {
         // Do not extract keys if they would shift ORDER BY ordinals, or if an aggregate must emit a row for an
         // unmatched key.
         let by_number = sorts.iter().any(|sort| matches!(sort.expr, ast::Expr::Value(_)));
-        let aggregates = |select: &ast::Select| select.projection.iter().any(|item| looks_around(item, false));
+        let aggregates = |select: &ast::Select| {
+            select.projection.iter().any(|item| looks_around(item, false))
+                || self.catalog.functions.may_aggregate(select)
+        };
         let Some(select) = single_select(query).filter(|select| !by_number && !aggregates(select)) else {
             return self.rows(outer, query, at);
         };

@@ -24,6 +24,7 @@ use crate::error::{invalid, start, unsupported};
 use crate::relations::over::{Time, time_of};
 use crate::relations::pattern::{Pattern, Variable};
 use crate::relations::simplify::{can_fail, conjunction, conjuncts};
+use crate::relations::user_call::has_user_calls;
 use crate::relations::{Column, Kind, Rel, Role, Sort, column, column_index, internal, numbered_schema, substitute};
 use crate::syntax::match_recognize::{ROWS, WITHIN};
 use readings::Readings;
@@ -251,7 +252,7 @@ fn divided(condition: &Expr, readings: &Readings<'_>) -> (Option<Expr>, Option<E
     let mut row = Vec::new();
     let mut rest = Vec::new();
     for conjunct in conjuncts(condition) {
-        match readings.of_row(&conjunct).filter(|own| !can_fail(own)) {
+        match readings.of_row(&conjunct).filter(|own| !can_fail(own) || has_user_calls(own)) {
             Some(own) if own == lit(ScalarValue::Boolean(Some(true))) => {}
             Some(own) => row.push(own),
             None => rest.push(conjunct),

@@ -117,7 +117,7 @@ impl Binder<'_> {
         let width = outer.rel.columns.len();
         let (binder, row) = self.correlated(outer.scope());
         let joinable = |rel| Correlated { rel, row, knows_nothing: false, at }.joinable(&outer.rel, &column);
-        let Some(select) = plain_select(query) else {
+        let Some(select) = plain_select(query).filter(|select| !self.catalog.functions.may_aggregate(select)) else {
             let rel = binder.query(query, at)?;
             // For IN, a NULL row has the same effect as no row, so the row for an empty input is not needed.
             let is_needless = asks.value.is_some() && !asks.negated && is_null_without_rows(&rel)?;

@@ -38,6 +38,11 @@ fn scalar_functions_run_only_for_the_rows_that_reach_them() {
             "SELECT a.s, b.s FROM t a LEFT JOIN t b ON a.k = b.k AND b.n > 0 AND share(b.n) = plus(a.s, 3)",
             "1,30 11, 2, 3,11 3,3 30,",
         ),
+        (
+            "SELECT * FROM t MATCH_RECOGNIZE (PARTITION BY k ORDER BY ts MEASURES plus(A.s, B.s) AS z
+                PATTERN (A B) DEFINE A AS plus(A.n, 1) = 1)",
+            "a,3",
+        ),
         ("CREATE TEMPORARY TABLE u (m AS plus(n, 10)) LIKE t; SELECT m FROM u WHERE s > 3", "12 13"),
     ]);
 }
@@ -67,6 +72,7 @@ fn aggregate_functions_work_in_groups_windows_and_frames() {
             "11,2 17,2 30,3 30,3 6,2",
         ),
         ("SELECT total(s), MAX(n) FROM t GROUP BY SESSION(ts, INTERVAL '10' SECOND)", "17,2 30,3"),
+        ("SELECT (SELECT total(s) FROM t b WHERE b.k = a.k) FROM t a WHERE s - 3 IN (SELECT total(n) FROM t)", "14"),
         ("SELECT total(s) OVER (PARTITION BY k ORDER BY ts ROWS 1 PRECEDING) FROM t", "1 14 3 3 32"),
     ]);
 }
