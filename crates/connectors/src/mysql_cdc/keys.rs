@@ -87,8 +87,14 @@ impl CopyKey {
     }
 
     /// Returns the key as a SQL row constructor.
-    pub(super) fn tuple(&self, table: &TableSchema) -> Result<String> {
+    fn tuple(&self, table: &TableSchema) -> Result<String> {
         Ok(format!("({})", self.literals(table)?.join(", ")))
+    }
+
+    /// Returns the condition that a row has this key. An `IN` list of row constructors would compare an `ENUM` by its label.
+    pub(super) fn equality(&self, table: &TableSchema) -> Result<String> {
+        let pairs = key_names(table).into_iter().zip(self.literals(table)?);
+        Ok(pairs.map(|(name, value)| format!("{name} = {value}")).collect::<Vec<_>>().join(" AND "))
     }
 
     /// Returns the condition that a row's key is `>` or `<=` this one. The server would not use the index for a

@@ -8,7 +8,7 @@
 //! low    UPDATE id 7 to 'b'    snapshot 1    UPDATE id 7 to 'c'    snapshot 2    DELETE id 9    high
 //! ```
 //!
-//! Here both connections query `WHERE id NOT IN (7, 9)`, and the row `(7, 'c')` is added to the batch that covers id 7.
+//! Here both connections exclude the ids 7 and 9, and the row `(7, 'c')` is added to the batch that covers id 7.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -179,9 +179,11 @@ impl Snapshot for TableSnapshot {
             changed = self.split_through(&mut changed, &upper).await?;
         }
         if !changed.is_empty() {
-            let keys =
-                changed.iter().map(|change| CopyKey::of_row(&change.row).tuple(table)).collect::<Result<Vec<_>>>()?;
-            conditions.push(format!("({}) NOT IN ({})", key_names(table).join(", "), keys.join(", ")));
+            let keys = changed
+                .iter()
+                .map(|change| CopyKey::of_row(&change.row).equality(table))
+                .collect::<Result<Vec<_>>>()?;
+            conditions.push(format!("({}) IS NOT TRUE", keys.join(" OR ")));
         }
         let columns: Vec<String> =
             table.columns.iter().map(|column| Dialect::MySql.quote(&column.description.name)).collect();

@@ -1,11 +1,13 @@
 //! Tests the source against MySQL 9 (with GTIDs), MySQL 8.0 (without) and MariaDB, as a user who may not lock tables.
 
+use mysql_async::prelude::Queryable;
 use weir_connector_kinds::cdc::CopyProgress;
 use weir_connector_kinds::mysql_cdc::{ONLINE_SCHEMA_CHANGES, SKIPPED_OPERATIONS};
 use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 use weir_types::Result;
 
-use crate::cdc::fixture::Capture;
+use super::{Arc, Connection, ConnectionSettings, CopyKey, Dialect, Row, TableName, TableSchema};
+use crate::cdc::fixture::{Capture, declare};
 
 const COLUMNS: &str = "id INT, v STRING, PRIMARY KEY (id) NOT ENFORCED";
 const MODE: &str = "scan.startup.mode";
@@ -172,6 +174,53 @@ async fn the_snapshot_resumes_while_rows_change(server: &DatabaseServer) {
     capture.assert_equals("SELECT 'shard_1', s, id, n FROM shard_1");
 }
 
+/// A key type, and three values in ascending order.
+const KEYS: &str = "BIGINT UNSIGNED; 9; 18446744073709551614; 18446744073709551615
+DECIMAL(30, 2); -1; 1000000000000000000000.01; 1000000000000000000000.02
+FLOAT; -0.1; 0.1; 1e20
+BIT(9); 2; 10; 256
+YEAR; 0; 1999; 2000
+DATE; '0000-00-00'; '2020-00-01'; '2020-01-01'
+TIME(1); '-1:00:00.5'; '20:00'; '100:00'
+TIMESTAMP(3); 0; '2020-01-01'; '2020-01-01 00:00:00.001'
+BINARY(2); X'00'; X'20'; X'ff01'
+VARCHAR(5); ''; 'ä'; 'B'
+ENUM('z', '1', 'a'); 'z'; '1'; 'a'
+SET('z', 'a'); 'z'; 'a'; 'z,a'";
+
+async fn keys_of_every_type_compare_in_the_order_of_the_index(server: &DatabaseServer) {
+    let (_, spec) = declare(server, "keyed", "n INT", &[]);
+    let settings = ConnectionSettings::from_host_options(Dialect::MySql, &spec.connector).unwrap();
+    let mut connection = Connection::open(&settings).await.unwrap();
+    for case in KEYS.lines() {
+        let [key_type, a, b, c]: [&str; 4] = Vec::from_iter(case.split("; ")).try_into().unwrap();
+        let setup = format!(
+            "USE test; DROP TABLE IF EXISTS keyed; CREATE TABLE keyed (n INT, k {key_type}, PRIMARY KEY (k, n));
+             INSERT INTO keyed VALUES (0, {a}), (0, {b}), (0, {c})"
+        );
+        connection.driver.query_drop(setup).await.unwrap();
+        let table =
+            Arc::new(TableSchema::load(&mut connection, &TableName::new("test", "keyed"), &spec).await.unwrap());
+        let rows = connection
+            .driver
+            .exec::<mysql_async::Row, _, _>(format!("SELECT n, k FROM keyed ORDER BY k -- {case}"), ());
+        let row = |row| Row { table: Arc::clone(&table), time: 0, values: mysql_async::Row::unwrap(row) };
+        let rows: Vec<Row> = rows.await.unwrap().into_iter().map(row).collect();
+        for (index, row) in (0_u64..).zip(&rows) {
+            let key = CopyKey::decode(&CopyKey::of_row(row).encode()).unwrap();
+            let covered = key.covers(&mut connection, &Vec::from_iter(&rows)).await.unwrap();
+            assert_eq!(covered, [true, index >= 1, index >= 2], "{case}");
+            let others = key.equality(&table).map(|condition| format!("({condition}) IS NOT TRUE"));
+            for (condition, count) in
+                [(key.condition(&table, "<="), index + 1), (key.condition(&table, ">"), 2 - index), (others, 2)]
+            {
+                let query = format!("SELECT COUNT(*) FROM keyed WHERE {}", condition.unwrap());
+                assert_eq!(connection.number(&query).await.unwrap(), count, "{key_type}: {query}");
+            }
+        }
+    }
+}
+
 async fn a_transaction_that_is_logged_but_not_yet_visible_is_not_lost(server: &DatabaseServer) {
     server.sql("CREATE TABLE slow (id INT PRIMARY KEY, v TEXT); SET GLOBAL binlog_group_commit_sync_delay = 700000, sync_binlog = 1");
     let mut capture = submit(server, "slow", COLUMNS, &[]).await.unwrap();
@@ -225,6 +274,7 @@ async fn unrepresentable_changes_fail_before_a_wrong_row(server: &DatabaseServer
 
 async fn passes_common_scenarios(server: &DatabaseServer) {
     snapshot_and_binlog_agree_on_every_type(server).await;
+    keys_of_every_type_compare_in_the_order_of_the_index(server).await;
     the_snapshot_resumes_while_rows_change(server).await;
     harmless_statements_and_other_tables_do_not_stop_the_source(server).await;
 }
