@@ -135,7 +135,7 @@ def job(running: Cluster, script: str) -> Iterator[Callable[[], int]]:
 
     def rows_read() -> int:
         shown = json.loads(subprocess.check_output([*running.command, "--json", "job", "show", job_id]))
-        if shown["restarts"] or shown["state"] == "FAILED":
+        if shown["failures"]:
             raise RuntimeError(f"the job has failed: {shown['failures']}")
         return int(shown["rows_in"])
 
