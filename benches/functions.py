@@ -129,7 +129,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("programs", help="the directory of Weir's programs")
     parser.add_argument("--python", type=Path, required=True, help="an interpreter with PyFlink")
-    parser.add_argument("--files", type=int, default=300, help="files of 100,000 rows; Python reads a tenth of them")
+    parser.add_argument("--files", type=int, default=200, help="files of 100,000 rows; Python reads a tenth of them")
     arguments = parser.parse_args()
     python = arguments.python.absolute()
     locate = "import pyflink; print(pyflink.__path__[0])"

@@ -29,12 +29,20 @@ impl WorkerHost {
     }
 }
 
+/// The work for which a worker is started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Planning,
+    Execution,
+}
+
 /// Starts the workers of one job or script.
 #[derive(Clone, Debug)]
 pub(crate) struct Launcher {
     pub(crate) host: Arc<WorkerHost>,
     pub(crate) checkpoint_root: String,
     pub(crate) identity: WorkerIdentity,
+    pub(crate) purpose: Purpose,
 }
 
 impl Launcher {
@@ -51,7 +59,7 @@ impl Launcher {
             Language::Python => {
                 python::install(&workspace, function.executable.as_deref().map_or(config.python.as_path(), Path::new))?
             }
-            Language::Java => self.host.java.install(&workspace, config)?,
+            Language::Java => self.host.java.install(&workspace, config, self.purpose)?,
         };
         WorkerProcess::spawn(workspace, &command, account)
     }

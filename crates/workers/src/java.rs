@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use weir_types::{Code, Error, Result};
 
 use crate::config::WorkerConfig;
+use crate::host::Purpose;
 use crate::process::find_program;
 use crate::workspace::Workspace;
 
@@ -48,7 +49,12 @@ pub(crate) struct JavaInstaller {
 
 impl JavaInstaller {
     /// Writes the worker's classes to a workspace, and returns its command line.
-    pub(crate) fn install(&self, workspace: &Workspace, config: &WorkerConfig) -> Result<Vec<OsString>> {
+    pub(crate) fn install(
+        &self,
+        workspace: &Workspace,
+        config: &WorkerConfig,
+        purpose: Purpose,
+    ) -> Result<Vec<OsString>> {
         let java = find_program(&config.java).map_err(|error| error.with_hint(SETUP_HINT))?;
         let class_path = format!("classes:{}/*", flink_lib(config)?.display());
         let mut classes = self.classes.lock();
@@ -65,6 +71,10 @@ impl JavaInstaller {
         command.extend(
             OPENED_PACKAGES.map(|name| OsString::from(format!("--add-opens=java.base/java.{name}=ALL-UNNAMED"))),
         );
+        if purpose == Purpose::Planning {
+            // The optimising compiler would not repay its cost.
+            command.push("-XX:TieredStopAtLevel=1".into());
+        }
         command.extend(config.java_options.iter().map(OsString::from));
         command.extend(["-cp", class_path.as_str(), "weir.worker.Main"].map(OsString::from));
         Ok(command)

@@ -12,7 +12,7 @@ use weir_functions::user::Reply;
 use weir_types::Result;
 use weir_types::function::{FunctionDefinition, FunctionKind, FunctionResolver, FunctionSignature};
 
-use crate::host::{Launcher, WorkerHost, can_share_process};
+use crate::host::{Launcher, Purpose, WorkerHost, can_share_process};
 use crate::identity::WorkerIdentity;
 use crate::protocol::{Request, Response, ResponseHeader, WireFunction, WireKind, malformed, of_function};
 use crate::supervisor::WorkerHandle;
@@ -36,7 +36,7 @@ impl WorkerResolver {
     /// Creates a resolver that finds artifacts under `checkpoint_root`.
     pub fn new(host: Arc<WorkerHost>, checkpoint_root: String, identity: WorkerIdentity) -> Self {
         Self {
-            launcher: Launcher { host, checkpoint_root, identity },
+            launcher: Launcher { host, checkpoint_root, identity, purpose: Purpose::Planning },
             worker: Mutex::default(),
             signatures: Mutex::default(),
         }

@@ -11,7 +11,7 @@ use weir_types::function::{BoundFunction, FunctionKind};
 use weir_types::{Error, Result};
 
 use crate::columns::ColumnReader;
-use crate::host::{Launcher, WorkerHost, can_share_process};
+use crate::host::{Launcher, Purpose, WorkerHost, can_share_process};
 use crate::identity::WorkerIdentity;
 use crate::protocol::{Request, WireFunction, of_function};
 use crate::supervisor::WorkerHandle;
@@ -24,7 +24,12 @@ const JOB_PARAMETERS: &str = "pipeline.global-job-parameters";
 pub fn job_runtime(host: &Arc<WorkerHost>, deployment: &Deployment) -> Option<Arc<dyn FunctionRuntime>> {
     let options = &deployment.graph.options;
     let identity = WorkerIdentity::of(options)?;
-    let launcher = Launcher { host: host.clone(), checkpoint_root: deployment.checkpoint_root.clone(), identity };
+    let launcher = Launcher {
+        host: host.clone(),
+        checkpoint_root: deployment.checkpoint_root.clone(),
+        identity,
+        purpose: Purpose::Execution,
+    };
     let pairs = options.other.get(JOB_PARAMETERS).into_iter().flat_map(|pairs| pairs.split(','));
     let parameters = pairs
         .filter_map(|pair| pair.split_once(':'))

@@ -14,7 +14,7 @@ fn java_functions_give_the_results_of_flink() {
         return;
     }
     let quick_start = [r#"functions.java_options=["-XX:TieredStopAtLevel=1"]"#];
-    let mut cluster = Cluster::start_with(0, 0, &quick_start);
+    let mut cluster = Cluster::start(0, 0);
     cluster.add_task_manager_with("tm-1", 1, &quick_start);
     build_jar(Path::new(&cluster.path("")), &[("Samples.java", include_str!("samples/Samples.java"))]).expect("a jar");
     let script = concat!("ADD JAR 'functions.jar';", include_str!("samples/java.sql"));

@@ -11,11 +11,11 @@ CREATE TEMPORARY VIEW every_type AS SELECT n, CASE WHEN n < 3 THEN ROW(
 ) END AS r FROM (VALUES (1, 'tür'), (3, 'x'), (2, NULL)) AS t (n, s);
 
 SELECT
-    CAST(by_row(r) AS STRING) AS c1,
-    CAST(by_arrow(by_row(r)) AS STRING) AS c2,
-    CAST(by_pandas(by_row(r)) AS STRING) AS c3,
-    CAST(part AS STRING) AS c4,
-    CAST(tags AS STRING) AS c5
+    by_row(r) AS c1,
+    by_arrow(by_row(r)) AS c2,
+    by_pandas(by_row(r)) AS c3,
+    part AS c4,
+    tags AS c5
 FROM every_type, LATERAL TABLE(halves(n, 'a', 'b'));
 
 SELECT middle(n) AS median FROM every_type;
