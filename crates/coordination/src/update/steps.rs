@@ -66,7 +66,12 @@ pub(super) fn describe(
     }
     for old in input.job.graph.operators.iter().filter(|old| old.uid.is_some() && find(input.graph, uid(old)).is_none())
     {
-        if input.comparison.operators.iter().all(|compared| compared.from != old.uid) {
+        if input
+            .comparison
+            .operators
+            .iter()
+            .all(|compared| compared.from != old.uid && (compared.name != old.name || !is_stateful(old)))
+        {
             steps.push(step(old, ("removed", String::new())));
         }
     }
@@ -81,6 +86,7 @@ fn source_effect(input: &UpdateInput<'_>, source: &Operator, combined: Option<&J
     let shadows =
         combined.into_iter().flat_map(|combined| &combined.sources).filter(|shadow| uids.contains(&shadow.uid));
     match shadows.map(|shadow| records_to_read(input, uid(source), shadow)).reduce(u64::saturating_add) {
+        Some(0) => ("replayed", "from its start".to_owned()),
         Some(records) => ("replayed", format!("about {records} records")),
         None => ("kept", String::new()),
     }

@@ -8,7 +8,7 @@ use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOpti
 use arrow::compute::{concat_batches, filter_record_batch, sort_to_indices, take_record_batch};
 use arrow::datatypes::Int64Type;
 use arrow_schema::SchemaRef;
-use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use weir_state::memory::uncounted;
 use weir_state::schema::NUMBER;
 use weir_state::store::check_roots;
@@ -33,6 +33,8 @@ use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::spill::StoredState;
 use crate::runtime::subtask::keyed_maker;
 
+type PendingRead = JoinHandle<Result<Option<(RestoredRows, StateReader)>>>;
+
 /// Reads the results of one path.
 pub(super) struct ResultScan {
     plan: SubtaskPlan,
@@ -41,8 +43,8 @@ pub(super) struct ResultScan {
     converter: Option<StateConverter>,
     /// The stateless operators, with their output schemas.
     steps: Vec<(Box<dyn Operator>, SchemaRef)>,
-    /// Receives the stored rows, followed by `None`.
-    reader: Option<mpsc::Receiver<Result<Option<RestoredRows>>>>,
+    /// The read of the next stored rows.
+    reading: Option<PendingRead>,
     /// The key hash through which all results have been returned.
     pub(super) complete_through: Option<u64>,
 }
@@ -96,7 +98,7 @@ impl ResultScan {
             stored,
             converter,
             steps,
-            reader: None,
+            reading: None,
             complete_through: None,
         })
     }
@@ -113,12 +115,14 @@ impl ResultScan {
         }
         // Let the other subtasks of the slot run.
         tokio::task::yield_now().await;
-        let reader = self.reader.get_or_insert_with(|| read(Arc::clone(&self.stored), Arc::clone(&self.plan.roots)));
         let mut chunk = Vec::new();
         self.complete_through = loop {
-            let received =
-                reader.recv().await.ok_or_else(|| Error::internal("reading the snapshot was interrupted"))?;
-            let Some(mut rows) = received? else { break Some(u64::MAX) };
+            let reading = self.reading.take().unwrap_or_else(|| self.read(None));
+            let read = reading.await.map_err(|_| Error::internal("reading the snapshot was interrupted"))?;
+            let Some((mut rows, reader)) = read.map_err(|error| self.stored.blame(error))? else {
+                break Some(u64::MAX);
+            };
+            self.reading = Some(self.read(Some(reader)));
             let completes = rows.completes;
             if let Some(converter) = &self.converter {
                 rows = converter.convert(rows)?;
@@ -137,6 +141,27 @@ impl ResultScan {
             rows = out.net(schema)?;
         }
         if self.path.is_counted { repeated(&rows).map(Some) } else { Ok(Some(rows)) }
+    }
+
+    /// Starts to read one batch. The scans of a slot share one blocking thread, so none may wait on it for its consumer.
+    fn read(&self, reader: Option<StateReader>) -> PendingRead {
+        let stored = Arc::clone(&self.stored);
+        let roots = Arc::clone(&self.plan.roots);
+        tokio::task::spawn_blocking(move || {
+            let mut reader = match reader {
+                Some(reader) => reader,
+                None => {
+                    check_roots(&stored.directory, &roots)?;
+                    StateReader::open(
+                        open_store(&stored.directory)?.as_ref(),
+                        &stored.parts,
+                        stored.range,
+                        &uncounted(),
+                    )?
+                }
+            };
+            Ok(reader.next().transpose()?.map(|rows| (rows, reader)))
+        })
     }
 
     fn results(&self, chunk: Vec<RestoredRows>) -> Result<RecordBatch> {
@@ -166,24 +191,6 @@ impl ResultScan {
         }
         out.net(&origin.schema)
     }
-}
-
-fn read(stored: Arc<StoredState>, roots: Arc<[String]>) -> mpsc::Receiver<Result<Option<RestoredRows>>> {
-    let (sender, receiver) = mpsc::channel(1);
-    tokio::task::spawn_blocking(move || {
-        let read_all = || -> Result<()> {
-            check_roots(&stored.directory, &roots)?;
-            let files = open_store(&stored.directory)?;
-            for rows in StateReader::open(files.as_ref(), &stored.parts, stored.range, &uncounted())? {
-                if sender.blocking_send(Ok(Some(rows?))).is_err() {
-                    break;
-                }
-            }
-            Ok(())
-        };
-        let _cancelled = sender.blocking_send(read_all().map(|()| None).map_err(|error| stored.blame(error)));
-    });
-    receiver
 }
 
 /// Turns stored rows, which consist of the hash, the keys and the other columns, into input rows in their order of arrival.
