@@ -82,7 +82,7 @@ async fn a_wide_row_among_narrow_ones_is_repeated_some_times_at_once() {
     let rows: Vec<_> =
         (0..5_000).map(|key| (Some(key), if key == 7 { wide.as_str() } else { narrow.as_str() })).collect();
     let (mut join, _sender) = join(spec(false, &[]), table(&rows)).await;
-    join.batch_rows = 8192;
+    join.probe.batch_rows = 8192;
     let mut out = Collected::default();
     let mut progress = join.process_input(0, batch(&vec![(7, 0); ROWS]), &mut out).unwrap();
     let mut found = 0;
