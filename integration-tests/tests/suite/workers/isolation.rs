@@ -31,7 +31,7 @@ async fn a_faulty_worker_ends_only_its_own_job() {
         assert_fails(&cluster, &calling(body), &format!("function f failed: {expected}"));
     }
     let detail = job_in_state(&cluster, &bystander, JobState::Running).await;
-    assert_eq!(detail.summary.expect("a summary").restarts, 0);
+    assert_eq!(detail.summary.expect("a summary").attempt, 1);
 }
 
 #[test]
