@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use serde_json::json;
 use weir_integration_tests::cluster::Cluster;
-use weir_integration_tests::jobs::job_until;
 
 use super::{MODULE, python_functions, rows};
 use crate::support::{covering, has_read, runs_after, submit};
@@ -71,18 +70,27 @@ async fn results_and_accumulators_survive_a_kill_a_rescale_and_a_new_version() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_endless_loop_an_exception_and_a_crash_affect_only_their_own_jobs() {
     let cluster = Cluster::start(1, 3);
-    let query = |body: &str| {
+    let query = |body: &str, input: &str| {
         format!(
             "CREATE TEMPORARY FUNCTION f AS $$
                 import os, time
                 def f(n: int) -> int:
                     {body}
              $$ LANGUAGE PYTHON;
-             SELECT f(MAX(n)) FROM (VALUES (1), (0)) AS t(n) GROUP BY n;"
+             SELECT f(MAX(n)) FROM {input} GROUP BY n;"
         )
     };
-    let checkpoints = ["-D", "execution.checkpointing.interval=100ms", "-D", "execution.checkpointing.timeout=100ms"];
-    let endless = submit(&cluster, &query("while True: time.sleep(1)"), &checkpoints);
+    let endless = format!(
+        "CREATE TABLE t (n BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '10'); {}",
+        query("while True: time.sleep(1)", "t")
+    );
+    let options = ["-D", "execution.checkpointing.interval=1h", "-D", "execution.checkpointing.timeout=500ms"];
+    let endless = submit(&cluster, &endless, &options);
+    has_read(&cluster, &endless, 1).await;
+    let checkpoint = cluster.weir(&["checkpoint", &endless]);
+    assert!(checkpoint.stderr.contains("TIMEOUT"), "{checkpoint:?}");
+
+    let query = |body| query(body, "(VALUES (1), (0)) AS t(n)");
     for (body, expected) in
         [("return 1 // n", ["function f", "ZeroDivisionError"]), ("os._exit(3)", ["function f", "worker"])]
     {
@@ -90,9 +98,5 @@ async fn an_endless_loop_an_exception_and_a_crash_affect_only_their_own_jobs() {
         assert!(ran.code != 0 && expected.iter().all(|part| ran.stderr.contains(part)), "{ran:?}");
     }
     assert_eq!(rows(&cluster, &query("n += 7; return n // 2  # it's fine")), "3 4");
-    job_until(&cluster, &endless, "a checkpoint has timed out", |detail| {
-        detail.recent_snapshots.iter().any(|snapshot| snapshot.state == "FAILED")
-    })
-    .await;
     assert_eq!(cluster.weir_json(&["cancel", &endless])["state"], "CANCELLED");
 }
