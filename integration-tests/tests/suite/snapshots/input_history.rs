@@ -74,7 +74,7 @@ fn assert_lost(cluster: &Cluster, script: &str, savepoint: &str, reason: &str) {
     becomes(10, || cluster.weir(&["snapshots", "verify", savepoint]).code);
     let listed = cluster.weir(&["snapshots", "list", "--state", "input-lost"]).stdout;
     assert!(listed.contains(savepoint) && listed.contains(reason), "{listed}");
-    for mode in ["--dry-run", "-d"] {
+    for mode in ["--plan", "-d"] {
         let ran = cluster.weir(&["run", mode, "-s", savepoint, &file]);
         assert!(ran.stderr.contains("OFFSET_TRUNCATED") && ran.stderr.contains(reason), "{ran:?}");
     }
@@ -187,7 +187,7 @@ async fn kafka_retention_is_announced_and_expired_offsets_are_reported() {
     becomes(true, || input()["expires_at_ms"].as_u64() >= Some(taken_at + 7_200_000 - 7_200_000 / 256));
     let file = cluster.write("restore.sql", &script);
     becomes(true, || {
-        cluster.weir(&["run", "--dry-run", "-s", &savepoint, &file]).stdout.contains("may delete the input after")
+        cluster.weir(&["run", "--plan", "-s", &savepoint, &file]).stdout.contains("may delete the input after")
     });
 
     let offsets = json!({"version": 1, "partitions": [{"topic": "in", "partition": 0, "offset": 3}]});
