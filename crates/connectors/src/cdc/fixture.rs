@@ -110,7 +110,7 @@ impl<'a> Capture<'a> {
                 batch_size: BatchSize::fixed(BATCH_ROWS),
                 io: tokio::runtime::Handle::current(),
                 store_address: StoreAddress::default(),
-                name: format!("job{}", self.server.port()),
+                name: format!("job{}-uid-0", self.server.port()),
             };
             let source = self.source.get_or_insert_with(|| Connectors.source(context).unwrap());
             assert!(Instant::now() < deadline, "{:?}", source.warnings());

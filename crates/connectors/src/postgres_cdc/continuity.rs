@@ -5,6 +5,7 @@ use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition};
 use weir_database_client::ConnectionSettings;
 use weir_database_client::postgres::Connection;
 use weir_database_client::postgres::replication::{self, format_lsn, parse_lsn};
+use weir_database_client::postgres::wire::WireConnection;
 use weir_types::{Code, Error, Result};
 
 /// The hint for errors after which the job's state cannot be brought up to date.
@@ -41,6 +42,16 @@ pub(super) async fn check_position(
         return Err(gap(format!("the server's history does not include position {}", format_lsn(lsn))).with_detail(
             "The server was restored from a backup, or a standby that lagged behind the job was promoted.",
         ));
+    }
+    Ok(())
+}
+
+/// Checks that the positions received so far are on the server's known timeline. A standby changes its timeline without
+/// closing connections. The error is retryable, so the next session reads the same changes with the new timeline.
+pub(super) async fn check_timeline(connection: &mut WireConnection, server: &ServerIdentity) -> Result<()> {
+    let known = [server.system_id.clone(), server.timeline.to_string()];
+    if !connection.query_row("IDENTIFY_SYSTEM").await?.starts_with(&known) {
+        return Err(Error::unavailable("the server's timeline has changed"));
     }
     Ok(())
 }

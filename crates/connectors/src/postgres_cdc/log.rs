@@ -12,7 +12,7 @@ use weir_connector_kinds::cdc::declared_key;
 use weir_connector_kinds::postgres_cdc::skips_truncate;
 use weir_database_client::postgres::pgoutput::{Message, Relation, Tuple, Value};
 use weir_database_client::postgres::replication::ReplicationStream;
-use weir_database_client::postgres::wire::malformed;
+use weir_database_client::postgres::wire::{WireConnection, malformed};
 use weir_types::{Code, Error, Result};
 
 use super::continuity::{self, START_AGAIN};
@@ -27,6 +27,8 @@ pub(super) struct SlotLog {
     stream: ReplicationStream,
     server: ServerIdentity,
     confirmed_lsn: u64,
+    /// The connection on which a standby's timeline is checked.
+    standby: Option<WireConnection>,
     /// The readers of each database table, by OID.
     subscribers: BTreeMap<u32, Vec<Subscriber>>,
     transaction: Option<Transaction>,
@@ -46,6 +48,7 @@ impl SlotLog {
         scans: &[Arc<TableScan>],
         server: ServerIdentity,
         confirmed_lsn: u64,
+        standby: Option<WireConnection>,
     ) -> Self {
         let mut subscribers = BTreeMap::<u32, Vec<Subscriber>>::new();
         for (table, scan) in scans.iter().enumerate() {
@@ -59,7 +62,7 @@ impl SlotLog {
                 });
             }
         }
-        Self { stream, server, confirmed_lsn, subscribers, transaction: None, last_relation: None }
+        Self { stream, server, confirmed_lsn, standby, subscribers, transaction: None, last_relation: None }
     }
 
     fn handle(&mut self, message: Message, events: &mut Vec<LogEvent<LogRow>>) -> Result<()> {
@@ -123,6 +126,9 @@ impl Log<LogRow> for SlotLog {
                 self.handle(message, &mut events)?;
             }
             if !events.is_empty() {
+                if let Some(standby) = &mut self.standby {
+                    continuity::check_timeline(standby, &self.server).await?;
+                }
                 return Ok(events);
             }
             self.stream.receive().await?;

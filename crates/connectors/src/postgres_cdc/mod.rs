@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use weir_connector_control::postgres_cdc::catalog::{self, ServerIdentity};
 use weir_connector_kinds::cdc::LogPosition;
 use weir_connector_kinds::postgres_cdc::{SLOT_NAME, publication};
-use weir_database_client::postgres::replication::{ReplicationStream, parse_lsn};
+use weir_database_client::postgres::replication::{self, ReplicationStream, parse_lsn};
 use weir_database_client::{ConnectionSettings, Dialect, postgres};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_types::{Error, Result};
@@ -88,15 +88,23 @@ impl Database for PostgresDatabase {
     async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>> {
         let scan = Arc::clone(&self.scans[table]);
         let settings = ConnectionSettings::from_host_options(Dialect::Postgres, &scan.spec.connector)?;
-        Ok(Arc::new(TableSnapshot::take(&settings, scan, self.server.as_ref()).await?))
+        let snapshot = TableSnapshot::take(&settings, scan, self.server.as_ref()).await?;
+        if let Some(server) = &self.server {
+            continuity::check_timeline(&mut replication::connect(&settings).await?, server).await?;
+        }
+        Ok(Arc::new(snapshot))
     }
 
     async fn open_log(&self, from: &LogPosition) -> Result<Box<dyn Log<LogRow>>> {
         let server = self.server.clone().ok_or_else(|| Error::internal("a bounded table has no log"))?;
+        let mut connection = replication::connect(&self.settings).await?;
+        let is_standby = connection.query_row("SELECT pg_is_in_recovery()").await? == ["t"];
+        continuity::check_timeline(&mut connection, &server).await?;
+        let standby = is_standby.then_some(connection);
         let stream = ReplicationStream::start(&self.settings, &self.slot, &self.publication, from.offset).await;
         // No other client can move the slot once the stream holds it.
         let confirmed_lsn = continuity::check_slot(&self.client, &self.slot, Some(from.offset)).await?;
-        Ok(Box::new(SlotLog::new(stream?, &self.scans, server, confirmed_lsn)))
+        Ok(Box::new(SlotLog::new(stream?, &self.scans, server, confirmed_lsn, standby)))
     }
 
     async fn log_end(&self) -> Result<u64> {

@@ -47,7 +47,7 @@ async fn an_interrupted_snapshot_resumes_with_collated_keys_without_a_key_and_ac
     );
     let columns = "name STRING, n INT, v INT, table_name STRING METADATA VIRTUAL";
     let mut capture = Capture::submit(&server, "shard[0-9]", columns, &[("slot.name", "s")]).await.unwrap();
-    for round in 0..5 {
+    for round in 0..6 {
         for _ in 0..3 {
             let before = capture.position().copy;
             capture.read_until(|capture| capture.position().copy != before).await.unwrap();
@@ -62,6 +62,7 @@ async fn an_interrupted_snapshot_resumes_with_collated_keys_without_a_key_and_ac
             ));
         }
     }
+    assert!(capture.changes.last().unwrap().ends_with("shard2"));
     capture.catch_up().await.unwrap();
     capture.assert_equals("SELECT *, 'shard1' FROM shard1 UNION ALL SELECT *, 'shard2' FROM shard2");
 }
@@ -233,6 +234,23 @@ async fn a_source_fails_instead_of_skipping_changes() {
         wait_for(&server, NO_READER).await;
         assert_fails(capture.after(statements).await, Code::OffsetTruncated, reason);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_follows_a_standby_through_its_promotion() {
+    let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
+    let mut capture = copied(&server, "t").await;
+    capture.stop();
+    server.sql("INSERT INTO t VALUES (2, 'b'); CHECKPOINT");
+    std::fs::write(format!("{}/standby.signal", server.sql("SHOW data_directory")[0]), "").unwrap();
+    server.kill();
+    server.restart();
+    capture.read_until(|capture| capture.changes.len() == 2).await.unwrap();
+    server.sql("SELECT pg_promote()");
+    capture.after("INSERT INTO t VALUES (3, 'c')").await.unwrap();
+    capture.stop();
+    capture.after("INSERT INTO t VALUES (4, 'd')").await.unwrap();
+    capture.assert_equals("SELECT * FROM t");
 }
 
 #[tokio::test(flavor = "multi_thread")]
