@@ -2,7 +2,10 @@
 
 mod catalog;
 pub(crate) mod copy;
+pub mod pgoutput;
+pub mod replication;
 mod tls;
+pub mod wire;
 
 use std::error::Error as _;
 use std::ops::{Deref, DerefMut};
