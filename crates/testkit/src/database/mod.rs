@@ -88,6 +88,10 @@ impl DatabaseServer {
         settings.extend(options.settings.iter().map(|setting| format!("--{setting}")));
         let server = Self { product, installation, settings, programs, port: Port::reserve()? };
         server.launch()?;
+        if product == Product::Postgres {
+            // With the default number of iterations, logins dominate the CPU time of unoptimised clients.
+            server.try_sql(&format!("SET scram_iterations = 2; ALTER ROLE postgres PASSWORD '{PASSWORD}'"))?;
+        }
         Ok(server)
     }
 
