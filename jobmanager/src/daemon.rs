@@ -28,7 +28,7 @@ pub const PROGRAM: Program = Program { name: "weir-jobmanager", env_prefix: "WEI
 
 /// A description of what anyone can do to a JobManager that runs without certificates.
 pub(crate) const UNSECURED: &str =
-    "run SQL that reads and writes its cluster's files, stop every job, delete every snapshot, and join as a node";
+    "run SQL and any program on its cluster's machines, stop every job, delete every snapshot, and join as a node";
 
 /// The number of worker threads for RPCs and the leader's event loop. Planning and file I/O use separate threads.
 const WORKERS: usize = 2;

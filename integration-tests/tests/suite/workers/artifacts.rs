@@ -51,7 +51,7 @@ async fn a_job_and_its_savepoint_keep_their_artifacts() {
     cluster.weir_json(&["cancel", &job]);
     job_in_state(&cluster, &job, JobState::Cancelled).await;
     assert_eq!(collect(&cluster), 0);
-    cluster.weir_json(&["snapshots", "delete", "last"]);
+    cluster.weir_json(&["snapshots", "delete", "last", "--force"]);
     wait_until("the artifact is collected", || collect(&cluster) == 1);
     assert_eq!(collect(&cluster), 0);
 }
