@@ -82,7 +82,7 @@ def main() -> None:
     rows = arguments.keys * arguments.rows_per_key
     for name in ("WEIR_JOBMANAGER", "WEIR_STORE"):
         os.environ.pop(name, None)
-    with cluster(arguments.programs, "--slots", "2") as running:
+    with cluster(arguments.programs, "--slots", "2", "--unsecured") as running:
         running.run(generator(arguments.keys, rows, 10**9))
         fresh = running.run(aggregation(NEW_CALLS, "bench/fresh", ", 'scan.bounded.mode' = 'latest'"))
         running.weir("stream", "delete", "bench/fresh")

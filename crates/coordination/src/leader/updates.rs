@@ -26,7 +26,7 @@ const PAUSE_MS_MAX: u64 = 10_000;
 /// A checkpoint that takes less time than this leaves little work for the one that pauses the sources.
 const QUICK_MS: u64 = 500;
 /// The number of slower checkpoints after which the sources are paused anyway.
-const SLOW_CHECKPOINTS_MAX: u32 = 3;
+const SLOW_CHECKPOINTS_MAX: u32 = 2;
 /// The number of consecutive failed snapshots that fail an update.
 const FAILURES_MAX: u32 = 8;
 /// How much longer than the idle timeout the event times of the versions may differ before the update fails.
@@ -264,7 +264,7 @@ impl Core {
         {
             return false;
         }
-        driver.next = NextStep::Propose(UpdateChange::Fail(error.clone().without_record_data()));
+        driver.next = NextStep::Propose(UpdateChange::Fail(error.clone()));
         self.schedule(turn, scheduler::Event::Resumed(job.clone(), attempt, error.clone()));
         true
     }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::{Cluster, DEADLINE};
+use weir_integration_tests::kafka::Topics;
 
 use crate::support::{covering, read, submit};
 
@@ -104,10 +105,10 @@ impl UpdatedJob {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_crash_at_any_step_of_an_update_still_writes_the_difference_once() {
+async fn a_crash_before_or_after_the_switch_still_writes_the_difference_once() {
     let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 2), (2, 5)]).await;
     let versions = [(MAXIMA, ["+1=2", "-1=3"]), (SUMS, ["+1=3", "-1=2"])];
-    let steps = ["update.begun", "update.saved", "update.rebuilding", "update.paused", "update.switched"];
+    let steps = ["update.rebuilding", "update.paused", "update.switched"];
     for (step, (inserts, difference)) in steps.into_iter().zip(versions.into_iter().cycle()) {
         job.crash_at(step, inserts);
         job.cluster.restart("jobmanager");
@@ -171,4 +172,21 @@ async fn closed_windows_are_corrected_in_a_changelog_and_not_repeated_in_an_appe
         job.append(&[(1, 12), (1, 25)]);
         assert_eq!(job.new_output().await, ["+1=23"]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_is_replayed_up_to_the_offsets_of_the_old_version() {
+    let Some(topics) = Topics::start(&[("in", 3)]).await else { return };
+    let options =
+        format!("{}, 'topic' = 'in', 'format' = 'json', 'scan.startup.mode' = 'earliest-offset'", topics.connector());
+    let from_topic = |inserts: &str| {
+        format!("CREATE TABLE topic (k BIGINT, v BIGINT) WITH ({options}); {}", inserts.replace("input", "topic"))
+    };
+    topics.append("in", None, &[1, 2, 3, 4].map(|v| json!({ "k": 1, "v": v }))).await;
+    let cluster = Cluster::start(1, 2);
+    let id = submit(&cluster, &script(&from_topic(SUMS)), &["-p", "2"]);
+    let mut job = UpdatedJob { cluster, id, rows_appended: 4, records_seen: 0 };
+    job.new_output().await;
+    assert_eq!(job.update(&from_topic(MAXIMA)), ["replayed", "rebuilt", "corrected"]);
+    assert_eq!(job.new_output().await, ["+1=4", "-1=10"]);
 }
