@@ -147,7 +147,7 @@ async fn the_snapshot_resumes_while_rows_change(server: &DatabaseServer) {
         };
         let statements: String = (0..200).map(change).collect();
         let mut writer = server.client().args(["-e", &statements]).spawn().unwrap();
-        for _ in 0..3 {
+        for _ in 0..4 {
             let copied = capture.position().copy;
             capture
                 .read_until(|capture| copied == CopyProgress::Complete || capture.position().copy != copied)
@@ -290,7 +290,7 @@ async fn mysql_9() {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_8() {
     let Some(server) = start(Product::MySql8) else { return };
-    passes_common_scenarios(&server).await;
+    snapshot_and_binlog_agree_on_every_type(&server).await;
     a_transaction_that_is_logged_but_not_yet_visible_is_not_lost(&server).await;
     let mut capture = capture_new_table(&server, &[]).await;
     let statements = "ALTER TABLE t ADD KEY ((id * 2)), ADD KEY ((CAST(j->'$.a' AS CHAR(5) ARRAY)));
@@ -349,7 +349,9 @@ async fn a_job_starts_where_its_options_say_or_is_rejected() {
     assert_fails(submit(&server, "plain", "id INT", &[]).await, "no consistent snapshots");
 
     let mut capture = submit(&server, "t", COLUMNS, &at("4")).await.unwrap();
-    assert_fails(capture.after("PURGE BINARY LOGS TO 'binlog.000003'").await, "has been purged");
+    // The server keeps a file until the connection that checked the start position has left it.
+    while server.sql("PURGE BINARY LOGS TO 'binlog.000003'; SHOW BINARY LOGS").len() > 1 {}
+    assert_fails(capture.catch_up().await, "has been purged");
     capture.stop();
     capture.split.context.log_id = Some("other".to_owned());
     assert_fails(capture.catch_up().await, "belongs to server other");

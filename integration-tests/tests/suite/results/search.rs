@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::{job_in_state, job_until};
+use weir_integration_tests::proxy::Proxy;
 use weir_proto::pb::client::v1::JobState;
 use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 use weir_testkit::port::Port;
@@ -26,13 +27,13 @@ async fn ids_and_index_names_are_those_of_flink(cluster: &Cluster, search: &Sear
          CREATE TEMPORARY TABLE days (b BOOLEAN, t TIMESTAMP(3), d DECIMAL(4, 2), at TIMESTAMP_LTZ(3), PRIMARY KEY (b, t, d) NOT ENFORCED)
          WITH ({connector}, 'index' = 'day-{{at|yyyy.MM.dd}}', 'document-id.key-delimiter' = '$');
          INSERT INTO days VALUES (TRUE, TIMESTAMP '2024-01-02 03:04:00', 1.5, TO_TIMESTAMP_LTZ(72000000, 3)),
-                                 (FALSE, TIMESTAMP '2024-01-02 03:04:00.5', 2, TO_TIMESTAMP_LTZ(72000000, 3));"
+                                 (FALSE, TIMESTAMP '2024-01-02 03:04:00.5', 2.25, TO_TIMESTAMP_LTZ(72000000, 3));"
     );
     job_in_state(cluster, &submit(cluster, &script, &["-p", "1"]), JobState::Finished).await;
     let at = "1970-01-01 20:00:00Z";
     let expected = json!({
         "day-1970.01.02/true$2024-01-02T03:04$1.50": {"b": true, "t": "2024-01-02 03:04:00", "d": 1.5, "at": at},
-        "day-1970.01.02/false$2024-01-02T03:04:00.500$2.00": {"b": false, "t": "2024-01-02 03:04:00.5", "d": 2, "at": at},
+        "day-1970.01.02/false$2024-01-02T03:04:00.500$2.25": {"b": false, "t": "2024-01-02 03:04:00.5", "d": 2.25, "at": at},
     });
     assert_eq!(documents(search, "day-*"), expected);
 
@@ -58,6 +59,7 @@ async fn an_index_follows_a_join_of_mysql_tables_through_failures() {
          CREATE TABLE orders (id INT PRIMARY KEY, customer INT, amount INT);
          INSERT INTO orders VALUES (1, 1, 10), (2, 1, 20), (3, 2, 5)",
     );
+    let proxy = Proxy::to(search.url().replace("http://", "")).await;
     let source = format!(
         "'connector' = 'mysql-cdc', 'hostname' = '127.0.0.1', 'port' = '{}', 'username' = 'root', 'password' = '{PASSWORD}',
          'database-name' = 'test', 'server-id' = '5400'",
@@ -68,18 +70,17 @@ async fn an_index_follows_a_join_of_mysql_tables_through_failures() {
          CREATE TEMPORARY TABLE customers (id INT PRIMARY KEY NOT ENFORCED, name STRING) WITH ({source}, 'table-name' = 'customers');
          CREATE TEMPORARY TABLE orders (id INT PRIMARY KEY NOT ENFORCED, customer INT, amount INT) WITH ({source}, 'table-name' = 'orders');
          CREATE TEMPORARY TABLE totals (name STRING PRIMARY KEY NOT ENFORCED, total INT)
-         WITH ('connector' = 'elasticsearch-7', 'hosts' = '{}', 'index' = 'totals', 'sink.bulk-flush.interval' = '100 ms');
+         WITH ('connector' = 'elasticsearch-7', 'hosts' = 'http://{}', 'index' = 'totals', 'sink.bulk-flush.interval' = '100 ms');
          INSERT INTO totals SELECT name, SUM(amount) FROM orders JOIN customers ON customer = customers.id GROUP BY name;",
-        search.url()
+        proxy.address()
     );
     let job = submit(&cluster, &script, &["-p", "2"]);
     has_read(&cluster, &job, 5).await;
-    cluster.weir_json(&["savepoint", &job]);
+    cluster.weir_json(&["checkpoint", &job]);
     let expected = json!({"totals/Ada": {"name": "Ada", "total": 30}, "totals/Bo": {"name": "Bo", "total": 5}});
     assert_eq!(documents(&search, "totals"), expected);
-    cluster.weir_json(&["checkpoint", &job]);
 
-    search.kill();
+    proxy.cut();
     mysql.kill();
     mysql.restart();
     mysql.sql("UPDATE customers SET name = 'Cy' WHERE id = 2; DELETE FROM orders WHERE id = 1");
@@ -89,7 +90,7 @@ async fn an_index_follows_a_join_of_mysql_tables_through_failures() {
     })
     .await;
     cluster.kill("worker");
-    search.restart();
+    proxy.mend();
     cluster.restart("worker");
     runs_after(&cluster, &job, detail.summary.expect("a summary").attempt).await;
     let expected = json!({"totals/Ada": {"name": "Ada", "total": 20}, "totals/Cy": {"name": "Cy", "total": 5}});
