@@ -9,12 +9,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Stdio};
 
 use serde_json::Value;
-use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::cluster::{Cluster, Ran};
 use weir_testkit::database::{DatabaseServer, Options, PASSWORD, Product};
 
 use crate::support::capture::{becomes, sink_options};
 use crate::support::jobmanagers::asked;
-use crate::support::submit;
 
 struct Site {
     cluster: Cluster,
@@ -60,11 +59,17 @@ impl Site {
     /// Runs a job to its end.
     #[track_caller]
     fn run(&self, script: &str) {
-        self.await_finish(&submit(&self.cluster, script, &[]));
+        let ran = self.run_attached(script);
+        assert_eq!(ran.code, 0, "{}", ran.stderr);
+    }
+
+    fn run_attached(&self, script: &str) -> Ran {
+        let file = self.cluster.write("job.sql", &format!("SET 'restart-strategy.type' = 'none';\n{script}"));
+        self.cluster.weir(&["run", &file])
     }
 
     fn show(&self, job: &str) -> Value {
-        asked(&self.cluster, &["job", "show", job])
+        asked(&self.cluster, &["job", "show", job])["job"].take()
     }
 
     #[track_caller]
@@ -79,8 +84,7 @@ impl Site {
     /// Asserts that a script is rejected, or that its job fails, with an error that contains `expected`.
     #[track_caller]
     fn fails(&self, script: &str, expected: &str) {
-        let file = self.cluster.write("failing.sql", &format!("SET 'restart-strategy.type' = 'none';\n{script}"));
-        let ran = self.cluster.weir(&["run", &file]);
+        let ran = self.run_attached(script);
         assert!(ran.code != 0 && ran.stderr.contains(expected), "{}", ran.stderr);
     }
 

@@ -65,11 +65,11 @@ fn recovers_exactly(product: Product, key: &str) {
     drop(results);
     site.cluster.restart("jobmanager");
     site.await_finish(&job);
+    becomes(["0"], || site.server.sql("SELECT COUNT(*) FROM information_schema.tables WHERE table_name LIKE 'weir%'"));
     assert_eq!(
         site.server.sql("SELECT COUNT(*), COUNT(DISTINCT id), SUM(weight) FROM results"),
         [format!("{ROWS}|{ROWS}|{}", 2 * ROWS)]
     );
-    becomes(["0"], || site.server.sql("SELECT COUNT(*) FROM information_schema.tables WHERE table_name LIKE 'weir%'"));
 }
 
 #[test]
