@@ -208,8 +208,16 @@ fn operator_plan(
 /// Returns the state and positions whose uids are not in the job. A sink's prepared transactions do not count as state,
 /// because the job that wrote them commits or aborts them.
 fn dropped(held: &SnapshotContents, graph: &JobGraph) -> Vec<DroppedState> {
-    let uids = graph.operators.iter().filter_map(|operator| operator.uid.as_ref());
-    let known: BTreeSet<_> = uids.filter_map(|uid| stored_uid(&graph.options.state_migrations, uid)).collect();
+    let uids: BTreeSet<_> = graph.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
+    let mut known = BTreeSet::new();
+    for uid in &uids {
+        let Some(stored) = stored_uid(&graph.options.state_migrations, uid) else { continue };
+        known.insert(stored);
+        // No operator was removed if one has replaced its state with a better match from another that still exists.
+        if uids.contains(stored) {
+            known.insert(*uid);
+        }
+    }
     let mut dropped: BTreeMap<&OperatorUid, DroppedState> = BTreeMap::new();
     let parts = held.operators.iter().filter(|part| !known.contains(&part.uid) && !part.is_in_flight());
     for part in parts.filter(|part| !part.files.is_empty() || !part.splits.is_empty()) {

@@ -230,8 +230,8 @@ async fn a_restore_in_another_cluster_commits_the_transactions_of_its_savepoint(
     assert_eq!((topics.read("out").await, committed_rows(&files)), (vec![], vec![]));
 
     let other_cluster = Cluster::start(1, 2);
-    // One sink keeps its uid, and the other one is renamed.
-    let restored = submit(&other_cluster, &script.replace("outs", "renamed"), &["-s", &savepoint]);
+    // One sink keeps its uid, and the other one is renamed. With `-n`, it counts as a new sink.
+    let restored = submit(&other_cluster, &script.replace("outs", "renamed"), &["-n", "-s", &savepoint]);
     job_in_state(&other_cluster, &restored, JobState::Running).await;
     assert_eq!((sorted(topics.read("out").await), committed_rows(&files)), (rows(0..10), rows(0..10)));
 }
