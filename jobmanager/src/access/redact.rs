@@ -12,6 +12,17 @@ use weir_types::ids::{JobId, SnapshotId};
 use super::requests::Made;
 use super::scope::{stream, tables};
 
+impl Made for pb::JobUpdate {
+    fn made(&self) -> String {
+        format!("update {} ({})", self.number, self.state)
+    }
+
+    /// A failed rebuild may have read tables that the job no longer has, so only admins see its record data.
+    fn redact(&mut self, _rights: &Rights, _state: &State) {
+        self.failure = self.failure.take().map(|failure| (&Error::from(failure).without_record_data()).into());
+    }
+}
+
 impl Made for pb::JobDetail {
     fn redact(&mut self, rights: &Rights, state: &State) {
         if self.summary.as_ref().is_some_and(|job| may_read_input(rights, state, &job.id)) {

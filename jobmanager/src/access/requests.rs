@@ -346,12 +346,6 @@ impl Made for pb::Snapshot {
     }
 }
 
-impl Made for pb::JobUpdate {
-    fn made(&self) -> String {
-        format!("update {} ({})", self.number, self.state)
-    }
-}
-
 impl Made for pb::RescaleJobReply {
     fn made(&self) -> String {
         format!("parallelism {}", self.to)
