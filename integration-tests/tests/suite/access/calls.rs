@@ -246,7 +246,9 @@ async fn every_call_is_allowed_for_exactly_the_authorised_roles() {
         }
         for ((is, _), answer) in people.iter().zip(&answers) {
             assert_eq!(is_refused(answer), *is < takes, "{name} as {is:?}: {answer:?}");
-            let is_about_shop = takes < Takes::Admin && !["ClusterStatus", "ListMembers"].contains(&name);
+            // The namespace has no replication slot, because that would need a database.
+            let is_about_shop =
+                takes < Takes::Admin && !["ClusterStatus", "ListMembers", "ListReplicationSlots"].contains(&name);
             assert!(*is != takes || !is_about_shop || *answer != from_outside, "{name} finds nothing: {answer:?}");
         }
     }
