@@ -3,6 +3,9 @@
 //!
 //! Each kind of process is killed once during the initial snapshot and once afterwards. `WEIR_CHAOS_SECONDS` adds random
 //! kills for that long, and `WEIR_CHAOS_SEED` selects their order and the transactions.
+//!
+//! The sink must be exactly once. Otherwise a group that existed only between a checkpoint and a kill can stay in the
+//! target, because the replay interleaves the two tables differently and never produces or deletes that group.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -133,7 +136,7 @@ fn prepare(product: Product, source: &DatabaseServer, port: u16, target: &Databa
          CREATE TABLE orders (id INT, customer INT, amount BIGINT, note STRING, PRIMARY KEY (id) NOT ENFORCED)
          WITH ({common}, {});
          CREATE TABLE totals (region INT, orders BIGINT, amount BIGINT, note STRING, PRIMARY KEY (region) NOT ENFORCED)
-         WITH ({});
+         WITH ({}, 'sink.delivery-guarantee' = 'exactly-once');
          INSERT INTO totals {QUERY};",
         source_options(source, port, "customers"),
         source_options(source, port, "orders"),
