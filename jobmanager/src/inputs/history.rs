@@ -7,23 +7,44 @@ use futures::future::join_all;
 use weir_connector_control::{Reads, RetentionInspector, input_lost, sources};
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, SourceRecord, State};
 use weir_coordination::restore::Planned;
-use weir_proto::pb::client::v1 as pb;
 use weir_store_client::StoreClient;
 use weir_types::Result;
 use weir_types::graph::JobGraph;
-use weir_types::ids::{JobId, SnapshotId};
+use weir_types::ids::{JobId, OperatorUid, SnapshotId};
 use weir_types::input::InputStatus;
 use weir_types::quota::QuotaLevel;
 use weir_types::restore::{SourcePlan, SplitFate};
 use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions};
 use weir_types::time::Millis;
-use weir_views::inputs::{AVAILABLE, EXPIRING, LOST, UNKNOWN};
 
 use super::{InputMonitor, with_timeout};
 use crate::cluster::metadata::now;
 
 /// Input is reported as expiring once it may be deleted within this time.
 const EXPIRY_NOTICE_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// The result of checking one source of a snapshot.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct InputCheck {
+    pub(crate) table: String,
+    pub(crate) uid: OperatorUid,
+    pub(crate) state: InputState,
+    /// The reason for any state other than `Available`.
+    pub(crate) detail: String,
+    pub(crate) expires_at: Option<Millis>,
+    pub(crate) wal_bytes: Option<u64>,
+    pub(crate) checked_at: Millis,
+}
+
+/// Whether a server still has the input that follows a position.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum InputState {
+    Available,
+    Expiring,
+    Lost,
+    #[default]
+    Unknown,
+}
 
 /// A source and the connector that inspects it.
 type ExternalSource<'a> = (Arc<dyn RetentionInspector>, Reads<'a>);
@@ -61,7 +82,7 @@ pub(super) fn monitored_snapshots<'a>(state: &'a State, job: &'a JobRecord) -> V
 
 impl InputMonitor {
     /// Returns the results of a snapshot's latest check.
-    pub(crate) fn inputs(&self, entry: &SnapshotEntry) -> Vec<pb::SnapshotInput> {
+    pub(crate) fn inputs(&self, entry: &SnapshotEntry) -> Vec<InputCheck> {
         if !holds_input(entry) {
             return Vec::new();
         }
@@ -71,7 +92,7 @@ impl InputMonitor {
     /// Returns the state of a snapshot that users see.
     pub(crate) fn snapshot_status(&self, state: &State, entry: &SnapshotEntry) -> &'static str {
         match state.snapshot_status(entry) {
-            "COMPLETED" if self.inputs(entry).iter().any(|input| input.state == LOST) => "INPUT_LOST",
+            "COMPLETED" if self.inputs(entry).iter().any(|input| input.state == InputState::Lost) => "INPUT_LOST",
             status => status,
         }
     }
@@ -118,16 +139,16 @@ impl InputMonitor {
 }
 
 /// Stores the result of a check, unless a later check has overtaken it or it would hide a known loss.
-fn update(snapshot: &SnapshotId, known: &mut Vec<pb::SnapshotInput>, input: pb::SnapshotInput) {
+fn update(snapshot: &SnapshotId, known: &mut Vec<InputCheck>, input: InputCheck) {
     let previous = known.iter_mut().find(|previous| previous.uid == input.uid);
-    if [LOST, EXPIRING].contains(&input.state.as_str())
+    if [InputState::Lost, InputState::Expiring].contains(&input.state)
         && previous.as_ref().is_none_or(|previous| previous.state != input.state)
     {
-        tracing::warn!(%snapshot, table = input.table, state = input.state, detail = input.detail, "a snapshot's input is at risk or lost");
+        tracing::warn!(%snapshot, table = input.table, state = ?input.state, detail = input.detail, "a snapshot's input is at risk or lost");
     }
     match previous {
-        Some(previous) if input.checked_at_ms < previous.checked_at_ms && previous.checked_at_ms <= now().0 => {}
-        Some(previous) if previous.state == LOST && input.state == UNKNOWN => {}
+        Some(previous) if input.checked_at < previous.checked_at && previous.checked_at <= now() => {}
+        Some(previous) if previous.state == InputState::Lost && input.state == InputState::Unknown => {}
         Some(previous) => *previous = input,
         None => known.push(input),
     }
@@ -143,9 +164,9 @@ pub(crate) async fn check_restore(store: &StoreClient, graph: &JobGraph, planned
     }
     let results = inspect(external_sources(store, graph, &planned.sources), &[positions]).await;
     for input in results.into_iter().flatten() {
-        match input.state.as_str() {
-            AVAILABLE => {}
-            LOST => planned.plan.refusals.push(input_lost(&input.table, &input.detail)),
+        match input.state {
+            InputState::Available => {}
+            InputState::Lost => planned.plan.refusals.push(input_lost(&input.table, &input.detail)),
             _ => planned.plan.warnings.push(format!("table {}: {}", input.table, input.detail)),
         }
     }
@@ -160,7 +181,7 @@ fn resumes(source: &SourcePlan) -> bool {
 }
 
 /// Returns the inputs of each snapshot. All sources are inspected concurrently.
-async fn inspect(sources: Vec<ExternalSource<'_>>, snapshots: &[Vec<SourcePositions>]) -> Vec<Vec<pb::SnapshotInput>> {
+async fn inspect(sources: Vec<ExternalSource<'_>>, snapshots: &[Vec<SourcePositions>]) -> Vec<Vec<InputCheck>> {
     let mut calls = Vec::new();
     for source in sources {
         calls.push(inspect_source(source, snapshots));
@@ -176,7 +197,7 @@ async fn inspect(sources: Vec<ExternalSource<'_>>, snapshots: &[Vec<SourcePositi
 async fn inspect_source(
     (connector, source): ExternalSource<'_>,
     snapshots: &[Vec<SourcePositions>],
-) -> Vec<(usize, pb::SnapshotInput)> {
+) -> Vec<(usize, InputCheck)> {
     let (indexes, splits): (Vec<_>, Vec<_>) = snapshots
         .iter()
         .map(|positions| source.unfinished_splits(positions))
@@ -191,7 +212,7 @@ async fn inspect_source(
         Ok(statuses) => statuses.into_iter().map(Ok).collect(),
         Err(error) => vec![Err(error); splits.len()],
     };
-    let view = |status| pb::SnapshotInput {
+    let view = |status| InputCheck {
         table: source.source.table.clone(),
         uid: source.source.uid.clone(),
         ..classify(status, started)
@@ -199,16 +220,11 @@ async fn inspect_source(
     indexes.into_iter().zip(statuses.into_iter().map(view)).collect()
 }
 
-fn classify(status: Result<InputStatus>, now: Millis) -> pb::SnapshotInput {
-    let input = |state: &str, detail: String| pb::SnapshotInput {
-        state: state.to_owned(),
-        detail,
-        checked_at_ms: now.0,
-        ..Default::default()
-    };
+fn classify(status: Result<InputStatus>, now: Millis) -> InputCheck {
+    let input = |state: InputState, detail: String| InputCheck { state, detail, checked_at: now, ..Default::default() };
     let InputStatus { expires_at, wal_bytes, warning, .. } = match status {
-        Err(error) => return input(UNKNOWN, format!("could not check the input: {error}")),
-        Ok(InputStatus { lost: Some(reason), .. }) => return input(LOST, reason),
+        Err(error) => return input(InputState::Unknown, format!("could not check the input: {error}")),
+        Ok(InputStatus { lost: Some(reason), .. }) => return input(InputState::Lost, reason),
         Ok(status) => status,
     };
     let expiry = expires_at.filter(|at| at.since(now) <= EXPIRY_NOTICE_MS).map(|at| {
@@ -217,10 +233,10 @@ fn classify(status: Result<InputStatus>, now: Millis) -> pb::SnapshotInput {
         format!("the server may delete the input after {at}")
     });
     let input = match warning.or(expiry) {
-        Some(detail) => input(EXPIRING, detail),
-        None => input(AVAILABLE, String::new()),
+        Some(detail) => input(InputState::Expiring, detail),
+        None => input(InputState::Available, String::new()),
     };
-    pb::SnapshotInput { expires_at_ms: expires_at.map(|at| at.0), wal_bytes, ..input }
+    InputCheck { expires_at, wal_bytes, ..input }
 }
 
 #[cfg(test)]
@@ -232,11 +248,11 @@ mod tests {
     #[test]
     fn input_is_expiring_during_its_last_day() {
         let status = InputStatus { expires_at: Some(Millis(EXPIRY_NOTICE_MS + 1000)), ..InputStatus::default() };
-        assert_eq!(classify(Ok(status.clone()), Millis(999)).state, AVAILABLE);
+        assert_eq!(classify(Ok(status.clone()), Millis(999)).state, InputState::Available);
         let input = classify(Ok(status), Millis(1000));
         assert_eq!(
-            [input.state, input.detail],
-            [EXPIRING, "the server may delete the input after 1970-01-02T00:00:01Z"]
+            (input.state, input.detail.as_str()),
+            (InputState::Expiring, "the server may delete the input after 1970-01-02T00:00:01Z")
         );
     }
 
@@ -245,13 +261,13 @@ mod tests {
         let lost = InputStatus { lost: Some("purged".to_owned()), ..InputStatus::default() };
         let mut known = Vec::new();
         for (status, at, expected) in [
-            (Ok(lost), 2, LOST),
-            (Ok(InputStatus::default()), 1, LOST),
-            (Err(Error::unavailable("down")), 3, LOST),
-            (Ok(InputStatus::default()), 4, AVAILABLE),
+            (Ok(lost), 2, InputState::Lost),
+            (Ok(InputStatus::default()), 1, InputState::Lost),
+            (Err(Error::unavailable("down")), 3, InputState::Lost),
+            (Ok(InputStatus::default()), 4, InputState::Available),
         ] {
             update(&SnapshotId::new("sp-1").unwrap(), &mut known, classify(status, Millis(at)));
-            assert_eq!((known.len(), known[0].state.as_str()), (1, expected));
+            assert_eq!((known.len(), known[0].state), (1, expected));
         }
     }
 }

@@ -5,7 +5,7 @@
 //! a restore can use other table options. The stream store reports its own losses, see [`crate::snapshots::pins`].
 
 pub(crate) mod history;
-mod slot_usage;
+pub(crate) mod slot_usage;
 pub(crate) mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use weir_connector_control::SlotStatus;
 use weir_coordination::metadata::State;
-use weir_proto::pb::client::v1 as pb;
 use weir_replication::Node;
 use weir_store_client::StoreClient;
 use weir_types::ids::{JobId, SnapshotId};
@@ -54,7 +53,7 @@ struct Schedule {
 /// The results of the latest checks.
 #[derive(Default)]
 struct Observations {
-    snapshots: BTreeMap<SnapshotId, Vec<pb::SnapshotInput>>,
+    snapshots: BTreeMap<SnapshotId, Vec<history::InputCheck>>,
     slots: BTreeMap<ReplicationSlotId, Result<SlotStatus>>,
 }
 

@@ -14,7 +14,7 @@ use super::history::{holds_input, is_transient};
 
 /// A user of a slot.
 #[derive(Clone, PartialEq)]
-pub(super) enum SlotUser {
+pub(crate) enum SlotUser {
     /// A source of a job that has not ended, at the position from which it would restart.
     Source(JobId, OperatorUid),
     /// A checkpoint that its job will soon replace.
@@ -25,7 +25,7 @@ pub(super) enum SlotUser {
 
 impl SlotUser {
     /// Returns the id of the job or snapshot, or `None` for a transient checkpoint.
-    pub(super) fn lasting_id(&self) -> Option<String> {
+    pub(crate) fn lasting_id(&self) -> Option<String> {
         match self {
             Self::Source(job, _) => Some(job.to_string()),
             Self::Checkpoint => None,
@@ -35,20 +35,20 @@ impl SlotUser {
 }
 
 /// The position from which a user would read a slot.
-pub(super) struct SlotPosition {
-    pub(super) user: SlotUser,
-    pub(super) namespace: String,
-    pub(super) offset: u64,
-    pub(super) log_id: Option<String>,
+pub(crate) struct SlotPosition {
+    pub(crate) user: SlotUser,
+    pub(crate) namespace: String,
+    pub(crate) offset: u64,
+    pub(crate) log_id: Option<String>,
 }
 
 impl SlotPosition {
-    pub(super) fn is_in(&self, log_id: &str) -> bool {
+    pub(crate) fn is_in(&self, log_id: &str) -> bool {
         self.log_id.as_deref().is_none_or(|own| own == log_id)
     }
 
     /// Returns whether the position holds the slot back. A snapshot that the slot cannot serve does not.
-    pub(super) fn holds(&self, status: &SlotStatus) -> bool {
+    pub(crate) fn holds(&self, status: &SlotStatus) -> bool {
         let is_readable = matches!(status.state, SlotState::Active | SlotState::Inactive);
         matches!(self.user, SlotUser::Source(..))
             || (is_readable && self.is_in(&status.log_id) && self.offset >= status.confirmed)
@@ -56,10 +56,10 @@ impl SlotPosition {
 }
 
 /// The metadata of one slot.
-pub(super) struct SlotUsage {
+pub(crate) struct SlotUsage {
     /// The table of the newest job, whose credentials are the most likely to be valid.
-    pub(super) table: ConnectorSpec,
-    pub(super) ownership: Option<SlotOwnership>,
+    pub(crate) table: ConnectorSpec,
+    pub(crate) ownership: Option<SlotOwnership>,
     pub(super) positions: Vec<SlotPosition>,
 }
 

@@ -12,10 +12,9 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::Instant;
-use weir_connector_control::{SlotState, SlotStatus, of};
+use weir_connector_control::{SlotStatus, of};
 use weir_coordination::leader::Event as Decide;
 use weir_coordination::metadata::{Command, State};
-use weir_proto::pb::client::v1 as pb;
 use weir_replication::Node;
 use weir_service::units::ByteSize;
 use weir_store_client::StoreClient;
@@ -190,24 +189,14 @@ impl InputMonitor {
         Ok(())
     }
 
-    /// Lists the slots with the results of their latest checks, once for each namespace that uses them.
-    pub(crate) fn list_slots(&self, request: &pb::ListReplicationSlotsRequest) -> pb::ListReplicationSlotsReply {
-        let usages = self.node.read(|machine| slot_usage::collect(&self.store, &machine.0));
-        let observations = self.observations();
-        let mut slots = Vec::new();
-        for (slot, mut usage) in usages {
-            usage.positions.sort_by_key(|position| position.offset);
-            let mut namespaces: BTreeSet<&String> =
-                usage.positions.iter().map(|position| &position.namespace).collect();
-            namespaces.extend(usage.ownership.as_ref().map(|ownership| &ownership.namespace));
-            namespaces.retain(|namespace| request.namespace.as_ref().is_none_or(|wanted| wanted == *namespace));
-            slots.extend(
-                namespaces
-                    .into_iter()
-                    .map(|namespace| slot_view(&slot, &usage, namespace, observations.slots.get(&slot))),
-            );
-        }
-        pb::ListReplicationSlotsReply { slots }
+    /// Returns the jobs and snapshots that use each slot.
+    pub(crate) fn slot_usages(&self) -> BTreeMap<ReplicationSlotId, SlotUsage> {
+        self.node.read(|machine| slot_usage::collect(&self.store, &machine.0))
+    }
+
+    /// Returns the result of a slot's latest check.
+    pub(crate) fn slot_status(&self, slot: &ReplicationSlotId) -> Option<Result<SlotStatus>> {
+        self.observations().slots.get(slot).cloned()
     }
 }
 
@@ -241,39 +230,4 @@ fn over_quota(state: &State, slot: &ReplicationSlotId, position: &SlotPosition, 
     }
     let reason = format!("it held back {held} bytes of WAL in {slot}, and the wal_bytes limit of {level} is {limit}");
     Some(Decide::CutOff { job: entry.job.clone(), snapshot: snapshot.clone(), reason })
-}
-
-fn slot_view(
-    slot: &ReplicationSlotId,
-    usage: &SlotUsage,
-    namespace: &str,
-    observed: Option<&Result<SlotStatus>>,
-) -> pb::ReplicationSlot {
-    let status = observed.and_then(|observed| observed.as_ref().ok());
-    let state = match status.map(|status| status.state) {
-        Some(SlotState::Active) => "ACTIVE",
-        Some(SlotState::Inactive) => "INACTIVE",
-        Some(SlotState::Lost) => "LOST",
-        Some(SlotState::Missing) => "MISSING",
-        None => "UNKNOWN",
-    };
-    let mut view = pb::ReplicationSlot {
-        database: slot.database.clone(),
-        name: slot.name.clone(),
-        namespace: namespace.to_owned(),
-        state: state.to_owned(),
-        owned: usage.ownership.as_ref().is_some_and(|ownership| ownership.owns_slot),
-        wal_bytes: status.and_then(|status| status.wal_bytes),
-        error: observed.and_then(|observed| observed.as_ref().err()).map(Into::into),
-        ..Default::default()
-    };
-    let mut seen = BTreeSet::new();
-    for position in &usage.positions {
-        if position.namespace == namespace && status.is_none_or(|status| position.holds(status)) {
-            let users =
-                if matches!(position.user, SlotUser::Source(..)) { &mut view.jobs } else { &mut view.snapshots };
-            users.extend(position.user.lasting_id().filter(|id| seen.insert(id.clone())));
-        }
-    }
-    view
 }

@@ -84,7 +84,9 @@ impl Leader {
             Request::SetPolicy(request, to) => self.set_policy(request, to),
             Request::RemovePolicy(request, to) => self.remove_policy(request, to),
             Request::Policies(request, to) => answer(to, self.policies_view(&request)),
-            Request::ReplicationSlots(request, to) => answer(to, Ok(self.inputs.list_slots(&request))),
+            Request::ReplicationSlots(request, to) => {
+                answer(to, Ok(super::input_views::list_slots(&self.inputs, &request)))
+            }
             Request::Declare(declare, to) => self.commit(Command::Declare(declare), Then::Done(to)),
             Request::Access(change, to) => self.commit(Command::Access(change), Then::Done(to)),
         }

@@ -21,6 +21,7 @@ mod effects;
 mod explain;
 mod health;
 mod imports;
+mod input_views;
 mod job_metrics;
 mod jobs;
 mod policies;

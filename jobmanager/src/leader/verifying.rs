@@ -59,7 +59,10 @@ impl Leader {
     pub(super) fn answer_verification(&mut self, snapshot: &SnapshotId, result: Result<()>) {
         let Verifying { waiting, report } = self.verifying.remove(snapshot).unwrap_or_default();
         let directory = self.entry(snapshot).map(|entry| entry.directory).unwrap_or_default();
-        let inputs = self.entry(snapshot).map(|entry| self.inputs.inputs(&entry)).unwrap_or_default();
+        let inputs = self
+            .entry(snapshot)
+            .map(|entry| super::input_views::snapshot_inputs(&self.inputs, &entry))
+            .unwrap_or_default();
         let report = result.and_then(|()| report.unwrap_or_else(|| Err(Error::internal("there is no report"))));
         let reply = report.and_then(|report| {
             let report = serde_json::to_string(&report)

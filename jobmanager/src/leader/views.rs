@@ -237,7 +237,7 @@ impl Leader {
     pub(super) fn view(&self, state: &State, entry: &SnapshotEntry) -> pb::Snapshot {
         let mut view = pb::Snapshot::from(entry);
         self.inputs.snapshot_status(state, entry).clone_into(&mut view.state);
-        view.inputs = self.inputs.inputs(entry);
+        view.inputs = super::input_views::snapshot_inputs(&self.inputs, entry);
         view.exclusive_bytes = view.exclusive_bytes.saturating_add(state.shared.exclusive_bytes(&entry.job, &entry.id));
         let in_flight = self.core.snapshots_of(&entry.job).and_then(Coordinator::in_flight);
         if let Some((_, acknowledged)) = in_flight.filter(|(reservation, _)| reservation.snapshot == entry.id) {

@@ -173,7 +173,7 @@ const PURE: [&str; 3] = ["weir-types", "weir-connector-kinds", "weir-coordinatio
 
 /// The paths that may use wire types (`pb` of weir-proto): the process boundaries, where messages are sent and
 /// received. All other code uses domain types. Tests are exempt, because they act as the peer.
-const EDGES: [&str; 18] = [
+const EDGES: [&str; 19] = [
     // Clients of a cluster.
     "benches/src/",
     "cli/src/",
@@ -196,6 +196,7 @@ const EDGES: [&str; 18] = [
     "jobmanager/src/access/",
     "jobmanager/src/leader/",
     "jobmanager/src/planning.rs",
+    "jobmanager/src/planning/updates.rs",
 ];
 
 /// Dependencies that are used although no source file refers to them.
@@ -328,7 +329,7 @@ mod tests {
     fn crates_link_downwards_only() {
         assert_eq!(forbidden("weir-dataflow", &["weir-state"], "weir-state"), None);
         assert!(forbidden("weir-state", &["weir-types"], "weir-dataflow").is_some());
-        assert!(forbidden("weir-jobmanager", &["weir-workers",], "raft").is_some());
+        assert!(forbidden("weir-jobmanager", &[], "raft").is_some());
         assert!(forbidden("weir-coordination", &[], "tokio").is_some());
         assert_eq!(forbidden("weir-replication", &[], "raft"), None);
     }
