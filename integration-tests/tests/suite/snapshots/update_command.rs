@@ -108,7 +108,7 @@ impl UpdatedJob {
 async fn a_crash_before_or_after_the_switch_still_writes_the_difference_once() {
     let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 2), (2, 5)]).await;
     let versions = [(MAXIMA, ["+1=2", "-1=3"]), (SUMS, ["+1=3", "-1=2"])];
-    let steps = ["update.rebuilding", "update.paused", "update.switched"];
+    let steps = ["update.begun", "update.saved", "update.rebuilding", "update.paused", "update.switched"];
     for (step, (inserts, difference)) in steps.into_iter().zip(versions.into_iter().cycle()) {
         job.crash_at(step, inserts);
         job.cluster.restart("jobmanager");
