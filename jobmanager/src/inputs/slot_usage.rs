@@ -39,11 +39,11 @@ pub(crate) struct SlotPosition {
     pub(crate) user: SlotUser,
     pub(crate) namespace: String,
     pub(crate) offset: u64,
-    pub(crate) log_id: Option<String>,
+    pub(super) log_id: Option<String>,
 }
 
 impl SlotPosition {
-    pub(crate) fn is_in(&self, log_id: &str) -> bool {
+    pub(super) fn is_in(&self, log_id: &str) -> bool {
         self.log_id.as_deref().is_none_or(|own| own == log_id)
     }
 
@@ -58,9 +58,9 @@ impl SlotPosition {
 /// The metadata of one slot.
 pub(crate) struct SlotUsage {
     /// The table of the newest job, whose credentials are the most likely to be valid.
-    pub(crate) table: ConnectorSpec,
+    pub(super) table: ConnectorSpec,
     pub(crate) ownership: Option<SlotOwnership>,
-    pub(super) positions: Vec<SlotPosition>,
+    pub(crate) positions: Vec<SlotPosition>,
 }
 
 /// The next step for a slot.
