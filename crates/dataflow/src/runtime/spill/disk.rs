@@ -223,3 +223,6 @@ impl Disk {
         Some(self.tables.iter_mut().map(|tables| tables.freeze(since, memory)).collect())
     }
 }
+
+#[cfg(test)]
+mod tests;
