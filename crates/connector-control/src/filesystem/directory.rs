@@ -9,6 +9,7 @@ use weir_storage::{Location, Storage, StorageConfig};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
+use crate::bounds::Bounds;
 use crate::secrets;
 
 /// A sink's directory, or a directory below it.
@@ -100,11 +101,35 @@ impl fmt::Display for Directory {
 /// Returns the storage of a table. Its secrets are read for every request, so they can be rotated while a job runs.
 pub(super) fn storage_of(table: &ConnectorSpec) -> Result<Storage> {
     let hosts = HostPolicy::of(table)?;
+    let has_roots = !Bounds::of(table).is_everywhere();
     let table = table.clone();
     Ok(Storage::for_table(hosts, move || {
         let options = secrets::resolved(&table)?.options;
-        Ok(StorageConfig::from_options(options.iter().map(|(key, value)| (key.as_str(), value.as_str()))))
+        let config = StorageConfig::from_options(options.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        if has_roots {
+            check_endpoints(&config)?;
+        }
+        Ok(config)
     }))
+}
+
+/// Rejects an endpoint with a path. A server would take that path for the bucket and the start of each object's name,
+/// which leads out of the roots. An Azure emulator expects the account there.
+fn check_endpoints(config: &StorageConfig) -> Result<()> {
+    for (option, endpoint, account) in [
+        ("s3.endpoint", &config.s3_endpoint, None),
+        ("gcs.endpoint", &config.gcs_endpoint, None),
+        ("azure.endpoint", &config.azure_endpoint, config.azure_account.as_deref()),
+    ] {
+        let path = endpoint.as_deref().and_then(|url| url.trim_end_matches('/').splitn(4, '/').nth(3));
+        if path.is_some() && path != account {
+            let message = format!("option '{option}' cannot contain a path in a namespace with root directories");
+            return Err(Error::new(Code::PermissionDenied, message).with_hint(
+                "Use the form http[s]://HOST[:PORT]. An Azure endpoint may end with the value of 'azure.account'.",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Gives a sink's storage error a new message. A missing or existing file is reported as `IO`, because the user did not
@@ -113,4 +138,26 @@ pub fn output_error(message: String, error: Error) -> Error {
     let code = if matches!(error.code, Code::NotFound | Code::AlreadyExists) { Code::Io } else { error.code };
     let cause = error.detail.map(|detail| format!(": {detail}")).unwrap_or_default();
     Error { code, detail: Some(error.message + &cause), message, hint: error.hint, facts: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_cannot_select_a_bucket_or_a_prefix() {
+        for (option, path, is_allowed) in [
+            ("s3.endpoint", "", true),
+            ("s3.endpoint", "/", true),
+            ("s3.endpoint", "/lake/other", false),
+            ("s3.endpoint", "/account", false),
+            ("gcs.endpoint", "//lake", false),
+            ("azure.endpoint", "/account/", true),
+            ("azure.endpoint", "/account/lake", false),
+        ] {
+            let endpoint = format!("http://127.0.0.1:1{path}");
+            let config = StorageConfig::from_options([(option, endpoint.as_str()), ("azure.account", "account")]);
+            assert_eq!(check_endpoints(&config).is_ok(), is_allowed, "{option} = {endpoint}");
+        }
+    }
 }
