@@ -31,11 +31,7 @@ pub(crate) async fn run(global: &Global, args: SqlArgs) -> Result<()> {
     }
     let cluster = TemporaryCluster::start(args.parallelism.unwrap_or(1)).await?;
     let options = cluster.options(global);
-    let result = tokio::select! {
-        result = run_session(&options, SqlArgs { temporary: true, ..args }) => result,
-        error = temporary::terminated() => Err(error),
-    };
-    result.and(cluster.stop().await)
+    cluster.serve(run_session(&options, SqlArgs { temporary: true, ..args }), global.json).await
 }
 
 async fn run_session(global: &Global, args: SqlArgs) -> Result<()> {

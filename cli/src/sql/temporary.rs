@@ -5,8 +5,11 @@
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
+use rustix::process::getpgrp;
+use rustix::termios::{OptionalActions, tcgetattr, tcgetpgrp, tcsetattr};
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
 use weir_service::report;
 use weir_types::access::Secret;
 use weir_types::{Code, Error, Result};
@@ -62,20 +65,42 @@ impl TemporaryCluster {
         Global { jobmanager: None, store: None, dir: self.dir(), ..global.clone() }
     }
 
-    /// Stops the cluster and deletes its directory.
-    pub(super) async fn stop(self) -> Result<()> {
-        stop::stop(&self.dir()).await.map(drop)
+    /// Runs a session, and then deletes the cluster. SIGTERM, or the SIGHUP of a closed terminal, deletes the cluster
+    /// and ends the process.
+    pub(super) async fn serve(self, session: impl Future<Output = Result<()>>, json: bool) -> Result<()> {
+        let listen = |kind| signal(kind).map_err(|error| Error::io("could not listen for signals", &error));
+        let mut terminate = listen(SignalKind::terminate())?;
+        // Without a terminal, a handler would defeat `nohup`.
+        let mode = tcgetattr(std::io::stdin()).ok();
+        let mut hangup = mode.is_some().then(|| listen(SignalKind::hangup())).transpose()?;
+        let (running, ended) = oneshot::channel::<()>();
+        // This is a separate task because the session blocks its thread while it reads input.
+        let cleanup = tokio::spawn(async move {
+            tokio::select! {
+                _ = ended => return self.stop().await,
+                _ = terminate.recv() => {}
+                Some(()) = async { hangup.as_mut()?.recv().await } => {}
+            }
+            let stopped = self.stop().await;
+            // The line editor may have left the terminal in raw mode.
+            if let Some(mode) = mode
+                && tcgetpgrp(std::io::stdin()) == Ok(getpgrp())
+            {
+                let _closed = tcsetattr(std::io::stdin(), OptionalActions::Now, &mode);
+            }
+            let error = stopped.err().unwrap_or_else(|| Error::new(Code::Cancelled, "the session was terminated"));
+            report::say(&if json { report::json_line(&error) } else { report::render(&error) });
+            std::process::exit(report::exit_code(error.code).into())
+        });
+        let result = session.await;
+        drop(running);
+        let stopped = cleanup.await.map_err(|_| Error::internal("could not stop the temporary cluster"))?;
+        result.and(stopped)
     }
-}
 
-/// Waits for SIGTERM. Starting the cluster has replaced the default action of that signal, which ends the process.
-pub(super) async fn terminated() -> Error {
-    match signal(SignalKind::terminate()) {
-        Ok(mut signals) => {
-            signals.recv().await;
-            Error::new(Code::Cancelled, "the session was terminated")
-        }
-        Err(error) => Error::io("could not listen for signals", &error),
+    /// Stops the cluster and deletes its directory.
+    async fn stop(self) -> Result<()> {
+        stop::stop(&self.dir()).await.map(drop)
     }
 }
 

@@ -1,8 +1,10 @@
 //! Tests queries of files whose schemas are inferred.
 
 use std::fs;
-use std::process::Command;
+use std::io::Write;
+use std::process::{Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
 use weir_integration_tests::cluster::{Cluster, binary_path};
 
 #[test]
@@ -30,6 +32,21 @@ fn a_temporary_cluster_converts_files_in_the_current_directory_and_leaves_nothin
     let expected =
         "{\"city\":\"Oslo\",\"fare\":3.5,\"tag\":\"north\"}\n{\"city\":\"Rome\",\"fare\":4.0,\"tag\":null}\n";
     assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0);
+}
+
+#[test]
+fn sigterm_deletes_a_temporary_cluster_while_the_shell_waits_for_input() {
+    let temporary = tempfile::tempdir().unwrap();
+    let mut command = Command::new(binary_path("weir"));
+    command.args(["sql", "--temporary"]).env("TMPDIR", temporary.path()).stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut shell = command.spawn().unwrap();
+    let mut input = shell.stdin.take().unwrap();
+    // This exceeds the capacity of a pipe, so it returns only when the shell is reading.
+    input.write_all(&vec![b' '; 256 << 10]).unwrap();
+    kill_process(Pid::from_child(&shell), Signal::TERM).unwrap();
+    let stderr = String::from_utf8(shell.wait_with_output().unwrap().stderr).unwrap();
+    assert!(stderr.contains("the session was terminated"), "{stderr}");
     assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0);
 }
 
