@@ -86,14 +86,19 @@ impl Fixture {
 #[test]
 fn obsolete_runs_grow_by_only_half_during_a_merge() {
     let mut fixture = Fixture::new();
-    // The third run starts the merge.
-    assert_eq!(fixture.write_until_busy(0), 5);
+    while !fixture.disk.is_merging() {
+        fixture.write_run(0..KEYS);
+    }
+    // All runs have the same size.
+    let merged = fixture.disk.tables[0].runs();
+    let added = merged / 2 + 1;
+    assert_eq!(fixture.write_until_busy(0), merged + added);
 
     fixture.background.block_on(poll_fn(|cx| fixture.disk.poll_ready(cx)));
     fixture.disk.adopt_merged(&fixture.share).unwrap();
     fixture.finish_job();
     assert!(!fixture.disk.is_busy());
-    assert_eq!(fixture.disk.tables[0].runs(), 3);
+    assert_eq!(fixture.disk.tables[0].runs(), 1 + added);
 }
 
 #[test]
