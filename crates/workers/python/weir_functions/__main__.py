@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import traceback
 from contextlib import ExitStack
@@ -30,6 +31,8 @@ def serve(channel: Channel, cleanup: ExitStack) -> None:
             if header["request"] == "resolve":
                 channel.send({"response": "signature", **function.signature(arguments)})
                 continue
+            # This has no effect if the module has configured logging itself.
+            logging.basicConfig(level=logging.INFO)
             function.open(FunctionContext(header["parameters"]))
             cleanup.callback(function.close)
             calls[header["id"]] = Call(function, arguments, DataType.from_wire(header["result"]), channel)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import pickle
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from itertools import repeat, starmap
 from typing import Any
@@ -18,6 +19,8 @@ from .row import Row
 ACCUMULATOR_TYPE = DataType("BYTES")
 # A fixed version, so that another interpreter can restore a snapshot.
 PICKLE_PROTOCOL = 4
+CONVERSION_ERRORS = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
+RESULT_MISMATCH = "it returned a value that does not fit its result type"
 
 
 @dataclasses.dataclass
@@ -36,7 +39,10 @@ class Call:
         method = self.function.method
         calls: Iterator[Any] = map(method, *arguments) if arguments else starmap(method, repeat((), rows))
         if self.function.kind == "table":
-            calls = map(table_rows, calls, repeat(self.result.entries()))
+            row_type = self.result.entries()
+            calls = map(table_rows, calls, repeat(row_type), repeat(result_copier(row_type)))
+        else:
+            calls = self._copied(calls)
         results = self.channel.collect(calls, rows)
         with converting_results():
             return columns.encode(self.result, results)
@@ -60,10 +66,13 @@ class Call:
         else:
             calls = map(instance.accumulate, targets, *arguments)
         self.channel.collect(calls, rows)
-        values = self.channel.collect(map(instance.get_value, accumulators), groups)
-        stored = [pickle.dumps(accumulator, PICKLE_PROTOCOL) for accumulator in accumulators]
+        values = self.channel.collect(self._copied(map(instance.get_value, accumulators)), groups)
+        stored = list(map(serialize, accumulators))
         with converting_results():
             return columns.encode(ACCUMULATOR_TYPE, stored) + columns.encode(self.result, values)
+
+    def _copied(self, results: Iterator[Any]) -> Iterator[Any]:
+        return map(result_copier(self.result), results) if columns.is_mutable(self.result) else results
 
     def _evaluate_vectors(self, buffers: Buffers, rows: int) -> list[bytes]:
         from . import vectors
@@ -96,7 +105,7 @@ class Call:
             function.method(accumulator, *group)
             return function.instance.get_value(accumulator)
 
-        values = self.channel.collect(map(reduce, members), groups)
+        values = self.channel.collect(map(copy.deepcopy, map(reduce, members)), groups)
         with converting_results():
             values = [tuple(value) if isinstance(value, Row) else value for value in values]
             return vectors.encode(vectors.to_array(values, vectors.arrow_type(self.result)))
@@ -106,16 +115,39 @@ class Call:
 def converting_results() -> Iterator[None]:
     try:
         yield
-    except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as error:
-        raise UsageError("it returned a value that does not fit its result type") from error
+    except CONVERSION_ERRORS as error:
+        raise UsageError(RESULT_MISMATCH) from error
 
 
-def table_rows(result: Any, row_type: DataType) -> list[Any]:
+def result_copier(data_type: DataType) -> Callable[[Any], Any]:
+    """Results are encoded at the end of a batch. They need a copy, because a function may reuse its objects."""
+    copy_value = columns.copier(data_type)
+
+    def copy_result(value: Any) -> Any:
+        # A context manager would cost more than the copy.
+        try:
+            return copy_value(value)
+        except CONVERSION_ERRORS as error:
+            raise UsageError(RESULT_MISMATCH) from error
+
+    return copy_result
+
+
+def serialize(accumulator: Any) -> bytes:
+    try:
+        return pickle.dumps(accumulator, PICKLE_PROTOCOL)
+    except (AttributeError, TypeError, pickle.PicklingError) as error:
+        raise UsageError(
+            "its accumulator cannot be pickled; it must contain no lambdas, local classes or open resources"
+        ) from error
+
+
+def table_rows(result: Any, row_type: DataType, copy_row: Callable[[Any], Any]) -> list[Any]:
     """Lists the rows of one call. As in PyFlink, a function may return a single row, or nothing."""
     if result is None:
         return []
     rows = result if isinstance(result, (list, range, set, Iterator)) else [result]
-    return [table_row(row, row_type) for row in rows]
+    return [copy_row(table_row(row, row_type)) for row in rows]
 
 
 def table_row(value: Any, row_type: DataType) -> Any:

@@ -104,6 +104,33 @@ def encode(data_type: DataType, values: Sequence[Any]) -> list[bytes]:
     return [_encode_bits([value is not None for value in values]), *buffers]
 
 
+def is_mutable(data_type: DataType) -> bool:
+    """Returns whether a function can change a value of this type after returning it."""
+    return data_type.name in ("ARRAY", "MAP", "ROW", "BYTES")
+
+
+def copier(data_type: DataType) -> Callable[[Any], Any]:
+    """Returns a function that copies the mutable parts of a result."""
+    if not is_mutable(data_type):
+        return lambda value: value
+    parts = list(map(copier, data_type.children))
+    is_flat = not any(map(is_mutable, data_type.children))
+
+    def copy(value: Any) -> Any:
+        if value is None:
+            return None
+        if data_type.name == "ROW":
+            fields = _fields(value, data_type.names)
+            return tuple(fields if is_flat else (part(field) for part, field in zip(parts, fields)))
+        if data_type.name == "ARRAY":
+            return list(value if is_flat else map(parts[0], value))
+        if data_type.name == "MAP":
+            return dict(value) if is_flat else {key: parts[1](item) for key, item in dict(value).items()}
+        return value if isinstance(value, bytes) else memoryview(value).tobytes()
+
+    return copy
+
+
 def _encode_values(data_type: DataType, values: Sequence[Any]) -> list[bytes]:
     name = data_type.name
     if name in NUMBER_FORMATS:

@@ -26,6 +26,7 @@ PLAIN_TYPES = {
 }
 LIST_TYPES = (pa.ListType, pa.MapType)
 TIME_UNITS = {3: "ms", 6: "us", 9: "ns"}
+EXACT_FLOAT_MAX = 2**53
 
 
 def arrow_type(data_type: DataType) -> Any:
@@ -61,9 +62,32 @@ def to_argument(column: Any, func_type: str) -> Any:
     if func_type == "arrow":
         return column
     if pa.types.is_struct(column.type):
-        column = pa.table(column.flatten(), names=[field.name for field in column.type])
+        import pandas as pd
+
+        return pd.DataFrame({field.name: _to_series(values) for field, values in zip(column.type, column.flatten())})
+    return _to_series(column)
+
+
+def _to_series(column: Any) -> Any:
+    import pandas as pd
+
+    options: dict[str, Any] = {}
+    if _is_rounded_by_pandas(column):
+        options = {"types_mapper": {pa.int64(): pd.Int64Dtype()}.get, "integer_object_nulls": True}
     # A function may modify its argument, but the request's memory is read-only.
-    return column.to_pandas().copy()
+    return column.to_pandas(**options).copy()
+
+
+def _is_rounded_by_pandas(column: Any) -> bool:
+    """Returns whether NULLs would turn integers into floats that cannot represent them."""
+    if pa.types.is_struct(column.type):
+        return any(map(_is_rounded_by_pandas, column.flatten()))
+    if isinstance(column.type, LIST_TYPES):
+        return _is_rounded_by_pandas(column.values)
+    if column.type != pa.int64() or not column.null_count:
+        return False
+    values = column.drop_null().to_numpy()
+    return bool(((values > EXACT_FLOAT_MAX) | (values < -EXACT_FLOAT_MAX)).any())
 
 
 def to_array(vector: Any, column_type: Any) -> Any:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 
@@ -18,6 +18,20 @@ class ListView(list[Any]):
 
 
 class MapView(dict[Any, Any]):
+    """A map whose iterators read a copy, so that a loop can remove entries."""
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(list(super().keys()))
+
+    def keys(self) -> Any:
+        return dict(super().items()).keys()
+
+    def values(self) -> Any:
+        return list(super().values())
+
+    def items(self) -> Any:
+        return list(super().items())
+
     def __missing__(self, key: Any) -> None:
         return None
 

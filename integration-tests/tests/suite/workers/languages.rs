@@ -36,6 +36,11 @@ fn python_functions_take_and_return_every_type() {
         query(&cluster, &(settings.clone() + include_str!("samples/pyflink.sql"))),
         include_str!("samples/pyflink.csv")
     );
+    cluster.write("conversions.py", include_str!("samples/conversions.py"));
+    assert_eq!(
+        query(&cluster, &(settings.clone() + include_str!("samples/conversions.sql"))),
+        "n,reused,prefix,exact\n1,1,1,9007199254740993\n2,2,1,\n2,2,2,\nlatest\n2\n"
+    );
     assert_eq!(query(&cluster, &(settings + include_str!("samples/hinted.sql"))), include_str!("samples/hinted.csv"));
 }
 
