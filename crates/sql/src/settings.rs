@@ -462,6 +462,12 @@ impl Settings {
             self.warnings.push(format!("option '{key}' has no effect in Weir and is ignored"));
             return Ok(());
         }
+        if matches!(key, "python.requirements" | "python.archives" | "python.pythonpath") {
+            return Err(Error::invalid(format!("option '{key}' is not supported")).with_hint(
+                "List modules and data in 'python.files', or install packages on every server and set \
+                 'python.executable'.",
+            ));
+        }
         let error = Error::invalid(format!("unknown option '{key}'"));
         Err(match nearest(key, texts().map(|(known, ..)| *known).chain(spans().map(|(known, ..)| *known))) {
             Some(near) => error.with_hint(format!("Did you mean '{near}'?")),

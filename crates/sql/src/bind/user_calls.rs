@@ -10,9 +10,9 @@ use arrow::datatypes::{DataType, Field};
 use sqlparser::ast::{self, FunctionArguments, Visit, Visitor};
 use weir_functions::shape::Shape;
 use weir_functions::types;
-use weir_types::Result;
 use weir_types::function::{BoundFunction, FunctionId, FunctionKind};
 use weir_types::graph::AggregateFunction;
+use weir_types::{Code, Result};
 
 use super::aggregates::{Arguments, Collect};
 use super::cast::castable;
@@ -64,6 +64,7 @@ impl Context<'_> {
         let (distinct, values) = self.user_arguments(name, call)?;
         let arguments = Arguments { distinct, filter: call.filter.as_deref(), ..Arguments::plain(&values) };
         let value = match implementation {
+            Implementation::Invalid(error) if error.code == Code::PermissionDenied => Err(error.clone()),
             Implementation::Invalid(error) => Err(invalid(self.at, format!("function {name} is no longer valid"))
                 .with_detail(error.message.clone())
                 .with_hint("Create the functions that it calls, or DROP it.")),

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use sqlparser::ast::Ident;
 use weir_types::access::Secret;
 use weir_types::declared::ObjectKind;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use super::inferred::InferenceState;
 use super::{create, upsert};
@@ -118,6 +118,9 @@ impl Catalog {
     pub(crate) fn find(&self, name: &Ident) -> Result<Option<Entry>> {
         let found = self.entries.get(&name.value).cloned();
         if let Some(Broken { kind, error }) = self.broken.get(&name.value).filter(|_| found.is_none()) {
+            if error.code == Code::PermissionDenied {
+                return Err(error.clone());
+            }
             return Err(invalid(name.span.start, format!("{kind} {} cannot be read any more", name.value))
                 .with_detail(error.message.clone())
                 .with_hint("Declare the objects that it depends on, or DROP it."));

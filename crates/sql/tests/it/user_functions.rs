@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field};
 use weir_sql::{PlanContext, Planned, plan};
-use weir_types::Result;
 use weir_types::declared::{DeclarationChange, Session};
 use weir_types::function::{FunctionDefinition, FunctionKind, FunctionResolver, FunctionSignature};
 use weir_types::graph::OperatorSpec;
+use weir_types::{Code, Error, Result};
 
 const DECLARATIONS: &str = "CREATE TABLE t (k INT, n INT) WITH ('connector' = 'datagen');
     CREATE FUNCTION f AS 'Scalar'; CREATE FUNCTION noise AS 'Random';
@@ -136,4 +136,26 @@ fn a_stored_function_that_calls_a_dropped_one_can_only_be_dropped() {
     plan("CREATE FUNCTION callee() RETURNS INT RETURN caller()", &context).unwrap_err();
     in_shell(&mut context, "DROP FUNCTION caller");
     assert!(context.catalogue.is_empty());
+}
+
+/// The resolver of a user who may not run code.
+#[derive(Debug)]
+struct DenyingResolver;
+
+impl FunctionResolver for DenyingResolver {
+    fn resolve(&self, _: &FunctionDefinition, _: &[DataType]) -> Result<FunctionSignature> {
+        Err(Error::new(Code::PermissionDenied, "only admins may call functions"))
+    }
+}
+
+#[test]
+fn a_stored_object_reports_the_missing_permission_for_its_calls() {
+    let mut context = context();
+    in_shell(&mut context, "CREATE FUNCTION f AS 'Scalar'");
+    in_shell(&mut context, "CREATE VIEW v AS SELECT f(1) AS n");
+    in_shell(&mut context, "CREATE FUNCTION g(x INT) RETURNS INT RETURN f(x)");
+    context.functions = Some(Arc::new(DenyingResolver));
+    for query in ["SELECT * FROM v", "SELECT g(1)"] {
+        assert_eq!(plan(query, &context).err().map(|error| error.code), Some(Code::PermissionDenied), "{query}");
+    }
 }
