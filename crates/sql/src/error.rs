@@ -18,6 +18,15 @@ pub(crate) fn invalid(location: Location, message: impl AsRef<str>) -> Error {
     at(Code::InvalidSql, location, message.as_ref())
 }
 
+/// Moves an error in a stored statement to the place where the script uses that statement's object.
+pub(crate) fn relocated(location: Location, error: &Error) -> Error {
+    let positioned = error.message.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
+    let mut moved = at(error.code, location, positioned.map_or(error.message.as_str(), |(_, message)| message));
+    moved.detail.clone_from(&error.detail);
+    moved.hint.clone_from(&error.hint);
+    moved
+}
+
 /// Creates an `UNSUPPORTED` error at `location`, for valid Flink or standard SQL that Weir does not support.
 pub(crate) fn unsupported(location: Location, what: impl AsRef<str>, hint: impl Into<String>) -> Error {
     at(Code::Unsupported, location, &format!("{} is not supported", what.as_ref())).with_hint(hint)

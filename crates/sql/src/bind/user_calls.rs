@@ -19,7 +19,7 @@ use super::cast::castable;
 use super::context::{Context, Value};
 use super::function_catalog::{Implementation, InlinedFunction};
 use super::scope::Scope;
-use crate::error::{invalid, placed, refuse_if};
+use crate::error::{invalid, placed, refuse_if, relocated};
 use crate::relations::user_call::UserCall;
 use crate::relations::{Call, Column, columns_of, substitute};
 use crate::syntax::{ExternalFunction, SqlFunction};
@@ -64,7 +64,7 @@ impl Context<'_> {
         let (distinct, values) = self.user_arguments(name, call)?;
         let arguments = Arguments { distinct, filter: call.filter.as_deref(), ..Arguments::plain(&values) };
         let value = match implementation {
-            Implementation::Invalid(error) if error.code == Code::PermissionDenied => Err(error.clone()),
+            Implementation::Invalid(error) if error.code == Code::PermissionDenied => Err(relocated(self.at, error)),
             Implementation::Invalid(error) => Err(invalid(self.at, format!("function {name} is no longer valid"))
                 .with_detail(error.message.clone())
                 .with_hint("Create the functions that it calls, or DROP it.")),

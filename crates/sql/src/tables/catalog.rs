@@ -12,7 +12,7 @@ use weir_types::{Code, Error, Result};
 use super::inferred::InferenceState;
 use super::{create, upsert};
 use crate::bind::function_catalog::FunctionCatalog;
-use crate::error::invalid;
+use crate::error::{invalid, relocated};
 use crate::relations::depth::RelDepths;
 use crate::relations::{Kind, Rel, Table};
 use crate::syntax::places::Places;
@@ -119,7 +119,7 @@ impl Catalog {
         let found = self.entries.get(&name.value).cloned();
         if let Some(Broken { kind, error }) = self.broken.get(&name.value).filter(|_| found.is_none()) {
             if error.code == Code::PermissionDenied {
-                return Err(error.clone());
+                return Err(relocated(name.span.start, error));
             }
             return Err(invalid(name.span.start, format!("{kind} {} cannot be read any more", name.value))
                 .with_detail(error.message.clone())
