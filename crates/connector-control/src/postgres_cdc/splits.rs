@@ -58,7 +58,7 @@ async fn prepare(client: &Connection, source: &NewSource<'_>, statement_timeout:
         StartupMode::Latest | StartupMode::Committed => CopyProgress::Complete,
     };
     let mut position = TablePosition { log_id: None, table_ids, log: LogPosition::default(), changes_read: 0, copy };
-    let mut warnings = Vec::new();
+    let mut warnings = inheritance_warnings(client, &position.table_ids).await?;
     if mode != StartupMode::Snapshot {
         for relation in &relations {
             check_replica_identity(client, table, relation).await?;
@@ -159,6 +159,20 @@ async fn check_replica_identity(client: &Connection, table: &ConnectorSpec, rela
         "Run {}. Alternatively, declare the same PRIMARY KEY as in the database, and set 'changelog-mode' = 'upsert'.",
         statements.join("; ")
     )))
+}
+
+/// Warns about inheritance children that are not captured, because a query of their parent would include their rows.
+async fn inheritance_warnings(client: &Connection, oids: &[u32]) -> Result<Vec<String>> {
+    let sql = "SELECT inhrelid::regclass::text FROM pg_inherits JOIN pg_class c ON c.oid = inhrelid \
+        WHERE inhparent = ANY($1) AND inhrelid <> ALL($1) AND NOT relispartition ORDER BY inhrelid LIMIT 10";
+    let mut warnings = Vec::new();
+    for row in client.query(sql, &[&oids]).await.map_err(postgres::error)? {
+        let child: &str = row.try_get(0).map_err(postgres::error)?;
+        warnings.push(format!(
+            "table {child} inherits from a captured table, but its rows are not read unless 'table-name' matches it"
+        ));
+    }
+    Ok(warnings)
 }
 
 async fn relation_warnings(client: &Connection, spec: &SourceSpec, relation: &SourceRelation) -> Result<Vec<String>> {
