@@ -30,6 +30,10 @@ pub(super) fn candidates(statement: &str) -> BTreeSet<&'static str> {
         Some(key) => {
             options.filter(|option| option.is_named(key)).flat_map(|option| values(&option.kind)).copied().collect()
         }
+        // Many options of databases begin like this key, which every table needs first.
+        None if chosen.is_none() && parts.last().is_some_and(|begun| "connector".starts_with(begun)) => {
+            ["connector"].into()
+        }
         None => {
             let keys = options.map(|option| option.key).filter(|key| !key.contains('#'));
             keys.chain(["connector"]).chain(formats.map(|_| "format")).collect()
