@@ -7,6 +7,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use weir_connectors::Connectors;
 use weir_dataflow::ConnectorFactory;
+use weir_dataflow::channel::DeferredWakes;
 use weir_dataflow::grants::SnapshotGrants;
 use weir_dataflow::memory::MemoryBudget;
 use weir_net::{Listener, NodeName, Secured, Whom};
@@ -161,6 +162,7 @@ pub async fn run(
         data_plane,
         memory,
         connectors,
+        deferred_wakes: DeferredWakes::new(io.clone()),
         io,
         workers: weir_workers::WorkerHost::new(config.functions.clone()),
         writers: SnapshotWriters::new(config.slots)?,

@@ -54,7 +54,7 @@ impl Batch {
 
     /// Returns the size of the rows in bytes, excluding the parts of shared buffers that are outside this slice.
     pub fn bytes(&self) -> usize {
-        let rows: usize = self.rows.columns().iter().map(|column| array_bytes(&column.to_data())).sum();
+        let rows: usize = self.rows.columns().iter().map(column_bytes).sum();
         rows + self.ops.as_ref().map_or(0, |ops| ops.len())
     }
 
@@ -242,6 +242,20 @@ pub(crate) fn row_bytes(columns: &[ArrayRef], rows: usize) -> Vec<u32> {
 fn add(bytes: &mut [u32], lengths: impl Iterator<Item = usize>, each: usize) {
     for (bytes, length) in bytes.iter_mut().zip(lengths) {
         *bytes = bytes.saturating_add(u32::try_from(length.saturating_mul(each)).unwrap_or(u32::MAX));
+    }
+}
+
+/// Like [`array_bytes`], but does not allocate for the most common types.
+fn column_bytes(column: &ArrayRef) -> usize {
+    let rows = column.len();
+    let validity = if column.null_count() > 0 { rows.div_ceil(8) } else { 0 };
+    if let Some(width) = column.data_type().primitive_width() {
+        validity + rows * width
+    } else if let Some(strings) = column.as_string_opt::<i32>() {
+        let offsets = strings.value_offsets();
+        validity + size_of_val(offsets) + offsets[rows].abs_diff(offsets[0]) as usize
+    } else {
+        array_bytes(&column.to_data())
     }
 }
 

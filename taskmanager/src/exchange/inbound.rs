@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use weir_dataflow::channel::Pause;
@@ -26,6 +25,7 @@ use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
 use weir_types::{Code, Error, Result};
 
+use super::frame_queue::in_bursts;
 use super::registry::{Registry, Target};
 use super::window::CreditWindow;
 use super::wire::{self, Assembler, Incoming};
@@ -70,7 +70,7 @@ impl DataPlane for Service {
         self.runtime.spawn(stream.run(request.into_inner(), shutdown, taken.clone()));
         // The peer waits for the response stream to end. End it once all frames are received, even if the channels are
         // still forwarding them.
-        Ok(Response::new(Box::pin(ReceiverStream::new(frames).take_until(taken.cancelled_owned()))))
+        Ok(Response::new(Box::pin(in_bursts(frames).take_until(taken.cancelled_owned()))))
     }
 }
 
@@ -348,11 +348,12 @@ impl ChannelTask {
         self.grant().await;
         while let Some(element) = self.elements.recv().await {
             let cost = i64::try_from(element.cost()).unwrap_or(i64::MAX);
+            let urgency = element.urgency;
             let element = element.decode(&target.channel.schema)?;
             let is_end = matches!(element, Element::EndOfInput);
             target.sender.room().await?;
             self.lane.hold(-cost)?;
-            target.sender.push(element)?;
+            target.sender.push_with(element, urgency)?;
             if is_end {
                 return Ok(());
             }
@@ -365,7 +366,7 @@ impl ChannelTask {
 
     /// Sends credits if the window has some to grant.
     async fn grant(&mut self) {
-        let Some(bytes) = self.window.grant(self.elements.is_empty()) else { return };
+        let Some(bytes) = self.window.grant() else { return };
         self.lane.credits.fetch_add(bytes, Ordering::Relaxed);
         self.answer(pb::credit_frame::Body::Bytes(bytes.unsigned_abs())).await;
     }
@@ -379,8 +380,9 @@ impl ChannelTask {
     }
 
     async fn answer(&self, body: pb::credit_frame::Body) {
+        let frame = pb::CreditFrame { channel: self.number, body: Some(body), accepts_flat_batches: true };
         // Ignore a disconnected peer. The stream's read loop detects that.
-        let _peer_gone = self.credits.send(Ok(pb::CreditFrame { channel: self.number, body: Some(body) })).await;
+        let _peer_gone = self.credits.send(Ok(frame)).await;
     }
 }
 
@@ -395,6 +397,6 @@ async fn relay_pauses(
         is_paused = !is_paused;
         pause.until(is_paused).await;
         let body = Some(pb::credit_frame::Body::Paused(is_paused));
-        let _peer_gone = frames.send(Ok(pb::CreditFrame { channel, body })).await;
+        let _peer_gone = frames.send(Ok(pb::CreditFrame { channel, body, accepts_flat_batches: true })).await;
     }
 }

@@ -24,6 +24,8 @@ const ROWS_MAX: i64 = 1 << 24;
 pub(crate) struct Encoder {
     schema: SchemaRef,
     stream: StreamEncoder,
+    /// Whether the receiver can decode [flat batches](super::flat).
+    pub(crate) allows_flat: bool,
 }
 
 impl Encoder {
@@ -34,11 +36,17 @@ impl Encoder {
         // The stream encoder emits the schema before the first batch. The receiver already has it, so encode an empty
         // batch and discard the output.
         stream.encode(&RecordBatch::new_empty(schema.clone())).map_err(|error| could_not_encode(&error))?;
-        Ok(Self { schema, stream })
+        Ok(Self { schema, stream, allows_flat: false })
     }
 
     /// Encodes a batch as an encapsulated IPC message, in buffers that share memory with the batch.
     pub(crate) fn encode(&mut self, rows: &RecordBatch) -> Result<Vec<Buffer>> {
+        self.check_columns(rows)?;
+        self.stream.encode(rows).map_err(|error| could_not_encode(&error))
+    }
+
+    /// Checks that a batch has the column types of the channel.
+    pub(crate) fn check_columns(&self, rows: &RecordBatch) -> Result<()> {
         let schema = rows.schema_ref();
         if !std::sync::Arc::ptr_eq(schema, &self.schema) {
             let same = |(a, b): (&_, &_)| is_same_column(a, b);
@@ -51,7 +59,7 @@ impl Encoder {
                 )));
             }
         }
-        self.stream.encode(rows).map_err(|error| could_not_encode(&error))
+        Ok(())
     }
 }
 

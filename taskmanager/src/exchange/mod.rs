@@ -6,6 +6,8 @@
 //! another channel's large batch. If a stream breaks, all of its channels fail at both ends with an error that names
 //! the peer.
 
+mod flat;
+mod frame_queue;
 mod inbound;
 mod ipc;
 mod outbound;

@@ -5,12 +5,12 @@
 //! channel with many chunks therefore sends one chunk per turn.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use tokio::sync::{Notify, mpsc};
-use tokio_stream::wrappers::ReceiverStream;
+use futures::StreamExt;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tonic::Streaming;
@@ -22,14 +22,20 @@ use weir_proto::pb::data::v1::data_plane_client::DataPlaneClient;
 use weir_types::ids::TaskManagerId;
 use weir_types::{Code, Error, Result};
 
+use super::frame_queue::in_bursts;
 use super::{
     CONNECTION_WINDOW_BYTES, Channel, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, PROTOCOL_VERSION, Peer,
     STREAM_WINDOW_BYTES, ipc, schema, wire,
 };
 
-/// The capacity of the frame queue between the channel tasks and the connection. It is large enough to keep the
-/// connection busy, and small enough for channels to interleave.
-const FRAMES_MAX: usize = 4;
+/// The capacity of the frame queue between the channel tasks and the connection. Small frames that are queued together
+/// share a network write.
+const FRAMES_MAX: usize = 256;
+/// The number of large frames in that queue. It is large enough to keep the connection busy, and small enough for
+/// channels to interleave.
+const LARGE_FRAMES_MAX: usize = 4;
+/// The size of a frame's data above which the frame is large.
+const SMALL_FRAME_BYTES_MAX: usize = 8 << 10;
 /// The maximum size of a credit frame, which is normally small but may carry an error.
 const CREDIT_FRAME_BYTES_MAX: usize = 64 << 10;
 /// How long a peer may take to end its response stream after the last channel has closed. A dead peer is detected
@@ -76,8 +82,13 @@ impl Peers {
         let (frames, queue) = mpsc::channel(FRAMES_MAX);
         let lanes = Mutex::new(Lanes { next: 1, open: HashMap::new(), broken: None });
         let unused = CancellationToken::new();
-        let connection =
-            Arc::new(Connection { peer: peer.clone(), frames, lanes, _unused: unused.clone().drop_guard() });
+        let connection = Arc::new(Connection {
+            peer: peer.clone(),
+            frames,
+            large_frames: Arc::new(Semaphore::new(LARGE_FRAMES_MAX)),
+            lanes,
+            _unused: unused.clone().drop_guard(),
+        });
         connections.insert(peer.clone(), Arc::downgrade(&connection));
         let opened = connect(peer.clone(), self.own_id.clone(), self.connect_timeout, queue);
         self.streams.spawn_on(drive(Arc::downgrade(&connection), opened, unused), &self.runtime);
@@ -85,11 +96,15 @@ impl Peers {
     }
 }
 
+/// A frame, and its permit if it is large.
+type QueuedFrame = (pb::Frame, Option<OwnedSemaphorePermit>);
+
 /// One stream to a peer.
 #[derive(Debug)]
 struct Connection {
     peer: Peer,
-    frames: mpsc::Sender<pb::Frame>,
+    frames: mpsc::Sender<QueuedFrame>,
+    large_frames: Arc<Semaphore>,
     lanes: Mutex<Lanes>,
     /// Notifies the stream's task when the last channel drops the connection.
     _unused: DropGuard,
@@ -106,6 +121,7 @@ struct Lanes {
 #[derive(Debug, Default)]
 struct Lane {
     credits: AtomicI64,
+    accepts_flat_batches: AtomicBool,
     ended: OnceLock<Error>,
     changed: Notify,
     pause: Arc<Pause>,
@@ -130,8 +146,17 @@ impl Connection {
     }
 
     async fn frame(&self, channel: u32, body: pb::frame::Body) -> Result<()> {
+        let bytes: usize = match &body {
+            pb::frame::Body::Chunk(chunk) => chunk.data.iter().map(|piece| piece.len()).sum(),
+            _ => 0,
+        };
+        let permit = if bytes > SMALL_FRAME_BYTES_MAX {
+            Arc::clone(&self.large_frames).acquire_owned().await.ok()
+        } else {
+            None
+        };
         let frame = pb::Frame { channel, body: Some(body) };
-        let sent = self.frames.send(frame).await;
+        let sent = self.frames.send((frame, permit)).await;
         sent.map_err(|_| self.lanes().broken.clone().unwrap_or_else(|| self.lost("the stream has ended")))
     }
 
@@ -145,9 +170,14 @@ impl Connection {
         let Some(lane) = lanes.open.get(&frame.channel) else { return Ok(()) };
         match frame.body {
             Some(pb::credit_frame::Body::Bytes(bytes)) => {
+                lane.accepts_flat_batches.store(frame.accepts_flat_batches, Ordering::Relaxed);
                 let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
                 let add = |credits: i64| Some(credits.saturating_add(bytes));
-                let _always_added = lane.credits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+                let before = lane.credits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+                if before.is_ok_and(|credits| credits > 0) {
+                    // The channel's task is not waiting for credits.
+                    return Ok(());
+                }
             }
             Some(pb::credit_frame::Body::Paused(is_paused)) => lane.pause.set(is_paused),
             Some(pb::credit_frame::Body::Refused(error)) => {
@@ -240,7 +270,7 @@ async fn connect(
     peer: Peer,
     own_id: TaskManagerId,
     connect_timeout: Duration,
-    frames: mpsc::Receiver<pb::Frame>,
+    frames: mpsc::Receiver<QueuedFrame>,
 ) -> Result<Streaming<pb::CreditFrame>> {
     let dial = Dial::new(NodeName::TaskManager(peer.task_manager.to_string()), &peer.address)
         .map_err(|error| lost(&peer, error.message))?
@@ -251,7 +281,7 @@ async fn connect(
     let mut client = DataPlaneClient::new(transport).max_decoding_message_size(CREDIT_FRAME_BYTES_MAX);
     let hello = pb::Hello { version: PROTOCOL_VERSION, task_manager_id: own_id.to_string() };
     let hello = pb::Frame { channel: 0, body: Some(pb::frame::Body::Hello(hello)) };
-    let frames = futures::StreamExt::chain(tokio_stream::once(hello), ReceiverStream::new(frames));
+    let frames = tokio_stream::once(hello).chain(in_bursts(frames).map(|(frame, _permit)| frame));
     let answer = client.exchange(frames).await.map_err(|status| lost(&peer, status.message()))?;
     Ok(answer.into_inner())
 }
@@ -278,7 +308,8 @@ impl Lane {
     }
 
     async fn credited(&self) -> Result<()> {
-        self.until(|lane| lane.credits.load(Ordering::Relaxed) > 0).await
+        let has_credits = |lane: &Self| lane.credits.load(Ordering::Relaxed) > 0;
+        if has_credits(self) { Ok(()) } else { self.until(has_credits).await }
     }
 
     async fn ended(&self) -> Error {
@@ -327,18 +358,26 @@ async fn send_elements(
     use pb::frame::Body;
     let open = pb::Open { channel: Some((&channel.id).into()), schema: schema::describe(&channel.schema) };
     connection.frame(number, Body::Open(open)).await?;
+    lane.credited().await?;
+    encoder.allows_flat = lane.accepts_flat_batches.load(Ordering::Relaxed);
+    // The time spent on sending and on waiting for credits, from which the channel derives its row limit.
+    let mut total_load = Duration::ZERO;
     loop {
-        lane.credited().await?;
+        receiver.set_total_load(total_load);
         let element = receiver.recv().await?;
+        let received_at = Instant::now();
         for outgoing in wire::encode(encoder, &element)? {
             lane.credited().await?;
             lane.credits.fetch_sub(i64::try_from(outgoing.cost()).unwrap_or(i64::MAX), Ordering::Relaxed);
-            for chunk in outgoing {
+            for chunk in outgoing.with_urgency(receiver.urgency()) {
                 connection.frame(number, Body::Chunk(chunk)).await?;
             }
         }
         if matches!(element, Element::EndOfInput) {
             return Ok(());
         }
+        drop(element);
+        lane.credited().await?;
+        total_load += received_at.elapsed();
     }
 }

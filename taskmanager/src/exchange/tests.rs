@@ -10,7 +10,7 @@ use arrow::datatypes::{DataType, Field, Schema};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use weir_dataflow::channel::channel;
+use weir_dataflow::channel::{Urgency, channel};
 use weir_dataflow::element::{Batch, Element, Watermark};
 use weir_proto::pb::data::v1 as pb;
 use weir_proto::pb::data::v1::data_plane_client::DataPlaneClient;
@@ -129,6 +129,19 @@ async fn elements_arrive_once_and_in_order_and_the_channel_ends() {
     assert!(matches!(receiver.recv().await.unwrap(), Element::EndOfInput));
     drop((sender, receiver));
     assert_eq!((a.memory.used(), b.memory.used()), (0, 0));
+}
+
+#[tokio::test]
+async fn an_element_keeps_its_urgency() {
+    let a = Node::start("a").await;
+    let b = Node::start("b").await;
+    let mut receiver = b.receive(attempt_channel(1, 0), ROOMY);
+    let mut sender = a.send(&b, attempt_channel(1, 0), ROOMY);
+    for urgency in [Urgency::Deferrable, Urgency::Immediate] {
+        sender.push_with(batch(0, 10, 1), urgency).unwrap();
+        assert_eq!(first_and_rows(&receiver.recv().await.unwrap()), (0, 10));
+        assert_eq!(receiver.urgency(), urgency);
+    }
 }
 
 #[tokio::test]
@@ -384,7 +397,8 @@ impl Impostor {
 async fn malformed_chunks_fail_only_their_channel() {
     let b = Node::start("b").await;
     let mut impostor = Impostor::connect(&b).await;
-    let garbage = pb::Element { bytes: 4, kind: Some(pb::element::Kind::Batch(pb::Batch { op_bytes: 0 })) };
+    let garbage =
+        pb::Element { deferrable: false, bytes: 4, kind: Some(pb::element::Kind::Batch(pb::Batch { op_bytes: 0 })) };
     let huge = pb::Element { bytes: u64::MAX, ..garbage.clone() };
     for (number, element) in [(1, Some(garbage)), (2, Some(huge)), (3, None)] {
         let mut receiver = b.receive(attempt_channel(1, number), ROOMY);
@@ -398,7 +412,13 @@ async fn malformed_chunks_fail_only_their_channel() {
     // The stream is still usable.
     let mut receiver = b.receive(attempt_channel(1, 9), ROOMY);
     impostor.open(9, &attempt_channel(1, 9)).await;
-    impostor.chunk(9, Some(pb::Element { bytes: 0, kind: Some(pb::element::Kind::WatermarkMs(5)) }), vec![]).await;
+    impostor
+        .chunk(
+            9,
+            Some(pb::Element { deferrable: false, bytes: 0, kind: Some(pb::element::Kind::WatermarkMs(5)) }),
+            vec![],
+        )
+        .await;
     assert!(matches!(receiver.recv().await.unwrap(), Element::Watermark(Watermark(5))));
     assert_eq!(b.memory.used(), 0);
 }

@@ -10,8 +10,11 @@ use weir_types::debloat::{DebloatTarget, Debloater};
 /// The smallest window. It lets watermarks and barriers follow a small batch without waiting for a round trip.
 const BYTES_MIN: usize = 1 << 10;
 
-/// While elements are queued, credits are granted in portions of at least this fraction of the window.
+/// Credits are granted in portions of at least this fraction of the window.
 const GRANTS_PER_WINDOW: i64 = 8;
+
+/// A smaller portion is granted only if it is half of the window, because every grant costs a network write.
+const GRANT_BYTES_MIN: i64 = 64 << 10;
 
 /// Decides when the receiver of a channel grants credits, and how many.
 #[derive(Debug)]
@@ -34,12 +37,12 @@ impl CreditWindow {
         self.debloater.record(usize::try_from(cost).unwrap_or(0), None, now);
     }
 
-    /// Returns the credits to grant now, if any. `is_drained` means that no element is queued, so the sender may be
-    /// waiting.
-    pub(super) fn grant(&mut self, is_drained: bool) -> Option<i64> {
+    /// Returns the credits to grant now, if any.
+    pub(super) fn grant(&mut self) -> Option<i64> {
         let window = i64::try_from(self.debloater.limit(BYTES_MIN, self.bytes_max)).unwrap_or(i64::MAX);
         let free = window.saturating_sub(self.outstanding);
-        let is_due = free > 0 && (is_drained || free >= window / GRANTS_PER_WINDOW);
+        let portion = (window / GRANTS_PER_WINDOW).max(GRANT_BYTES_MIN).min(window / 2);
+        let is_due = free > 0 && free >= portion;
         is_due.then(|| {
             self.outstanding = window;
             free
@@ -58,22 +61,23 @@ mod tests {
     #[test]
     fn without_debloating_consumed_bytes_are_granted_again() {
         let mut window = CreditWindow::new(DebloatTarget::OFF, 8000);
-        assert_eq!(window.grant(true), Some(8000));
-        window.consume(999, Instant::now());
-        assert_eq!(window.grant(false), None);
-        assert_eq!(window.grant(true), Some(999));
+        assert_eq!(window.grant(), Some(8000));
+        window.consume(3999, Instant::now());
+        assert_eq!(window.grant(), None);
+        window.consume(1, Instant::now());
+        assert_eq!(window.grant(), Some(4000));
     }
 
     #[test]
     fn the_window_grows_with_throughput_and_shrinks_by_withholding_credits() {
         let start = Instant::now();
         let mut window = CreditWindow::new(TARGET, 1 << 20);
-        assert_eq!(window.grant(true), Some(1024));
+        assert_eq!(window.grant(), Some(1024));
         window.consume(400_000, start);
-        assert_eq!(window.grant(true), Some(400_000 - 1024 + 100_000));
+        assert_eq!(window.grant(), Some(400_000 - 1024 + 100_000));
         window.consume(50_000, start + Duration::from_secs(60));
-        assert_eq!(window.grant(true), None, "the sender still has more credits than the window");
+        assert_eq!(window.grant(), None, "the sender still has more credits than the window");
         window.consume(70_000, start + Duration::from_secs(120));
-        assert_eq!(window.grant(true), Some(20_000 + 1024), "the sender's overdraft is repaid");
+        assert_eq!(window.grant(), Some(20_000 + 1024), "the sender's overdraft is repaid");
     }
 }

@@ -8,11 +8,12 @@ use std::collections::VecDeque;
 use arrow::buffer::{Buffer, MutableBuffer, ScalarBuffer};
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
+use weir_dataflow::channel::Urgency;
 use weir_dataflow::element::{Batch, Element, RowOp, Watermark};
 use weir_proto::pb::data::v1 as pb;
 use weir_types::{Code, Error, Result};
 
-use super::ipc;
+use super::{flat, ipc};
 
 /// The maximum number of data bytes in one chunk.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
@@ -48,8 +49,17 @@ impl Outgoing {
         cost(self.bytes)
     }
 
-    fn control(kind: pb::element::Kind) -> Self {
-        Self { header: Some(pb::Element { bytes: 0, kind: Some(kind) }), pieces: VecDeque::new(), bytes: 0 }
+    /// Sets the urgency with which the peer passes the element to its subtask.
+    pub(crate) fn with_urgency(mut self, urgency: Urgency) -> Self {
+        if let Some(header) = &mut self.header {
+            header.deferrable = urgency == Urgency::Deferrable;
+        }
+        self
+    }
+
+    fn new(kind: pb::element::Kind, pieces: VecDeque<Bytes>) -> Self {
+        let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+        Self { header: Some(pb::Element { bytes, kind: Some(kind), deferrable: false }), pieces, bytes }
     }
 }
 
@@ -86,10 +96,19 @@ pub(crate) fn encode(encoder: &mut ipc::Encoder, element: &Element) -> Result<Ve
         Element::Barrier(barrier) => Kind::Barrier(barrier.into()),
         Element::EndOfInput => Kind::EndOfInput(pb::Nothing {}),
     };
-    Ok(VecDeque::from([Outgoing::control(kind)]))
+    Ok(VecDeque::from([Outgoing::new(kind, VecDeque::new())]))
 }
 
 fn encode_rows(encoder: &mut ipc::Encoder, batch: &Batch, passed: Watermark) -> Result<VecDeque<Outgoing>> {
+    if encoder.allows_flat
+        && let Some(mut data) = flat::encode(batch)
+    {
+        encoder.check_columns(&batch.rows)?;
+        let ops = batch.ops.as_deref().unwrap_or_default();
+        data.extend_from_slice(ops);
+        let pieces = VecDeque::from([Bytes::from(data)]);
+        return Ok(VecDeque::from([Outgoing::new(batch_kind(ops.len() as u64, passed), pieces)]));
+    }
     let mut outgoing = VecDeque::with_capacity(1);
     encode_batch(encoder, batch, passed, &mut outgoing)?;
     Ok(outgoing)
@@ -117,13 +136,15 @@ fn encode_batch(
         return Err(Error::new(Code::Unsupported, message)
             .with_hint(format!("Rows sent between TaskManagers are limited to {ELEMENT_BYTES_MAX} bytes.")));
     }
-    let kind = match passed {
+    out.push_back(Outgoing::new(batch_kind(op_bytes, passed), join_small(body.into_iter().chain(ops))));
+    Ok(())
+}
+
+fn batch_kind(op_bytes: u64, passed: Watermark) -> pb::element::Kind {
+    match passed {
         Watermark::MIN => pb::element::Kind::Batch(pb::Batch { op_bytes }),
         Watermark(passed_ms) => pb::element::Kind::Late(pb::LateBatch { op_bytes, passed_ms }),
-    };
-    let header = Some(pb::Element { bytes, kind: Some(kind) });
-    out.push_back(Outgoing { header, pieces: join_small(body.into_iter().chain(ops)), bytes });
-    Ok(())
+    }
 }
 
 fn join_small(pieces: impl Iterator<Item = Buffer>) -> VecDeque<Bytes> {
@@ -156,6 +177,7 @@ fn join_small(pieces: impl Iterator<Item = Buffer>) -> VecDeque<Bytes> {
 pub(crate) struct Incoming {
     kind: pb::element::Kind,
     data: Buffer,
+    pub(crate) urgency: Urgency,
 }
 
 impl Incoming {
@@ -190,7 +212,11 @@ impl Incoming {
 fn decode_batch(data: &Buffer, op_bytes: u64, schema: &SchemaRef) -> Result<Batch> {
     let body = usize::try_from(op_bytes).ok().and_then(|op_bytes| data.len().checked_sub(op_bytes));
     let body = body.ok_or_else(|| malformed("it has fewer bytes than ops"))?;
-    let rows = ipc::decode(&data.slice_with_length(0, body), schema)?;
+    let message = data.slice_with_length(0, body);
+    let rows = match flat::row_count(message.as_slice()) {
+        Some(_) => flat::decode(&message, schema).ok_or_else(|| malformed("a batch does not match its schema"))?,
+        None => ipc::decode(&message, schema)?,
+    };
     if rows.num_rows() == 0 {
         return Err(malformed("a batch has no rows"));
     }
@@ -218,6 +244,7 @@ struct Partial {
     kind: pb::element::Kind,
     bytes: u64,
     data: MutableBuffer,
+    urgency: Urgency,
 }
 
 impl Assembler {
@@ -227,13 +254,14 @@ impl Assembler {
         let pb::Chunk { element, data } = chunk;
         let mut partial = match (self.0.take(), element) {
             (Some(partial), None) => partial,
-            (None, Some(pb::Element { bytes, kind: Some(kind) })) => {
+            (None, Some(pb::Element { bytes, kind: Some(kind), deferrable })) => {
                 if bytes > ELEMENT_BYTES_MAX {
                     return Err(malformed(&format!("it claims {bytes} bytes")));
                 }
                 admit(cost(bytes))?;
                 let room = usize::try_from(bytes.min(RESERVE_BYTES_MAX)).unwrap_or_default();
-                Partial { kind, bytes, data: MutableBuffer::with_capacity(room) }
+                let urgency = if deferrable { Urgency::Deferrable } else { Urgency::Immediate };
+                Partial { kind, bytes, data: MutableBuffer::with_capacity(room), urgency }
             }
             (Some(_), Some(_)) => return Err(malformed("an element begins within another")),
             (None, _) => return Err(malformed("a chunk belongs to no element")),
@@ -247,7 +275,9 @@ impl Assembler {
                 self.0 = Some(partial);
                 Ok(None)
             }
-            std::cmp::Ordering::Equal => Ok(Some(Incoming { kind: partial.kind, data: partial.data.into() })),
+            std::cmp::Ordering::Equal => {
+                Ok(Some(Incoming { kind: partial.kind, data: partial.data.into(), urgency: partial.urgency }))
+            }
             std::cmp::Ordering::Greater => Err(malformed("it has more bytes than it claims")),
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use weir_dataflow::ConnectorFactory;
-use weir_dataflow::channel::{ChannelReceiver, ChannelSender, debloated_channel};
+use weir_dataflow::channel::{ChannelReceiver, ChannelSender, DeferredWakes, debloated_channel};
 use weir_dataflow::grants::SnapshotGrants;
 use weir_dataflow::memory::MemoryBudget;
 use weir_dataflow::metrics::SubtaskMetrics;
@@ -74,6 +74,8 @@ pub(crate) struct Host {
     pub(crate) channel_bytes: usize,
     /// The debloating target, which limits batches and buffers by the time needed to consume them.
     pub(crate) debloat: DebloatTarget,
+    /// The timer that wakes the receivers of wide exchanges.
+    pub(crate) deferred_wakes: Arc<DeferredWakes>,
     /// The queue of subtask lifecycle events to the control loop.
     pub(crate) events: mpsc::Sender<TaskEvent>,
     /// The queue of subtask reports to the control loop.
@@ -98,7 +100,8 @@ pub(crate) struct Launched {
 impl Host {
     /// Creates a channel with this TaskManager's bounds.
     fn channel(&self) -> (ChannelSender, ChannelReceiver) {
-        debloated_channel(self.channel_bytes, self.debloat, self.memory.clone())
+        let (sender, receiver) = debloated_channel(self.channel_bytes, self.debloat, self.memory.clone());
+        (sender.with_deferred_wakes(self.deferred_wakes.clone()), receiver)
     }
 
     /// Starts the subtasks that `deployment` places on this TaskManager, except those that are already `running`.

@@ -13,6 +13,7 @@
 //! in several slices. It coalesces small queued batches, so that a lagging receiver pays its fixed cost per batch less
 //! often.
 
+mod deferred;
 mod pause;
 
 use std::collections::VecDeque;
@@ -29,6 +30,8 @@ use weir_types::{Error, Result};
 use crate::batch_size::{BatchSize, BatchSizer};
 use crate::element::{Batch, Element};
 use crate::runtime::memory::MemoryBudget;
+pub(crate) use deferred::WAKE_DELAY;
+pub use deferred::{DeferredWakes, Urgency};
 pub use pause::Pause;
 
 /// The minimum number of bytes charged for a batch, which bounds the number of tiny batches.
@@ -63,6 +66,7 @@ pub fn debloated_channel(
             coalesces: target != DebloatTarget::OFF,
             is_head_sliced: false,
             controls: 0,
+            urgency: Urgency::Immediate,
             tail: Tail::Open,
             receiver_gone: None,
         }),
@@ -72,7 +76,10 @@ pub fn debloated_channel(
         bytes_max: bytes_max.max(1),
         memory,
     });
-    (ChannelSender { shared: Arc::clone(&shared) }, ChannelReceiver { shared, total_load: None })
+    (
+        ChannelSender { shared: Arc::clone(&shared), deferred_wakes: None },
+        ChannelReceiver { shared, total_load: None, urgency: Urgency::Immediate },
+    )
 }
 
 struct Shared {
@@ -94,6 +101,8 @@ struct Queue {
     /// Whether the first element is the rest of a batch whose first rows were delivered.
     is_head_sliced: bool,
     controls: usize,
+    /// The greatest urgency of the elements that were pushed since the queue was empty.
+    urgency: Urgency,
     tail: Tail,
     /// The reason why the receiver is gone, if it is.
     receiver_gone: Option<Error>,
@@ -244,21 +253,44 @@ fn cost(element: &Element) -> usize {
 /// The sending end. Dropping it before [`Element::EndOfInput`] breaks the channel.
 pub struct ChannelSender {
     shared: Arc<Shared>,
+    deferred_wakes: Option<Arc<DeferredWakes>>,
 }
 
 impl ChannelSender {
+    /// Sets the timer for [deferrable](Urgency::Deferrable) elements. Without one, every element wakes the receiver.
+    #[must_use]
+    pub fn with_deferred_wakes(mut self, wakes: Arc<DeferredWakes>) -> Self {
+        self.deferred_wakes = Some(wakes);
+        self
+    }
+
     /// Queues an element without waiting for capacity.
     ///
     /// # Errors
     /// `UNAVAILABLE` if the receiver is gone, `INTERNAL` after the end of input.
     pub fn push(&mut self, element: Element) -> Result<()> {
+        self.push_with(element, Urgency::Immediate)
+    }
+
+    /// Like [`ChannelSender::push`], with the given urgency. An element that fills the channel is never deferred.
+    ///
+    /// # Errors
+    /// As [`ChannelSender::push`].
+    pub fn push_with(&mut self, element: Element, urgency: Urgency) -> Result<()> {
         let cost = cost(&element);
         // Charge the bytes before the receiver can release them, or the counter could wrap around below zero.
         self.shared.memory.add(cost as u64);
-        let pushed = self.shared.lock().push(element, cost);
-        match pushed {
-            Ok(()) => self.shared.receiver.wake(),
-            Err(_) => self.shared.memory.sub(cost as u64),
+        let mut queue = self.shared.lock();
+        if queue.elements.is_empty() || urgency == Urgency::Immediate {
+            queue.urgency = urgency;
+        }
+        let pushed = queue.push(element, cost);
+        let may_defer = urgency == Urgency::Deferrable && queue.has_room(self.shared.bytes_max);
+        drop(queue);
+        match (&pushed, &self.deferred_wakes) {
+            (Ok(()), Some(wakes)) if may_defer => wakes.add(Arc::clone(&self.shared)),
+            (Ok(()), _) => self.shared.receiver.wake(),
+            (Err(_), _) => self.shared.memory.sub(cost as u64),
         }
         pushed
     }
@@ -344,9 +376,15 @@ impl Drop for ChannelSender {
 pub struct ChannelReceiver {
     shared: Arc<Shared>,
     total_load: Option<Duration>,
+    urgency: Urgency,
 }
 
 impl ChannelReceiver {
+    /// Returns the urgency with which to forward the element that was received last.
+    pub fn urgency(&self) -> Urgency {
+        self.urgency
+    }
+
     /// Sets the total time for which the receiving subtask has been busy or backpressured. The channel's row limit is
     /// derived from it.
     pub fn set_total_load(&mut self, total_load: Duration) {
@@ -380,6 +418,7 @@ impl ChannelReceiver {
                 Tail::Broken(reason) => Some(Err(reason.clone())),
             };
         };
+        self.urgency = queue.urgency;
         let wake = queue.has_room(self.shared.bytes_max);
         drop(queue);
         self.shared.memory.sub(popped.cost as u64);

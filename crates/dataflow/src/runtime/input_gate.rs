@@ -12,18 +12,24 @@
 //!
 //! [`GateState`] is the state machine and never waits. [`InputGate`] only reads the channels and drives it.
 
+mod coalescer;
+mod readiness;
+
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::Result;
+use weir_types::debloat::DebloatTarget;
 use weir_types::ids::{BarrierId, SubtaskId};
 use weir_types::snapshot::Barrier;
 
 use crate::element::{Batch, Element, Watermark};
 use crate::runtime::channel::ChannelReceiver;
+use coalescer::Coalescer;
+use readiness::Readiness;
 
 /// A barrier that has arrived on every input, and with which a subtask's snapshot begins. Only input gates and sources
 /// create one.
@@ -55,7 +61,7 @@ impl AlignedBarrier {
 pub enum GateEvent {
     /// Rows of a channel.
     Rows {
-        /// Index of the channel.
+        /// Index of the channel. For rows that were coalesced from several channels of one edge, it is the first.
         channel: usize,
         /// The rows.
         batch: Batch,
@@ -246,6 +252,8 @@ pub struct InputGate {
     /// For each channel, the input of the head operator to which it belongs.
     inputs: Vec<usize>,
     receivers: Vec<ChannelReceiver>,
+    readiness: Readiness,
+    coalescer: Option<Coalescer>,
     state: GateState,
     turn: usize,
     started: Instant,
@@ -257,13 +265,30 @@ impl InputGate {
     pub fn new(receivers: Vec<ChannelReceiver>) -> Self {
         let state = GateState::new(receivers.len());
         let inputs = vec![0; receivers.len()];
-        Self { subtask: None, inputs, state, receivers, turn: 0, started: Instant::now(), total_load: Duration::ZERO }
+        Self {
+            subtask: None,
+            inputs,
+            state,
+            readiness: Readiness::new(receivers.len()),
+            coalescer: None,
+            receivers,
+            turn: 0,
+            started: Instant::now(),
+            total_load: Duration::ZERO,
+        }
     }
 
     /// Sets the owning subtask, for logging, and the input to which each channel belongs.
     #[must_use]
     pub fn of(self, subtask: SubtaskId, inputs: Vec<usize>) -> Self {
         Self { subtask: Some(subtask), inputs, ..self }
+    }
+
+    /// Coalesces small batches from different channels, unless debloating is off. `edges` has the edge of each channel.
+    #[must_use]
+    pub(crate) fn coalescing(self, edges: Vec<u32>, target: DebloatTarget) -> Self {
+        let is_useful = target != DebloatTarget::OFF && edges.windows(2).any(|pair| pair[0] == pair[1]);
+        Self { coalescer: is_useful.then(|| Coalescer::new(edges, target)), ..self }
     }
 
     /// Returns the input of the head operator to which a channel belongs.
@@ -308,11 +333,26 @@ impl InputGate {
     }
 
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<GateEvent>> {
+        self.readiness.register(cx);
+        let mut event = ready!(self.poll_event())?;
+        // Rows that are read ahead are no measure of the subtask's throughput.
+        if let GateEvent::Rows { channel, batch, passed } = &mut event
+            && !self.receivers[*channel].pause().is_set()
+            && let Some(mut coalescer) = self.coalescer.take()
+        {
+            let extended = coalescer.extend(batch, *channel, *passed, self);
+            self.coalescer = Some(coalescer);
+            extended?;
+        }
+        Poll::Ready(Ok(event))
+    }
+
+    fn poll_event(&mut self) -> Poll<Result<GateEvent>> {
         loop {
             if let Some(event) = self.state.next_event() {
                 return Poll::Ready(Ok(event));
             }
-            let Some((channel, element)) = self.poll_element(cx)? else {
+            let Some((channel, element)) = self.poll_element()? else {
                 return Poll::Pending;
             };
             let now_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -331,15 +371,15 @@ impl InputGate {
     }
 
     /// Returns an element from the next open channel that has one.
-    fn poll_element(&mut self, cx: &mut Context<'_>) -> Result<Option<(usize, Element)>> {
+    fn poll_element(&mut self) -> Result<Option<(usize, Element)>> {
         let count = self.receivers.len();
-        for channel in (0..count).map(|step| (self.turn + step) % count) {
-            if !self.state.is_open(channel) {
+        for channel in (self.turn..count).chain(0..self.turn) {
+            if !self.readiness.is_ready(channel) || !self.state.is_open(channel) {
                 continue;
             }
             let Some(receiver) = self.receivers.get_mut(channel) else { continue };
             receiver.set_total_load(self.total_load);
-            if let Poll::Ready(element) = receiver.poll_recv(cx) {
+            if let Poll::Ready(element) = self.readiness.poll(channel, |cx| receiver.poll_recv(cx)) {
                 self.turn = (channel + 1) % count;
                 return Ok(Some((channel, element?)));
             }

@@ -149,7 +149,7 @@ impl Default for JobOptions {
             checkpoint_retention: CheckpointRetention::default(),
             checkpoint_failures_tolerated: None,
             checkpoints_incremental: true,
-            buffer_timeout_ms: 10,
+            buffer_timeout_ms: 100,
             restart: RestartStrategy::default(),
             local_time_zone: "UTC".to_owned(),
             source_idle_timeout_ms: 0,

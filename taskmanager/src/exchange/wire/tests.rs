@@ -119,7 +119,8 @@ fn an_oversized_batch_is_split_by_rows_and_an_oversized_row_is_refused() {
 fn chunks_that_do_not_add_up_are_refused() {
     let schema = numbers(1).schema();
     let sent = chunks(&Element::Batch(Batch::inserts(numbers(400_000))), &schema).remove(0);
-    let header = |bytes, kind| pb::Chunk { element: Some(pb::Element { bytes, kind }), data: vec![] };
+    let header =
+        |bytes, kind| pb::Chunk { element: Some(pb::Element { deferrable: false, bytes, kind }), data: vec![] };
     let end = || Some(pb::element::Kind::EndOfInput(pb::Nothing {}));
     let watermark = pb::element::Kind::WatermarkMs(1);
     let mut longer = sent.clone();
@@ -135,7 +136,7 @@ fn chunks_that_do_not_add_up_are_refused() {
         assert_eq!(assemble(chunks).unwrap_err().code, Code::InvalidArgument, "{what}");
     }
     let data = vec![Bytes::from_static(b"x")];
-    let chunk = pb::Chunk { element: Some(pb::Element { bytes: 1, kind: Some(watermark) }), data };
+    let chunk = pb::Chunk { element: Some(pb::Element { deferrable: false, bytes: 1, kind: Some(watermark) }), data };
     assert_eq!(assemble(vec![chunk]).unwrap().decode(&schema).unwrap_err().code, Code::InvalidArgument);
 }
 

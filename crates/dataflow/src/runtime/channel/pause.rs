@@ -4,32 +4,41 @@
 //! pause, every checkpoint would admit more rows into the job. A paused channel still carries elements, so the sender
 //! can finish its current work and send a barrier.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
-use tokio::sync::watch;
+use tokio::sync::Notify;
 
 /// The pause signal of one channel.
 #[derive(Debug, Default)]
 pub struct Pause {
-    is_paused: watch::Sender<bool>,
+    is_paused: AtomicBool,
+    changed: Notify,
     subtask: AtomicWaker,
 }
 
 impl Pause {
     /// Pauses or resumes the sending subtask.
     pub fn set(&self, is_paused: bool) {
-        self.is_paused.send_replace(is_paused);
+        self.is_paused.store(is_paused, Ordering::SeqCst);
+        self.changed.notify_waiters();
         self.subtask.wake();
     }
 
     /// Waits until the signal has the given value. Cancel safe.
     pub async fn until(&self, is_paused: bool) {
-        let _never_closed = self.is_paused.subscribe().wait_for(|current| *current == is_paused).await.is_ok();
+        loop {
+            let changed = self.changed.notified();
+            if self.is_set() == is_paused {
+                return;
+            }
+            changed.await;
+        }
     }
 
     pub(crate) fn is_set(&self) -> bool {
-        *self.is_paused.borrow()
+        self.is_paused.load(Ordering::SeqCst)
     }
 
     /// Returns `Ready` when the sending subtask is not paused.

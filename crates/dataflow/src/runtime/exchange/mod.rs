@@ -7,14 +7,17 @@
 //! - A watermark, a barrier or the end of input never overtakes rows that were emitted before it.
 //! - The latest watermark precedes each barrier, so all downstream subtasks have the same watermark at a barrier.
 //!
-//! Rows are sent when a batch is full, when the buffer timeout expires, and before a barrier or the end of input. Only
-//! the latest watermark is sent, at most once per [`WATERMARK_INTERVAL`]. It is sent immediately when the input becomes
-//! idle or ends, before late rows, and before a barrier. The caller passes in the current time.
+//! Rows are sent when a batch is full, at the time that the edge's pacer chooses, and before a barrier or the end of
+//! input. Only the latest watermark is sent, about once per [`WATERMARK_INTERVAL`] unless it is
+//! [hurried](Outputs::hurry_watermark). It is sent immediately when the input becomes idle or ends, before late rows,
+//! and before a barrier. The caller passes in the current time.
 //!
 //! With buffer debloating, a watermark is also sent once the channels have carried as many rows as they may hold. An
 //! event-time operator accepts rows without backpressure until a watermark makes it emit. It would otherwise absorb a
 //! backlog at full speed, and the next barrier would wait for all of the resulting output.
 
+mod buffer;
+mod pacer;
 mod partition;
 mod target;
 
@@ -28,12 +31,17 @@ use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, Element, Watermark};
-use crate::runtime::channel::ChannelSender;
+use crate::runtime::channel::{ChannelSender, Urgency};
+use buffer::RowBuffer;
+use pacer::Pacer;
 pub(crate) use partition::Partitioner;
 use target::Target;
 
-/// The minimum interval between watermarks, except when one must be sent immediately.
+/// The interval between watermarks, except when one must be sent sooner.
 pub const WATERMARK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A hash exchange collects up to this many rows per channel before it partitions them.
+const UNPARTITIONED_ROWS_PER_CHANNEL: usize = 128;
 
 /// The thresholds at which buffered rows are sent.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +56,7 @@ pub struct BatchLimits {
 
 impl Default for BatchLimits {
     fn default() -> Self {
-        Self { rows: 8192, bytes: 1 << 20, timeout: Duration::from_millis(10) }
+        Self { rows: 8192, bytes: 1 << 20, timeout: Duration::from_millis(100) }
     }
 }
 
@@ -62,6 +70,20 @@ enum Routing {
 struct EdgeOutput {
     routing: Routing,
     targets: Vec<Target>,
+    limits: BatchLimits,
+    pacer: Pacer,
+    /// Small batches of a hash exchange. Partitioning each of them would create a tiny slice for every channel.
+    unpartitioned: RowBuffer,
+    /// The number of rows at which they are partitioned.
+    unpartitioned_rows_max: usize,
+    /// The number of rows that the channels may hold together.
+    capacity_rows: usize,
+    /// The time at which the oldest row in the buffers of the targets was emitted.
+    routed_since: Option<Instant>,
+    /// The time at which the pending watermark was hurried.
+    hurried_since: Option<Instant>,
+    /// Whether the subtask has run out of input while output was waiting.
+    is_task_idle: bool,
     /// The latest watermark. `watermark_due` is true until it has been sent.
     watermark: Watermark,
     watermark_due: bool,
@@ -98,15 +120,25 @@ impl Outputs {
             Exchange::Hash { keys } => Routing::Hash(Partitioner::new(keys.clone(), Parallelism::new(count)?)),
             Exchange::Rebalance => Routing::Rebalance { turn: 0 },
         };
-        self.edges.push(EdgeOutput {
+        let mut edge = EdgeOutput {
             routing,
+            limits: self.limits,
+            pacer: Pacer::new(senders.len(), self.limits.timeout),
+            unpartitioned: RowBuffer::new(),
+            unpartitioned_rows_max: 0,
+            capacity_rows: 0,
+            routed_since: None,
+            hurried_since: None,
+            is_task_idle: false,
             targets: senders.into_iter().map(Target::new).collect(),
             watermark: Watermark::MIN,
             watermark_due: false,
             watermark_sent: None,
             rows_since_watermark: 0,
             idle: false,
-        });
+        };
+        edge.examine_targets();
+        self.edges.push(edge);
         Ok(self.edges.len() - 1)
     }
 
@@ -115,20 +147,19 @@ impl Outputs {
     /// # Errors
     /// `UNAVAILABLE` if a receiver is gone.
     pub fn emit(&mut self, edge: usize, batch: Batch, passed: Watermark, now: Instant) -> Result<()> {
-        let limits = self.limits;
         let edge = self.edge(edge)?;
         if std::mem::take(&mut edge.idle) {
             // Reactivate all channels with a watermark, including those that receive none of these rows.
             edge.watermark_due = true;
-            edge.send_watermark(now)?;
+            edge.send_watermark(now, Urgency::Immediate)?;
         }
         if passed > Watermark::MIN && edge.watermark_due {
             // Send the pending watermark first, so that windows that are closed for these late rows are closed
             // downstream too.
-            edge.send_watermark(now)?;
+            edge.send_watermark(now, Urgency::Immediate)?;
         }
         edge.rows_since_watermark = edge.rows_since_watermark.saturating_add(batch.len());
-        edge.route((batch, passed), &limits, now)
+        edge.add(batch, passed, now)
     }
 
     /// Advances the watermark of an edge.
@@ -143,13 +174,20 @@ impl Outputs {
         }
         edge.watermark = edge.watermark.max(watermark);
         edge.watermark_due = true;
-        let waited = edge.watermark_sent.is_none_or(|sent| now.duration_since(sent) >= WATERMARK_INTERVAL);
-        let capacity = edge.targets.iter().map(Target::capacity_rows).fold(0, usize::saturating_add);
-        let is_overdue = waited || edge.rows_since_watermark >= capacity;
+        let is_overdue = edge.watermark_sent.is_none() || edge.rows_since_watermark >= edge.capacity_rows;
         if std::mem::take(&mut edge.idle) || is_overdue || watermark == Watermark::MAX {
-            edge.send_watermark(now)?;
+            edge.send_watermark(now, Urgency::Immediate)?;
         }
-        Ok(())
+        edge.send_periodic_watermark(now)
+    }
+
+    /// Sends the pending watermark of an edge, if any, as soon as a row would be sent.
+    pub fn hurry_watermark(&mut self, edge: usize, now: Instant) {
+        if let Some(edge) = self.edges.get_mut(edge)
+            && edge.watermark_due
+        {
+            edge.hurried_since.get_or_insert(now);
+        }
     }
 
     /// Flushes all edges and marks them as idle.
@@ -158,9 +196,9 @@ impl Outputs {
     /// As [`Outputs::emit`].
     pub fn idle(&mut self, now: Instant) -> Result<()> {
         for edge in &mut self.edges {
-            edge.send_watermark(now)?;
+            edge.send_watermark(now, Urgency::Immediate)?;
             edge.idle = true;
-            edge.send_all(&Element::Idle)?;
+            edge.send_all(&Element::Idle, Urgency::Immediate)?;
         }
         Ok(())
     }
@@ -183,8 +221,8 @@ impl Outputs {
 
     fn close_with(&mut self, element: &Element, now: Instant) -> Result<()> {
         for edge in &mut self.edges {
-            edge.send_watermark(now)?;
-            edge.send_all(element)?;
+            edge.send_watermark(now, Urgency::Immediate)?;
+            edge.send_all(element, Urgency::Immediate)?;
         }
         Ok(())
     }
@@ -195,23 +233,35 @@ impl Outputs {
     /// As [`Outputs::emit`].
     pub fn flush_due(&mut self, now: Instant) -> Result<()> {
         for edge in &mut self.edges {
-            for target in &mut edge.targets {
-                if target.since().is_some_and(|since| now >= since + self.limits.timeout) {
-                    target.flush()?;
+            edge.send_periodic_watermark(now)?;
+            match edge.next_flush() {
+                Some((at, urgency)) if at <= now && edge.hurried_since.is_some() => {
+                    edge.send_watermark(now, urgency)?;
+                    edge.pacer.record_flush(edge.targets.len(), now);
                 }
-            }
-            if edge.watermark_deadline().is_some_and(|deadline| now >= deadline) {
-                edge.send_watermark(now)?;
+                Some((at, urgency)) if at <= now => edge.flush(now, urgency)?,
+                _ => {}
             }
         }
         Ok(())
     }
 
+    /// Sends the buffered rows and hurried watermarks, because the subtask has no input. An edge that was flushed
+    /// recently sends them at [`Outputs::deadline`] instead.
+    ///
+    /// # Errors
+    /// As [`Outputs::emit`].
+    pub fn flush_idle(&mut self, now: Instant) -> Result<()> {
+        for edge in &mut self.edges {
+            edge.is_task_idle = edge.waiting_since().is_some();
+        }
+        self.flush_due(now)
+    }
+
     /// Returns the next time at which [`Outputs::flush_due`] must be called.
     pub fn deadline(&self) -> Option<Instant> {
-        let rows = self.edges.iter().flat_map(|edge| &edge.targets).filter_map(Target::since).min();
-        let watermark = self.edges.iter().filter_map(EdgeOutput::watermark_deadline).min();
-        [rows.map(|since| since + self.limits.timeout), watermark].into_iter().flatten().min()
+        let events = self.edges.iter().flat_map(|edge| [edge.next_flush(), edge.next_watermark()]);
+        events.flatten().map(|(at, _)| at).min()
     }
 
     /// Returns `Ready` when every channel has capacity.
@@ -243,7 +293,36 @@ impl Outputs {
 }
 
 impl EdgeOutput {
-    fn route(&mut self, (batch, passed): (Batch, Watermark), limits: &BatchLimits, now: Instant) -> Result<()> {
+    fn add(&mut self, batch: Batch, passed: Watermark, now: Instant) -> Result<()> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        if batch.len() * 2 >= self.unpartitioned_rows_max {
+            self.route_unpartitioned()?;
+            return self.route(batch, passed, now);
+        }
+        if passed != self.unpartitioned.passed {
+            self.route_unpartitioned()?;
+            self.unpartitioned.passed = passed;
+        }
+        let bytes = batch.bytes();
+        self.unpartitioned.push(batch, bytes, now);
+        if self.unpartitioned.rows >= self.unpartitioned_rows_max || self.unpartitioned.bytes >= self.limits.bytes {
+            self.route_unpartitioned()?;
+        }
+        Ok(())
+    }
+
+    fn route_unpartitioned(&mut self) -> Result<()> {
+        let since = self.unpartitioned.since;
+        match self.unpartitioned.take()?.zip(since) {
+            Some((batch, since)) => self.route(batch, self.unpartitioned.passed, since),
+            None => Ok(()),
+        }
+    }
+
+    fn route(&mut self, batch: Batch, passed: Watermark, now: Instant) -> Result<()> {
+        let limits = &self.limits;
         let targets = &mut self.targets;
         match &mut self.routing {
             Routing::Forward => {
@@ -264,27 +343,72 @@ impl EdgeOutput {
                 }
                 Ok(())
             }
+        }?;
+        self.examine_targets();
+        Ok(())
+    }
+
+    /// Updates the fields that summarise the targets, so that other calls need not visit every channel.
+    fn examine_targets(&mut self) {
+        self.routed_since = self.targets.iter().filter_map(Target::since).min();
+        let capacities = self.targets.iter().map(Target::capacity_rows);
+        self.capacity_rows = capacities.clone().fold(0, usize::saturating_add);
+        if matches!(self.routing, Routing::Hash(_)) && self.targets.len() > 1 && !self.limits.timeout.is_zero() {
+            let per_channel = capacities.fold(UNPARTITIONED_ROWS_PER_CHANNEL, usize::min);
+            self.unpartitioned_rows_max = self.limits.rows.min(per_channel * self.targets.len());
         }
     }
 
-    fn watermark_deadline(&self) -> Option<Instant> {
-        let sent = self.watermark_due.then_some(self.watermark_sent)?;
-        sent.map(|sent| sent + WATERMARK_INTERVAL)
+    fn waiting_since(&self) -> Option<Instant> {
+        [self.routed_since, self.unpartitioned.since, self.hurried_since].into_iter().flatten().min()
     }
 
-    /// Sends all rows, and the watermark if it is due.
-    fn send_watermark(&mut self, now: Instant) -> Result<()> {
-        self.targets.iter_mut().try_for_each(Target::flush)?;
-        if std::mem::take(&mut self.watermark_due) {
-            self.watermark_sent = Some(now);
-            self.rows_since_watermark = 0;
-            self.send_all(&Element::Watermark(self.watermark))?;
+    fn next_flush(&self) -> Option<(Instant, Urgency)> {
+        Some(self.pacer.next_flush(self.waiting_since()?, self.is_task_idle))
+    }
+
+    fn next_watermark(&self) -> Option<(Instant, Urgency)> {
+        let sent = self.watermark_sent?;
+        self.watermark_due.then(|| self.pacer.next_broadcast(sent, WATERMARK_INTERVAL))
+    }
+
+    fn send_periodic_watermark(&mut self, now: Instant) -> Result<()> {
+        match self.next_watermark() {
+            Some((at, urgency)) if at <= now => self.send_watermark(now, urgency),
+            _ => Ok(()),
+        }
+    }
+
+    /// Sends all rows.
+    fn flush(&mut self, now: Instant, urgency: Urgency) -> Result<()> {
+        self.route_unpartitioned()?;
+        self.is_task_idle = false;
+        if self.routed_since.take().is_some() {
+            let mut batches = 0;
+            for target in self.targets.iter_mut().filter(|target| target.since().is_some()) {
+                target.flush(urgency)?;
+                batches += 1;
+            }
+            self.pacer.record_flush(batches, now);
         }
         Ok(())
     }
 
-    fn send_all(&mut self, element: &Element) -> Result<()> {
-        self.targets.iter_mut().try_for_each(|target| target.send(element.clone()))
+    /// Sends all rows, and the watermark if it is due.
+    fn send_watermark(&mut self, now: Instant, urgency: Urgency) -> Result<()> {
+        self.flush(now, urgency)?;
+        if std::mem::take(&mut self.watermark_due) {
+            self.watermark_sent = Some(now);
+            self.hurried_since = None;
+            self.rows_since_watermark = 0;
+            self.send_all(&Element::Watermark(self.watermark), urgency)?;
+        }
+        Ok(())
+    }
+
+    /// Sends a control element on every channel. All rows must have been sent.
+    fn send_all(&mut self, element: &Element, urgency: Urgency) -> Result<()> {
+        self.targets.iter_mut().try_for_each(|target| target.push(element.clone(), urgency))
     }
 }
 

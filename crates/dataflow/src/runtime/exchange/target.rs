@@ -1,27 +1,27 @@
 //! One output channel of an exchange, with the rows that are buffered for its next batch.
 
-use std::task::{Context, Poll};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use tokio::time::Instant;
 use weir_types::Result;
 
 use super::BatchLimits;
+use super::buffer::RowBuffer;
 use crate::element::{Batch, Element, Watermark};
-use crate::runtime::channel::ChannelSender;
+use crate::runtime::channel::{ChannelSender, Pause, Urgency};
 
 pub(super) struct Target {
     sender: ChannelSender,
-    waiting: Vec<Batch>,
-    /// The partition watermark that determines the lateness of the buffered rows.
-    passed: Watermark,
-    rows: usize,
-    bytes: usize,
-    since: Option<Instant>,
+    pause: Arc<Pause>,
+    buffer: RowBuffer,
+    /// Whether the channel had capacity after the last push.
+    has_room: bool,
 }
 
 impl Target {
     pub(super) fn new(sender: ChannelSender) -> Self {
-        Self { sender, waiting: Vec::new(), passed: Watermark::MIN, rows: 0, bytes: 0, since: None }
+        Self { pause: Arc::clone(sender.pause()), sender, buffer: RowBuffer::new(), has_room: false }
     }
 
     /// Returns the number of rows that the channel may currently hold.
@@ -31,7 +31,7 @@ impl Target {
 
     /// Returns the time at which the oldest buffered row was added, or `None` if the buffer is empty.
     pub(super) fn since(&self) -> Option<Instant> {
-        self.since
+        self.buffer.since
     }
 
     /// Appends rows to the buffer, and flushes it when it is full. A batch that is at least half full and finds the
@@ -42,9 +42,9 @@ impl Target {
         limits: &BatchLimits,
         now: Instant,
     ) -> Result<()> {
-        if passed != self.passed {
-            self.flush()?;
-            self.passed = passed;
+        if passed != self.buffer.passed {
+            self.flush(Urgency::Immediate)?;
+            self.buffer.passed = passed;
         }
         let mut rest = batch;
         loop {
@@ -62,46 +62,38 @@ impl Target {
         let bytes = piece.bytes();
         // Buffered rows cause no backpressure, so they get the same row limit as the channel.
         let rows_max = limits.rows.min(self.sender.batch_rows());
-        if self.rows + rows > rows_max || self.bytes + bytes > limits.bytes {
-            self.flush()?;
+        if self.buffer.rows + rows > rows_max || self.buffer.bytes + bytes > limits.bytes {
+            self.flush(Urgency::Immediate)?;
         }
-        self.waiting.push(piece);
-        self.rows += rows;
-        self.bytes += bytes;
-        self.since.get_or_insert(now);
-        let large = self.waiting.len() == 1 && (rows * 2 >= rows_max || bytes * 2 >= limits.bytes);
-        if large || limits.timeout.is_zero() || self.rows >= rows_max || self.bytes >= limits.bytes {
-            self.flush()?;
+        let large = self.buffer.since.is_none() && (rows * 2 >= rows_max || bytes * 2 >= limits.bytes);
+        self.buffer.push(piece, bytes, now);
+        if large || limits.timeout.is_zero() || self.buffer.rows >= rows_max || self.buffer.bytes >= limits.bytes {
+            self.flush(Urgency::Immediate)?;
         }
         Ok(())
     }
 
     /// Sends the buffered rows.
-    pub(super) fn flush(&mut self) -> Result<()> {
-        let batch = match self.waiting.len() {
-            0 => return Ok(()),
-            1 => self.waiting.pop(),
-            _ => Some(Batch::concat(&self.waiting)?),
-        };
-        self.waiting.clear();
-        (self.rows, self.bytes, self.since) = (0, 0, None);
-        match batch {
-            Some(batch) => self.sender.push(Element::rows(batch.compact()?, self.passed)),
-            None => Ok(()),
-        }
+    pub(super) fn flush(&mut self, urgency: Urgency) -> Result<()> {
+        let Some(batch) = self.buffer.take()? else { return Ok(()) };
+        self.push(Element::rows(batch.compact()?, self.buffer.passed), urgency)
     }
 
-    /// Sends the buffered rows, followed by a control element.
-    pub(super) fn send(&mut self, element: Element) -> Result<()> {
-        self.flush()?;
-        self.sender.push(element)
+    /// Sends an element. The buffer must be empty.
+    pub(super) fn push(&mut self, element: Element, urgency: Urgency) -> Result<()> {
+        self.has_room = false;
+        self.sender.push_with(element, urgency)
     }
 
     pub(super) fn poll_resumed(&self, cx: &Context<'_>) -> Poll<()> {
-        self.sender.pause().poll_resumed(cx)
+        self.pause.poll_resumed(cx)
     }
 
     pub(super) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
-        self.sender.poll_room(cx)
+        if !self.has_room {
+            ready!(self.sender.poll_room(cx))?;
+            self.has_room = true;
+        }
+        Poll::Ready(Ok(()))
     }
 }

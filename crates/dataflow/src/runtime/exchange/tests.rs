@@ -58,7 +58,7 @@ fn seen(receiver: &mut ChannelReceiver) -> Vec<String> {
 }
 
 #[test]
-fn rows_leave_when_a_batch_is_full_or_the_buffer_timeout_has_passed() {
+fn rows_leave_when_a_batch_is_full_or_their_deadline_has_passed() {
     let (mut outputs, mut receivers) = outputs(&Exchange::Forward, 1, small(5));
     outputs.emit(0, batch(&[(1, 0), (2, 0)]), Watermark::MIN, at(0)).unwrap();
     outputs.emit(0, batch(&[(3, 0)]), Watermark::MIN, at(0)).unwrap();
@@ -72,6 +72,27 @@ fn rows_leave_when_a_batch_is_full_or_the_buffer_timeout_has_passed() {
     assert_eq!(seen(&mut receivers[0]), [""; 0]);
     outputs.flush_due(at(10)).unwrap();
     assert_eq!(seen(&mut receivers[0]), ["rows [6]"]);
+}
+
+#[test]
+fn a_subtask_without_input_sends_rows_and_hurried_watermarks_once_per_millisecond() {
+    let (mut outputs, mut receivers) = outputs(&hash(), 2, BatchLimits::default());
+    let receiver = &mut receivers[owner_of(1, 2)];
+    outputs.emit(0, batch(&[(1, 0)]), Watermark::MIN, at(0)).unwrap();
+    outputs.flush_idle(at(0)).unwrap();
+    assert_eq!(seen(receiver), ["rows [1]"]);
+    outputs.watermark(0, Watermark(1), at(0)).unwrap();
+    outputs.watermark(0, Watermark(2), at(0)).unwrap();
+    outputs.hurry_watermark(0, at(0));
+    for _ in 0..2 {
+        outputs.emit(0, batch(&[(1, 0)]), Watermark::MIN, at(0)).unwrap();
+        outputs.flush_idle(at(0)).unwrap();
+    }
+    assert_eq!(seen(receiver), ["watermark 1"]);
+    assert_eq!(outputs.deadline(), Some(at(1)));
+    outputs.flush_due(at(1)).unwrap();
+    assert_eq!(seen(receiver), ["rows [1, 1]", "watermark 2"]);
+    assert_eq!(outputs.deadline(), None);
 }
 
 #[test]
@@ -230,7 +251,7 @@ proptest! {
             1 => Just(Emitted::Flush),
         ], 1..40),
         parallelism in 1u32..6,
-        batch_rows in 1usize..20,
+        batch_rows in 1usize..80,
         with_ops: bool,
     ) {
         {
@@ -301,13 +322,15 @@ proptest! {
 
 #[test]
 fn late_rows_find_the_watermark_before_them_and_keep_to_themselves() {
-    let (mut outputs, mut receivers) = outputs(&Exchange::Forward, 1, small(5));
-    outputs.watermark(0, Watermark(5), at(0)).unwrap();
-    outputs.emit(0, batch(&[(1, 7)]), Watermark::MIN, at(0)).unwrap();
-    outputs.watermark(0, Watermark(9), at(0)).unwrap();
-    outputs.emit(0, batch(&[(2, 3)]), Watermark(9), at(0)).unwrap();
-    outputs.emit(0, batch(&[(3, 20)]), Watermark::MIN, at(0)).unwrap();
-    outputs.end(at(0)).unwrap();
-    let expected = ["watermark 5", "rows [1]", "watermark 9", "late [(2, 3)] by 9", "rows [3]", "end"];
-    assert_eq!(seen(&mut receivers[0]), expected);
+    for (exchange, targets) in [(Exchange::Forward, 1), (Exchange::Hash { keys: vec![] }, 2)] {
+        let (mut outputs, mut receivers) = outputs(&exchange, targets, small(5));
+        outputs.watermark(0, Watermark(5), at(0)).unwrap();
+        outputs.emit(0, batch(&[(1, 7)]), Watermark::MIN, at(0)).unwrap();
+        outputs.watermark(0, Watermark(9), at(0)).unwrap();
+        outputs.emit(0, batch(&[(2, 3)]), Watermark(9), at(0)).unwrap();
+        outputs.emit(0, batch(&[(3, 20)]), Watermark::MIN, at(0)).unwrap();
+        outputs.end(at(0)).unwrap();
+        let expected = ["watermark 5", "rows [1]", "watermark 9", "late [(2, 3)] by 9", "rows [3]", "end"];
+        assert_eq!(seen(&mut receivers[0]), expected);
+    }
 }

@@ -1,10 +1,11 @@
 //! Tests of the input gate's decisions, in fixed scenarios and in arbitrary interleavings.
 
+use futures::FutureExt;
 use proptest::prelude::*;
 
 use super::*;
 use crate::fixtures::{barrier, batch, values};
-use crate::runtime::channel::channel;
+use crate::runtime::channel::{DeferredWakes, Urgency, channel};
 use crate::runtime::memory::MemoryBudget;
 
 /// A fixture that feeds elements to the input gate and formats its output.
@@ -215,6 +216,52 @@ async fn channels_are_read_in_turn() {
     assert_eq!(turns, [0, 1, 2, 0, 1, 2, 0, 1, 2]);
     drop(senders);
     assert!(gate.next().await.is_err(), "a lost sender is no end");
+}
+
+#[test]
+fn small_batches_are_coalesced_within_an_edge_and_between_other_events() {
+    let rows = |count| Element::Batch(batch(&vec![(0, 0); count]));
+    let late = Element::Late { batch: batch(&[(0, 0)]), passed: Watermark(3) };
+    let mark = || Element::Barrier(barrier(1));
+    for (edges, sent, expected) in [
+        ([0, 0], [vec![rows(1), mark(), rows(8)], vec![rows(2), rows(4), mark()]], vec![7, 0, 8]),
+        ([0, 1], [vec![rows(1)], vec![rows(2)]], vec![1, 2]),
+        ([0, 0], [vec![rows(2)], vec![late]], vec![2, 1]),
+        ([0, 0], [vec![rows(20)], vec![rows(20)]], vec![20, 20]),
+    ] {
+        let (mut senders, receivers): (Vec<_>, Vec<_>) =
+            (0..3).map(|_| channel(1 << 20, MemoryBudget::unlimited())).unzip();
+        senders[2].push(Element::EndOfInput).unwrap();
+        for (sender, elements) in senders.iter_mut().zip(sent) {
+            elements.into_iter().for_each(|element| sender.push(element).unwrap());
+        }
+        let target = DebloatTarget::new(Duration::from_secs(1));
+        let mut gate = InputGate::new(receivers).coalescing(vec![edges[0], edges[1], edges[1]], target);
+        let sizes = std::iter::from_fn(|| gate.next().now_or_never()).map(|event| match event.unwrap() {
+            GateEvent::Rows { batch, .. } => batch.len(),
+            _ => 0,
+        });
+        assert_eq!(sizes.collect::<Vec<_>>(), expected);
+    }
+}
+
+#[tokio::test]
+async fn deferrable_rows_wait_for_the_timer_an_urgent_element_or_a_full_channel() {
+    let (sender, receiver) = channel(1000, MemoryBudget::unlimited());
+    let mut sender = sender.with_deferred_wakes(DeferredWakes::new(tokio::runtime::Handle::current()));
+    let mut gate = InputGate::new(vec![receiver]);
+    let rows = |count| Element::Batch(batch(&vec![(0, 0); count]));
+    assert!(gate.next().now_or_never().is_none());
+    for (element, urgency, events) in [
+        (rows(1), Urgency::Deferrable, 0),
+        (Element::Barrier(barrier(1)), Urgency::Immediate, 2),
+        (rows(100), Urgency::Deferrable, 1),
+        (rows(1), Urgency::Deferrable, 0),
+    ] {
+        sender.push_with(element, urgency).unwrap();
+        assert_eq!(std::iter::from_fn(|| gate.next().now_or_never()).count(), events);
+    }
+    assert!(matches!(gate.next().await.unwrap(), GateEvent::Rows { .. }));
 }
 
 /// An element of one channel's input, which has rows numbered from 0, watermarks, and all barriers in order.

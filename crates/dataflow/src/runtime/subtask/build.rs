@@ -92,7 +92,8 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
             let edge = |channel: &ChannelId| plan.graph.edges.get(channel.edge as usize);
             let inputs = receivers.iter().map(|(channel, _)| edge(channel).map_or(0, |edge| edge.input)).collect();
             let receivers = receivers.into_iter().map(|(_, receiver)| receiver).collect();
-            let aligned = InputGate::new(receivers).of(plan.id.clone(), inputs);
+            let edges = plan.inputs.iter().map(|endpoint| endpoint.channel.edge).collect();
+            let aligned = InputGate::new(receivers).of(plan.id.clone(), inputs).coalescing(edges, debloat);
             Input::Gate(builder.gate(head, aligned, &input_edges).await?)
         }
     };
