@@ -101,7 +101,9 @@ impl Leader {
             // A restart can end the validity of a token from before a key rotation.
             self.authorizer.tell_store();
             deployment.roots = self.authorizer.roots_of(&deployment.job);
-            self.hosts.note(&deployment.job, &deployment.placements);
+            if let Some(own) = deployment.placements.iter().find(|placement| placement.task_manager == *to) {
+                self.hosts.note(&deployment.job, std::slice::from_ref(own));
+            }
         }
         if open.outbound.try_send(message).is_err() {
             // End the session immediately, so that the TaskManager receives no messages after the one that it missed.

@@ -9,6 +9,7 @@ use weir_types::job::{JobChange, JobFailure};
 use weir_types::store::StoreAddress;
 
 use super::Core;
+use super::deployments::DeploymentSplitter;
 use super::event::Then;
 use super::turn::Turn;
 use crate::checkpoint::{self, RunningAttempt, SourcePlan, SubtaskKey};
@@ -174,8 +175,9 @@ impl Core {
             self.retain(turn, &job, attempt, &retained, task_managers.clone());
         }
         self.schedule(turn, scheduler::Event::Deployed(job, attempt));
+        let splitter = DeploymentSplitter::new(deployment);
         for task_manager in task_managers {
-            self.sessions.send(turn, &task_manager, ToTaskManager::Deploy(Box::new(deployment.clone())));
+            self.sessions.send(turn, &task_manager, ToTaskManager::Deploy(Box::new(splitter.share_of(&task_manager))));
         }
     }
 }

@@ -26,6 +26,7 @@
 
 mod attempts;
 mod counters;
+mod deployments;
 mod discovery;
 mod event;
 mod fallback;

@@ -19,6 +19,7 @@ use weir_types::ids::{BarrierId, JobId, SnapshotId};
 use weir_types::quota::QuotaLevel;
 use weir_types::snapshot::{SnapshotKind, SourcePositions};
 
+use super::cost::timed;
 use super::leader::Leader;
 use super::world::{TICK_MS, World};
 use crate::disk::Disk;
@@ -104,7 +105,7 @@ pub(super) struct Machine {
 
 impl StateMachine for Machine {
     fn apply(&mut self, command: weir_replication::Command<'_>) -> Bytes {
-        let (now, decoded) = decode_command(command.data).unwrap();
+        let (now, decoded) = timed(|| decode_command(command.data)).unwrap();
         let ends = match &decoded {
             Command::Complete(completion) => Some((completion.snapshot.clone(), completion.nonce.0.clone(), true)),
             Command::Abort { snapshot, nonce, .. } => Some((snapshot.clone(), nonce.0.clone(), false)),
@@ -121,7 +122,7 @@ impl StateMachine for Machine {
             Command::BeginOutput { job } => Some(job.clone()),
             _ => None,
         };
-        let reply = self.state.apply(now, decoded);
+        let reply = timed(|| self.state.apply(now, decoded));
         let bytes = encode_reply(&reply);
         let mut hasher = DefaultHasher::new();
         bytes.hash(&mut hasher);

@@ -18,10 +18,12 @@
 //! duplicated, and that no garbage remains.
 
 mod connections;
+mod cost;
 mod jobs;
 mod judge;
 mod leader;
 mod members;
+mod scale;
 mod storage;
 mod store;
 mod subtask;

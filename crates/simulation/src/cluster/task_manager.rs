@@ -229,7 +229,11 @@ impl TaskManager {
                 continue;
             }
             self.say_status(id.clone(), SubtaskState::Starting);
-            subtasks.insert(id.clone(), Subtask::new(id.clone(), &deployment, transactional));
+            let mut subtask = Subtask::new(id.clone(), &deployment, transactional);
+            if world.is_wide {
+                subtask.peers = id.index.0..id.index.0 + 1;
+            }
+            subtasks.insert(id.clone(), subtask);
             let delay = world.work_delay();
             let manager = self.id.clone();
             let restore = deployment.restore.clone();

@@ -81,6 +81,9 @@ pub(super) struct World {
     pub(super) planted: Planted,
     pub(super) troubles: Troubles,
     pub(super) troubled: bool,
+    /// Whether this is the simulation of [scale](super::scale). Its job is never rescaled, and it omits the channels
+    /// between different slots, of which the JobManager knows nothing.
+    pub(super) is_wide: bool,
     queue: BTreeMap<(u64, u64), Deed>,
     pub(super) numbers: u64,
     pub(super) history: Arc<Mutex<History>>,
@@ -104,16 +107,30 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(seed: u64, planted: Planted, trace: Option<Arc<Mutex<Vec<String>>>>) -> Self {
+        let mut world = Self::empty(seed, planted, trace);
+        let members = world.random.pick(&[1, 3, 3]);
+        world.found(members);
+        let jobs = world.random.pick(&[1, 1, 2]);
+        (1..=jobs).for_each(|number| world.add_job(number));
+        world.slots = world.random.pick(&[1, 2]);
+        // There are slots for all jobs, though sometimes only just.
+        (0..5 - world.slots).for_each(|_| world.start_manager());
+        world
+    }
+
+    /// Returns a world without processes or jobs.
+    pub(super) fn empty(seed: u64, planted: Planted, trace: Option<Arc<Mutex<Vec<String>>>>) -> Self {
         let mut random = Random::new(seed);
         let network = bad_network(&mut random);
         let troubles = Troubles::new(&mut random);
-        let mut world = Self {
+        Self {
             seed,
             random,
             now: 0,
             planted,
             troubles,
             troubled: true,
+            is_wide: false,
             queue: BTreeMap::new(),
             numbers: 0,
             history: Arc::default(),
@@ -130,15 +147,7 @@ impl World {
             cancelled: BTreeSet::new(),
             reached: BTreeMap::new(),
             trace,
-        };
-        let members = world.random.pick(&[1, 3, 3]);
-        world.found(members);
-        let jobs = world.random.pick(&[1, 1, 2]);
-        (1..=jobs).for_each(|number| world.add_job(number));
-        world.slots = world.random.pick(&[1, 2]);
-        // There are slots for all jobs, though sometimes only just.
-        (0..5 - world.slots).for_each(|_| world.start_manager());
-        world
+        }
     }
 
     fn add_job(&mut self, number: u32) {

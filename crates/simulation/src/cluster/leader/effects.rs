@@ -22,6 +22,7 @@ use weir_types::{Code, Error};
 
 use super::steps::{Step, call, call_found, mark, removal};
 use super::{Leader, Then, planted};
+use crate::cluster::cost::{record_message, timed};
 use crate::cluster::store::Call;
 use crate::cluster::world::{Planted, World};
 
@@ -44,6 +45,7 @@ impl Leader {
                 if let ToTaskManager::Deploy(deployment) = &message {
                     self.deployed.insert(deployment.job.clone());
                 }
+                record_message(&message);
                 world.send_down(session.0, message);
             }
             Effect::SessionOver { task_manager, is_lost: true, .. } => {
@@ -116,7 +118,7 @@ impl Leader {
                 let found = Rc::new(RefCell::new(Vec::new()));
                 let filled = found.clone();
                 let read: Step = Box::new(move |world: &mut World| {
-                    *filled.borrow_mut() = read_manifest(&world.storage.open(&point.directory))?.operators;
+                    *filled.borrow_mut() = timed(|| read_manifest(&world.storage.open(&point.directory)))?.operators;
                     Ok(())
                 });
                 self.work(world, vec![read], move |read| {
@@ -265,7 +267,7 @@ impl Leader {
         let ack = Call::Ack(group.name, snapshot.clone(), by, cut(&contents.sources));
         let written = contents.written_bytes(&snapshot);
         let manifest = manifest(record, entry, contents);
-        let draft = Draft { written, bytes: encoded_bytes(&manifest).unwrap() };
+        let draft = Draft { written, bytes: timed(|| encoded_bytes(&manifest)).unwrap() };
         self.drafts.insert(snapshot.clone(), manifest);
         let steps = vec![call(self.leadership.member, ack)];
         self.work(world, steps, move |acked| Event::Drafted { job, snapshot, draft: acked.map(|()| draft) });
@@ -286,7 +288,7 @@ impl Leader {
             missing.map_or(Ok(()), |file| Err(Error::not_found(format!("{at}/{} does not exist", file.path))))
         });
         let publish: Step = Box::new(move |world: &mut World| {
-            let result = publish_manifest(&world.storage.open(&directory), &manifest);
+            let result = timed(|| publish_manifest(&world.storage.open(&directory), &manifest));
             world.judge_manifest(&published, &result);
             result
         });

@@ -23,6 +23,7 @@ use weir_proto::convert::metadata::{decode_reply, encode_command};
 use weir_replication::Status;
 use weir_replication::stepwise::Request;
 use weir_state::manifest::{ABORT_MARKER_BYTES_MAX, Manifest};
+use weir_types::control::FromTaskManager;
 use weir_types::ids::{ClusterId, JobId, Parallelism, RequestId, SnapshotId, TaskManagerId, Term};
 use weir_types::job::JobState;
 use weir_types::quota::{QuotaLevel, QuotaLimits};
@@ -30,6 +31,7 @@ use weir_types::snapshot::{Annotations, SnapshotKind};
 use weir_types::time::Millis;
 use weir_types::{Code, Error};
 
+use super::cost::timed;
 use super::world::{Planted, World};
 pub(super) use steps::Step;
 
@@ -185,7 +187,13 @@ impl Leader {
         {
             let now = self.now(world);
             let machine = world.places[&self.leadership.member].running.as_ref().unwrap().machine.clone();
-            let effects = self.core.on(Now { clock: now, machine: now }, &machine.read().state, event);
+            // These events are much more frequent here than in a real cluster, so they are not measured.
+            let is_periodic = matches!(
+                event,
+                Event::SplitsFound { .. } | Event::Message { message: FromTaskManager::Heartbeat(_), .. }
+            );
+            let decide = || self.core.on(Now { clock: now, machine: now }, &machine.read().state, event);
+            let effects = if is_periodic { decide() } else { timed(decide) };
             for effect in effects {
                 if effects::step_of(&effect).is_some_and(|step| self.dies(world, step)) {
                     break;
@@ -235,7 +243,7 @@ impl Leader {
         let mut commands = Vec::new();
         for (command, then) in std::mem::take(&mut self.commits) {
             let (reply, answer) = oneshot::channel();
-            commands.push((encode_command(self.now(world), &command).into(), reply));
+            commands.push((timed(|| encode_command(self.now(world), &command)).into(), reply));
             self.committing.push_back((answer, None, then));
         }
         if commands.len() > 1 {

@@ -2,8 +2,9 @@
 //! or the abort.
 
 use weir_types::control::{FromTaskManager, GrantRequest, SnapshotDeclined};
-use weir_types::ids::{BarrierId, SnapshotId, SubtaskId};
-use weir_types::snapshot::{Barrier, OperatorSnapshot, SnapshotTimings, StateFile, SubtaskSnapshot};
+use weir_types::ids::{BarrierId, Parallelism, SnapshotId, SubtaskId};
+use weir_types::key_range::KeyRange;
+use weir_types::snapshot::{Barrier, OperatorSnapshot, SnapshotTimings, StateBlock, StateFile, SubtaskSnapshot};
 use weir_types::{Code, Error};
 
 use super::TaskManager;
@@ -96,23 +97,28 @@ impl TaskManager {
                 if world.strikes("acknowledge") {
                     return world.kill_manager_soon(&self.id);
                 }
-                self.acknowledge(key, &file);
+                self.acknowledge(world, key, &file);
             }
         }
     }
 
-    fn acknowledge(&mut self, key: (SnapshotId, SubtaskId), file: &str) {
+    fn acknowledge(&mut self, world: &World, key: (SnapshotId, SubtaskId), file: &str) {
         let Some(write) = self.writes.remove(&key) else { return };
         if let Some(sink) = self.sink(&key.1) {
             sink.writing -= 1;
         }
-        let file = StateFile {
+        let mut file = StateFile {
             path: file.to_owned(),
             table: "sums".to_owned(),
             bytes: write.bytes.len() as u64,
             rows: write.sums.len() as u64,
             ..StateFile::default()
         };
+        if world.is_wide {
+            let parallelism = Parallelism::new(world.jobs[&key.1.job].parallelism).unwrap();
+            let hashes = KeyRange::of_subtask(key.1.index, parallelism).unwrap();
+            file.blocks.push(StateBlock { offset: 0, bytes: file.bytes, rows: file.rows, hashes, crc32c: 0 });
+        }
         let operator = OperatorSnapshot {
             uid: "sink".to_owned(),
             files: vec![file],
