@@ -12,18 +12,18 @@ import json
 import os
 import pathlib
 import re
-import socket
 import statistics
 import subprocess
 import tempfile
 import threading
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
+from common.system import ROOT, TIMEOUT_SECONDS, free_port, wait_until
+
 KEY = "benchmark"
-TIMEOUT_SECONDS = 600
 CLEANUP_SECONDS = 0.5
 SCRIPT = """
     SET 'execution.checkpointing.interval' = '1 h';
@@ -34,14 +34,6 @@ SCRIPT = """
     CREATE TABLE results (k BIGINT, n BIGINT, total BIGINT) WITH ('connector' = 'blackhole');
     INSERT INTO results SELECT k, COUNT(*), SUM(k) FROM (SELECT k FROM numbers UNION ALL SELECT k FROM changes) GROUP BY k;
 """
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError
-        time.sleep(0.01)
 
 
 def fetch(url: str) -> bytes:
@@ -90,8 +82,7 @@ class DelayProxy:
 @contextlib.contextmanager
 def minio(program: pathlib.Path, directory: pathlib.Path) -> Iterator[int]:
     """Runs MinIO with the bucket `weir`, and yields its port."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        port = listener.getsockname()[1]
+    port = free_port()
     (directory / "data" / "weir").mkdir(parents=True)
     environment = {"HOME": str(directory), "MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": KEY}
     environment |= dict.fromkeys(("MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"), "off")
@@ -144,7 +135,7 @@ class Weir:
             subtasks = json.loads(fetch(f"http://{address}/subtasks"))
             return sum(subtask[counter] for subtask in subtasks if job in subtask["subtask"] and subtask["state_bytes"] > 0)
 
-        wait_until(lambda: counted() >= rows)
+        wait_until(lambda: counted() >= rows, interval=0.01)
 
 
 def measure(weir: Weir, proxy: DelayProxy, keys: int, checkpoints: int) -> None:
@@ -177,7 +168,7 @@ def measure(weir: Weir, proxy: DelayProxy, keys: int, checkpoints: int) -> None:
 
 
 def main() -> None:
-    installed = max(pathlib.Path(__file__).resolve().parents[1].glob("target/servers/minio-*/bin/minio"), default=None)
+    installed = max(ROOT.glob("target/servers/minio-*/bin/minio"), default=None)
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", help="the directory of Weir's programs")
     parser.add_argument("keys", type=int, nargs="+", help="the number of keys; each number is a separate run")

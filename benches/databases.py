@@ -5,27 +5,24 @@ Needs Java 17, Maven, and the PostgreSQL that .ci/servers installs. For example:
 """
 
 import argparse
-import json
 import os
 import pathlib
 import signal
-import socket
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from files import Cluster, cluster
+from common.java import JAVA, compile_java
+from common.system import ROOT, TIMEOUT_SECONDS, free_port, installed_server, wait_until
+from common.weir import Cluster, cluster
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
 PASSWORD = "weir-test"
 COLUMNS = "id BIGINT, customer INT, amount DECIMAL(12, 2), note VARCHAR(100), created TIMESTAMP(3)"
 VALUES = "id, CAST(id % 1000 AS INT), CAST(id AS DECIMAL(12, 2)), 'order number ' || CAST(id AS VARCHAR), TIMESTAMP '2026-01-01 12:30:45.678'"
 TRANSACTION_ROWS = 1000
 LATENCY_SAMPLES = 200
-TIMEOUT_SECONDS = 600
 PROCESSES = ("tm-1", "jobmanager", "store")
 SCENARIOS = ["log", "snapshot", "upsert", "latency"]
 
@@ -53,9 +50,7 @@ class Peer:
         sources = [ROOT / f"benches/databases/{name}.java" for name in (self.main_class, "RowMeter")]
         compiled = directory / f"{self.main_class}.class"
         if not compiled.exists() or any(source.stat().st_mtime > compiled.stat().st_mtime for source in sources):
-            # The two excluded warnings concern the peers' jars.
-            javac = ["java", "-m", "jdk.compiler/com.sun.tools.javac.Main", "-Xlint:all,-path,-classfile", "-Werror", "-proc:none"]
-            subprocess.run([*javac, "-cp", class_path, "-d", str(directory), *map(str, sources)], check=True)
+            compile_java(sources, class_path, directory)
         return class_path
 
 
@@ -68,14 +63,6 @@ DEBEZIUM = Peer("Debezium 3.7.1", "DebeziumPeer", [f"io.debezium:debezium-{name}
 FLINK_CDC = Peer("Flink CDC 3.5.0", "FlinkPeer", [*flink("1.20.3"), "org.apache.flink:flink-sql-connector-postgres-cdc:3.5.0"])
 JDBC_JARS = [f"org.apache.flink:flink-connector-jdbc-{name}:4.1.0-2.2" for name in ("core", "postgres")]
 FLINK_JDBC = Peer("Flink JDBC 4.1.0", "FlinkPeer", [*flink("2.2.1"), *JDBC_JARS, "org.postgresql:postgresql:42.7.15"])
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"no result after {TIMEOUT_SECONDS} s")
-        time.sleep(0.5)
 
 
 def table(name: str, options: str) -> str:
@@ -111,11 +98,7 @@ class Postgres:
 
 @contextmanager
 def postgres() -> Iterator[Postgres]:
-    installations = sorted(ROOT.glob("target/servers/postgres-*"))
-    if not installations:
-        raise SystemExit("PostgreSQL is not installed: run .ci/servers")
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        server = Postgres(installations[-1], listener.getsockname()[1])
+    server = Postgres(installed_server("postgres"), free_port())
     with tempfile.TemporaryDirectory() as directory:
         serve = ["sh", str(ROOT / "crates/testkit/src/database/serve.sh"), str(server.installation), f"{directory}/data", str(server.port)]
         with subprocess.Popen([*serve, "--track_commit_timestamp=on", "--log_min_messages=fatal"]) as process:
@@ -124,23 +107,6 @@ def postgres() -> Iterator[Postgres]:
                 yield server
             finally:
                 process.send_signal(signal.SIGQUIT)
-
-
-@contextmanager
-def job(running: Cluster, script: str) -> Iterator[Callable[[], int]]:
-    """Runs an unbounded job. Yields a function that returns the number of rows that its source has read."""
-    file = running.directory / "job.sql"
-    file.write_text(script)
-    job_id = json.loads(subprocess.check_output([*running.command, "--json", "run", "-d", str(file)]))["id"]
-
-    def rows_read() -> int:
-        shown = json.loads(subprocess.check_output([*running.command, "--json", "job", "show", job_id]))
-        if shown["failures"]:
-            raise RuntimeError(f"the job has failed: {shown['failures']}")
-        return int(shown["rows_in"])
-
-    yield rows_read
-    running.weir("cancel", job_id)
 
 
 @dataclass
@@ -175,8 +141,7 @@ class Bench:
         if self.peers is None:
             return
         flags = ["-Xms2g", "-Xmx2g", "-XX:+UseSerialGC", f"-Drows={self.rows}", f"-Djava.io.tmpdir={self.running.directory}"]
-        flags += [f"--add-opens=java.base/java.{package}=ALL-UNNAMED" for package in ("lang", "util")]
-        command = ["java", *flags, "-cp", peer.install(self.peers), peer.main_class, *arguments]
+        command = [*JAVA, *flags, "-cp", peer.install(self.peers), peer.main_class, *arguments]
         ran = subprocess.run(command, input=text, text=True, capture_output=True, timeout=TIMEOUT_SECONDS, check=False)
         if ran.returncode:
             raise RuntimeError(f"{peer.name} has failed: {ran.stderr}")
@@ -190,10 +155,10 @@ class Bench:
 
     def read(self, script: str) -> float:
         before = self.running.cpu_seconds(PROCESSES)
-        with job(self.running, script) as rows_read:
-            wait_until(lambda: rows_read() >= self.rows)
+        with self.running.job(script) as job:
+            wait_until(lambda: self.running.show(job)["rows_in"] >= self.rows)
             seconds = self.running.cpu_seconds(PROCESSES) - before
-            self.check(rows_read())
+            self.check(self.running.show(job)["rows_in"])
         return seconds
 
     def log(self) -> None:
@@ -235,9 +200,9 @@ class Bench:
         self.server.create(target)
         script = self.server.source(source, source, "'scan.startup.mode' = 'latest-offset'")
         script += self.server.sink(target, f"'sink.buffer-flush.interval' = '{interval}'")
-        with job(self.running, f"{script} INSERT INTO {target} SELECT * FROM {source}") as rows_read:
+        with self.running.job(f"{script} INSERT INTO {target} SELECT * FROM {source}") as job:
             self.server.sql(f"INSERT INTO {source} VALUES (-1)")
-            wait_until(lambda: rows_read() == 1 and self.server.sql(f"SELECT count(*) FROM {target}") == "1")
+            wait_until(lambda: self.running.show(job)["rows_in"] == 1 and self.server.sql(f"SELECT count(*) FROM {target}") == "1")
             self.server.sql("".join(f"INSERT INTO {source} VALUES ({key}); SELECT pg_sleep(0.023);" for key in range(LATENCY_SAMPLES)))
             wait_until(lambda: int(self.server.sql(f"SELECT count(*) FROM {target} WHERE id >= 0")) == LATENCY_SAMPLES)
         delay = "1000 * extract(epoch FROM pg_xact_commit_timestamp(t.xmin) - pg_xact_commit_timestamp(s.xmin))"
@@ -257,8 +222,6 @@ def main() -> None:
         parser.error(f"there is no scenario {', '.join(unknown)}")
     if arguments.rows < TRANSACTION_ROWS:
         parser.error(f"--rows must be at least {TRANSACTION_ROWS}")
-    for name in ("WEIR_JOBMANAGER", "WEIR_STORE"):
-        os.environ.pop(name, None)
     with postgres() as server, cluster(arguments.programs) as running:
         bench = Bench(running, server, arguments.peers, arguments.rows)
         bench.load()

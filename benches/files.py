@@ -4,19 +4,16 @@
 Needs `duckdb`, and 6 GB in TMPDIR. For example: benches/files.py target/release json csv
 """
 
-import argparse
-import json
-import os
 import pathlib
-import resource
 import statistics
-import string
-import subprocess
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 
-BID = "auction BIGINT, bidder BIGINT, price BIGINT, channel STRING, url STRING, `dateTime` TIMESTAMP(3), extra STRING"
+from common.cli import Parser
+from common.nexmark import BID, generated_tables
+from common.system import command_cpu_seconds
+from common.weir import Cluster, cluster
+
 TYPES = {
     "auction": "BIGINT", "bidder": "BIGINT", "price": "BIGINT", "channel": "TEXT", "url": "TEXT", "dateTime": "TIMESTAMP", "extra": "TEXT",
 }
@@ -27,51 +24,8 @@ EVERY_VALUE = "SELECT max(COLUMNS(*)) FROM"
 Measure = Callable[[], float]
 
 
-def seconds_of(*command: str) -> float:
-    """Runs a command, and answers its CPU seconds."""
-    before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-    after = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
-
-
 def duckdb(query: str) -> Measure:
-    return lambda: seconds_of("duckdb", "-c", f"SET threads = 1; {query}")
-
-
-class Cluster:
-    """A local cluster of one TaskManager."""
-
-    def __init__(self, programs: str, directory: str) -> None:
-        self.directory = pathlib.Path(directory)
-        self.command = (f"{programs}/weir", "--dir", directory)
-
-    def weir(self, *arguments: str) -> float:
-        return seconds_of(*self.command, *arguments)
-
-    def cpu_seconds(self, names: tuple[str, ...]) -> float:
-        processes = json.loads((self.directory / "cluster.json").read_text())["processes"]
-        stats = [pathlib.Path(f"/proc/{found['id']['pid']}/stat").read_text().split() for found in processes if found["name"] in names]
-        return sum(int(stat[13]) + int(stat[14]) for stat in stats) / os.sysconf("SC_CLK_TCK")
-
-    def run(self, script: str, names: tuple[str, ...] = ("tm-1",)) -> float:
-        """Runs a script, and answers the CPU seconds that these processes have taken for it."""
-        file = self.directory / "job.sql"
-        file.write_text(script)
-        before = self.cpu_seconds(names)
-        self.weir("run", str(file))
-        return self.cpu_seconds(names) - before
-
-
-@contextmanager
-def cluster(programs: str, *flags: str) -> Iterator[Cluster]:
-    with tempfile.TemporaryDirectory() as directory:
-        started = Cluster(programs, directory)
-        started.weir("cluster", "start", "--port", "0", "--taskmanagers", "1", *flags)
-        try:
-            yield started
-        finally:
-            started.weir("cluster", "stop")
+    return lambda: command_cpu_seconds("duckdb", "-c", f"SET threads = 1; {query}")
 
 
 def files(name: str, columns: str, path: object, format_name: str) -> str:
@@ -87,8 +41,7 @@ class Bench:
 
     def __init__(self, programs: list[str], work: pathlib.Path, events: int) -> None:
         self.programs, self.work = programs, work
-        tables = string.Template((pathlib.Path(__file__).parent / "nexmark/tables.sql").read_text())
-        self.tables = tables.safe_substitute(EVENTS=events, RATE=100_000, BASE_TIME=1436918400000, PARALLELISM=1, PUSH_DOWN="true")
+        self.tables = generated_tables(events)
 
     def bids(self, format_name: str) -> pathlib.Path:
         path = self.work / format_name
@@ -174,20 +127,13 @@ SCENARIOS = ["json", "json-2", "nested", "debezium", "csv", "avro", "parquet", "
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", help="the directory of Weir's programs")
-    parser.add_argument("scenarios", nargs="*", help=f"of {', '.join(SCENARIOS)}; default: all")
-    parser.add_argument("--against", action="append", default=[], metavar="DIR", help="the programs of another build")
+    parser = Parser(__doc__, SCENARIOS)
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--events", type=int, default=4_000_000)
-    arguments = parser.parse_args()
-    if unknown := set(arguments.scenarios) - set(SCENARIOS):
-        parser.error(f"there is no scenario {', '.join(unknown)}")
-    for name in ("WEIR_JOBMANAGER", "WEIR_STORE"):
-        os.environ.pop(name, None)
+    arguments = parser.parse()
     with tempfile.TemporaryDirectory() as work:
         bench = Bench([arguments.programs, *arguments.against], pathlib.Path(work), arguments.events)
-        for name in arguments.scenarios or SCENARIOS:
+        for name in arguments.scenarios:
             path, measures = bench.scenario(name)
             runs = [[measure() for measure in measures.values()] for _ in range(arguments.runs)]
             medians = [statistics.median(seconds) for seconds in zip(*runs)]

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from files import cluster
+from common.weir import cluster
 
 SOURCES = Path(__file__).absolute().with_suffix("")
 FILE_ROWS = 100_000

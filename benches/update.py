@@ -5,24 +5,14 @@ For example: benches/update.py target/release 10000000 4
 """
 
 import argparse
-import json
-import os
-import subprocess
 import time
 from collections import defaultdict
-from typing import Any
 
-from files import Cluster, cluster
+from common.weir import Cluster, cluster
 
 TASKMANAGER = ("tm-1",)
 POLL_SECONDS = 0.05
 NEW_CALLS = {"n": "COUNT(*)", "total": "SUM(v)"}
-
-
-def ask(running: Cluster, *arguments: str, script: str = "") -> dict[str, Any]:
-    """Runs a command and returns its JSON output."""
-    done = subprocess.run([*running.command, "--json", *arguments], input=script, text=True, stdout=subprocess.PIPE, check=True)
-    return dict(json.loads(done.stdout))
 
 
 def events(options: str = "") -> str:
@@ -52,9 +42,9 @@ def follow(running: Cluster, job: str) -> None:
     cpu = running.cpu_seconds(TASKMANAGER)
     while True:
         time.sleep(POLL_SECONDS)
-        new_end = ask(running, "stream", "describe", "bench/out")["partitions"][0]["end"]
+        new_end = running.ask("stream", "describe", "bench/out")["partitions"][0]["end"]
         now = time.monotonic()
-        update = ask(running, "update", job, "--status")
+        update = running.ask("update", job, "--status")
         if update["failure"]:
             raise SystemExit(update["failure"])
         step = steps[update["state"].replace("COMPLETED", "SWITCHING")]
@@ -80,20 +70,18 @@ def main() -> None:
     parser.add_argument("rows_per_key", type=int)
     arguments = parser.parse_args()
     rows = arguments.keys * arguments.rows_per_key
-    for name in ("WEIR_JOBMANAGER", "WEIR_STORE"):
-        os.environ.pop(name, None)
     with cluster(arguments.programs, "--slots", "2", "--unsecured") as running:
         running.run(generator(arguments.keys, rows, 10**9))
         fresh = running.run(aggregation(NEW_CALLS, "bench/fresh", ", 'scan.bounded.mode' = 'latest'"))
         running.weir("stream", "delete", "bench/fresh")
-        job = ask(running, "run", "-d", "-", script=aggregation({"n": "COUNT(*)"}, "bench/out"))["id"]
-        while ask(running, "job", "show", job)["rows_in"] < rows:
+        job = running.ask("run", "-d", "-", script=aggregation({"n": "COUNT(*)"}, "bench/out"))["id"]
+        while running.ask("job", "show", job)["rows_in"] < rows:
             time.sleep(0.5)
         running.weir("checkpoint", job)
         # A trickle of input makes every pause visible in the output.
-        ask(running, "run", "-d", "-", script=generator(arguments.keys, 10**9, 200))
+        running.ask("run", "-d", "-", script=generator(arguments.keys, 10**9, 200))
         before = running.cpu_seconds(TASKMANAGER)
-        ask(running, "update", job, "-", "-d", script=aggregation(NEW_CALLS, "bench/out"))
+        running.ask("update", job, "-", "-d", script=aggregation(NEW_CALLS, "bench/out"))
         follow(running, job)
         print(f"whole update: {running.cpu_seconds(TASKMANAGER) - before:.2f} CPU s; fresh run: {fresh:.2f} CPU s")
 

@@ -1,0 +1,72 @@
+"""Starts local Weir clusters and runs jobs on them."""
+
+import json
+import os
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from .system import TIMEOUT_SECONDS, command_cpu_seconds, process_cpu_seconds
+
+
+class Cluster:
+    """A local cluster."""
+
+    def __init__(self, programs: str, directory: str) -> None:
+        self.directory = Path(directory)
+        self.command = (f"{programs}/weir", "--dir", directory)
+
+    def weir(self, *arguments: str) -> float:
+        """Runs a command and returns the client's CPU time."""
+        return command_cpu_seconds(*self.command, *arguments)
+
+    def ask(self, *arguments: str, script: str = "") -> Any:
+        """Runs a command and returns its JSON output."""
+        return json.loads(subprocess.check_output([*self.command, "--json", *arguments], input=script, text=True, timeout=TIMEOUT_SECONDS))
+
+    def cpu_seconds(self, names: tuple[str, ...] | None = None) -> float:
+        """Returns the CPU time of the named processes, or of all."""
+        processes = json.loads((self.directory / "cluster.json").read_text())["processes"]
+        return sum(process_cpu_seconds(process["id"]["pid"]) for process in processes if names is None or process["name"] in names)
+
+    def run(self, script: str, names: tuple[str, ...] | None = ("tm-1",)) -> float:
+        """Runs a script to completion and returns the CPU time that the named processes have used for it."""
+        file = self.directory / "job.sql"
+        file.write_text(script)
+        before = self.cpu_seconds(names)
+        self.weir("run", str(file))
+        return self.cpu_seconds(names) - before
+
+    def show(self, job: str) -> Any:
+        """Returns the details of a job. A job that has had a failure is an error, even if it has recovered."""
+        details = self.ask("job", "show", job)
+        if details["failures"]:
+            raise RuntimeError(f"the job has failed: {details['failures']}")
+        return details
+
+    @contextmanager
+    def job(self, script: str) -> Iterator[str]:
+        """Runs an unbounded job and yields its ID."""
+        job = self.ask("run", "-d", "-", script=script)["id"]
+        try:
+            yield job
+        finally:
+            self.show(job)
+        self.weir("cancel", job)
+
+
+@contextmanager
+def cluster(programs: str, *flags: str, task_managers: int = 1) -> Iterator[Cluster]:
+    # These variables would direct the commands to another cluster.
+    for name in ("WEIR_JOBMANAGER", "WEIR_STORE"):
+        os.environ.pop(name, None)
+    with tempfile.TemporaryDirectory() as directory:
+        started = Cluster(programs, directory)
+        started.weir("cluster", "start", "--port", "0", "--taskmanagers", str(task_managers), *flags)
+        try:
+            yield started
+        finally:
+            started.weir("cluster", "stop")

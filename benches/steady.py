@@ -1,0 +1,72 @@
+#!/usr/bin/env python3
+"""Measures the cores that a keyed aggregation uses at steady input rates, in a narrow and in a wide job.
+
+For example: benches/steady.py target/release narrow --rates 1000 100000
+"""
+
+import statistics
+import time
+from dataclasses import dataclass
+
+from common.cli import Parser, positive, print_header, print_row
+from common.system import wait_until
+from common.weir import Cluster, cluster
+
+# The number of TaskManagers, and the slots of each. The job uses all slots.
+SHAPES = {"narrow": (2, 1), "wide": (16, 4)}
+SCRIPT = """
+    SET 'parallelism.default' = '{parallelism}';
+    SET 'execution.checkpointing.interval' = '10 s';
+    CREATE TABLE events (k BIGINT, v BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '{rate}',
+        'fields.k.min' = '1', 'fields.k.max' = '1000000', 'fields.v.min' = '1', 'fields.v.max' = '1000');
+    CREATE TABLE totals (k BIGINT, total BIGINT) WITH ('connector' = 'blackhole');
+    INSERT INTO totals SELECT k, SUM(v) FROM events GROUP BY k;
+"""
+
+
+@dataclass
+class Load:
+    """The cores that all processes of a cluster used, and the input rate that the job achieved."""
+
+    cores: float
+    rows_per_second: float
+
+
+def measure(running: Cluster, script: str, warm_up: int, seconds: int) -> Load:
+    with running.job(script) as job:
+        wait_until(lambda: running.show(job)["rows_in"] > 0, 0.2)
+        time.sleep(warm_up)
+        rows = running.show(job)["rows_in"]
+        started = time.monotonic()
+        before = running.cpu_seconds()
+        time.sleep(seconds)
+        used = running.cpu_seconds() - before
+        elapsed = time.monotonic() - started
+        return Load(used / elapsed, (running.show(job)["rows_in"] - rows) / elapsed)
+
+
+def main() -> None:
+    parser = Parser(__doc__, SHAPES)
+    parser.add_argument("--rates", type=positive, nargs="+", default=[2_000_000, 100_000, 1000], help="input rows per second")
+    parser.add_argument("--seconds", type=positive, default=30, help="the duration of a run; use a multiple of the checkpoint interval, 10")
+    parser.add_argument("--warm-up", type=positive, default=5, metavar="SECONDS")
+    parser.add_argument("--runs", type=positive, default=1)
+    arguments = parser.parse()
+    print_header("Job", "Rows per second", *(f"{name}, {unit}" for name in arguments.builds for unit in ("cores", "achieved rate")))
+    for shape in arguments.scenarios:
+        task_managers, slots = SHAPES[shape]
+        for rate in arguments.rates:
+            script = SCRIPT.format(parallelism=task_managers * slots, rate=rate)
+            loads: dict[str, list[Load]] = {name: [] for name in arguments.builds}
+            for name in list(loads) * arguments.runs:
+                with cluster(arguments.builds[name], "--slots", str(slots), task_managers=task_managers) as running:
+                    loads[name].append(measure(running, script, arguments.warm_up, arguments.seconds))
+            cells = []
+            for runs in loads.values():
+                cells.append(f"{statistics.median(run.cores for run in runs):.3f}")
+                cells.append(f"{statistics.median(run.rows_per_second for run in runs) / rate:.0%}")
+            print_row(f"parallelism {task_managers * slots} on {task_managers} TaskManagers", f"{rate:,}", *cells)
+
+
+if __name__ == "__main__":
+    main()
