@@ -55,6 +55,17 @@ enum Method {
     },
 }
 
+/// Returns whether the value of an expression is that of a column. The planner checks a sink's primary key for NULL.
+fn passes_through(expr: &Expr, column: &str) -> bool {
+    match expr {
+        Expr::Column(read) => read.name == column,
+        Expr::ScalarFunction(call) if call.func.name() == "$not_null" => {
+            call.args.first().is_some_and(|checked| passes_through(checked, column))
+        }
+        _ => false,
+    }
+}
+
 /// Returns the columns of a path's results that are the key of its origin, with their types.
 fn state_key(plan: &SubtaskPlan, path: &ResultPath) -> Option<Vec<(usize, DataType)>> {
     let graph = graph_of(plan, path);
@@ -68,9 +79,7 @@ fn state_key(plan: &SubtaskPlan, path: &ResultPath) -> Option<Vec<(usize, DataTy
     let follow = |column: usize, step| {
         let OperatorSpec::Calc(calc) = &graph.operator(step)?.spec else { return None };
         let name = graph.input_schema(step, 0)?.fields().get(column)?.name();
-        calc.projection
-            .iter()
-            .position(|expr| matches!(decode_logical(expr), Ok(Expr::Column(read)) if read.name == *name))
+        calc.projection.iter().position(|expr| decode_logical(expr).is_ok_and(|expr| passes_through(&expr, name)))
     };
     let locate = |key: usize| {
         Some((path.steps.iter().copied().try_fold(key, follow)?, origin.schema.fields().get(key)?.data_type().clone()))
@@ -188,4 +197,19 @@ fn open(plan: &SubtaskPlan, spec: &SinkCorrection, range: KeyRange) -> Result<[V
     let scans =
         |paths: &[ResultPath]| paths.iter().map(|path| ResultScan::new(plan, path, range)).collect::<Result<Vec<_>>>();
     Ok([scans(&spec.old)?, scans(&spec.new)?])
+}
+
+#[cfg(test)]
+mod tests {
+    use datafusion::logical_expr::{col, lit};
+
+    use super::*;
+
+    #[test]
+    fn a_key_passes_through_its_null_check_but_not_through_arithmetic() {
+        let checked = |expr| weir_functions::registry().function("$not_null").unwrap().call(vec![expr, lit("k")]);
+        assert!(passes_through(&checked(col("k")), "k"));
+        assert!(!passes_through(&checked(col("v")), "k"));
+        assert!(!passes_through(&checked(col("k") + lit(1)), "k"));
+    }
 }
