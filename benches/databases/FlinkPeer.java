@@ -1,5 +1,6 @@
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import org.apache.flink.configuration.Configuration;
@@ -27,6 +28,7 @@ public final class FlinkPeer {
             "parallelism.default", "1",
             "pipeline.object-reuse", "true",
             "execution.checkpointing.interval", "10s",
+            "execution.checkpointing.dir", Files.createTempDirectory("checkpoints").toUri().toString(),
             "restart-strategy.type", "none",
             "rest.address", "127.0.0.1",
             "rest.bind-address", "127.0.0.1",
