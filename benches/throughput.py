@@ -30,7 +30,7 @@ KEYS = {
 }
 # The number of updates depends on batching, and q12 uses processing time.
 VARYING_ROW_COUNT = {*KEYS, "q12"}
-# Weir ignores these settings.
+# These settings are only for Flink.
 MINI_BATCH = """SET 'table.exec.mini-batch.enabled' = 'true'; SET 'table.exec.mini-batch.allow-latency' = '2 s';
     SET 'table.exec.mini-batch.size' = '50000';"""
 EXACTLY_ONCE = """'sink.delivery-guarantee' = 'exactly-once', 'properties.transaction.timeout.ms' = '900000',
@@ -43,7 +43,7 @@ Engine = Callable[[str], tuple[float, int]]
 
 def run_weir(programs: str, script: str) -> tuple[float, int]:
     with cluster(programs) as running:
-        seconds = running.run(f"SET 'pipeline.name' = 'measured'; {script}", names=None)
+        seconds = running.run(f"SET 'pipeline.name' = 'measured'; {script.replace(MINI_BATCH, '')}", names=None)
         return seconds, running.show("measured")["rows_out"]
 
 

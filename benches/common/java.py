@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-LOG_TAIL_CHARACTERS = 6000
+LOG_TAIL_LINES = 30
 JAVA = ("java", *(f"--add-opens=java.base/java.{package}=ALL-UNNAMED" for package in ("lang", "util", "util.concurrent.atomic")))
 
 
@@ -34,7 +34,7 @@ class Jvm:
 
 @contextmanager
 def jvm(log: Path, *arguments: str) -> Iterator[Jvm]:
-    """Runs a Java program, and prints the end of its log if it exits prematurely."""
+    """Runs a Java program, and prints the end of its log, without stack frames, if it exits prematurely."""
     with (
         log.open("w") as errors,
         subprocess.Popen([*JAVA, *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors, text=True) as process,
@@ -43,5 +43,6 @@ def jvm(log: Path, *arguments: str) -> Iterator[Jvm]:
             yield Jvm(process)
         finally:
             if process.poll() is not None:
-                print(log.read_text()[-LOG_TAIL_CHARACTERS:], file=sys.stderr)
+                messages = [line for line in log.read_text().splitlines() if not line[:1].isspace()]
+                print(*messages[-LOG_TAIL_LINES:], sep="\n", file=sys.stderr)
             process.kill()
