@@ -5,6 +5,7 @@ The jobs read a file and discard their results, or with --kafka run from Kafka t
 copies an input that consists only of bids. For example: benches/throughput.py target/release --kafka --flink "$FLINK_HOME"
 """
 
+import os
 import re
 import statistics
 import tempfile
@@ -135,6 +136,7 @@ def main() -> None:
     parser.add_argument("--warm-up", type=int, default=1_000_000, metavar="EVENTS", help="the size of Flink's unmeasured run of each query")
     parser.add_argument("--runs", type=positive, default=3)
     arguments = parser.parse()
+    os.environ.setdefault("WEIR_TASKMANAGER_MEMORY_BUDGET", "4GiB")
     with ExitStack() as stack:
         benchmark = Benchmark(arguments.programs, stack.enter_context(kafka()) if arguments.kafka else None, stack)
         engines: dict[str, Engine] = {name: partial(run_weir, programs) for name, programs in arguments.builds.items()}
