@@ -35,6 +35,8 @@ struct Account {
     manifest: u64,
     /// The total bytes granted to each subtask.
     given: BTreeMap<SubtaskId, u64>,
+    /// The sum of `given`.
+    given_sum: u64,
     /// The requests that have not been granted yet.
     asked: BTreeMap<SubtaskId, Ask>,
     /// A grant is being committed.
@@ -57,13 +59,14 @@ impl Account {
             charged: entry.charged_bytes,
             manifest: marker,
             given: BTreeMap::new(),
+            given_sum: 0,
             asked: BTreeMap::new(),
             committing: false,
         }
     }
 
     fn given(&self) -> u64 {
-        self.given.values().fold(self.manifest, |sum, given| sum.saturating_add(*given))
+        self.manifest.saturating_add(self.given_sum)
     }
 
     fn free(&self) -> u64 {
@@ -86,18 +89,21 @@ impl Account {
     /// Grants each pending request as much of its `wanted` amount as is free. A request whose `needed` amount does not
     /// fit stays pending. Returns the grants.
     fn give(&mut self) -> Vec<(TaskManagerId, SubtaskId, u64)> {
-        let mut given = Vec::new();
-        for (subtask, ask) in std::mem::take(&mut self.asked) {
-            let before = self.given.get(&subtask).copied().unwrap_or_default();
-            let total = ask.wanted.min(before.saturating_add(self.free())).max(before);
-            if total < ask.needed {
-                self.asked.insert(subtask, ask);
-                continue;
-            }
-            self.given.insert(subtask.clone(), total);
-            given.push((ask.from, subtask, total));
+        std::mem::take(&mut self.asked).into_iter().filter_map(|(subtask, ask)| self.give_to(subtask, ask)).collect()
+    }
+
+    /// Returns the grant for a request, or makes the request pending. It replaces an earlier request of the subtask.
+    fn give_to(&mut self, subtask: SubtaskId, ask: Ask) -> Option<(TaskManagerId, SubtaskId, u64)> {
+        let before = self.given.get(&subtask).copied().unwrap_or_default();
+        let total = ask.wanted.min(before.saturating_add(self.free())).max(before);
+        if total < ask.needed {
+            self.asked.insert(subtask, ask);
+            return None;
         }
-        given
+        self.asked.remove(&subtask);
+        self.given.insert(subtask.clone(), total);
+        self.given_sum += total - before;
+        Some((ask.from, subtask, total))
     }
 }
 
@@ -146,8 +152,15 @@ impl Grants {
         let is_of = |entry: &SnapshotEntry| entry.attempt == subtask.attempt && entry.job == subtask.job;
         let is_known = turn.entry(&snapshot).is_some_and(is_of);
         let Some(account) = self.accounts.get_mut(&snapshot).filter(|_| is_known) else { return false };
-        account.asked.insert(subtask, Ask { from: from.clone(), needed, wanted });
-        self.serve(turn, sessions, &snapshot, Amount::Ahead);
+        let ask = Ask { from: from.clone(), needed, wanted };
+        if !account.committing {
+            account.asked.insert(subtask, ask);
+            self.serve(turn, sessions, &snapshot, Amount::Ahead);
+        } else if let Some((task_manager, subtask, bytes)) = account.give_to(subtask, ask) {
+            // The other pending requests cannot fit before the commit ends, so they are not examined again.
+            let grant = Grant { term: turn.term, subtask, snapshot, bytes };
+            sessions.send(turn, &task_manager, ToTaskManager::Grant(grant));
+        }
         true
     }
 
@@ -208,6 +221,7 @@ impl Grants {
         let account = self.accounts.get_mut(snapshot)?;
         // Reclaim the bytes that were granted but not written.
         account.given.clear();
+        account.given_sum = 0;
         account.asked.clear();
         account.manifest = manifest;
         // If publishing fails, the abort marker is written instead of the manifest.
@@ -231,6 +245,7 @@ mod tests {
             charged,
             manifest: 0,
             given: BTreeMap::new(),
+            given_sum: 0,
             asked: BTreeMap::new(),
             committing: false,
         }
