@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use metrics::counter;
 use tracing::warn;
 use weir_dataflow::element::{Batch, RowOp, Watermark};
-use weir_dataflow::sink::{Prepared, Sink, SinkContext};
+use weir_dataflow::sink::{PendingRows, Prepared, Sink, SinkContext};
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
@@ -107,6 +107,10 @@ impl Sink for DropNullRows {
 
     async fn ready(&mut self) -> Result<()> {
         self.sink.ready().await
+    }
+
+    fn pending_rows(&self) -> Option<PendingRows> {
+        self.sink.pending_rows()
     }
 
     fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {

@@ -185,6 +185,11 @@ pub trait Operator {
         Ok(batch.len())
     }
 
+    /// Returns the number of input rows that wait for an external system, or `None` if the operator uses none.
+    fn pending_rows(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the operator if its results arrive asynchronously, so that the chain must collect them.
     fn as_async(&mut self) -> Option<&mut AsyncOperator> {
         None

@@ -2,6 +2,8 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use arrow_schema::SchemaRef;
@@ -49,6 +51,26 @@ pub struct SinkContext {
     pub debloat: DebloatTarget,
     /// The warnings that `weir job show` displays. The chain shares them, so a key must include the table's name.
     pub warnings: SourceWarnings,
+}
+
+/// Counts the rows that a sink has accepted and its destination has not acknowledged. Clones share the count.
+#[derive(Clone, Debug, Default)]
+pub struct PendingRows(Arc<AtomicU64>);
+
+impl PendingRows {
+    /// Records rows before they are queued.
+    pub fn add(&self, rows: usize) {
+        self.0.fetch_add(rows as u64, Ordering::Relaxed);
+    }
+
+    /// Records that the destination has acknowledged rows.
+    pub fn remove(&self, rows: usize) {
+        self.0.fetch_sub(rows as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// Resolves when all rows written before the barrier are durable. The result is the data that the snapshot must store
@@ -99,6 +121,11 @@ pub trait Sink {
     /// it waits for input. A sink implements it if its receiver can disconnect.
     fn poll_broken(&mut self, _cx: &mut Context<'_>) -> Poll<Error> {
         Poll::Pending
+    }
+
+    /// Returns the counter that is reported as the sink's lag, if it has one. Called once, when the subtask starts.
+    fn pending_rows(&self) -> Option<PendingRows> {
+        None
     }
 
     /// Called when event time has advanced. All rows that precede the watermark have been passed to [`Sink::write`]. A

@@ -47,11 +47,22 @@ pub struct OperatorProgress {
     pub state_bytes: u64,
     /// The size of the spilled state.
     pub disk_bytes: u64,
+    /// The number of rows that wait for an external system, if the operator counts them.
+    pub pending_rows: Option<u64>,
 }
 
 impl OperatorProgress {
     /// Returns the counters of an operator that has not done anything yet.
     pub fn new(id: OperatorId) -> Self {
-        Self { id, rows_in: 0, rows_out: 0, late_rows: 0, busy_us: 0, state_bytes: 0, disk_bytes: 0 }
+        Self {
+            id,
+            rows_in: 0,
+            rows_out: 0,
+            late_rows: 0,
+            busy_us: 0,
+            state_bytes: 0,
+            disk_bytes: 0,
+            pending_rows: None,
+        }
     }
 }

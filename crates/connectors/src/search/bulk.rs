@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep};
-use weir_dataflow::sink::SinkContext;
+use weir_dataflow::sink::{PendingRows, SinkContext};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::ids::BarrierId;
 use weir_types::output::END_OF_INPUT;
@@ -36,6 +36,7 @@ pub(super) struct BulkOutput {
     first_delay: Duration,
     is_delay_constant: bool,
     warnings: SourceWarnings,
+    pending: PendingRows,
     buffer: Vec<Action>,
     buffered_bytes: usize,
     due: Option<Instant>,
@@ -43,7 +44,7 @@ pub(super) struct BulkOutput {
 }
 
 impl BulkOutput {
-    pub(super) fn new(context: &SinkContext) -> Result<Self> {
+    pub(super) fn new(context: &SinkContext, pending: PendingRows) -> Result<Self> {
         let table = &context.spec.connector;
         let limit = |value: u64, max: u64| if value == 0 { max as usize } else { value.min(max) as usize };
         let strategy = table.text("sink.bulk-flush.backoff.strategy");
@@ -66,6 +67,7 @@ impl BulkOutput {
             first_delay: Duration::from_millis(table.duration_ms("sink.bulk-flush.backoff.delay", 50)?.max(1)),
             is_delay_constant: strategy == Some("constant"),
             warnings: context.warnings.clone(),
+            pending,
             buffer: Vec::new(),
             buffered_bytes: 0,
             due: None,
@@ -102,6 +104,7 @@ impl BulkOutput {
             return Ok(());
         }
         let errors = self.client.send(&self.buffer).await?;
+        let sent = self.buffer.len();
         let mut retried_documents = HashSet::<Vec<u8>>::new();
         let mut outcome = Ok(());
         for (action, error) in std::mem::take(&mut self.buffer).into_iter().zip(errors) {
@@ -126,6 +129,7 @@ impl BulkOutput {
                 Some(error) => return Err(error.with_hint("To drop such documents, set 'failure-handler' = 'ignore'.")),
             }
         }
+        self.pending.remove(sent - self.buffer.len());
         outcome
     }
 }

@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use serde_json::Value;
 use weir_connector_kinds::search::ELASTICSEARCH_6;
 use weir_dataflow::element::{Batch, RowOp};
-use weir_dataflow::sink::{Prepared, Sink, SinkContext};
+use weir_dataflow::sink::{PendingRows, Prepared, Sink, SinkContext};
 use weir_types::output::END_OF_INPUT;
 use weir_types::snapshot::Barrier;
 use weir_types::{Code, Error, Result};
@@ -43,6 +43,7 @@ impl Runtime for Search {
             0 => String::new(),
             retries => format!(r#","retry_on_conflict":{retries}"#),
         };
+        let pending = PendingRows::default();
         Ok(Box::new(SearchSink {
             table: context.spec.table.clone(),
             index: NameTemplate::of_index(table, &context.schema)?,
@@ -50,7 +51,8 @@ impl Runtime for Search {
             type_member,
             conflict_member,
             encoder: format::encoder(table, &context.schema, &context.io)?,
-            writer: Writer::new(&context.io, context.debloat, BulkOutput::new(context)?),
+            writer: Writer::new(&context.io, context.debloat, BulkOutput::new(context, pending.clone())?),
+            pending,
         }))
     }
 }
@@ -79,6 +81,7 @@ struct SearchSink {
     conflict_member: String,
     encoder: Box<dyn Encode>,
     writer: Writer<Vec<Action>>,
+    pending: PendingRows,
 }
 
 impl SearchSink {
@@ -133,11 +136,16 @@ impl Sink for SearchSink {
             );
         }
         let bytes = actions.iter().map(|action| action.lines.len()).sum();
+        self.pending.add(actions.len());
         self.writer.write(actions, bytes)
     }
 
     async fn ready(&mut self) -> Result<()> {
         self.writer.ready().await
+    }
+
+    fn pending_rows(&self) -> Option<PendingRows> {
+        Some(self.pending.clone())
     }
 
     fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {

@@ -17,7 +17,8 @@ pub struct Measurements {
     pub busy: f64,
     /// The highest fraction of time that a subtask waited for downstream subtasks, for sinks or for the disk.
     pub backpressured: f64,
-    /// The number of records that sources have left to read, if it is known.
+    /// The number of records that sources have left to read, if it is known. For an operator other than a source, it is
+    /// the number of rows that wait for an external system.
     pub lag: Option<u64>,
     /// The lowest watermark. `None` before the first one and after the end of the input.
     pub watermark_ms: Option<i64>,
@@ -67,7 +68,7 @@ impl Measurements {
         let mut highest_rate = 0.0_f64;
         for SubtaskReport { progress, rates } in subtasks {
             let Some(own) = rates.operators.get(&node.id) else { continue };
-            let lag = if node.kind == OperatorKind::Source { progress.lag } else { None };
+            let lag = if node.kind == OperatorKind::Source { progress.lag } else { own.lag };
             all.merge(&Self { lag, backpressured: rates.backpressured(), ..*own });
             highest_rate = highest_rate.max(own.rows_in_per_second);
         }
@@ -91,6 +92,7 @@ impl Measurements {
                 } else {
                     0.0
                 },
+                lag: if node.kind == OperatorKind::Source { measurements.lag } else { None },
                 ..*measurements
             });
         }

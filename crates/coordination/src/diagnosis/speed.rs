@@ -139,7 +139,8 @@ fn backpressure(evidence: &Evidence<'_>) -> Option<Finding> {
 }
 
 fn slow_source(evidence: &Evidence<'_>) -> Option<Finding> {
-    evidence.operators.iter().find_map(|OperatorDiagnosis { node, measurements, .. }| {
+    let mut sources = evidence.operators.iter().filter(|operator| operator.node.kind == OperatorKind::Source);
+    sources.find_map(|OperatorDiagnosis { node, measurements, .. }| {
         let lag = measurements.lag?;
         let earlier = evidence.subtasks_of(node.chain).filter_map(|subtask| subtask.rates.earlier_lag);
         if !is_lagging(measurements) || !(1..=lag).contains(&earlier.fold(0, u64::saturating_add)) {

@@ -120,6 +120,7 @@ impl JobTracker {
                 busy: busy * weight.busy_us as f64 / total_weight,
                 state_bytes: operator.state_bytes,
                 disk_bytes: operator.disk_bytes,
+                lag: operator.pending_rows,
                 ..Measurements::default()
             };
             (operator.id, measurements)

@@ -181,6 +181,10 @@ impl Operator for AsyncOperator {
         Err(Error::internal("an asynchronous operator has no state to restore"))
     }
 
+    fn pending_rows(&self) -> Option<u64> {
+        Some(self.queue.iter().map(|queued| queued.batch.len() as u64).sum())
+    }
+
     fn as_async(&mut self) -> Option<&mut AsyncOperator> {
         Some(self)
     }

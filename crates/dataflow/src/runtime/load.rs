@@ -4,13 +4,16 @@
 //! during the last poll, or else it is idle. A report includes the current activity up to the present, so a subtask
 //! that is blocked indefinitely is reported correctly although it never runs.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_types::ids::Attempt;
+use weir_types::ids::{Attempt, OperatorId};
 use weir_types::load::{OperatorProgress, SubtaskLoad};
+
+use crate::sink::PendingRows;
 
 /// What a subtask is doing.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,6 +40,8 @@ struct MeterState {
     /// The duration of the completed activities, indexed by [`Activity`].
     spent: [Duration; 5],
     operators: Vec<OperatorProgress>,
+    /// These counters are read for each report, because they also change while the subtask is idle.
+    sinks: BTreeMap<OperatorId, PendingRows>,
 }
 
 impl MeterState {
@@ -83,11 +88,19 @@ impl LoadMeter {
         collect(operators);
     }
 
+    /// Includes the pending rows of a sink in the reports.
+    pub(crate) fn watch_sink(&self, sink: OperatorId, pending: PendingRows) {
+        self.state().sinks.insert(sink, pending);
+    }
+
     /// Returns the measurements up to `now`, or `None` if the subtask does not run yet.
     pub fn report(&self, now: Instant) -> Option<SubtaskLoad> {
         let state = self.state();
         let (activity, since) = state.current?;
         let mut operators = state.operators.clone();
+        for operator in &mut operators {
+            operator.pending_rows = state.sinks.get(&operator.id).map(PendingRows::count).or(operator.pending_rows);
+        }
         let attributed_us: u64 = operators.iter().map(|operator| operator.busy_us).sum();
         if let Some(head) = operators.first_mut() {
             head.busy_us += micros(state.spent[Activity::Busy as usize]).saturating_sub(attributed_us);

@@ -125,14 +125,16 @@ impl From<pb::SubtaskLoad> for SubtaskLoad {
 
 impl From<OperatorProgress> for pb::OperatorProgress {
     fn from(progress: OperatorProgress) -> Self {
-        let OperatorProgress { id, rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes } = progress;
-        Self { id: id.0, rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes }
+        let OperatorProgress { id, rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes, pending_rows } =
+            progress;
+        Self { id: id.0, rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes, pending_rows }
     }
 }
 
 impl From<pb::OperatorProgress> for OperatorProgress {
     fn from(progress: pb::OperatorProgress) -> Self {
-        let pb::OperatorProgress { id, rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes } = progress;
-        Self { id: OperatorId(id), rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes }
+        let pb::OperatorProgress { id, rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes, pending_rows } =
+            progress;
+        Self { id: OperatorId(id), rows_in, rows_out, late_rows, busy_us, state_bytes, disk_bytes, pending_rows }
     }
 }

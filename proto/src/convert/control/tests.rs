@@ -87,6 +87,7 @@ fn task_manager_messages_round_trip() {
                     busy_us: 11,
                     state_bytes: 12,
                     disk_bytes: 13,
+                    pending_rows: Some(14),
                 }],
             }),
         }]),

@@ -67,11 +67,25 @@ impl Node {
         self.counters.operator = Some(operator);
     }
 
+    fn watch_sinks(&self, meter: &LoadMeter) {
+        if let (Stage::Sink(sink), Some(id)) = (&self.stage, self.counters.operator)
+            && let Some(pending) = sink.pending_rows()
+        {
+            meter.watch_sink(id, pending);
+        }
+        for (_, link) in &self.links {
+            if let Link::Node(node) = link {
+                node.watch_sinks(meter);
+            }
+        }
+    }
+
     fn collect_counters(&self, all: &mut Vec<OperatorProgress>) {
         if let NodeCounters { operator: Some(id), rows_in, rows_out, busy } = self.counters {
             let mut progress =
                 OperatorProgress { rows_in, rows_out, busy_us: micros(busy), ..OperatorProgress::new(id) };
             if let Stage::Operator(operator) = &self.stage {
+                progress.pending_rows = operator.pending_rows();
                 progress.late_rows = operator.late_rows();
                 progress.state_bytes = operator.state_bytes();
                 progress.disk_bytes = operator.spill_progress().disk_bytes;
@@ -89,6 +103,7 @@ impl Node {
 impl OperatorChain {
     /// Makes the chain report its waits and its operators' counters to `meter`.
     pub(crate) fn report_to(&mut self, meter: Arc<LoadMeter>) {
+        self.root.watch_sinks(&meter);
         self.meter = meter;
         self.publish_counters(0);
     }
