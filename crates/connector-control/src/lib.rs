@@ -15,6 +15,7 @@ pub mod jdbc;
 mod kafka;
 pub mod mysql_cdc;
 pub mod postgres_cdc;
+mod search;
 pub mod stream_store;
 
 use std::collections::BTreeSet;
@@ -48,6 +49,11 @@ const CONNECTORS: &[(ConnectorKind, Registration)] = &[
     (kinds::kafka::UPSERT_KIND, kafka::REGISTRATION),
     (kinds::mysql_cdc::KIND, mysql_cdc::REGISTRATION),
     (kinds::postgres_cdc::KIND, postgres_cdc::REGISTRATION),
+    (kinds::search::ELASTICSEARCH_6, search::REGISTRATION),
+    (kinds::search::ELASTICSEARCH_7, search::REGISTRATION),
+    (kinds::search::ELASTICSEARCH_8, search::REGISTRATION),
+    (kinds::search::OPENSEARCH, search::REGISTRATION),
+    (kinds::search::OPENSEARCH_2, search::REGISTRATION),
     (kinds::stream_store::KIND, stream_store::REGISTRATION),
 ];
 

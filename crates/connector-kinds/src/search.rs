@@ -85,10 +85,18 @@ impl Connector for SearchConnector {
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {
-        // A later change could not find a document whose index depends on the time of writing.
-        let uses_clock =
-            index_parts(table).is_ok_and(|parts| parts.iter().any(|part| matches!(part, IndexPart::Now(_))));
-        if self.writes_upserts(table) && !uses_clock { Takes::AllButUpdateBefore } else { Takes::Inserts }
+        let Some(key) = table.text(HAS_KEY) else { return Takes::Inserts };
+        let parts = index_parts(table).unwrap_or_default();
+        let is_key = |name: &str| key.split(", ").any(|column| column == name);
+        if parts.iter().any(|part| matches!(part, IndexPart::Now(_))) {
+            // A later change could not find a document whose index depends on the time of writing.
+            Takes::Inserts
+        } else if parts.iter().any(|part| matches!(part, IndexPart::Column { name, .. } if !is_key(name))) {
+            // An update can move a document, and only the old row names the index from which it must be deleted.
+            Takes::All
+        } else {
+            Takes::AllButUpdateBefore
+        }
     }
 
     fn writes_upserts(&self, table: &ConnectorSpec) -> bool {

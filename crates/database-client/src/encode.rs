@@ -84,6 +84,33 @@ impl Literals {
         Ok(Self { text, offsets })
     }
 
+    /// Encodes values as `column` stores them, so that a comparison finds a value that the column has rounded.
+    ///
+    /// # Errors
+    /// As for [`Literals::encode`].
+    pub fn encode_as_stored(array: &dyn Array, column: &ColumnDescription) -> Result<Self> {
+        let exact = Self::encode(array, column)?;
+        let source = array.data_type();
+        let stored_type = match (&column.value_type, column.dialect) {
+            (ValueType::Integer(_), _) if source.is_numeric() && !source.is_integer() => "DECIMAL(38, 0)".to_owned(),
+            (ValueType::Decimal(Some((precision, scale))), _) => format!("DECIMAL({precision}, {scale})"),
+            (ValueType::Time(digits), _) => format!("TIME({digits})"),
+            (ValueType::Timestamp(_) | ValueType::Instant(_), Dialect::Postgres) => column.type_name.clone(),
+            (ValueType::Timestamp(digits) | ValueType::Instant(digits), Dialect::MySql) => {
+                format!("DATETIME({digits})")
+            }
+            (ValueType::Date, Dialect::MySql) => "DATE".to_owned(),
+            (ValueType::Float, Dialect::MySql) => "FLOAT".to_owned(),
+            _ => return Ok(exact),
+        };
+        let mut stored = Self { text: String::new(), offsets: vec![0] };
+        for row in 0..array.len() {
+            stored.text.extend(["CAST(", exact.get(row), " AS ", stored_type.as_str(), ")"]);
+            stored.offsets.push(stored.text.len());
+        }
+        Ok(stored)
+    }
+
     /// Returns the constant of a row.
     pub fn get(&self, row: usize) -> &str {
         &self.text[self.offsets[row]..self.offsets[row + 1]]

@@ -161,8 +161,8 @@ fn apply_statements(dialect: Dialect, range: &StagedRange, columns: &[String], r
     let key_list = dialect.quote_list(key);
     let ranked = |columns: &str| {
         format!(
-            "(SELECT {columns}, weir_state, ROW_NUMBER() OVER (PARTITION BY {key_list} ORDER BY weir_row DESC) AS weir_rank \
-             {rows}) AS weir_changes WHERE weir_rank = 1"
+            "(SELECT {columns}, weir_row, weir_state, ROW_NUMBER() OVER (PARTITION BY {key_list} ORDER BY weir_row DESC) \
+             AS weir_rank {rows}) AS weir_changes WHERE weir_rank = 1"
         )
     };
     let same_key: Vec<String> =
@@ -174,7 +174,7 @@ fn apply_statements(dialect: Dialect, range: &StagedRange, columns: &[String], r
             ranked(&key_list),
             same_key.join(" AND ")
         ),
-        format!("{head}SELECT {list} FROM {} AND weir_state = 0{tail}", ranked(&list)),
+        format!("{head}SELECT {list} FROM {} AND weir_state = 0 ORDER BY weir_row{tail}", ranked(&list)),
     ]
 }
 

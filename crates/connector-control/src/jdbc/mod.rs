@@ -12,12 +12,12 @@ use std::sync::Arc;
 use arrow_schema::Schema;
 use async_trait::async_trait;
 use weir_connector_kinds::jdbc::{JdbcUrl, PARTITION_COLUMN, URL, partitions, unsuitable_partition_column};
-use weir_database_client::{ConnectionSettings, RowDecoder, Session, TableDescription};
+use weir_database_client::{ConnectionSettings, Dialect, RowDecoder, Session, TableDescription, TableName};
 use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
-use self::target::{Conflict, Target};
+use self::target::Target;
 use crate::{Capabilities, DiscoveredSplits, NewSource, Registration, SplitEnumerator, TableChecker, bounds, secrets};
 
 pub(crate) const REGISTRATION: Registration = Registration {
@@ -101,9 +101,33 @@ impl TableChecker for Jdbc {
 
     async fn check_write(&self, sink: &SinkSpec, schema: &Schema) -> Result<Option<String>> {
         let target = Target::new(&describe(&sink.connector).await?, sink, schema)?;
-        Ok((target.conflict == Conflict::Skip).then(|| {
-            "rows that violate a unique key of the database table are skipped; declare a PRIMARY KEY to update them"
-                .to_owned()
+        if target.dialect == Dialect::MySql && sink.connector.kind.output(&sink.connector)?.is_some() {
+            check_transactional(&sink.connector, &target.name).await?;
+        }
+        if target.key.is_empty() {
+            return Ok(None);
+        }
+        Ok(target.other_keys.first().map(|key| {
+            format!(
+                "the database table has another unique key on ({}); a write can fail if a value of it moves between rows",
+                key.join(", ")
+            )
         }))
     }
+}
+
+/// Rejects a MySQL table that would keep the rows of an interrupted commit.
+async fn check_transactional(table: &ConnectorSpec, name: &TableName) -> Result<()> {
+    let query = format!(
+        "SELECT ENGINE FROM information_schema.TABLES JOIN information_schema.ENGINES USING (ENGINE)
+         WHERE TRANSACTIONS = 'NO' AND TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+        Dialect::MySql.literal(name.schema.as_deref().unwrap_or_default()),
+        Dialect::MySql.literal(&name.name)
+    );
+    let mut session = connect(table).await?;
+    let engine = session.strings(&query).await?.pop();
+    session.close();
+    let Some(engine) = engine else { return Ok(()) };
+    Err(Error::invalid(format!("database table {name} uses the engine {engine}, which has no transactions"))
+        .with_hint("Convert the table to InnoDB, or write it at least once."))
 }

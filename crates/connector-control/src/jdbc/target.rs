@@ -3,7 +3,7 @@
 use arrow_schema::Schema;
 use serde::{Deserialize, Serialize};
 use weir_connector_kinds::jdbc::subquery;
-use weir_database_client::{ColumnDescription, Dialect, TableDescription, TableName, check_writable};
+use weir_database_client::{ColumnDescription, Dialect, TableDescription, TableName, check_writable, mysql};
 use weir_types::graph::SinkSpec;
 use weir_types::{Error, Result};
 
@@ -13,9 +13,12 @@ use weir_types::{Error, Result};
 pub enum Conflict {
     /// The statement fails.
     Fail,
-    /// The row is skipped. A job would otherwise fail forever on the rows that it repeats after a recovery.
+    /// The row is skipped. This is only for staging tables, in which equal keys imply equal rows.
     Skip,
-    /// The row replaces the one with the same values in these columns.
+    /// The row is skipped if the one with the same values in these columns is identical, as it is when a job repeats
+    /// rows after a recovery. Otherwise the statement fails.
+    SkipIdentical(Vec<String>),
+    /// The row replaces the one with the same values in these columns. A conflict with any other row fails the statement.
     Update(Vec<String>),
 }
 
@@ -32,6 +35,8 @@ pub struct Target {
     pub key: Vec<usize>,
     /// The handling of rows that exist already.
     pub conflict: Conflict,
+    /// The unique keys of written columns whose uniqueness does not follow from the declared primary key.
+    pub other_keys: Vec<Vec<String>>,
 }
 
 impl Target {
@@ -71,19 +76,22 @@ impl Target {
         let names: Vec<String> = key.iter().map(|key| columns[*key].1.name.clone()).collect();
         let is_declared =
             |unique: &Vec<String>| unique.len() == names.len() && unique.iter().all(|name| names.contains(name));
+        let is_implied = |unique: &[String]| !names.is_empty() && names.iter().all(|name| unique.contains(name));
+        let other_keys = table
+            .unique_keys
+            .iter()
+            .filter(|unique| unique.iter().all(is_written) && !is_implied(unique))
+            .cloned()
+            .collect();
         let conflict = if key.is_empty() {
-            if table.unique_keys.iter().any(|unique| unique.iter().all(is_written)) {
-                Conflict::Skip
-            } else {
-                Conflict::Fail
-            }
+            Conflict::Fail
         } else if table.is_view || table.unique_keys.iter().any(is_declared) {
             Conflict::Update(names)
         } else {
             return Err(Error::invalid(format!("database table {name} has no unique key on ({})", names.join(", ")))
                 .with_hint("Upserts need a primary key or a unique index that equals the declared PRIMARY KEY and is not deferrable."));
         };
-        Ok(Self { dialect: first.dialect, name, columns, key, conflict })
+        Ok(Self { dialect: first.dialect, name, columns, key, conflict, other_keys })
     }
 
     /// Returns the names of the written columns.
@@ -102,31 +110,76 @@ pub struct StatementFrame {
 }
 
 impl StatementFrame {
-    /// Returns an INSERT into at least one column, without its `VALUES` or `SELECT`. It never updates a key column.
+    /// Returns an INSERT into at least one column, without its `VALUES` or `SELECT`. It never changes a key column.
     pub fn insert(dialect: Dialect, table: &TableName, columns: &[String], conflict: &Conflict) -> Self {
         let table = dialect.quote_table(table);
         let overriding = if dialect == Dialect::Postgres { " OVERRIDING SYSTEM VALUE" } else { "" };
         let head = format!("INSERT INTO {table} ({}){overriding} ", dialect.quote_list(columns));
-        let key = match conflict {
-            Conflict::Fail => return Self { head, tail: String::new() },
-            Conflict::Skip => columns,
-            Conflict::Update(key) => key,
-        };
-        let assign = |name: String| match dialect {
-            Dialect::Postgres => format!("{name} = EXCLUDED.{name}"),
-            Dialect::MySql => format!("{name} = VALUES({name})"),
-        };
-        let updated = columns.iter().filter(|name| !key.contains(name)).map(|name| assign(dialect.quote(name)));
-        let updated = updated.collect::<Vec<_>>().join(", ");
         let tail = match dialect {
-            Dialect::Postgres if updated.is_empty() => " ON CONFLICT DO NOTHING".to_owned(),
-            Dialect::Postgres => format!(" ON CONFLICT ({}) DO UPDATE SET {updated}", dialect.quote_list(key)),
-            // INSERT IGNORE would also hide values that do not fit.
-            Dialect::MySql if updated.is_empty() => {
-                format!(" ON DUPLICATE KEY UPDATE {0} = {table}.{0}", dialect.quote(&columns[0]))
-            }
-            Dialect::MySql => format!(" ON DUPLICATE KEY UPDATE {updated}"),
+            Dialect::Postgres => postgres_conflict_clause(&table, columns, conflict),
+            Dialect::MySql => mysql_conflict_clause(&table, columns, conflict),
         };
         Self { head, tail }
     }
+}
+
+fn postgres_conflict_clause(table: &str, columns: &[String], conflict: &Conflict) -> String {
+    let dialect = Dialect::Postgres;
+    let (key, action) = match conflict {
+        Conflict::Fail => return String::new(),
+        Conflict::Skip => return " ON CONFLICT DO NOTHING".to_owned(),
+        Conflict::SkipIdentical(key) => {
+            // Rows are compared as text, because some types have no equality. The subquery fails if it is evaluated.
+            let [old, new] = [table, "EXCLUDED"].map(|row| {
+                columns.iter().map(|name| format!("{row}.{}", dialect.quote(name))).collect::<Vec<_>>().join(", ")
+            });
+            let check =
+                format!("CASE WHEN ROW({old})::text = ROW({new})::text THEN false ELSE (VALUES (true), (true)) END");
+            (key, format!("UPDATE SET {} = DEFAULT WHERE {check}", dialect.quote(&columns[0])))
+        }
+        Conflict::Update(key) => {
+            let updated = columns.iter().filter(|name| !key.contains(name));
+            let assignments: Vec<_> = updated.map(|name| format!("{0} = EXCLUDED.{0}", dialect.quote(name))).collect();
+            (
+                key,
+                if assignments.is_empty() {
+                    "NOTHING".to_owned()
+                } else {
+                    format!("UPDATE SET {}", assignments.join(", "))
+                },
+            )
+        }
+    };
+    format!(" ON CONFLICT ({}) DO {action}", dialect.quote_list(key))
+}
+
+/// MySQL applies this clause to a conflict on any unique key, so its first assignment checks which row it has found.
+fn mysql_conflict_clause(table: &str, columns: &[String], conflict: &Conflict) -> String {
+    let quote = |name: &String| Dialect::MySql.quote(name);
+    let check = |key: &[String], conditions: Vec<String>| {
+        format!(
+            "{0} = IF({1}, {table}.{0}, {table}.{0})",
+            quote(&key[0]),
+            mysql::conflict_unless(&conditions.join(" AND "))
+        )
+    };
+    let equal = |name: &String| format!("{table}.{0} <=> VALUES({0})", quote(name));
+    let assignments = match conflict {
+        Conflict::Fail => return String::new(),
+        // INSERT IGNORE would also hide values that do not fit.
+        Conflict::Skip => vec![format!("{0} = {table}.{0}", quote(&columns[0]))],
+        Conflict::SkipIdentical(key) => {
+            // Equality may ignore letter case, and the binary form of a FLOAT has only six digits.
+            let same_bytes =
+                |name: &String| format!("CAST({table}.{0} AS BINARY) <=> CAST(VALUES({0}) AS BINARY)", quote(name));
+            vec![check(key, columns.iter().flat_map(|name| [equal(name), same_bytes(name)]).collect())]
+        }
+        Conflict::Update(key) => {
+            let updated = columns.iter().filter(|name| !key.contains(name));
+            let mut assignments = vec![check(key, key.iter().map(equal).collect())];
+            assignments.extend(updated.map(|name| format!("{0} = VALUES({0})", quote(name))));
+            assignments
+        }
+    };
+    format!(" ON DUPLICATE KEY UPDATE {}", assignments.join(", "))
 }

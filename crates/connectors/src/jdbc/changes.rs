@@ -9,8 +9,8 @@ use arrow::array::{Array, UInt32Array};
 use arrow::compute::take;
 use arrow::row::{RowConverter, SortField};
 use weir_connector_control::jdbc::staging::StagedRange;
-use weir_connector_control::jdbc::target::{StatementFrame, Target};
-use weir_database_client::Literals;
+use weir_connector_control::jdbc::target::{Conflict, StatementFrame, Target};
+use weir_database_client::{ColumnDescription, Dialect, Literals};
 use weir_dataflow::element::{Batch, RowOp};
 use weir_types::{Error, Result};
 
@@ -26,6 +26,63 @@ pub(super) enum Order {
     Key,
     /// By arrival, so that the last change wins among keys that only the database considers equal.
     Arrival,
+}
+
+/// A way to write a batch to the target.
+pub(super) enum Method {
+    /// The net changes, in as few statements as possible.
+    Bulk,
+    /// The net changes by arrival, with at most `rows_max` rows in each INSERT.
+    Ordered { conflict: Conflict, rows_max: usize },
+    /// All changes by arrival. Two rows can exchange their values of another unique key only through an intermediate one.
+    Unreduced,
+}
+
+impl Method {
+    /// Returns the methods that can succeed although [`Method::Bulk`] has violated a unique key, the fastest first.
+    pub(super) fn fallbacks(target: &Target) -> Vec<Self> {
+        if !target.key.is_empty() {
+            return vec![Self::Ordered { conflict: target.conflict.clone(), rows_max: 1 }, Self::Unreduced];
+        }
+        let Some(key) = target.other_keys.first() else { return Vec::new() };
+        [usize::MAX, 1]
+            .map(|rows_max| Self::Ordered { conflict: Conflict::SkipIdentical(key.clone()), rows_max })
+            .into()
+    }
+
+    pub(super) fn statements(&self, target: &Target, batch: &Batch) -> Result<Vec<String>> {
+        let statements = match self {
+            Self::Bulk => {
+                // MySQL silently applies equal keys in the order of the statement. PostgreSQL rejects them.
+                let has_collation = target.key.iter().any(|key| target.columns[*key].1.collation.is_some());
+                let order = if target.dialect == Dialect::MySql && has_collation { Order::Arrival } else { Order::Key };
+                return Ok(ChangeSet::new(target, batch, order)?.statements(&target.conflict, usize::MAX));
+            }
+            Self::Ordered { conflict, rows_max } => {
+                ChangeSet::new(target, batch, Order::Arrival)?.statements(conflict, *rows_max)
+            }
+            Self::Unreduced => unreduced_statements(target, batch)?,
+        };
+        Ok(if target.dialect == Dialect::Postgres { vec![statements.join(";")] } else { statements })
+    }
+}
+
+fn unreduced_statements(target: &Target, batch: &Batch) -> Result<Vec<String>> {
+    let mut statements = Vec::new();
+    let mut start = 0;
+    for end in 1..=batch.len() {
+        // A retraction is reduced with the next row, so that an update does not become a delete, which might cascade.
+        if end == batch.len() || !is_retraction(batch, end - 1) {
+            let change = ChangeSet::new(target, &batch.slice(start, end - start), Order::Arrival)?;
+            statements.extend(change.statements(&target.conflict, 1));
+            start = end;
+        }
+    }
+    Ok(statements)
+}
+
+fn is_retraction(batch: &Batch, row: usize) -> bool {
+    batch.ops.as_ref().is_some_and(|ops| [RowOp::Delete as u8, RowOp::UpdateBefore as u8].contains(&ops[row]))
 }
 
 /// The net changes of a batch as SQL constants.
@@ -48,20 +105,18 @@ impl<'a> ChangeSet<'a> {
         if order == Order::Arrival {
             rows.sort_unstable();
         }
-        let retractions = [RowOp::Delete as u8, RowOp::UpdateBefore as u8];
-        let (deleted, written): (Vec<u32>, Vec<u32>) = rows
-            .into_iter()
-            .partition(|row| batch.ops.as_ref().is_some_and(|ops| retractions.contains(&ops[*row as usize])));
+        let (deleted, written): (Vec<u32>, Vec<u32>) =
+            rows.into_iter().partition(|row| is_retraction(batch, *row as usize));
         Ok(Self {
             target,
-            deletes: Tuples::new(target, batch, target.key.iter().copied(), deleted)?,
-            upserts: Tuples::new(target, batch, 0..target.columns.len(), written)?,
+            deletes: Tuples::new(target, batch, target.key.iter().copied(), deleted, Literals::encode_as_stored)?,
+            upserts: Tuples::new(target, batch, 0..target.columns.len(), written, Literals::encode)?,
         })
     }
 
     /// Returns the statements that apply the changes, with at most `rows_max` rows in each INSERT.
-    pub(super) fn statements(&self, rows_max: usize) -> Vec<String> {
-        let Target { dialect, name, conflict, .. } = self.target;
+    fn statements(&self, conflict: &Conflict, rows_max: usize) -> Vec<String> {
+        let Target { dialect, name, .. } = self.target;
         let delete = format!(
             "DELETE FROM {} WHERE ({}) IN (",
             dialect.quote_table(name),
@@ -111,7 +166,13 @@ fn last_of_each_key(target: &Target, batch: &Batch) -> Result<Vec<u32>> {
 }
 
 impl Tuples {
-    fn new(target: &Target, batch: &Batch, columns: impl Iterator<Item = usize>, rows: Vec<u32>) -> Result<Self> {
+    fn new(
+        target: &Target,
+        batch: &Batch,
+        columns: impl Iterator<Item = usize>,
+        rows: Vec<u32>,
+        encode: fn(&dyn Array, &ColumnDescription) -> Result<Literals>,
+    ) -> Result<Self> {
         let mut tuples = Self { names: Vec::new(), columns: Vec::new(), count: rows.len() };
         let rows = UInt32Array::from(rows);
         for (index, column) in columns.map(|column| &target.columns[column]) {
@@ -124,7 +185,7 @@ impl Tuples {
                 )));
             }
             tuples.names.push(column.name.clone());
-            tuples.columns.push(Literals::encode(&values, column)?);
+            tuples.columns.push(encode(&values, column)?);
         }
         Ok(tuples)
     }

@@ -11,15 +11,15 @@ use tokio::time::Instant;
 use weir_connector_control::jdbc::staging::StagedRange;
 use weir_connector_control::jdbc::target::Target;
 use weir_connector_kinds::jdbc::{FLUSH_INTERVAL, FLUSH_ROWS, SINK_RETRIES};
-use weir_database_client::{Dialect, Session};
+use weir_database_client::Session;
 use weir_dataflow::element::Batch;
-use weir_dataflow::sink::{Prepared, Sink, SinkContext};
+use weir_dataflow::sink::{PendingRows, Prepared, Sink, SinkContext};
 use weir_types::ids::BarrierId;
 use weir_types::output::END_OF_INPUT;
 use weir_types::snapshot::Barrier;
 use weir_types::{Code, Error, Result};
 
-use super::changes::{ChangeSet, Order};
+use super::changes::{ChangeSet, Method, Order};
 use super::internal;
 use super::link::{DescribeRequest, Link, RETRIES_DEFAULT, Request};
 use crate::writer::{Output, Writer};
@@ -30,11 +30,13 @@ const BUFFERED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct JdbcSink {
     writer: Writer<Batch>,
+    pending: PendingRows,
 }
 
 impl JdbcSink {
     pub(super) fn new(context: &SinkContext) -> Result<Self> {
         let table = &context.spec.connector;
+        let pending = PendingRows::default();
         let output = TableOutput {
             link: Link::new(
                 &context.spec.table,
@@ -48,20 +50,26 @@ impl JdbcSink {
             flush_rows: table.integer(FLUSH_ROWS, 100)?,
             flush_interval: Duration::from_millis(table.duration_ms(FLUSH_INTERVAL, 1000)?),
             buffer: Buffer::default(),
+            pending: pending.clone(),
         };
         let writer = Writer::new(&context.io, context.debloat, output);
-        Ok(Self { writer })
+        Ok(Self { writer, pending })
     }
 }
 
 #[async_trait(?Send)]
 impl Sink for JdbcSink {
     fn write(&mut self, batch: &Batch) -> Result<()> {
+        self.pending.add(batch.len());
         self.writer.write(batch.clone(), batch.bytes())
     }
 
     async fn ready(&mut self) -> Result<()> {
         self.writer.ready().await
+    }
+
+    fn pending_rows(&self) -> Option<PendingRows> {
+        Some(self.pending.clone())
     }
 
     fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
@@ -91,6 +99,7 @@ struct TableOutput {
     flush_rows: u64,
     flush_interval: Duration,
     buffer: Buffer,
+    pending: PendingRows,
 }
 
 #[derive(Default)]
@@ -108,20 +117,49 @@ impl TableOutput {
         let batch = Batch::concat(&batches)?;
         if let Some(range) = &mut self.staged {
             let statements = ChangeSet::new(target, &batch, Order::Arrival)?.staging_statements(range);
-            return self.link.run(&mut Transaction(statements)).await;
+            self.link.run(&mut Transaction(statements)).await?;
+        } else {
+            let written = write_directly(&mut self.link, target, &batch).await;
+            written.map_err(|error| explain_conflict(error, target, self.context.parallelism))?;
         }
-        // MySQL silently applies equal keys in the order of the statement. PostgreSQL rejects them.
-        let has_collation = target.key.iter().any(|key| target.columns[*key].1.collation.is_some());
-        let order = if target.dialect == Dialect::MySql && has_collation { Order::Arrival } else { Order::Key };
-        let statements = ChangeSet::new(target, &batch, order)?.statements(usize::MAX);
-        match self.link.run(&mut Transaction(statements)).await {
-            Err(error) if error.code == Code::AlreadyExists && target.dialect == Dialect::Postgres => {
-                let single = ChangeSet::new(target, &batch, Order::Arrival)?.statements(1);
-                self.link.run(&mut Transaction(vec![single.join(";")])).await
-            }
-            result => result,
+        self.pending.remove(batch.len());
+        Ok(())
+    }
+}
+
+/// Writes a batch to the target. After a violation of a unique key, it tries the slower methods that may avoid it.
+async fn write_directly(link: &mut Link, target: &Target, batch: &Batch) -> Result<()> {
+    let violation = match link.run(&mut Transaction(Method::Bulk.statements(target, batch)?)).await {
+        Err(error) if error.code == Code::AlreadyExists => error,
+        result => return result,
+    };
+    for method in Method::fallbacks(target) {
+        match link.run(&mut Transaction(method.statements(target, batch)?)).await {
+            Err(error) if error.code == Code::AlreadyExists => {}
+            result => return result,
         }
     }
+    Err(violation)
+}
+
+/// Adds advice to the violation of a unique key, and makes it fatal unless a restart can resolve it.
+fn explain_conflict(error: Error, target: &Target, parallelism: u32) -> Error {
+    if error.code != Code::AlreadyExists {
+        return error;
+    }
+    let (hint, is_fatal) = if target.key.is_empty() {
+        ("Declare a PRIMARY KEY to update existing rows, or remove the duplicates in the query.", true)
+    } else {
+        // Another subtask may be about to release the value.
+        (
+            "Rows are replaced only by the declared PRIMARY KEY. Correct the data, or drop the other unique key.",
+            parallelism == 1,
+        )
+    };
+    let code = if is_fatal { Code::InvalidArgument } else { error.code };
+    Error::new(code, format!("a row violates a unique key of database table {}", target.name))
+        .with_detail(error.message)
+        .with_hint(hint)
 }
 
 #[async_trait]

@@ -20,6 +20,9 @@ use crate::settings::{ConnectionSettings, TlsMode, read_pem};
 const SETUP: &str = "SET NAMES utf8mb4, time_zone = '+00:00', sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO', \
                      autocommit = 1, net_write_timeout = 86400";
 
+/// The start of a sum that overflows unless its second operand is 0. MySQL has no function that raises an error.
+const OVERFLOW: &str = "18446744073709551615 + ";
+
 /// Connects, logs in and sets the session to UTF-8 and UTC.
 ///
 /// # Errors
@@ -98,6 +101,11 @@ pub fn select_expression(column: &ColumnDescription) -> String {
     column.select_expression()
 }
 
+/// Returns an expression that fails its statement with `ALREADY_EXISTS` unless `condition` is true.
+pub fn conflict_unless(condition: &str) -> String {
+    format!("{OVERFLOW}(NOT ({condition}))")
+}
+
 /// Converts an error of the client library. A message that may quote a value becomes the detail.
 pub fn error(error: mysql_async::Error) -> Error {
     let reported = match error {
@@ -118,11 +126,22 @@ pub fn error(error: mysql_async::Error) -> Error {
         1045 | 1130 | 1698 | 3159 => Code::Unauthenticated,
         1044 | 1142 | 1143 | 1227 => Code::PermissionDenied,
         1049 | 1146 => Code::NotFound,
+        1062 => {
+            let key = reported.message.rsplit_once(" for key ").map_or("of the table", |(_value, key)| key);
+            return Error::new(
+                Code::AlreadyExists,
+                format!("MySQL reported a duplicate in the unique key {key} (error 1062)"),
+            );
+        }
+        1690 if reported.message.contains(OVERFLOW) => {
+            return Error::new(Code::AlreadyExists, "MySQL has a different row with the same value of a unique key");
+        }
         1050 => Code::AlreadyExists,
         1114 | 1153 => Code::ResourceExhausted,
         1236 => Code::FailedPrecondition,
         number => {
-            return Error::invalid(format!("MySQL rejected a statement (error {number})")).with_detail(reported.message);
+            return Error::invalid(format!("MySQL rejected a statement (error {number})"))
+                .with_detail(reported.message);
         }
     };
     Error::new(code, format!("MySQL reported: {} (error {})", reported.message, reported.code))

@@ -14,6 +14,7 @@ mod keys;
 mod volatile;
 
 use sqlparser::tokenizer::Location;
+use weir_connector_kinds::{jdbc, search};
 use weir_types::changelog::Takes;
 use weir_types::graph::{JobOptions, JoinKind, Output, OverMode, OverSpec, RankSpec, RowChanges, TimeBounds};
 use weir_types::{Error, Result};
@@ -94,7 +95,8 @@ pub(crate) fn infer(nodes: &mut [Node]) -> Result<Vec<String>> {
     }
     let needed = needed_before(nodes, &produced);
     let volatile = VolatileColumns::of(nodes, &produced);
-    let warnings = volatile.warnings(nodes, &produced);
+    let mut warnings = volatile.warnings(nodes, &produced);
+    warnings.extend(nodes.iter().filter_map(|node| obsolete_rows_warning(nodes, node, &produced)));
     for (node, update_before) in nodes.iter_mut().zip(needed) {
         let updating =
             node.inputs.iter().any(|input| input.output == Output::Main && !produced[input.from].is_inserts());
@@ -374,7 +376,7 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
 /// Returns the error for a lookup join that does not support its updating input.
 pub(super) fn updating_lookup(table: &Table) -> Error {
     let what = format!("a lookup join with table {} for rows that are updated or deleted", table.name);
-    let hint = if table.kind() == weir_connector_kinds::jdbc::KIND {
+    let hint = if table.kind() == jdbc::KIND {
         "Declare the table's PRIMARY KEY and join on all of its columns, or join without FOR SYSTEM_TIME AS OF."
     } else {
         "Do the lookup before aggregating, or join the table without FOR SYSTEM_TIME AS OF."
@@ -396,8 +398,10 @@ fn refuse(nodes: &[Node], input: &Produced, sink: &SinkNode) -> Result<()> {
         sink.table.name,
         name(nodes, origin)
     );
-    let hint = if sink.table.kind() == weir_connector_kinds::jdbc::KIND {
+    let hint = if sink.table.kind() == jdbc::KIND {
         "Declare a PRIMARY KEY for the table, so that its rows can be updated."
+    } else if search::KINDS.contains(&sink.table.kind()) {
+        "Declare a PRIMARY KEY for the table, and do not use the current time in its index name."
     } else {
         "Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole."
     };
@@ -408,6 +412,37 @@ fn refuse(nodes: &[Node], input: &Produced, sink: &SinkNode) -> Result<()> {
         return Err(error);
     }
     Err(error.with_hint(format!("{hint} To write only the final result, SET 'execution.runtime-mode' = 'batch'.")))
+}
+
+/// Warns about an at-least-once sink whose query can write a key that the replay after a failure does not produce again.
+fn obsolete_rows_warning(nodes: &[Node], node: &Node, produced: &[Produced]) -> Option<String> {
+    let NodeKind::Sink(sink) = &node.kind else { return None };
+    let kind = sink.table.kind();
+    let remedy = if search::KINDS.contains(&kind) {
+        ""
+    } else if kind == jdbc::KIND && matches!(kind.output(&sink.table.connector), Ok(None)) {
+        "; set 'sink.delivery-guarantee' = 'exactly-once' to prevent this"
+    } else {
+        return None;
+    };
+    let input = merged(&node.inputs, produced, 0);
+    let removes_keys = input.deletes || (input.updates && !has_key(&input, &sink.key_columns()));
+    (removes_keys && combines_rows(nodes, node)).then(|| {
+        format!(
+            "table {}: the query can delete rows, so a restart can leave obsolete rows in the table{remedy}",
+            sink.table.name
+        )
+    })
+}
+
+/// Returns whether the changes that reach `node` can depend on the order and the batching of the sources' rows.
+fn combines_rows(nodes: &[Node], node: &Node) -> bool {
+    let mut combines: Vec<bool> = Vec::with_capacity(nodes.len());
+    for Node { kind, inputs, .. } in nodes {
+        let is_per_row = matches!(kind, NodeKind::Source(_) | NodeKind::Calc { .. });
+        combines.push(!is_per_row || inputs.iter().any(|input| combines[input.from]));
+    }
+    node.inputs.iter().any(|input| combines[input.from])
 }
 
 /// Returns whether the upsert key consists of exactly the columns in `key`.

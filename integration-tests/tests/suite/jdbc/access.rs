@@ -26,6 +26,11 @@ pub(super) fn tls_and_allowed_hosts_are_enforced(site: &Site) {
     let other = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = other.local_addr().expect("an address").port();
     site.fails(&script(&url.replace(&site.server.port().to_string(), &port.to_string())), "are not allowed");
+    let index = format!("'connector' = 'opensearch', 'hosts' = 'http://127.0.0.1:{port}', 'index' = 'i'");
+    site.fails(
+        &format!("CREATE TABLE i (n INT) WITH ({index}); INSERT INTO i VALUES (1)"),
+        "table i: connections to port",
+    );
     other.set_nonblocking(true).expect("a socket");
     assert!(other.accept().is_err());
 }

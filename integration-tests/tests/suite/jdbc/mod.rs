@@ -72,6 +72,15 @@ impl Site {
         asked(&self.cluster, &["job", "show", job])["job"].take()
     }
 
+    /// Returns the lag of the operator whose name starts with `name`.
+    fn lag(&self, job: &str, name: &str) -> Option<u64> {
+        let shown = asked(&self.cluster, &["job", "show", job]);
+        let operators = shown["diagnosis"]["operators"].as_array()?;
+        let operator =
+            operators.iter().find(|operator| operator["name"].as_str().is_some_and(|own| own.starts_with(name)))?;
+        operator["measurements"]["lag"].as_u64()
+    }
+
     #[track_caller]
     fn await_finish(&self, job: &str) {
         becomes(None::<Value>, || {
@@ -133,11 +142,14 @@ fn reads_and_writes(product: Product) {
     let Some(site) = &Site::start(product) else { return };
     writing::all_types_survive_a_copy(site);
     writing::the_last_change_of_each_key_is_applied(site);
+    writing::unique_keys_never_cause_a_silent_loss(site);
+    writing::a_rounded_key_is_deleted(site);
     writing::mismatched_tables_are_rejected_at_submission(site);
     reading::pushed_filters_do_not_change_results(site);
     reading::lookups_match_exactly_and_keep_their_filter(site);
     access::tls_and_allowed_hosts_are_enforced(site);
     if product == Product::Postgres {
+        writing::the_risk_of_obsolete_rows_is_reported(site);
         writing::uuid_keys_are_deleted_and_nul_is_reported(site);
         reading::missing_keys_are_cached_only_on_request(site);
         reading::a_retraction_undoes_its_own_lookup_after_the_table_has_changed(site);

@@ -23,6 +23,7 @@ pub(super) fn a_deadlock_and_a_restart_are_retried(site: &Site) {
     site.await_blocked("INSERT");
     rival.execute("UPDATE contended SET n = 9 WHERE id = 1");
     site.await_blocked("INSERT");
+    becomes(Some(2), || site.lag(&job, "Sink"));
     site.server.kill();
     site.server.restart();
     site.await_finish(&job);
@@ -51,6 +52,7 @@ fn recovers_exactly(product: Product, key: &str) {
     let weights = site.lock("weights");
     let job = submit(&site.cluster, &script, &[]);
     site.await_blocked("weights");
+    becomes(true, || site.lag(&job, "Lookup") > Some(0));
     assert!((1..ROWS).contains(&rows_covered(&asked(&site.cluster, &["checkpoint", &job]))));
     site.cluster.kill("tm-1");
     if !key.is_empty() {

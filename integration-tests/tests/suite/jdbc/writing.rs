@@ -76,22 +76,64 @@ pub(super) fn the_last_change_of_each_key_is_applied(site: &Site) {
     for (index, guarantee) in GUARANTEES.iter().enumerate() {
         site.server.sql(&format!(
             "CREATE TABLE keyed{index} (k {text}, part INT, n INT, PRIMARY KEY (part, k));
-             INSERT INTO keyed{index} VALUES ('gone', 1, 1), ('renamed', 1, 1), ('Twice', 1, 1);
-             CREATE TABLE appended{index} (id INT PRIMARY KEY, n INT); INSERT INTO appended{index} VALUES (1, 1)"
+             INSERT INTO keyed{index} VALUES ('gone', 1, 1), ('renamed', 1, 1), ('Twice', 1, 1)"
         ));
         let options = format!(", 'sink.delivery-guarantee' = '{guarantee}'");
         script += &site.table(&format!("keyed{index}"), KEYED, &options);
-        script += &site.table(&format!("appended{index}"), "id INT, n INT", &options);
-        script += &format!(
-            "INSERT INTO keyed{index} SELECT * FROM changes; INSERT INTO appended{index} VALUES (1, 9), (2, 2);"
-        );
+        script += &format!("INSERT INTO keyed{index} SELECT * FROM changes;");
     }
     site.run(&script);
     for index in 0..GUARANTEES.len() {
         let read = |query: &str| site.server.sql(&query.replace('#', &index.to_string()));
         assert_eq!(read("SELECT lower(k), n FROM keyed# ORDER BY n"), ["renamed|2", "twice|4", "back|6"]);
         assert_eq!(read("SELECT k FROM keyed# WHERE n = 4"), ["Twice"], "the key is not updated");
-        assert_eq!(read("SELECT * FROM appended# ORDER BY id"), ["1|1", "2|2"]);
+    }
+}
+
+pub(super) fn unique_keys_never_cause_a_silent_loss(site: &Site) {
+    site.server.sql(
+        "CREATE TABLE seats (k VARCHAR(9), part INT, n INT, PRIMARY KEY (k, part), UNIQUE (n));
+         INSERT INTO seats VALUES ('a', 1, 1)",
+    );
+    let append = site.table("seats", "k STRING, part INT, n INT", "") + "INSERT INTO seats";
+    let upsert = site.table("seats", KEYED, "") + "INSERT INTO seats";
+    site.run(&format!("{append} VALUES ('a', 1, 1), ('b', 1, 2), ('b', 1, 2)"));
+    site.fails(&format!("{append} VALUES ('a', 1, 3)"), "violates a unique key");
+    site.fails(&format!("{upsert} VALUES ('c', 1, 1)"), "violates a unique key");
+    site.run(&format!("{upsert} VALUES ('a', 1, 9), ('b', 1, 1), ('a', 1, 2)"));
+    assert_eq!(site.server.sql("SELECT k, n FROM seats ORDER BY k"), ["a|2", "b|1"]);
+}
+
+pub(super) fn a_rounded_key_is_deleted(site: &Site) {
+    let time = "2024-01-01 00:00:00.7";
+    site.server.sql(&format!(
+        "CREATE TABLE rounded (k TIMESTAMP(0), part INT, n INT, PRIMARY KEY (k, part));
+         INSERT INTO rounded VALUES ('{time}', 1, 1)"
+    ));
+    site.run(
+        &(changes(site, &[(time, -1)])
+            + &site.table("rounded", KEYED, "")
+            + "INSERT INTO rounded SELECT * FROM changes"),
+    );
+    assert_eq!(site.server.sql("SELECT COUNT(*) FROM rounded"), ["0"]);
+}
+
+pub(super) fn the_risk_of_obsolete_rows_is_reported(site: &Site) {
+    let grouped = "SELECT k, part, MAX(n) FROM changes GROUP BY k, part";
+    for (guarantee, query, warns) in [
+        ("at-least-once", grouped, true),
+        ("exactly-once", grouped, false),
+        ("at-least-once", "SELECT * FROM changes", false),
+    ] {
+        let table = site.table("target", KEYED, &format!(", 'sink.delivery-guarantee' = '{guarantee}'"));
+        let file =
+            site.cluster.write("risk.sql", &format!("{} {table} INSERT INTO target {query}", changes(site, &[])));
+        let ran = site.cluster.weir(&["explain", &file]);
+        assert_eq!(
+            (ran.code, (ran.stdout + &ran.stderr).contains("obsolete rows")),
+            (0, warns),
+            "{guarantee}: {query}"
+        );
     }
 }
 

@@ -37,6 +37,14 @@ async fn ids_and_index_names_are_those_of_flink(cluster: &Cluster, search: &Sear
     });
     assert_eq!(documents(search, "day-*"), expected);
 
+    let script = format!(
+        "CREATE TEMPORARY TABLE ticks (n INT) WITH ('connector' = 'datagen', 'rows-per-second' = '5', 'number-of-rows' = '3');
+         CREATE TEMPORARY TABLE moving (k BOOLEAN PRIMARY KEY NOT ENFORCED, n BIGINT) WITH ({connector}, 'index' = 'count-{{n}}');
+         INSERT INTO moving SELECT n IS NULL, COUNT(*) FROM ticks GROUP BY n IS NULL;"
+    );
+    job_in_state(cluster, &submit(cluster, &script, &["-p", "1"]), JobState::Finished).await;
+    assert_eq!(documents(search, "count-*"), json!({"count-3/false": {"k": false, "n": 3}}));
+
     search.request("PUT", "/log", r#"{"mappings": {"properties": {"n": {"type": "long"}}}}"#).expect("an index");
     let script = format!(
         "CREATE TEMPORARY TABLE log (n STRING) WITH ({connector}, 'index' = 'log', 'failure-handler' = 'ignore');
