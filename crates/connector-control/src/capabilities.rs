@@ -11,6 +11,7 @@ use arrow_schema::Schema;
 use async_trait::async_trait;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_coordination::restore::Extent;
+use weir_coordination::update::Compaction;
 use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
 use weir_types::ids::{Attempt, OperatorUid, SnapshotId};
 use weir_types::input::{InputStatus, ReplicationSlotId, SlotOwnership};
@@ -95,6 +96,11 @@ pub trait RetentionInspector: Send + Sync {
     /// Returns the available offsets by source and split, as far as they are known.
     async fn extents(&self, _sources: &[Reads<'_>]) -> Result<BTreeMap<OperatorUid, BTreeMap<String, Extent>>> {
         Ok(BTreeMap::new())
+    }
+
+    /// Returns whether records within the extents may have been deleted, or `None` if they cannot have been.
+    async fn compaction(&self, _source: &Reads<'_>) -> Result<Option<Compaction>> {
+        Ok(None)
     }
 
     /// Returns one status for each element of `snapshots`, which holds the source's unfinished splits in one snapshot.

@@ -30,6 +30,10 @@ pub struct SourceContext {
     pub name: String,
 }
 
+/// The internal table option of a source that repeats the input of another during an update. Such a source must fail if
+/// that input has changed.
+pub const REPLAY_OPTION: &str = "$replay";
+
 /// An event that [`Source::next`] returns.
 #[derive(Clone, Debug)]
 pub enum SourceEvent {

@@ -271,7 +271,26 @@ impl Client {
     /// # Errors
     /// `UNAVAILABLE` if no broker responds.
     pub async fn retention_ms(&self, topic: &str) -> Result<Option<u64>> {
-        let keys = ["cleanup.policy", "retention.ms"];
+        Ok(match self.topic_settings(topic, ["cleanup.policy", "retention.ms"]).await? {
+            [Some(policy), Some(retention)] if policy.contains("delete") => retention.parse().ok(),
+            _ => None,
+        })
+    }
+
+    /// Returns whether a topic's cleanup policy includes compaction, or `None` if the user may not read its settings.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if no broker responds.
+    pub async fn is_compacted(&self, topic: &str) -> Result<Option<bool>> {
+        let [policy] = self.topic_settings(topic, ["cleanup.policy"]).await?;
+        Ok(policy.map(|policy| policy.contains("compact")))
+    }
+
+    async fn topic_settings<const N: usize>(
+        &self,
+        topic: &str,
+        keys: [&'static str; N],
+    ) -> Result<[Option<String>; N]> {
         let resource = DescribeConfigsResource::default()
             .with_resource_type(TOPIC)
             .with_resource_name(StrBytes::from_string(topic.to_owned()))
@@ -279,10 +298,7 @@ impl Client {
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
         let found = self.cluster.ask(To::Anybody, (1, 2), &request, |fields, _| answers::settings(fields)).await?;
         let settings: BTreeMap<_, _> = found.into_iter().flat_map(|(_, settings)| settings).collect();
-        Ok(match keys.map(|key| settings.get(key)) {
-            [Some(policy), Some(retention)] if policy.contains("delete") => retention.parse().ok(),
-            _ => None,
-        })
+        Ok(keys.map(|key| settings.get(key).cloned()))
     }
 
     /// Returns a broker setting such as `transaction.max.timeout.ms`, or `None` if it does not exist or the user may

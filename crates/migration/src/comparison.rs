@@ -217,7 +217,7 @@ impl<'a> Comparer<'a> {
             match (&operator.spec, rows.as_mut_slice()) {
                 (OperatorSpec::Source(spec), [rows]) => {
                     self.compare_source(graph, operator, spec, rows)?;
-                    compared.changed_results.clone_from(&rows.difference);
+                    compared.changed_results = rows.difference.clone().or_else(|| rows.time_difference.clone());
                     if has_new_uid {
                         compared.state = StateVerdict::Rebuilt { reason: other_input([&*rows]) };
                     }

@@ -20,7 +20,7 @@ mod tables;
 mod terms;
 
 pub use comparison::{compare, compare_for_restore};
-pub use tables::{renamed_tables, without_secrets};
+pub use tables::{continued_tables, renamed_tables, without_secrets};
 
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,7 @@ use weir_functions::types;
 use weir_sql::UID_ALIAS;
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::OperatorUid;
+use weir_types::output::{DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
 
 use crate::terms::widens;
 
@@ -15,6 +16,7 @@ use crate::terms::widens;
 const OPERATIONAL_OPTIONS: &[&str] = &[
     "$declared-fields",
     "$hosts",
+    "$row-filter",
     "$row-groups",
     "azure.account-key",
     "azure.sas-token",
@@ -162,6 +164,19 @@ impl<'a> UnmatchedTable<'a> {
         graph.operators.iter().filter_map(table).collect()
     }
 
+    /// Returns the canonical name of the external table, which connectors report only for exactly-once output.
+    fn target(&self) -> Option<OutputTarget> {
+        let mut table = self.connector.clone();
+        table.options.insert(DELIVERY_GUARANTEE.to_owned(), EXACTLY_ONCE.to_owned());
+        table.kind.output(&table).ok().flatten()
+    }
+
+    fn has_same_target(&self, new: &Self) -> bool {
+        self.is_source == new.is_source
+            && self.connector.kind == new.connector.kind
+            && self.target().zip(new.target()).is_some_and(|(old, new)| old.is_same(&new))
+    }
+
     fn is_renamed_to(&self, new: &Self) -> bool {
         let is_same = |key: &&str| self.connector.shown().get(key) == new.connector.shown().get(key);
         self.name != new.name
@@ -188,6 +203,22 @@ pub fn renamed_tables(old: &JobGraph, new: &JobGraph, detects_renames: bool) -> 
             None => detects_renames && candidate.is_renamed_to(&table),
         });
         aliases.extend(position.map(|position| (table.uid.clone(), candidates.remove(position).uid.clone())));
+    }
+    aliases
+}
+
+/// Returns the aliases for an update: those of [`renamed_tables`], and those of tables whose options spell the same
+/// stream, topic, directory or database table differently. Treating these as new would repeat their rows.
+pub fn continued_tables(old: &JobGraph, new: &JobGraph) -> BTreeMap<OperatorUid, OperatorUid> {
+    let mut aliases = renamed_tables(old, new, true);
+    let candidates = UnmatchedTable::all(old, new);
+    for table in UnmatchedTable::all(new, old) {
+        let free = candidates.iter().filter(|candidate| aliases.values().all(|taken| taken != candidate.uid));
+        // A source with another name and other options is deliberately read anew.
+        let mut same = free.filter(|candidate| !table.is_source || candidate.name == table.name);
+        if let Some(candidate) = same.find(|candidate| candidate.has_same_target(&table)) {
+            aliases.entry(table.uid.clone()).or_insert_with(|| candidate.uid.clone());
+        }
     }
     aliases
 }

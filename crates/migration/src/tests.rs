@@ -173,6 +173,14 @@ fn tables_and_settings_affect_only_the_state_that_depends_on_them() {
 }
 
 #[test]
+fn an_update_recognises_another_spelling_of_a_stream() {
+    for (stream, aliases) in [("'[t|default/t]'", 1), ("'[t|other/t]'", 0)] {
+        let [old, new] = versions(&script(&TABLES.replace("'t'", stream), SUMS));
+        assert_eq!(continued_tables(&old, &new).len(), aliases, "{stream}");
+    }
+}
+
+#[test]
 fn a_renamed_table_keeps_its_uid_in_later_restores() {
     let script = script(&TABLES.replace("TABLE t", "TABLE [t|s]"), &SUMS.replace("FROM t", "FROM [t|s]"));
     let [old, new] = versions(&script);

@@ -61,6 +61,7 @@ impl Leader {
             scope: AccessScope::new(&self.config.access, caller.caller.clone(), &job.namespace),
             caller: caller.caller.clone(),
             slots: self.core.scheduler().slots_within_reach(&id),
+            time_index: self.state(|state| self.core.time_index(&id).with_retained(state, &job)),
             job,
             request,
         })

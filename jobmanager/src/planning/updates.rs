@@ -6,7 +6,7 @@ use std::sync::Arc;
 use weir_access::Caller;
 use weir_connector_control::Names;
 use weir_coordination::metadata::{JobRecord, JobVersion, NewUpdate, SourceRecord, UpdatePlan, slots_needed};
-use weir_coordination::update::{self, UpdateDesign, UpdateInput, source_histories};
+use weir_coordination::update::{self, TimeIndex, UpdateDesign, UpdateInput, source_histories};
 use weir_functions::codec::decode_logical;
 use weir_proto::pb::client::v1 as pb;
 use weir_sql::{Joins, Planned};
@@ -30,6 +30,7 @@ pub(crate) struct UpdateOrder {
     pub(crate) scope: AccessScope,
     /// The slots that the job can use, including its own.
     pub(crate) slots: usize,
+    pub(crate) time_index: TimeIndex,
 }
 
 impl Planner {
@@ -56,6 +57,8 @@ impl Planner {
         let mut extents = extents::extents(store, &job.graph, &job.sources).await?;
         extents.extend(extents::extents(store, &graph, &sources).await?);
         let histories = self.node.read(|machine| source_histories(&machine.0, job));
+        let compactions = extents::compactions(store, job).await?;
+        let time_index = order.time_index.clone();
         let old = job.clone();
         let number = *number;
         let design = move || {
@@ -67,6 +70,9 @@ impl Planner {
                 comparison: &comparison,
                 histories,
                 extents,
+                compactions,
+                time_index,
+                column_name: |expr| Some(decode_logical(expr).ok()?.try_as_col()?.name.clone()),
                 is_volatile: |expr| decode_logical(expr).is_ok_and(|expr| expr.is_volatile()),
             })
         };
@@ -103,7 +109,7 @@ impl Planner {
             ..pb::SubmitRequest::default()
         };
         let (_, first, graph) = script(self, &submit, scope).await?;
-        let aliases = weir_migration::renamed_tables(&job.graph, &graph, true);
+        let aliases = weir_migration::continued_tables(&job.graph, &graph);
         let sizes = job.graph.options.table_rows();
         if aliases.is_empty() && sizes == graph.options.table_rows() {
             return Ok((first, graph));

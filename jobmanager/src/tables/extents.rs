@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use weir_connector_control::sources;
 use weir_coordination::metadata::{JobRecord, SourceRecord};
 use weir_coordination::restore::Extent;
+use weir_coordination::update::Compaction;
 use weir_store_client::StoreClient;
 use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorUid;
@@ -23,6 +24,17 @@ pub(crate) async fn extents(
         extents.extend(connector.extents(&reads).await?);
     }
     Ok(extents)
+}
+
+/// Returns the sources of a job whose logs are or may be compacted.
+pub(crate) async fn compactions(store: &StoreClient, job: &JobRecord) -> Result<BTreeMap<OperatorUid, Compaction>> {
+    let mut compactions = BTreeMap::new();
+    for (connector, reads) in sources(store, &job.graph, &job.sources, |connector| connector.retention) {
+        for source in &reads {
+            compactions.extend(connector.compaction(source).await?.map(|found| (source.source.uid.clone(), found)));
+        }
+    }
+    Ok(compactions)
 }
 
 /// Describes the data that is needed to resume from `positions` but no longer exists. Returns `None` if nothing is

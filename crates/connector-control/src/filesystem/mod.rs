@@ -16,6 +16,7 @@ pub mod partition_names;
 pub mod parts;
 mod splits;
 pub mod staged;
+pub mod version;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

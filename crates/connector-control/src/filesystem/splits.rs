@@ -12,7 +12,7 @@ use weir_types::splits::SPLITS_MAX;
 use weir_types::{Code, Error, Result};
 
 use super::listing::TableFiles;
-use super::{input, order};
+use super::{input, order, version};
 
 /// Lists the table's current splits: one per file, or several for a large Avro file and for a text file above
 /// `text_split_bytes`.
@@ -34,8 +34,14 @@ pub(super) fn list(
     let found: BTreeMap<_, _> = found.into_iter().map(|file| (file.name.clone(), file)).collect();
     let named = |split: SplitPosition| Ok((parse_file(&split.split)?, split));
     let whole = files(found.keys().cloned()).into_iter().map(named).collect::<Result<Vec<_>>>()?;
+    let with_versions = |mut splits: Vec<SplitPosition>| -> Result<Vec<SplitPosition>> {
+        for split in &mut splits {
+            split.context.state = found.get(&parse_file(&split.split)?).map(version::of).unwrap_or_default();
+        }
+        Ok(splits)
+    };
     if connector.has_change_format() {
-        return Ok(order::by_job(&whole, |name| found[name].modified_ms));
+        return with_versions(order::by_job(&whole, |name| found[name].modified_ms));
     }
     let mut known = BTreeMap::<&str, Vec<SplitPosition>>::new();
     for split in restored {
@@ -62,7 +68,7 @@ pub(super) fn list(
     let opens_files = found.values().any(|file| file.bytes > range_bytes);
     let divided = if opens_files { concurrently(&whole, divide) } else { whole.iter().map(divide).collect() };
     let all = divided.into_iter().collect::<Result<Vec<_>>>()?.concat();
-    if all.len() as u64 > SPLITS_MAX { too_many("file splits") } else { Ok(all) }
+    if all.len() as u64 > SPLITS_MAX { too_many("file splits") } else { with_versions(all) }
 }
 
 #[cfg(test)]

@@ -7,13 +7,15 @@ mod expiry;
 mod offsets;
 mod output;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use weir_connector_kinds::kafka::discovery_interval;
+use weir_connector_kinds::kafka::positions::parse_split;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_coordination::restore::Extent;
+use weir_coordination::update::Compaction;
 use weir_types::ids::OperatorUid;
 use weir_types::input::InputStatus;
 use weir_types::output::{CommittedSink, Settlement};
@@ -59,6 +61,23 @@ impl RetentionInspector for Kafka {
             extents.insert(source.source.uid.clone(), offsets::extents(&client(source.table)?, source).await?);
         }
         Ok(extents)
+    }
+
+    async fn compaction(&self, source: &Reads<'_>) -> Result<Option<Compaction>> {
+        let client = client(source.table)?;
+        let mut topics = BTreeSet::new();
+        for split in &source.source.splits {
+            topics.insert(parse_split(&split.split)?.0);
+        }
+        let mut unknown = None;
+        for topic in topics {
+            match client.is_compacted(topic).await? {
+                Some(true) => return Ok(Some(Compaction::Enabled(topic.to_owned()))),
+                Some(false) => {}
+                None => unknown = Some(Compaction::Unknown(topic.to_owned())),
+            }
+        }
+        Ok(unknown)
     }
 
     async fn statuses(&self, source: &Reads<'_>, snapshots: &[Vec<SplitPosition>]) -> Result<Vec<InputStatus>> {

@@ -20,14 +20,16 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 use weir_connector_control::filesystem::listing::TableFiles;
+use weir_connector_control::filesystem::version;
 use weir_connector_kinds::filesystem as kind;
 use weir_connector_kinds::formats::JSON_MULTI_LINE;
 use weir_dataflow::batch_size::BatchSize;
-use weir_dataflow::source::{Source, SourceContext, SourceEvent};
+use weir_dataflow::source::{REPLAY_OPTION, Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_storage::{FileReader, Location};
 use weir_types::graph::ConnectorSpec;
 use weir_types::snapshot::SplitPosition;
+use weir_types::split_state::SplitState;
 use weir_types::{Code, Error, Result};
 
 use super::lines::Chunk;
@@ -77,6 +79,7 @@ struct SplitFile {
     /// The bytes of a text file that is divided into several splits.
     range: Option<Range<u64>>,
     finished: bool,
+    version: SplitState,
 }
 
 impl SplitFile {
@@ -88,6 +91,7 @@ impl SplitFile {
             end: split.end,
             range: kind::parse_text_range(&split.split),
             finished: split.finished,
+            version: split.context.state.clone(),
         })
     }
 
@@ -184,6 +188,8 @@ impl FilesystemSource {
         let connector = self.connector.clone();
         let io = self.io.clone();
         let lent = self.decoder.take_if(|_| matches!(reading, Reading::Texts(..)));
+        let is_replay = self.connector.options.contains_key(REPLAY_OPTION);
+        let listed = file.version.clone();
         // A file in a monitored directory may be deleted before it is read. Tolerate that only for whole files, because
         // other splits of a divided file may have been read.
         let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none() && range.is_none();
@@ -210,7 +216,11 @@ impl FilesystemSource {
                 })
             };
             let read = match files.storage.open(&path) {
+                Ok(file) if is_replay => version::check(&file, &listed).and_then(|()| read(&file)),
                 Ok(file) => read(&file),
+                Err(missing) if missing.code == Code::NotFound && is_replay => {
+                    Err(missing.with_hint("A rebuild needs the files that the job has read."))
+                }
                 Err(missing) if missing.code == Code::NotFound => {
                     let missing = missing.with_hint(
                         "It existed when the job was created. Every TaskManager must see it under the same path.",

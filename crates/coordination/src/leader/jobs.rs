@@ -20,6 +20,7 @@ use super::{Awaited, Core};
 use crate::checkpoint::{self, Config, Coordinator, Trigger};
 use crate::metadata::JobRecord;
 use crate::scheduler::{self, JobPlan, Recovered};
+use crate::update::TimeIndex;
 
 /// The live state of a job.
 #[derive(Debug)]
@@ -37,6 +38,8 @@ pub(super) struct LiveJob {
     pub(super) activity: Activity,
     /// The transactions that finished subtasks have reported.
     pub(super) final_transactions: FinalTransactions,
+    /// The past source positions from which an update can rebuild windows.
+    pub(super) time_index: TimeIndex,
     /// Whether this entry exists only to track a snapshot, because the job has ended or belongs to another cluster.
     pub(super) is_alone: bool,
 }
@@ -45,6 +48,7 @@ impl LiveJob {
     fn new(coordinator: Coordinator) -> Self {
         Self {
             coordinator,
+            time_index: TimeIndex::default(),
             pending_start: None,
             pending_finish: None,
             start: Start::default(),

@@ -253,7 +253,7 @@ impl Core {
         // A manifest that a previous JobManager published has no grant here, so use its own size.
         contents.manifest_bytes = self.grants.manifest_bytes(&snapshot).unwrap_or(contents.manifest_bytes);
         self.grants.close(&snapshot);
-        self.note_event_times(job, &contents);
+        self.note_event_times(turn, job, &contents);
         let completion = Completion::new(snapshot.clone(), nonce, contents);
         turn.commit(Command::Complete(Box::new(completion)), Then::Completed(job.clone(), snapshot));
     }

@@ -17,7 +17,7 @@ use super::{Awaited, Core};
 use crate::checkpoint::{Contents, Trigger};
 use crate::metadata::{Command, JobRecord, UpdateChange, UpdateState};
 use crate::scheduler::{self, JobPlan};
-use crate::update::{has_equal_event_times, is_caught_up};
+use crate::update::{TimeIndex, has_equal_event_times, is_caught_up};
 
 /// The first pause between two checkpoints of a rebuild. It doubles up to the checkpoint interval.
 const PAUSE_MS_MIN: u64 = 100;
@@ -185,8 +185,16 @@ impl Core {
         }
     }
 
-    /// Compares the event times in a snapshot that is about to complete. The catalogue does not store them.
-    pub(super) fn note_event_times(&mut self, job: &JobId, contents: &Contents) {
+    /// Returns the past source positions of a job that this leader has seen.
+    pub fn time_index(&self, job: &JobId) -> TimeIndex {
+        self.jobs.get(job).map(|live| live.time_index.clone()).unwrap_or_default()
+    }
+
+    /// Records and compares the event times in a snapshot that is about to complete. The catalogue does not store them.
+    pub(super) fn note_event_times(&mut self, turn: &Turn<'_>, job: &JobId, contents: &Contents) {
+        if let Some((live, record)) = self.jobs.get_mut(job).zip(turn.job(job)) {
+            live.time_index.record(&record.graph, contents);
+        }
         if let Some(driver) = self.updates.get_mut(job) {
             let plan = driver.known.update.as_ref().and_then(|update| update.plan.as_ref());
             driver.has_equal_event_times =

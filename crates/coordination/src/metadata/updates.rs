@@ -20,7 +20,7 @@ use weir_types::output::CommittedSink;
 use weir_types::update::UpdateRecipe;
 use weir_types::{Code, Error, Result};
 
-use super::{Applied, JobRecord, Reply, SourceRecord, State, next_state, no_job};
+use super::{Applied, JobRecord, Reply, SnapshotEntry, SourceRecord, State, next_state, no_job};
 use crate::checkpoint::Trigger;
 
 /// The progress of an update.
@@ -268,6 +268,13 @@ impl JobRecord {
 }
 
 impl State {
+    /// Returns the completed snapshots that a job's current graph can start from.
+    pub(crate) fn snapshots_of_version(&self, job: &JobRecord) -> impl Iterator<Item = &SnapshotEntry> {
+        let first = job.first_usable_barrier();
+        let completed = self.snapshots.of_job(&job.id).into_iter().flat_map(|sums| sums.completed.iter());
+        completed.filter_map(|(_, id)| self.snapshots.get(id)).filter(move |entry| entry.barrier >= first)
+    }
+
     pub(super) fn begin_update(&mut self, new: NewUpdate) -> Reply {
         let NewUpdate { request: _, job, number, plan, steps } = new;
         self.check_update_quota(self.job(&job)?, &plan.new.graph)?;

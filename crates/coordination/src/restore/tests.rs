@@ -536,13 +536,13 @@ fn changed_filters_and_new_operators_after_resumed_sources_give_warnings() {
     };
     assert_eq!(
         warnings("src", "win"),
-        ["Window keeps the state of the old query, although the condition k > 5 was added; `weir update` rebuilds \
-          such state"]
+        ["Window keeps the state of the old query, although the condition k > 5 was added; \
+          to rebuild it, restore the old script and run `weir update`"]
     );
     assert_eq!(
         warnings("src", "new"),
-        ["Window starts with empty state, so its results omit the rows that were read before the snapshot; `weir \
-          update` rebuilds such state"]
+        ["Window starts with empty state, so its results omit the rows that were read before the snapshot; \
+          to rebuild it, restore the old script and run `weir update`"]
     );
     assert_eq!(warnings("other", "new"), [""; 0]);
 }

@@ -9,6 +9,9 @@ use weir_types::restore::{ColumnChange, OperatorPlan, OperatorStart};
 
 use super::SnapshotContents;
 
+/// An update of the restored job would not help, because it takes that job's state to be complete.
+const REBUILD_ADVICE: &str = "to rebuild it, restore the old script and run `weir update`";
+
 /// Returns the warnings for all operators, in the order of the job graph.
 pub(super) fn of_job(held: &SnapshotContents, graph: &JobGraph, plans: &[OperatorPlan]) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -39,9 +42,8 @@ fn of_compared(compared: &OperatorComparison, plan: &OperatorPlan) -> Option<Str
     let is_compatible = plan.tables.iter().flat_map(|table| &table.changes).all(ColumnChange::is_compatible);
     match &compared.state {
         StateVerdict::Rebuilt { .. } if plan.start == OperatorStart::Empty => Some(empty_state(plan)),
-        StateVerdict::Rebuilt { reason } => is_compatible.then(|| {
-            format!("{name} keeps the state of the old query, although {reason}; `weir update` rebuilds such state")
-        }),
+        StateVerdict::Rebuilt { reason } => is_compatible
+            .then(|| format!("{name} keeps the state of the old query, although {reason}; {REBUILD_ADVICE}")),
         StateVerdict::Kept | StateVerdict::Migrated { .. } => compared.changed_results.as_ref().map(|reason| {
             format!(
                 "{name} does not correct its earlier results, although {reason}; `weir update` corrects updating sinks"
@@ -52,8 +54,8 @@ fn of_compared(compared: &OperatorComparison, plan: &OperatorPlan) -> Option<Str
 
 fn empty_state(plan: &OperatorPlan) -> String {
     format!(
-        "{} starts with empty state, so its results omit the rows that were read before the snapshot; `weir update` \
-         rebuilds such state",
+        "{} starts with empty state, so its results omit the rows that were read before the snapshot; \
+         {REBUILD_ADVICE}",
         plan.name
     )
 }

@@ -3,12 +3,15 @@
 //!
 //! Invariant: a plan yields the state that the new query would have had from the start, or the update is rejected.
 
+mod appends;
 mod handover;
+mod open_windows;
 mod operators;
 mod shadow;
 mod sinks;
 mod sources;
 mod steps;
+mod time_index;
 
 use std::collections::BTreeMap;
 
@@ -24,7 +27,8 @@ use crate::restore::Extent;
 pub use handover::progress;
 pub(crate) use handover::{has_equal_event_times, is_caught_up, lay_out_handover};
 use shadow::Branch;
-pub use sources::{SourceHistory, source_histories};
+pub use sources::{Compaction, SourceHistory, source_histories};
+pub use time_index::TimeIndex;
 
 /// The facts from which an update is planned.
 #[derive(Debug)]
@@ -43,6 +47,12 @@ pub struct UpdateInput<'a> {
     pub histories: BTreeMap<OperatorUid, SourceHistory>,
     /// The available offsets of old and new sources, by split.
     pub extents: BTreeMap<OperatorUid, BTreeMap<String, Extent>>,
+    /// The old sources whose logs are or may be compacted.
+    pub compactions: BTreeMap<OperatorUid, Compaction>,
+    /// The past positions from which windows can be rebuilt.
+    pub time_index: TimeIndex,
+    /// Returns the name of the column if an expression is a plain column reference.
+    pub column_name: fn(&ScalarExpr) -> Option<String>,
     /// Returns whether an expression can have another value when it is evaluated again.
     pub is_volatile: fn(&ScalarExpr) -> bool,
 }
@@ -73,11 +83,26 @@ pub fn plan(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
             ));
         }
     }
+    // A SELECT is planned as a print sink. A wrong file must not end all output of a job.
+    if only_prints(input.graph) && !only_prints(&input.job.graph) {
+        return Err(Error::new(
+            Code::FailedPrecondition,
+            "the new script only prints rows, but the job writes to tables",
+        )
+        .with_hint("Pass the job's whole script, including its INSERT INTO statements."));
+    }
     design(input).map_err(|error| {
         error.with_detail(steps::changes(input)).with_hint(
             "The job is unchanged. Undo this part of the edit; or run the script as a new job with new sinks; or accept results \
              that differ, with `weir stop` and `weir run -s SAVEPOINT -n`.",
         )
+    })
+}
+
+fn only_prints(graph: &JobGraph) -> bool {
+    graph.operators.iter().all(|operator| match &operator.spec {
+        OperatorSpec::Sink(sink) => sink.connector.kind.as_str() == "print",
+        _ => true,
     })
 }
 
@@ -96,6 +121,7 @@ fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
         recipe.corrections.extend(sinks::correction(input, sink, &mut next, &mut past)?);
     }
     let mut graph = input.graph.clone();
+    time_index::set_clock_version(input, &mut graph);
     let mut combined = None;
     if next.rebuilt.is_empty() && past.rebuilt.is_empty() {
         graph.options.state_migrations = input.comparison.exact_migrations();
@@ -119,6 +145,7 @@ fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
     }
     let new = sources::carry_over(input, graph)?;
     let steps = steps::describe(input, &next, combined.as_ref(), &recipe);
+    recipe.corrections = sinks::merge_by_table(input.graph, recipe.corrections);
     Ok(UpdateDesign { combined, new, recipe, steps })
 }
 

@@ -103,3 +103,27 @@ pub(super) fn upstream(graph: &JobGraph, start: OperatorId, stops: impl Fn(&Oper
     }
     found
 }
+
+/// Returns the operators downstream of `start`, in the order of the graph.
+pub(super) fn downstream(graph: &JobGraph, start: OperatorId) -> Vec<&Operator> {
+    let mut reached = BTreeSet::from([start]);
+    let mut found = Vec::new();
+    for operator in &graph.operators {
+        if graph.inputs(operator.id).any(|edge| reached.contains(&edge.from)) {
+            reached.insert(operator.id);
+            found.push(operator);
+        }
+    }
+    found
+}
+
+/// Returns the sinks that write the same table as `sink`. Each `INSERT` has its own.
+pub(super) fn sinks_of_table<'g>(graph: &'g JobGraph, sink: &'g Operator) -> impl Iterator<Item = &'g Operator> {
+    graph.operators.iter().filter(move |other| match (&sink.spec, &other.spec) {
+        (OperatorSpec::Sink(one), OperatorSpec::Sink(other)) => {
+            let is_equal = |key: &&str| one.connector.text(key) == other.connector.text(key);
+            one.table == other.table && one.connector.kind.descriptor().identity.iter().all(is_equal)
+        }
+        _ => false,
+    })
+}

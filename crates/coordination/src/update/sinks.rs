@@ -15,9 +15,9 @@ use weir_types::graph::{
 };
 use weir_types::update::{ResultPath, ShadowRole, SinkCorrection, UpdateRecipe};
 
-use super::operators::{expressions, find, holds_results, is_timed, uid, upstream};
+use super::operators::{expressions, find, holds_results, is_timed, sinks_of_table, uid, upstream};
 use super::shadow::Branch;
-use super::{UpdateInput, obstacle};
+use super::{UpdateInput, appends, obstacle};
 
 /// The maximum number of paths to one sink. Nested unions can have exponentially many.
 const PATHS_MAX: usize = 64;
@@ -54,7 +54,7 @@ pub(super) fn correction(
     if let Some(old) = find(old_graph, uid(sink)) {
         correction.old_columns = old_columns(old, sink);
         if !is_correctable(old_graph, old) && !is_correctable(input.graph, sink) {
-            return Ok(None);
+            return appends::check(input, old, sink).map(|()| None);
         }
         let key = primary_key(sink).iter().map(|column| correction.old_columns[*column]);
         let takes_inserts = matches!(&sink.spec, OperatorSpec::Sink(spec) if spec.connector.takes() == Takes::Inserts);
@@ -64,13 +64,39 @@ pub(super) fn correction(
                 sink.name
             )));
         }
-        if input.comparison.operator(uid(sink)).is_some_and(|compared| compared.changed_results.is_none()) {
+        // The first remaining statement of a table retracts the results of the removed ones.
+        let (remaining, mut replaced): (Vec<_>, Vec<_>) =
+            sinks_of_table(old_graph, old).partition(|sibling| find(input.graph, uid(sibling)).is_some());
+        if remaining.first().is_some_and(|first| first.id != old.id) {
+            replaced.clear();
+        }
+        let compared = input.comparison.operator(uid(sink));
+        if replaced.is_empty() && compared.is_some_and(|compared| compared.changed_results.is_none()) {
             return Ok(None);
         }
-        correction.old = old_paths(input, old).unwrap_or_else(|| collect(past, old));
+        for old in replaced.into_iter().chain([old]) {
+            correction.old.extend(old_paths(input, old).unwrap_or_else(|| collect(past, old)));
+        }
     }
     correction.new = paths(input.graph, sink).unwrap_or_else(|| collect(next, sink));
     Ok(Some(correction))
+}
+
+/// Merges the corrections of the statements that write one table, because a row can move from one statement to another.
+pub(super) fn merge_by_table(graph: &JobGraph, corrections: Vec<SinkCorrection>) -> Vec<SinkCorrection> {
+    let mut merged: Vec<SinkCorrection> = Vec::new();
+    for correction in corrections {
+        let Some(sink) = graph.operator(correction.sink) else { continue };
+        let is_sibling = |id| sinks_of_table(graph, sink).any(|other| other.id == id && other.spec == sink.spec);
+        match merged.iter_mut().find(|first| !first.old.is_empty() && is_sibling(first.sink)) {
+            Some(first) => {
+                first.old.extend(correction.old);
+                first.new.extend(correction.new);
+            }
+            None => merged.push(correction),
+        }
+    }
+    merged
 }
 
 /// Handles a sink without a correction when shadows replace the operators that have fed it.

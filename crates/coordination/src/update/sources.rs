@@ -1,20 +1,30 @@
 //! Determines the splits and reader groups of the shadow sources and of the new version, and checks that past input exists.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::{GroupName, OperatorUid};
-use weir_types::snapshot::SplitPosition;
+use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::update::{ShadowRole, UpdateRecipe};
 use weir_types::{Error, Result};
 
-use super::operators::{find, uid};
+use super::open_windows::OpenWindows;
+use super::operators::{downstream, find, is_timed, needs_history, uid};
 use super::{UpdateInput, obstacle};
 use crate::checkpoint::short;
 use crate::metadata::{JobRecord, JobVersion, SourceRecord, State};
 
 /// The connectors that return the same rows to a second reader, and that can stop at the position of the first.
 const REPLAYABLE: [&str; 6] = ["stream-store", "kafka", "upsert-kafka", "filesystem", "nexmark", "single-row"];
+
+/// Whether a log deletes the records that a later one with the same key has replaced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Compaction {
+    /// The topic with this name does.
+    Enabled(String),
+    /// The settings of the topic with this name cannot be read.
+    Unknown(String),
+}
 
 /// The input that a source has read.
 #[derive(Clone, Debug, Default)]
@@ -117,7 +127,16 @@ pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut
                 return Err(obstacle(format!("table {table} would be read with another parallelism")));
             }
             if role != ShadowRole::Next {
-                rewind(input, spec, &mut source)?;
+                check_compaction(input, &graph, &shadow, &source)?;
+                let windows = OpenWindows::of(input, &graph, recipe, &shadow);
+                if rewind(input, spec, windows.as_ref(), &mut source)? {
+                    // After a restart, the old version must first close the skipped windows again.
+                    let newest = source
+                        .splits
+                        .iter()
+                        .filter_map(|split| input.time_index.samples(original, &split.split).last());
+                    recipe.goals.extend(newest.map(|at| (uid(&shadow).to_owned(), at.split.clone(), at.offset)));
+                }
             }
         } else {
             for split in &source.splits {
@@ -136,44 +155,84 @@ pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut
     Ok(JobVersion { graph: graph.at_parallelism(old_graph.options.parallelism)?, sources })
 }
 
-/// Moves a source to the positions at which the job started, and checks that the input still exists from there on.
-fn rewind(input: &UpdateInput<'_>, spec: &SourceSpec, source: &mut SourceRecord) -> Result<()> {
+/// Rejects the replay of a compacted log, unless only the newest row of each key matters.
+fn check_compaction(input: &UpdateInput<'_>, graph: &JobGraph, shadow: &Operator, source: &SourceRecord) -> Result<()> {
+    let Some(Compaction::Enabled(topic)) = input.compactions.get(&source.uid) else { return Ok(()) };
+    let needs_versions = |operator: &Operator| match &operator.spec {
+        OperatorSpec::Rank(rank) if rank.newest_first => is_timed(operator),
+        _ => needs_history(operator),
+    };
+    let is_upsert = scan(shadow).is_some_and(|spec| {
+        spec.connector.kind.as_str() == "upsert-kafka" || spec.connector.text("changelog.mode") == Some("upsert")
+    });
+    if is_upsert && !downstream(graph, shadow.id).into_iter().any(needs_versions) {
+        return Ok(());
+    }
+    Err(obstacle(format!("topic '{topic}' of table {} is compacted, so past records may be gone", source.table)))
+}
+
+/// Moves each split to the position at which the job started, or to a later one that suffices for `windows`. Checks that
+/// the input still exists from there on, and returns whether any is skipped.
+fn rewind(
+    input: &UpdateInput<'_>,
+    spec: &SourceSpec,
+    windows: Option<&OpenWindows<'_>>,
+    source: &mut SourceRecord,
+) -> Result<bool> {
     let table = &spec.table;
     let starts = input.histories.get(&source.uid).and_then(|history| history.starts.as_ref());
     let extents = input.extents.get(&source.uid);
     let mode = spec.connector.text("scan.startup.mode");
     let starts_at_head =
         mode.map_or(!spec.connector.options.contains_key("properties.group.id"), |mode| mode.starts_with("earliest"));
-    if starts.is_none() && !starts_at_head {
-        return Err(obstacle(format!("the position at which table {table} was first read is no longer known")));
-    }
-    let listed = record(input.sources, &source.uid);
-    let names: Option<BTreeSet<&String>> =
-        listed.map(|listed| listed.splits.iter().map(|split| &split.split).collect());
+    let listed: Option<BTreeMap<&String, &SplitPosition>> = record(input.sources, &source.uid)
+        .map(|listed| listed.splits.iter().map(|split| (&split.split, split)).collect());
+    let advice = if windows.is_some() { "; try again when the open windows have closed" } else { "" };
+    let mut skips_input = false;
     for split in &mut source.splits {
-        let name = &split.split;
-        if spec.connector.kind.generator().is_none() && names.as_ref().is_some_and(|names| !names.contains(name)) {
-            return Err(obstacle(format!("split {name} of table {table} no longer exists")));
-        }
-        let fresh = || listed?.splits.iter().find(|fresh| fresh.split == *name);
-        let start = match starts.and_then(|starts| starts.get(name)) {
-            Some(start) => *start,
-            None if extents.is_some() => 0,
-            None => fresh().map_or(0, |fresh| fresh.offset),
-        };
-        if let Some(extent) = extents.and_then(|extents| extents.get(name)).filter(|extent| extent.head > start) {
+        let name = split.split.clone();
+        let fresh = listed.as_ref().and_then(|listed| listed.get(&name));
+        let mut samples = input.time_index.samples(&source.uid, &name).iter();
+        if let Some(sample) = windows.and_then(|windows| samples.rfind(|sample| windows.can_start_at(sample))) {
+            split.clone_from(sample);
+            skips_input = true;
+        } else if starts.is_none() && !starts_at_head {
             return Err(obstacle(format!(
-                "table {table} no longer has the records from offset {start} to {} of {name}",
+                "the position at which table {table} was first read is no longer known{advice}"
+            )));
+        } else if input.job.restore.is_some() {
+            let start = match starts.and_then(|starts| starts.get(&name)) {
+                Some(start) => *start,
+                None if extents.is_some() => 0,
+                None => fresh.map_or(0, |fresh| fresh.offset),
+            };
+            let context = OffsetContext { epoch: None, is_epoch_inferred: false, ..split.context.clone() };
+            *split = SplitPosition { context, ..SplitPosition::new(name.clone(), start, split.end) };
+        }
+        if split.finished || spec.connector.kind.generator().is_some() {
+            continue;
+        }
+        if listed.is_some() && fresh.is_none() {
+            return Err(obstacle(format!("split {name} of table {table} no longer exists{advice}")));
+        }
+        if fresh.is_some_and(|fresh| is_replaced(&split.context, &fresh.context)) {
+            return Err(obstacle(format!("split {name} of table {table} has changed since the job found it{advice}")));
+        }
+        if let Some(extent) = extents.and_then(|extents| extents.get(&name)).filter(|extent| extent.head > split.offset)
+        {
+            return Err(obstacle(format!(
+                "table {table} no longer has the records from offset {} to {} of {name}{advice}",
+                split.offset,
                 extent.head - 1
             )));
         }
-        if input.job.restore.is_some() {
-            let log_id = split.context.log_id.take();
-            *split = SplitPosition::new(split.split.clone(), start, split.end);
-            split.context.log_id = log_id;
-        }
     }
-    Ok(())
+    Ok(skips_input)
+}
+
+/// Returns whether a log was created again or a file was rewritten. The state of a file's split identifies its version.
+fn is_replaced(known: &OffsetContext, current: &OffsetContext) -> bool {
+    known.is_other_log(current) || (!known.state.is_empty() && known.state != current.state)
 }
 
 /// Estimates the number of records that a shadow of the source `original` reads.

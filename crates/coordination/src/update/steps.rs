@@ -5,9 +5,9 @@ use weir_types::migration::StateVerdict;
 use weir_types::update::{ShadowRole, UpdateRecipe};
 
 use super::UpdateInput;
-use super::operators::{find, is_stateful, uid, upstream};
+use super::operators::{find, is_stateful, sinks_of_table, uid, upstream};
 use super::shadow::Branch;
-use super::sources::records_to_read;
+use super::sources::{Compaction, records_to_read};
 use crate::metadata::{JobVersion, UpdateStep};
 
 /// Lists the differences between the versions that require past input.
@@ -43,9 +43,11 @@ pub(super) fn describe(
         let Some(compared) = input.comparison.operator(uid(operator)) else { continue };
         let is_new = find(&input.job.graph, uid(operator)).is_none();
         let effect = match (&operator.spec, &compared.state) {
-            (OperatorSpec::Source(_), _) => source_effect(input, operator, combined),
+            (OperatorSpec::Source(_), _) => source_effect(input, operator, combined, recipe),
             (OperatorSpec::Sink(_), _) if is_new => ("filled", "receives all results so far".to_owned()),
-            (OperatorSpec::Sink(_), _) if compared.changed_results.is_none() => ("kept", String::new()),
+            (OperatorSpec::Sink(_), _) if compared.changed_results.is_none() && !loses_statement(input, operator) => {
+                ("kept", String::new())
+            }
             (OperatorSpec::Sink(_), _)
                 if recipe.corrections.iter().any(|correction| correction.sink == operator.id) =>
             {
@@ -78,18 +80,35 @@ pub(super) fn describe(
     steps
 }
 
-fn source_effect(input: &UpdateInput<'_>, source: &Operator, combined: Option<&JobVersion>) -> (&'static str, String) {
+fn loses_statement(input: &UpdateInput<'_>, sink: &Operator) -> bool {
+    sinks_of_table(input.graph, sink).next().is_some_and(|first| first.id == sink.id)
+        && sinks_of_table(&input.job.graph, sink).any(|old| find(input.graph, uid(old)).is_none())
+}
+
+fn source_effect(
+    input: &UpdateInput<'_>,
+    source: &Operator,
+    combined: Option<&JobVersion>,
+    recipe: &UpdateRecipe,
+) -> (&'static str, String) {
     if find(&input.job.graph, uid(source)).is_none() {
         return ("added", "read from its start".to_owned());
     }
     let uids = [ShadowRole::Replay, ShadowRole::Past].map(|role| role.uid(uid(source)));
     let shadows =
         combined.into_iter().flat_map(|combined| &combined.sources).filter(|shadow| uids.contains(&shadow.uid));
-    match shadows.map(|shadow| records_to_read(input, uid(source), shadow)).reduce(u64::saturating_add) {
-        Some(0) => ("replayed", "from its start".to_owned()),
-        Some(records) => ("replayed", format!("about {records} records")),
-        None => ("kept", String::new()),
+    let skips_input = recipe.goals.iter().any(|(shadow, ..)| uids.contains(shadow));
+    let mut detail = match shadows.map(|shadow| records_to_read(input, uid(source), shadow)).reduce(u64::saturating_add)
+    {
+        Some(records) if skips_input => format!("about {records} records, for the open windows"),
+        Some(0) => "from its start".to_owned(),
+        Some(records) => format!("about {records} records"),
+        None => return ("kept", String::new()),
+    };
+    if let Some(Compaction::Unknown(topic)) = input.compactions.get(uid(source)) {
+        detail += &format!("; exact only if topic '{topic}', whose settings cannot be read, is not compacted");
     }
+    ("replayed", detail)
 }
 
 /// Names the tables and the state from which an operator is rebuilt.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::{Cluster, DEADLINE};
 use weir_integration_tests::kafka::Topics;
+use weir_kafka_client::NewTopic;
 
 use crate::support::{covering, read, submit};
 
@@ -20,6 +21,13 @@ fn script(inserts: &str) -> String {
          CREATE TABLE changes (k BIGINT, v BIGINT) WITH ({stream} = 'test/out', 'format' = 'debezium-json');
          CREATE TABLE appended (k BIGINT, v BIGINT) WITH ({stream} = 'test/out');
          {inserts}"
+    )
+}
+
+fn windows(sink: &str, call: &str) -> String {
+    format!(
+        "INSERT INTO {sink} SELECT k, {call} FROM TABLE(TUMBLE(TABLE input, DESCRIPTOR(t), INTERVAL '10' SECOND))
+         GROUP BY k, window_start, window_end;"
     )
 }
 
@@ -61,6 +69,11 @@ impl UpdatedJob {
             .map(|step| step["action"].as_str().expect("an action").to_owned())
             .filter(|action| action != "removed")
             .collect()
+    }
+
+    fn assert_rejects(&self, inserts: &str, reason: &str) {
+        let ran = self.cluster.weir(&["update", &self.id, &self.file(inserts), "--plan"]);
+        assert!(ran.code != 0 && ran.stderr.contains(reason), "{}{}", ran.stdout, ran.stderr);
     }
 
     /// Returns the changes that were committed since the last call, sorted, as `+k=v` and `-k=v`.
@@ -131,6 +144,7 @@ async fn the_old_version_runs_on_after_a_cancelled_or_failed_update() {
     assert_eq!(job.cluster.weir_json(&["update", &job.id, "--cancel"])["state"], "CANCELLED");
     job.cluster.restart("tm-1");
 
+    job.assert_rejects("SELECT 1;", "only prints rows");
     let failing = job.file("INSERT INTO changes SELECT k, SUM(10 / (v - 2)) FROM input GROUP BY k;");
     let failed = job.cluster.weir(&["update", &job.id, &failing]);
     assert!(failed.stderr.contains("has failed") && failed.stderr.contains("zero"), "{}", failed.stderr);
@@ -160,14 +174,8 @@ async fn without_past_input_only_updates_that_use_state_are_accepted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn closed_windows_are_corrected_in_a_changelog_and_not_repeated_in_an_append_only_sink() {
     for (sink, correction) in [("appended", &[][..]), ("changes", &["+1=3", "-1=2"])] {
-        let windows = |call: &str| {
-            format!(
-                "INSERT INTO {sink} SELECT k, {call} FROM TABLE(TUMBLE(TABLE input, DESCRIPTOR(t), INTERVAL '10' SECOND))
-                 GROUP BY k, window_start, window_end;"
-            )
-        };
-        let mut job = UpdatedJob::start(&windows("COUNT(*)"), &[(1, 1), (1, 2), (1, 11)]).await;
-        job.update(&windows("SUM(v)"));
+        let mut job = UpdatedJob::start(&windows(sink, "COUNT(*)"), &[(1, 1), (1, 2), (1, 11)]).await;
+        job.update(&windows(sink, "SUM(v)"));
         assert_eq!(job.new_output().await, correction);
         job.append(&[(1, 12), (1, 25)]);
         assert_eq!(job.new_output().await, ["+1=23"]);
@@ -189,4 +197,54 @@ async fn a_topic_is_replayed_up_to_the_offsets_of_the_old_version() {
     job.new_output().await;
     assert_eq!(job.update(&from_topic(MAXIMA)), ["replayed", "rebuilt", "corrected"]);
     assert_eq!(job.new_output().await, ["+1=4", "-1=10"]);
+
+    let compacted = NewTopic { settings: &[("cleanup.policy", "compact")], ..NewTopic::new("compacted", 1) };
+    topics.client.create_topic(&compacted).await.expect("a topic");
+    let from_compacted = |inserts| from_topic(inserts).replace("'in'", "'compacted'");
+    job.update(&from_compacted(SUMS));
+    job.assert_rejects(&from_compacted(MAXIMA), "topic 'compacted' of table topic is compacted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn windows_need_only_the_input_of_those_that_are_open() {
+    let sums = windows("appended", "SUM(v)");
+    let mut job = UpdatedJob::start(&windows("appended", "COUNT(*)"), &[(1, 1), (1, 9)]).await;
+    job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=2", "--force"]);
+    job.assert_rejects(&sums, "try again when the open windows have closed");
+    job.append(&[(1, 3), (1, 10), (1, 11)]);
+    assert_eq!(job.new_output().await, ["+1=3"]);
+    job.assert_rejects(&sums.replace("'10'", "'20'"), "no longer has the records");
+    job.assert_rejects("INSERT INTO appended SELECT k, v FROM input;", "only one version waits for the watermark");
+    assert_eq!(job.update(&sums), ["replayed", "rebuilt", "continued"]);
+    job.append(&[(1, 12), (1, 25)]);
+    assert_eq!(job.new_output().await, ["+1=33"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rewritten_file_is_not_replayed() {
+    let cluster = Cluster::start(1, 2);
+    let path = cluster.write("input.csv", "1,2\n");
+    let from_file = |inserts: &str| {
+        format!(
+            "CREATE TABLE lines (k BIGINT, v BIGINT)
+               WITH ('connector' = 'filesystem', 'path' = '{path}', 'format' = 'csv', 'source.monitor-interval' = '1 h');
+             {}",
+            inserts.replace("input", "lines")
+        )
+    };
+    let id = submit(&cluster, &script(&from_file(SUMS)), &[]);
+    let mut job = UpdatedJob { cluster, id, rows_appended: 1, records_seen: 0 };
+    assert_eq!(job.new_output().await, ["+1=2"]);
+    assert_eq!(job.update(&from_file(MAXIMA)), ["replayed", "rebuilt", "corrected"]);
+    job.cluster.write("input.csv", "1,20\n");
+    job.assert_rejects(&from_file(SUMS), "has changed since the job found it");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_statements_of_one_table_are_corrected_together() {
+    let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 2)]).await;
+    job.update(&format!("EXECUTE STATEMENT SET BEGIN {MAXIMA} {SUMS} END;"));
+    assert_eq!(job.new_output().await, ["+1=2"]);
+    job.update(MAXIMA);
+    assert_eq!(job.new_output().await, ["-1=3"]);
 }

@@ -22,7 +22,7 @@ use crate::element::Watermark;
 use crate::runtime::input_gate::AlignedBarrier;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::subtask::Work;
-use crate::source::{SourceContext, SourceEvent};
+use crate::source::{REPLAY_OPTION, SourceContext, SourceEvent};
 
 /// The progress of a source subtask at a barrier.
 #[derive(Clone, Debug)]
@@ -91,6 +91,7 @@ impl Pairing {
         let follower = original.and_then(|original| sources.get_key_value(original)).map(|(original, spec)| {
             let mut marks = plan.source_marks.of(original, plan.id.index).subscribe();
             marks.mark_changed();
+            context.spec.connector.options.insert(REPLAY_OPTION.to_owned(), "true".to_owned());
             context.splits.iter_mut().for_each(|split| split.finished = true);
             let clock = |spec: &SourceSpec| spec.watermark.as_ref().map(|watermark| watermark.expr.text.clone());
             let has_same_watermarks = clock(spec) == clock(&context.spec);
