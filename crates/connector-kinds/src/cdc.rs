@@ -10,6 +10,7 @@ use weir_types::split_state::SplitState;
 use weir_types::{Code, Error, Result};
 
 pub use crate::formats::PRIMARY_KEY;
+use crate::unlogged::TableAudit;
 
 /// The name of a table's only split.
 pub const SPLIT: &str = "changes";
@@ -53,6 +54,8 @@ pub struct TablePosition {
     pub changes_read: u64,
     /// The progress of the initial snapshot.
     pub copy: CopyProgress,
+    /// The state of the checks for changes that the log does not contain.
+    pub audit: TableAudit,
 }
 
 impl TablePosition {
@@ -76,8 +79,11 @@ impl TablePosition {
         };
         let key_bytes = u16::try_from(key.len()).unwrap_or(u16::MAX).to_be_bytes();
         let mut bytes = [&[tag][..], &self.changes_read.to_be_bytes(), &key_bytes, key].concat();
-        bytes.extend(u16::try_from(self.table_ids.len()).unwrap_or(u16::MAX).to_be_bytes());
-        bytes.extend(self.table_ids.iter().flat_map(|id| id.to_be_bytes()));
+        for numbers in [&self.table_ids, &self.audit.definition] {
+            bytes.extend(u16::try_from(numbers.len()).unwrap_or(u16::MAX).to_be_bytes());
+            bytes.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
+        }
+        bytes.extend(self.audit.suspected.to_be_bytes());
         bytes.extend(&self.log.detail);
         let state = SplitState::new(&bytes).map_err(|error| {
             error.with_detail("The state holds the log position and the last primary key of the initial snapshot.")
@@ -95,8 +101,9 @@ impl TablePosition {
             let (changes_read, rest) = rest.split_first_chunk()?;
             let (key_bytes, rest) = rest.split_first_chunk()?;
             let (key, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*key_bytes)))?;
-            let (id_count, rest) = rest.split_first_chunk()?;
-            let (ids, detail) = rest.split_at_checked(4 * usize::from(u16::from_be_bytes(*id_count)))?;
+            let (table_ids, rest) = split_numbers(rest)?;
+            let (definition, rest) = split_numbers(rest)?;
+            let (suspected, detail) = rest.split_first_chunk()?;
             let copy = match tag {
                 0 => CopyProgress::NotStarted,
                 1 => CopyProgress::Through(key.to_vec()),
@@ -105,14 +112,22 @@ impl TablePosition {
             };
             Some(Self {
                 log_id: split.context.log_id.clone(),
-                table_ids: ids.as_chunks().0.iter().copied().map(u32::from_be_bytes).collect(),
+                table_ids,
                 log: LogPosition { offset: split.offset, detail: detail.to_vec() },
                 changes_read: u64::from_be_bytes(*changes_read),
                 copy,
+                audit: TableAudit { definition, suspected: u32::from_be_bytes(*suspected) },
             })
         };
         decode().ok_or_else(|| Error::new(Code::Corrupt, "the stored position of a CDC table is malformed"))
     }
+}
+
+/// Reads numbers that follow their count, and returns them with the remaining bytes.
+fn split_numbers(bytes: &[u8]) -> Option<(Vec<u32>, &[u8])> {
+    let (count, rest) = bytes.split_first_chunk()?;
+    let (numbers, rest) = rest.split_at_checked(4 * usize::from(u16::from_be_bytes(*count)))?;
+    Some((numbers.as_chunks().0.iter().copied().map(u32::from_be_bytes).collect(), rest))
 }
 
 #[cfg(test)]
@@ -123,8 +138,14 @@ mod tests {
     fn positions_round_trip_and_truncated_ones_are_rejected() {
         for copy in [CopyProgress::NotStarted, CopyProgress::Through(vec![0, 7]), CopyProgress::Complete] {
             let log = LogPosition { offset: 40, detail: vec![9] };
-            let position =
-                TablePosition { log_id: Some("1".to_owned()), table_ids: vec![5, 6], log, changes_read: 3, copy };
+            let position = TablePosition {
+                log_id: Some("1".to_owned()),
+                table_ids: vec![5, 6],
+                log,
+                changes_read: 3,
+                copy,
+                audit: TableAudit { definition: vec![8], suspected: 2 },
+            };
             let mut split = position.to_split().unwrap();
             assert_eq!(TablePosition::from_split(&split).unwrap(), position);
             let bytes = split.context.state.as_bytes().to_vec();

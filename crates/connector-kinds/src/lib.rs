@@ -26,6 +26,7 @@ pub mod print;
 pub mod search;
 pub mod single_row;
 pub mod stream_store;
+pub mod unlogged;
 
 use std::collections::BTreeMap;
 

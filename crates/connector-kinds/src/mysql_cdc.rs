@@ -66,6 +66,7 @@ static OPTIONS: &[OptionSpec] = &[
     OptionSpec::optional(SKIPPED_OPERATIONS, Choice(&["none", "t"]), "with t, TRUNCATE and DROP are ignored"),
     OptionSpec::optional("jdbc.properties.#", Text, "a property of the connection, such as sslMode"),
     OptionSpec::optional("debezium.database.#", Text, "a property of the connection, such as ssl.mode"),
+    crate::unlogged::OPTION,
     ignored("debezium.#", Text),
     ignored("server-id", Text),
     ignored("heartbeat.interval", Duration),

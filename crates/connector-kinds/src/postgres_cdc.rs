@@ -71,6 +71,7 @@ static OPTIONS: &[OptionSpec] = &[
     ),
     OptionSpec::optional(SKIPPED_OPERATIONS, Choice(&["none", "t"]), "with t, TRUNCATE is ignored"),
     OptionSpec::optional("debezium.database.#", Text, "a property of the connection, such as sslmode"),
+    crate::unlogged::OPTION,
     ignored("debezium.#", Text),
     ignored("decoding.plugin.name", Text),
     ignored("heartbeat.interval.ms", Duration),

@@ -6,20 +6,22 @@ pub mod server;
 mod start;
 pub mod table;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition};
 use weir_connector_kinds::mysql_cdc::{StartupMode, TIME_ZONE, TableFilter};
+use weir_connector_kinds::unlogged::TableAudit;
 use weir_database_client::{ConnectionSettings, Dialect};
 use weir_types::graph::ConnectorSpec;
 use weir_types::input::InputStatus;
 use weir_types::snapshot::SplitPosition;
 use weir_types::time::Millis;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
-use self::server::{BinlogPosition, Connection};
+use self::server::{BinlogPosition, Connection, EventStream, FIRST_EVENT};
 use self::table::TableSchema;
 use crate::{
     Capabilities, DiscoveredSplits, NewSource, Reads, Registration, RetentionInspector, SplitEnumerator, bounds,
@@ -94,6 +96,7 @@ async fn discover(source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         log: LogPosition::default(),
         changes_read: 0,
         copy: if is_copied { CopyProgress::NotStarted } else { CopyProgress::Complete },
+        audit: TableAudit::default(),
     };
     if mode != StartupMode::Snapshot {
         connection.check_logging(&names).await?;
@@ -112,7 +115,9 @@ impl RetentionInspector for MySqlControl {
         if source.table.kind.is_bounded(source.table) {
             return Ok(statuses);
         }
-        let mut connection = Connection::open(&settings(source.table)?).await?;
+        let settings = settings(source.table)?;
+        let mut connection = Connection::open(&settings).await?;
+        let mut checked_files = BTreeMap::<_, Option<String>>::new();
         let files = connection.binlog_files().await?;
         let now = connection.number("SELECT UNIX_TIMESTAMP()").await?;
         for (status, splits) in statuses.iter_mut().zip(snapshots) {
@@ -124,6 +129,14 @@ impl RetentionInspector for MySqlControl {
             }
             let log = BinlogPosition::from(&position.log);
             status.lost = files.name_at(log).err().map(|error| error.message);
+            if status.lost.is_none() {
+                let file = (log.file, log.file_created);
+                status.lost = match checked_files.get(&file) {
+                    Some(lost) => lost.clone(),
+                    None => file_loss(&settings, log).await?,
+                };
+                checked_files.insert(file, status.lost.clone());
+            }
             // A file expires by the time of its last write, and the newest file will be written again.
             let is_newest = files.all().last().is_some_and(|file| file.number == log.file);
             let written = if is_newest { now } else { u64::from(log.time) };
@@ -133,5 +146,14 @@ impl RetentionInspector for MySqlControl {
             }
         }
         Ok(statuses)
+    }
+}
+
+/// Returns why a position's file cannot be read, if it cannot. After a reset of the binlog, another file has its name.
+async fn file_loss(settings: &ConnectionSettings, at: BinlogPosition) -> Result<Option<String>> {
+    match EventStream::open(settings, BinlogPosition { position: FIRST_EVENT, ..at }).await {
+        Ok(_) => Ok(None),
+        Err(error) if error.code == Code::OffsetTruncated => Ok(Some(error.message)),
+        Err(error) => Err(error),
     }
 }

@@ -45,6 +45,9 @@ impl TableSchema {
     pub async fn load(connection: &mut Connection, name: &TableName, spec: &SourceSpec) -> Result<Self> {
         // This waits for a running ALTER TABLE. It fails if privileges hide a column, which would shift the others.
         connection.query(&format!("SELECT * FROM {} LIMIT 0", Dialect::MySql.quote_table(name))).await?;
+        if connection.is_mariadb() && !spec.connector.kind.is_bounded(&spec.connector) {
+            check_unversioned(connection, name).await?;
+        }
         let table = mysql::describe(&mut connection.driver, name).await?;
         let capture = |name: &str| -> Result<CapturedColumn> {
             let description = table.column(name)?.clone();
@@ -115,7 +118,8 @@ fn physical_columns(spec: &SourceSpec) -> impl Iterator<Item = usize> {
 
 /// Returns the names of the captured tables in ascending order.
 pub async fn list(connection: &mut Connection, filter: &TableFilter) -> Result<Vec<TableName>> {
-    let query = "SELECT table_schema, table_name FROM information_schema.tables WHERE table_type = 'BASE TABLE'";
+    let query = "SELECT table_schema, table_name FROM information_schema.tables \
+        WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED')";
     let mut names = Vec::new();
     for [database, table] in connection.rows(query).await? {
         if filter.has_table(&database, &table) {
@@ -124,6 +128,21 @@ pub async fn list(connection: &mut Connection, filter: &TableFilter) -> Result<V
     }
     names.sort();
     Ok(names)
+}
+
+/// Rejects a system-versioned table, whose binlog events describe its history rows as well as its current ones.
+async fn check_unversioned(connection: &mut Connection, table: &TableName) -> Result<()> {
+    let query = format!(
+        "SELECT 1 FROM information_schema.tables \
+         WHERE table_type = 'SYSTEM VERSIONED' AND table_schema = {} AND table_name = {}",
+        Dialect::MySql.literal(table.schema.as_deref().unwrap_or_default()),
+        Dialect::MySql.literal(&table.name)
+    );
+    if connection.query(&query).await?.is_empty() {
+        return Ok(());
+    }
+    Err(Error::new(Code::Unsupported, format!("the changes of the system-versioned table {table} cannot be captured"))
+        .with_hint("Exclude the table from 'table-name', or set 'scan.startup.mode' = 'snapshot'."))
 }
 
 /// Checks that a table's storage engine has consistent snapshots.

@@ -11,9 +11,9 @@ use weir_database_client::postgres::{self, Connection};
 use weir_types::input::InputStatus;
 use weir_types::snapshot::SplitPosition;
 use weir_types::time::Millis;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
-use super::{PostgresCdc, connect, slots};
+use super::{PostgresCdc, catalog, connect, slots};
 use crate::{Reads, RetentionInspector, SlotState, SlotStatus};
 
 #[async_trait]
@@ -32,7 +32,16 @@ impl RetentionInspector for PostgresCdc {
             let position =
                 TablePosition::from_split(splits.first().ok_or_else(|| Error::internal("a CDC source has no split"))?)?;
             let wal_bytes = Some(slot.log_end.saturating_sub(position.log.offset));
-            statuses.push(InputStatus { lost: loss(name, &slot, &position), wal_bytes, ..limits.clone() });
+            let mut lost = loss(name, &slot, &position);
+            if lost.is_none()
+                && let Err(error) = catalog::check_published(&client, table, &position.table_ids).await
+            {
+                if !matches!(error.code, Code::NotFound | Code::InvalidArgument) {
+                    return Err(error);
+                }
+                lost = Some(error.message);
+            }
+            statuses.push(InputStatus { lost, wal_bytes, ..limits.clone() });
         }
         Ok(statuses)
     }

@@ -1,6 +1,7 @@
 //! The JobManager side of `postgres-cdc`. It checks the captured tables, and manages publications and replication slots.
 
 pub mod catalog;
+pub mod definition;
 mod history;
 mod slots;
 mod splits;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use weir_connector_kinds::cdc::{CopyProgress, LogPosition, TablePosition, declared_key};
 use weir_connector_kinds::postgres_cdc::{SLOT_FAILOVER, SLOT_NAME, StartupMode, may_publish, publication};
+use weir_connector_kinds::unlogged::TableAudit;
 use weir_database_client::Dialect;
 use weir_database_client::postgres::replication::parse_lsn;
 use weir_database_client::postgres::{self, Connection};
@@ -17,7 +18,7 @@ use weir_types::graph::{ConnectorSpec, SourceSpec};
 use weir_types::{Code, Error, Result};
 
 use super::catalog::{self, SlotState, SourceRelation};
-use super::{PostgresCdc, connect, settings};
+use super::{PostgresCdc, connect, definition, settings};
 use crate::{DiscoveredSplits, Names, NewSource, SplitEnumerator};
 
 /// The number of tables that a regular expression may match. Their OIDs are part of the split's state.
@@ -47,8 +48,14 @@ async fn prepare(client: &Connection, source: &NewSource<'_>, statement_timeout:
             return Err(Error::invalid("a restore cannot change 'scan.startup.mode' to or from 'snapshot'")
                 .with_hint("Submit the job without a snapshot."));
         }
-        catalog::relations(client, source.spec, &TablePosition::from_split(split)?.table_ids).await?;
-        return Ok(vec![split.clone()].into());
+        let position = TablePosition::from_split(split)?;
+        let relations = catalog::relations(client, source.spec, &position.table_ids).await?;
+        let mut audit = position.audit.restored(source.spec);
+        if mode != StartupMode::Snapshot && position.copy != CopyProgress::NotStarted {
+            check_definition(client, source.spec, &relations, &mut audit).await?;
+        }
+        let warnings = audit.warnings(source.spec).into_iter().map(|warning| warning.message).collect();
+        return Ok(DiscoveredSplits { warnings, ..vec![split.clone()].into() });
     }
     check_server(client, mode).await?;
     let table_ids = matching_tables(client, table).await?;
@@ -57,7 +64,14 @@ async fn prepare(client: &Connection, source: &NewSource<'_>, statement_timeout:
         StartupMode::Initial | StartupMode::Snapshot => CopyProgress::NotStarted,
         StartupMode::Latest | StartupMode::Committed => CopyProgress::Complete,
     };
-    let mut position = TablePosition { log_id: None, table_ids, log: LogPosition::default(), changes_read: 0, copy };
+    let mut position = TablePosition {
+        log_id: None,
+        table_ids,
+        log: LogPosition::default(),
+        changes_read: 0,
+        copy,
+        audit: TableAudit::default(),
+    };
     let mut warnings = inheritance_warnings(client, &position.table_ids).await?;
     if mode != StartupMode::Snapshot {
         for relation in &relations {
@@ -79,10 +93,22 @@ async fn prepare(client: &Connection, source: &NewSource<'_>, statement_timeout:
                 Some(slot) => offset.max(slot.confirmed_lsn),
             };
         }
+        check_definition(client, source.spec, &relations, &mut position.audit).await?;
         position.log_id = Some(server.system_id);
         position.log = LogPosition { offset, detail: server.timeline.to_be_bytes().to_vec() };
     }
     Ok(DiscoveredSplits { warnings, ..vec![position.to_split()?.until(end)].into() })
+}
+
+async fn check_definition(
+    client: &Connection,
+    spec: &SourceSpec,
+    relations: &[SourceRelation],
+    audit: &mut TableAudit,
+) -> Result<()> {
+    let (changes, summary) = definition::compare(client, spec, relations, &audit.definition).await?;
+    audit.definition = summary;
+    changes.into_iter().try_for_each(|change| audit.record(spec, change))
 }
 
 async fn execute(client: &Connection, sql: &str) -> Result<()> {

@@ -40,6 +40,11 @@ impl TableCursor {
         }
     }
 
+    /// Returns whether the table's position does not yet include all of the current transaction.
+    pub(super) fn needs_transaction(&self) -> bool {
+        self.position.copy != CopyProgress::NotStarted && self.boundary >= self.position.log.offset
+    }
+
     /// Counts a change of the table. Returns `false` if it was read before, or if a future snapshot reflects it.
     pub(super) fn pass_change(&mut self) -> bool {
         self.changes_since_boundary += 1;

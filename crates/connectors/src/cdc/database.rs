@@ -22,6 +22,7 @@ use arrow::array::RecordBatch;
 use async_trait::async_trait;
 use tokio::sync::mpsc;
 use weir_connector_kinds::cdc::{LogPosition, TablePosition};
+use weir_connector_kinds::unlogged::UnloggedChange;
 use weir_dataflow::batch_size::BatchSize;
 use weir_types::graph::SourceSpec;
 use weir_types::{Error, Result};
@@ -55,7 +56,13 @@ pub(crate) trait Database: Sized + Send + Sync + 'static {
     /// Starts to read the log. Fails with `OFFSET_TRUNCATED` if the server no longer has all transactions after `from`.
     async fn open_log(&self, from: &LogPosition) -> Result<Box<dyn Log<Self::Row>>>;
 
-    /// Returns the offset of the log's end. It is called every second, and may also check that the tables still exist.
+    /// Returns the unlogged changes that a table's definition reveals, and a summary of that definition, which the next
+    /// call receives as `previous`. A database whose log contains its DDL reports [`LogEvent::Unlogged`] instead.
+    async fn compare_definition(&self, _table: usize, _previous: &[u32]) -> Result<(Vec<UnloggedChange>, Vec<u32>)> {
+        Ok((Vec::new(), Vec::new()))
+    }
+
+    /// Returns the offset of the log's end. It is called every second.
     async fn log_end(&self) -> Result<u64>;
 
     /// Returns for each row whether its key is at most `through`, in the order of [`Snapshot::read_chunk`].
@@ -92,6 +99,8 @@ pub(crate) enum LogEvent<R> {
     /// A change of a table that cannot be represented, such as `TRUNCATE`. It fails the job unless the table's snapshot
     /// already reflects it.
     Failure(usize, Box<Error>),
+    /// An operation that may have changed rows of a table without logging them. Positions do not count it as a change.
+    Unlogged(usize, UnloggedChange),
 }
 
 /// A change of one row.
@@ -111,6 +120,11 @@ pub(crate) trait Snapshot: Send + Sync {
     /// Returns the position of the view, which reflects exactly the transactions before it. The log must reach a
     /// boundary at or after this position without any further write.
     fn position(&self) -> LogPosition;
+
+    /// Returns the unlogged changes before [`Snapshot::position`] that the view may not reflect.
+    fn unlogged_changes(&self) -> Vec<UnloggedChange> {
+        Vec::new()
+    }
 
     /// Returns the number of chunks that can be read at the same time.
     fn connections(&self) -> usize;

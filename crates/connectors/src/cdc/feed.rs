@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
+use weir_connector_kinds::unlogged::{TableAudit, UnloggedChange};
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::element::Batch;
 use weir_dataflow::warnings::SourceWarnings;
@@ -37,6 +38,8 @@ pub(super) struct Feed {
     pub(super) released_offset: AtomicU64,
     queue: mpsc::Sender<Result<Delivery>>,
     progress: Mutex<Progress>,
+    /// The audit bypasses the queue, so that the next checkpoint stores it even if the table is idle.
+    audit: Mutex<TableAudit>,
 }
 
 struct Progress {
@@ -51,8 +54,9 @@ struct Progress {
 }
 
 impl Feed {
-    pub(super) fn new(table: CapturedTable) -> (Self, mpsc::Receiver<Result<Delivery>>) {
+    pub(super) fn new(mut table: CapturedTable) -> (Self, mpsc::Receiver<Result<Delivery>>) {
         let (queue, deliveries) = mpsc::channel(QUEUED_BATCHES);
+        let audit = std::mem::take(&mut table.position.audit).restored(&table.spec);
         let progress = Progress {
             position: table.position,
             has_backlog: true,
@@ -69,11 +73,38 @@ impl Feed {
             released_offset: AtomicU64::new(0),
             queue,
             progress: Mutex::new(progress),
+            audit: Mutex::new(audit),
         };
+        feed.raise_warnings(&feed.audit());
         (feed, deliveries)
     }
 
-    /// Returns the position after the queued rows.
+    pub(super) fn audit(&self) -> TableAudit {
+        self.audit.lock().clone()
+    }
+
+    pub(super) fn set_definition(&self, summary: Vec<u32>) {
+        self.audit.lock().definition = summary;
+    }
+
+    /// Warns about an unlogged change, or returns the error with which the source must fail.
+    pub(super) fn report(&self, change: UnloggedChange) -> Result<()> {
+        let mut audit = self.audit.lock();
+        let before = audit.clone();
+        audit.record(&self.spec, change)?;
+        if *audit != before {
+            self.raise_warnings(&audit);
+        }
+        Ok(())
+    }
+
+    fn raise_warnings(&self, audit: &TableAudit) {
+        for warning in audit.warnings(&self.spec) {
+            self.warnings.raise(&warning.message, warning.clone());
+        }
+    }
+
+    /// Returns the position after the queued rows, without its audit.
     pub(super) fn position(&self) -> TablePosition {
         self.progress.lock().position.clone()
     }

@@ -101,6 +101,16 @@ impl<'a> Capture<'a> {
         TablePosition::from_split(&self.split).unwrap()
     }
 
+    /// Returns the messages of the source's warnings about unlogged changes, one per line.
+    pub(crate) fn warnings(&self) -> String {
+        let warnings = self.source.as_ref().unwrap().warnings().unwrap().current();
+        warnings
+            .into_iter()
+            .filter(|warning| !warning.code.is_retryable())
+            .map(|warning| warning.message + "\n")
+            .collect()
+    }
+
     pub(crate) async fn read_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Result<()> {
         let deadline = Instant::now() + DEADLINE;
         while !is_done(self) {

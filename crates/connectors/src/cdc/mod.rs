@@ -35,8 +35,7 @@ pub(crate) fn source<D: Database>(context: SourceContext, group: String) -> Resu
         return Err(Error::internal(format!("a CDC source needs one split, but has {}", splits.len())));
     };
     let position = TablePosition::from_split(split)?;
-    let is_copied = position.copy == CopyProgress::Complete;
-    let (feed, deliveries) = Feed::new(CapturedTable { spec, position, batch_size });
+    let (feed, deliveries) = Feed::new(CapturedTable { spec, position: position.clone(), batch_size });
     let feed = Arc::new(feed);
     let job = name.split('-').next().unwrap_or_default();
     let scope = if feed.is_bounded() { name.as_str() } else { job };
@@ -45,9 +44,8 @@ pub(crate) fn source<D: Database>(context: SourceContext, group: String) -> Resu
         _membership: reader::join::<D>(key, Arc::clone(&feed), &io),
         feed,
         deliveries,
-        offset: split.offset,
+        position,
         context: split.context.clone(),
-        is_copied,
         has_backlog: true,
         reported_backlog: None,
         rows_emitted: 0,
@@ -58,19 +56,26 @@ struct CdcSource {
     _membership: Membership,
     feed: Arc<Feed>,
     deliveries: mpsc::Receiver<Result<Delivery>>,
-    offset: u64,
+    /// The position after the emitted rows.
+    position: TablePosition,
+    /// The encoding of `position` with the audit as it was then.
     context: OffsetContext,
-    is_copied: bool,
     has_backlog: bool,
     reported_backlog: Option<bool>,
     rows_emitted: u64,
+}
+
+impl CdcSource {
+    fn encode(&self, position: &TablePosition) -> Result<OffsetContext> {
+        TablePosition { audit: self.feed.audit(), ..position.clone() }.context()
+    }
 }
 
 #[async_trait(?Send)]
 impl Source for CdcSource {
     async fn next(&mut self) -> Result<SourceEvent> {
         loop {
-            if self.is_copied && self.feed.is_bounded() {
+            if self.position.copy == CopyProgress::Complete && self.feed.is_bounded() {
                 return Ok(SourceEvent::End);
             }
             if self.reported_backlog.replace(self.has_backlog) != Some(self.has_backlog) {
@@ -79,9 +84,8 @@ impl Source for CdcSource {
             let had_lag = self.lag(0) != Some(0);
             let delivery =
                 self.deliveries.recv().await.ok_or_else(|| Error::internal("the CDC reader has ended"))??;
-            self.context = delivery.position.context()?;
-            self.offset = delivery.position.log.offset;
-            self.is_copied = delivery.position.copy == CopyProgress::Complete;
+            self.context = self.encode(&delivery.position)?;
+            self.position = delivery.position;
             self.has_backlog = delivery.has_backlog;
             if let Some(Batch { rows, ops }) = delivery.batch {
                 self.rows_emitted += rows.num_rows() as u64;
@@ -89,7 +93,7 @@ impl Source for CdcSource {
                     split: 0,
                     rows,
                     ops,
-                    next_offset: self.offset,
+                    next_offset: self.position.log.offset,
                     event_time_max_ms: None,
                 });
             }
@@ -105,7 +109,7 @@ impl Source for CdcSource {
     }
 
     fn resume_point(&self, _split: usize) -> Option<(u64, OffsetContext)> {
-        Some((self.offset, self.context.clone()))
+        Some((self.position.log.offset, self.encode(&self.position).unwrap_or_else(|_| self.context.clone())))
     }
 
     fn warnings(&self) -> Option<&SourceWarnings> {
@@ -113,6 +117,6 @@ impl Source for CdcSource {
     }
 
     fn release_before(&mut self, offset: u64) {
-        self.feed.released_offset.store(offset.min(self.offset), Ordering::Relaxed);
+        self.feed.released_offset.store(offset.min(self.position.log.offset), Ordering::Relaxed);
     }
 }

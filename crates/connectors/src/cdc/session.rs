@@ -20,6 +20,8 @@ use super::feed::Feed;
 
 /// The interval at which the end of the log is queried and its beginning is released.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which the definitions of the tables are checked.
+const DEFINITION_INTERVAL: Duration = Duration::from_secs(5);
 /// The time after which a server that does not respond counts as unreachable.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The number of batches that each connection reads ahead during a snapshot.
@@ -32,6 +34,7 @@ pub(super) async fn run<D: Database>(feeds: &[Arc<Feed>]) -> Result<()> {
     if feeds.iter().all(|feed| feed.is_bounded()) {
         return session.copy_tables().await;
     }
+    session.check_definitions().await?;
     let read = async {
         session.copy_tables().await?;
         session.follow_log(u64::MAX).await
@@ -39,6 +42,7 @@ pub(super) async fn run<D: Database>(feeds: &[Arc<Feed>]) -> Result<()> {
     tokio::select! {
         biased;
         result = session.poll_log_end() => result,
+        result = session.poll_definitions() => result,
         result = read => result,
     }
 }
@@ -67,13 +71,43 @@ impl<D: Database> Session<'_, D> {
         }
     }
 
+    async fn poll_definitions(&self) -> Result<()> {
+        loop {
+            sleep(DEFINITION_INTERVAL).await;
+            self.check_definitions().await?;
+        }
+    }
+
+    async fn check_definitions(&self) -> Result<()> {
+        for (table, feed) in self.feeds.iter().enumerate() {
+            if feed.position().copy != CopyProgress::NotStarted {
+                self.check_definition(table, &feed.audit().definition).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A change that fails the source leaves the summary unchanged, so that every restore finds the change again.
+    async fn check_definition(&self, table: usize, previous: &[u32]) -> Result<()> {
+        let feed = &self.feeds[table];
+        let (changes, summary) = in_time(self.database.compare_definition(table, previous)).await?;
+        changes.into_iter().try_for_each(|change| feed.report(change))?;
+        feed.set_definition(summary);
+        Ok(())
+    }
+
     async fn copy_tables(&self) -> Result<()> {
         for (table, feed) in self.feeds.iter().enumerate() {
             let mut position = feed.position();
             if position.copy == CopyProgress::Complete {
                 continue;
             }
+            if position.copy == CopyProgress::NotStarted && !feed.is_bounded() {
+                // The snapshot reflects all earlier changes, whether they are logged or not.
+                self.check_definition(table, &[]).await?;
+            }
             let snapshot = self.database.snapshot(table).await?;
+            snapshot.unlogged_changes().into_iter().try_for_each(|change| feed.report(change))?;
             let target = snapshot.position();
             feed.set_rows_to_copy(snapshot.estimated_rows());
             if position.copy == CopyProgress::NotStarted || feed.is_bounded() {
@@ -130,6 +164,11 @@ impl<D: Database> Session<'_, D> {
                         // An update has two rows.
                         if buffer.changes.len() * 2 >= self.feeds[table].batch_size.rows() {
                             self.flush(table, buffer).await?;
+                        }
+                    }
+                    LogEvent::Unlogged(table, change) => {
+                        if buffers[table].cursor.needs_transaction() {
+                            self.feeds[table].report(change)?;
                         }
                     }
                     LogEvent::Failure(table, error) => {

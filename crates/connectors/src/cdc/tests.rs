@@ -237,7 +237,14 @@ async fn no_row_is_lost_repeated_or_reordered_whatever_fails() {
         MODEL.set(Model { random: seed, log: Vec::new(), versions: vec![Default::default()] });
         MODEL.with_borrow_mut(|model| (0..20).for_each(|_| model.commit()));
         let copy = CopyProgress::NotStarted;
-        let position = TablePosition { log_id: None, table_ids: Vec::new(), log: at(0), changes_read: 0, copy };
+        let position = TablePosition {
+            log_id: None,
+            table_ids: Vec::new(),
+            log: at(0),
+            changes_read: 0,
+            copy,
+            audit: Default::default(),
+        };
         let mut replicas = vec![Replica { position, rows: Rows::new() }; 2];
         let mut checkpoint = replicas.clone();
         let (mut feeds, mut queues): (Vec<_>, Vec<_>) = replicas.iter().map(Replica::open).unzip();

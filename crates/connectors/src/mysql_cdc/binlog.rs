@@ -3,6 +3,7 @@
 //! The rows of other tables are never decoded. An event of an unknown type stops the reader, unless the server has
 //! marked it as ignorable.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,12 +15,14 @@ use mysql_async::binlog::events::Event;
 use weir_connector_control::mysql_cdc::server::{BinlogPosition, Connection, EventStream, event_type as event};
 use weir_connector_control::mysql_cdc::table::TableSchema;
 use weir_connector_kinds::mysql_cdc::{ONLINE_SCHEMA_CHANGES, SKIPPED_OPERATIONS};
+use weir_connector_kinds::unlogged::UnloggedChange;
 use weir_database_client::{ConnectionSettings, TableName};
 use weir_types::{Error, Result};
 
+use super::cascades::{self, Cascade};
 use super::rows::{self, Row};
 use super::statements::{self, Effect};
-use super::table_map::{RowFormat, moved_columns};
+use super::table_map::{ParentFormat, RowFormat, moved_columns};
 use super::values::ByteReader;
 use super::{Capture, RESTART_HINT, unreadable};
 use crate::cdc::database::{BATCH_BYTES, Log, LogEvent, RowChange};
@@ -42,6 +45,9 @@ enum TransactionState {
 struct TableMap {
     event: Vec<u8>,
     formats: Vec<(usize, Result<RowFormat>)>,
+    /// The cascades that start at the table, each with the capture that it reaches.
+    cascades: Vec<(usize, Cascade)>,
+    parent_format: Option<ParentFormat>,
 }
 
 /// Reads the binlog for several captures.
@@ -52,6 +58,8 @@ pub(super) struct BinlogReader {
     captures: Vec<Arc<Capture>>,
     schemas: BTreeMap<(usize, TableName), Arc<TableSchema>>,
     table_maps: HashMap<usize, TableMap>,
+    /// The cascades that reach each capture. They are loaded with the first table map after a schema change.
+    cascades: Vec<Vec<Cascade>>,
     /// The last boundary.
     pub(super) boundary: BinlogPosition,
     /// The number of transactions that have been read completely.
@@ -83,7 +91,7 @@ impl Log<Row> for BinlogReader {
                 LogEvent::Change(_, RowChange::Update(old, new) | RowChange::KeyUpdate(old, new)) => {
                     images.extend([old, new])
                 }
-                LogEvent::Boundary(_) | LogEvent::Failure(..) => {}
+                LogEvent::Boundary(_) | LogEvent::Failure(..) | LogEvent::Unlogged(..) => {}
             }
         }
         rows::convert_text(&mut self.connection, images).await?;
@@ -107,6 +115,7 @@ impl BinlogReader {
             connection,
             schemas: BTreeMap::new(),
             table_maps: HashMap::new(),
+            cascades: Vec::new(),
             boundary: events.start,
             transactions: 0,
             event_end: Some(events.start.position),
@@ -148,8 +157,8 @@ impl BinlogReader {
             }
             event::XID | event::XA_PREPARE => self.state = TransactionState::None,
             event::QUERY | event::EXECUTE_LOAD_QUERY => {
-                let (database, statement) = split_query(code, input).ok_or_else(|| self.malformed())?;
-                self.apply_statement(&String::from_utf8_lossy(database), &String::from_utf8_lossy(statement)).await?;
+                let query = split_query(code, input).ok_or_else(|| self.malformed())?;
+                self.apply_statement(&query).await?;
             }
             event::TABLE_MAP => self.apply_table_map(event.data()).await?,
             event::WRITE_ROWS_V1..=event::DELETE_ROWS_V1
@@ -214,12 +223,28 @@ impl BinlogReader {
             let fingerprint = &self.captures[capture].table.position.table_ids;
             formats.push((capture, schema.and_then(|schema| RowFormat::new(schema, fingerprint, input))));
         }
-        self.table_maps.insert(id, TableMap { event: event.to_vec(), formats });
+        while let Some(capture) = self.captures.get(self.cascades.len()) {
+            let loaded = cascades::load(&mut self.connection, &capture.filter).await?;
+            self.cascades.push(loaded);
+        }
+        let mut cascades = Vec::new();
+        for (capture, all) in self.cascades.iter().enumerate() {
+            cascades.extend(
+                all.iter().filter(|cascade| cascade.starts_at(&name)).map(|cascade| (capture, cascade.clone())),
+            );
+        }
+        let parent_format = if cascades.is_empty() { None } else { ParentFormat::new(input) };
+        self.table_maps.insert(id, TableMap { event: event.to_vec(), formats, cascades, parent_format });
         Ok(())
     }
 
     fn apply_rows(&mut self, code: u8, time: u32, mut input: ByteReader<'_>) -> Result<()> {
         let map = table_id(&mut input).and_then(|id| self.table_maps.get(&id)).ok_or_else(|| self.malformed())?;
+        for (capture, cascade) in &map.cascades {
+            if cascade.is_triggered(map.parent_format.as_ref(), code, input) {
+                self.output.push(LogEvent::Unlogged(*capture, UnloggedChange::Cascade));
+            }
+        }
         let mut failures = Vec::new();
         for (capture, format) in &map.formats {
             self.is_changed[*capture] = true;
@@ -239,7 +264,8 @@ impl BinlogReader {
         failures.into_iter().try_for_each(|(capture, error)| self.fail(capture, error))
     }
 
-    async fn apply_statement(&mut self, database: &str, statement: &str) -> Result<()> {
+    async fn apply_statement(&mut self, query: &QueryEvent<'_>) -> Result<()> {
+        let statement = &*query.statement;
         if statement.starts_with("ROLLBACK") {
             for capture in 0..self.captures.len() {
                 if self.is_changed[capture] {
@@ -258,12 +284,19 @@ impl BinlogReader {
                     self.state = TransactionState::None;
                     if !statement.starts_with("XA ") {
                         self.schemas.clear();
+                        let text = statement.to_ascii_uppercase();
+                        if ["ALTER", "RENAME", "REFERENCES"].iter().any(|keyword| text.contains(keyword)) {
+                            self.cascades.clear();
+                        }
                         self.table_maps.clear();
                     }
                 }
-                for (table, effect) in statements::effects(database, statement) {
+                for (table, effect) in statements::effects(&query.database, statement) {
+                    if effect == Effect::LogsStatement {
+                        self.report_indirect_changes(&table);
+                    }
                     for capture in self.captures_of(&table) {
-                        if let Err(error) = self.check_effect(capture, &table, &effect).await {
+                        if let Err(error) = self.check_effect(capture, &table, &effect, query).await {
                             self.fail(capture, error)?;
                         }
                     }
@@ -273,12 +306,28 @@ impl BinlogReader {
         Ok(())
     }
 
+    /// Warns the captures of a database in which a statement has changed another table or a view, or called a function.
+    fn report_indirect_changes(&mut self, object: &TableName) {
+        let database = object.schema.as_deref().unwrap_or_default();
+        for (index, capture) in self.captures.iter().enumerate() {
+            if capture.filter.has_database(database) && !capture.filter.has_table(database, &object.name) {
+                self.output.push(LogEvent::Unlogged(index, UnloggedChange::IndirectStatement));
+            }
+        }
+    }
+
     /// Checks that a capture's results stay correct after a statement.
-    async fn check_effect(&mut self, capture: usize, table: &TableName, effect: &Effect) -> Result<()> {
+    async fn check_effect(
+        &mut self,
+        capture: usize,
+        table: &TableName,
+        effect: &Effect,
+        query: &QueryEvent<'_>,
+    ) -> Result<()> {
         let source = Arc::clone(&self.captures[capture]);
         let options = &source.table.spec.connector;
         let moves_columns = match effect {
-            Effect::RemovesRows(_) if options.text(SKIPPED_OPERATIONS) == Some("t") => false,
+            Effect::RemovesRows(_) | Effect::ReorganizesLists if options.text(SKIPPED_OPERATIONS) == Some("t") => false,
             Effect::RemovesRows(statement) => {
                 let name = if table.name.is_empty() { source.table.spec.table.clone() } else { table.to_string() };
                 return Err(unreadable(format!("{statement} has removed rows of {name} without logging them"))
@@ -305,6 +354,18 @@ impl BinlogReader {
                     return Err(unreadable(format!("column {name} of {table} was added, dropped or renamed")));
                 }
                 schema.leading_names().contains(name)
+            }
+            Effect::ReorganizesLists => {
+                self.output.push(LogEvent::Unlogged(capture, UnloggedChange::PartitionRewritten));
+                false
+            }
+            Effect::RedefinesColumn { column, can_convert } => {
+                let schema = self.schema(capture, table).await?;
+                let is_read = schema.columns.iter().any(|read| schema.column_names[read.ordinal] == *column);
+                if is_read && (*can_convert || !query.is_strict) {
+                    self.output.push(LogEvent::Unlogged(capture, UnloggedChange::ColumnRewritten));
+                }
+                false
             }
             Effect::PlacesColumn { column, after } => {
                 let schema = self.schema(capture, table).await?;
@@ -376,14 +437,33 @@ fn table_name(input: &mut ByteReader<'_>) -> Option<TableName> {
     Some(TableName::new(&name()?, &name()?))
 }
 
-/// Returns the default database and the statement of a query event.
-fn split_query(code: u8, mut input: ByteReader<'_>) -> Option<(&[u8], &[u8])> {
+struct QueryEvent<'a> {
+    /// The default database.
+    database: Cow<'a, str>,
+    statement: Cow<'a, str>,
+    /// Whether the session's SQL mode rejected values that do not fit their column, instead of adjusting them.
+    is_strict: bool,
+}
+
+fn split_query(code: u8, mut input: ByteReader<'_>) -> Option<QueryEvent<'_>> {
     let _thread_and_duration = input.take(8)?;
     let database_length = input.integer(1)?;
     let _error_code = input.take(2)?;
     let variables_length = input.integer(2)?;
     let load_header_length = if code == event::EXECUTE_LOAD_QUERY { 13 } else { 0 };
-    input.take(load_header_length + variables_length)?;
+    input.take(load_header_length)?;
+    let variables = input.take(variables_length)?;
     let database = input.take(database_length)?;
-    Some((database, input.0.get(1..)?))
+    Some(QueryEvent {
+        database: String::from_utf8_lossy(database),
+        statement: String::from_utf8_lossy(input.0.get(1..)?),
+        is_strict: has_strict_mode(variables),
+    })
+}
+
+/// The variables of a query event start with four bytes of flags and eight of the SQL mode, each after its tag.
+fn has_strict_mode(variables: &[u8]) -> bool {
+    const STRICT_MODES: u64 = (1 << 21) | (1 << 22);
+    let [0, _, _, _, _, 1, rest @ ..] = variables else { return false };
+    rest.first_chunk().is_some_and(|mode| u64::from_le_bytes(*mode) & STRICT_MODES != 0)
 }

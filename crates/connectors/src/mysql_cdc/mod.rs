@@ -1,11 +1,13 @@
 //! The `mysql-cdc` source, which implements [`crate::cdc::database`] for MySQL and MariaDB.
 //!
 //! - [`binlog`] turns events into changes, with [`table_map`], [`values`] and [`json`] for rows and [`statements`] for SQL.
+//! - [`cascades`] finds the events after which foreign keys may have changed rows that the binlog lacks.
 //! - [`snapshot`] copies tables without locks, and [`keys`] lets the server compare their keys.
 //!
 //! Both produce a [`rows::Row`] with the values that a `SELECT` returns, so a single decoder converts them to columns.
 
 mod binlog;
+mod cascades;
 mod json;
 mod keys;
 mod rows;

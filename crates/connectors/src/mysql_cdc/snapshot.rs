@@ -10,7 +10,7 @@
 //!
 //! Here both connections exclude the ids 7 and 9, and the row `(7, 'c')` is added to the batch that covers id 7.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use weir_connector_control::mysql_cdc::server::{BinlogPosition, Connection, pars
 use weir_connector_control::mysql_cdc::table::{self, TableSchema};
 use weir_connector_kinds::cdc::LogPosition;
 use weir_connector_kinds::mysql_cdc::{CHUNK_SIZE, SNAPSHOT_CONNECTIONS};
+use weir_connector_kinds::unlogged::UnloggedChange;
 use weir_database_client::{ConnectionSettings, Dialect, mysql};
 use weir_dataflow::element::RowOp;
 use weir_types::{Error, Result};
@@ -51,6 +52,7 @@ pub(super) struct TableSnapshot {
     tables: Vec<Arc<TableSchema>>,
     position: LogPosition,
     changed: Vec<ChangedRow>,
+    unlogged: Vec<UnloggedChange>,
     /// The connection that finds chunk bounds and compares keys. It needs no snapshot.
     control: Mutex<Connection>,
     readers: Vec<Mutex<Connection>>,
@@ -84,16 +86,18 @@ impl TableSnapshot {
         }
         let mut position = LogPosition::default();
         let mut changed = Vec::new();
+        let mut unlogged = Vec::new();
         if let Some(mut interval) = interval {
             interval.read_to(control.binlog_end().await?).await?;
             position = interval.end;
             changed.extend(interval.rows.into_values());
+            unlogged.extend(interval.unlogged);
         }
         if table::list(&mut control, &capture.filter).await? != names {
             return Err(Error::unavailable("a table was created or dropped while the initial snapshot started"));
         }
         let readers = readers.into_iter().map(Mutex::new).collect();
-        Ok(Self { capture, tables, position, changed, control: Mutex::new(control), readers })
+        Ok(Self { capture, tables, position, changed, unlogged, control: Mutex::new(control), readers })
     }
 
     /// Returns the table of the chunk that follows `after`, and the chunk's lower bound within that table.
@@ -142,6 +146,10 @@ impl TableSnapshot {
 impl Snapshot for TableSnapshot {
     fn position(&self) -> LogPosition {
         self.position.clone()
+    }
+
+    fn unlogged_changes(&self) -> Vec<UnloggedChange> {
+        self.unlogged.clone()
     }
 
     fn connections(&self) -> usize {
@@ -233,6 +241,7 @@ struct ChangeInterval {
     end: LogPosition,
     rows: BTreeMap<CopyKey, ChangedRow>,
     bytes: usize,
+    unlogged: BTreeSet<UnloggedChange>,
 }
 
 impl ChangeInterval {
@@ -244,8 +253,14 @@ impl ChangeInterval {
         let low =
             if control.is_mariadb() { mariadb_visible_position(control).await? } else { control.binlog_end().await? };
         let log = BinlogReader::open(settings, vec![capture], low, Arc::default()).await?;
-        let mut interval =
-            Self { end: log.boundary.into(), log, unread: Vec::new().into_iter(), rows: BTreeMap::new(), bytes: 0 };
+        let mut interval = Self {
+            end: log.boundary.into(),
+            log,
+            unread: Vec::new().into_iter(),
+            rows: BTreeMap::new(),
+            bytes: 0,
+            unlogged: BTreeSet::new(),
+        };
         let is_ordered = control.variable("binlog_order_commits") == "ON";
         let deadline = Instant::now() + VISIBILITY_TIMEOUT;
         while !control.is_mariadb() {
@@ -269,6 +284,9 @@ impl ChangeInterval {
             match self.unread.next() {
                 None => self.unread = self.log.next().await?.into_iter(),
                 Some(LogEvent::Boundary(boundary)) => self.end = boundary,
+                Some(LogEvent::Unlogged(_, change)) => {
+                    self.unlogged.insert(change);
+                }
                 Some(LogEvent::Failure(_, error)) => return Err(*error),
                 Some(LogEvent::Change(_, RowChange::Insert(row))) => self.record(ChangedRow { row, exists: true })?,
                 Some(LogEvent::Change(_, RowChange::Delete(row))) => self.record(ChangedRow { row, exists: false })?,

@@ -15,6 +15,10 @@ pub(super) enum Effect {
     LogsStatement,
     /// A column has got its name by being added or renamed, or has lost it.
     NamesColumn(String),
+    /// A column has a new definition. `can_convert` is set if that can change its values even in strict SQL mode.
+    RedefinesColumn { column: String, can_convert: bool },
+    /// List partitions were redefined, which discards the rows that no longer belong to any of them.
+    ReorganizesLists,
     /// A column was placed after another one, or first.
     PlacesColumn { column: String, after: Option<String> },
 }
@@ -76,6 +80,45 @@ pub(super) fn effects(database: &str, statement: &str) -> Vec<(TableName, Effect
     parser.effects
 }
 
+/// The response of a foreign key to a change of the parent row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Restrict,
+    Cascade,
+    SetNull,
+}
+
+/// A foreign key. The names of columns are in lower case.
+pub(super) struct ForeignKey {
+    pub(super) columns: Vec<String>,
+    pub(super) parent: TableName,
+    pub(super) referenced: Vec<String>,
+    pub(super) on_delete: Action,
+    pub(super) on_update: Action,
+}
+
+/// Returns the foreign keys in the result of `SHOW CREATE TABLE` for a table of `database`.
+pub(super) fn foreign_keys(database: &str, definition: &str) -> Vec<ForeignKey> {
+    let tokens = tokenize(definition);
+    let mut parser = Parser { database, tokens: &tokens, effects: Vec::new() };
+    let mut keys = Vec::new();
+    loop {
+        parser.skip_past("FOREIGN KEY");
+        if parser.tokens.is_empty() {
+            return keys;
+        }
+        let columns = parser.column_list();
+        parser.eat("REFERENCES");
+        keys.push(ForeignKey {
+            columns,
+            parent: parser.table(),
+            referenced: parser.column_list(),
+            on_delete: parser.action("ON DELETE"),
+            on_update: parser.action("ON UPDATE"),
+        });
+    }
+}
+
 struct Parser<'a> {
     database: &'a str,
     tokens: &'a [Token],
@@ -124,6 +167,37 @@ impl<'a> Parser<'a> {
         self.word().to_lowercase()
     }
 
+    fn column_list(&mut self) -> Vec<String> {
+        let mut names = Vec::new();
+        while self.eat_any(&["(", ","]) {
+            names.push(self.column());
+        }
+        self.eat(")");
+        names
+    }
+
+    fn action(&mut self, event: &str) -> Action {
+        if !self.eat(event) || self.eat_any(&["RESTRICT", "NO ACTION", "SET DEFAULT"]) {
+            return Action::Restrict;
+        }
+        if self.eat("SET NULL") {
+            return Action::SetNull;
+        }
+        self.eat("CASCADE");
+        Action::Cascade
+    }
+
+    fn has_keyword(&self, keyword: &str) -> bool {
+        self.tokens.iter().any(|token| token.is(keyword))
+    }
+
+    /// Examines the column definition that is next. `CHAR` removes trailing spaces, `FLOAT(m, d)` rounds, and `AS` computes.
+    fn redefinition(&mut self, column: &str) -> Effect {
+        let can_convert =
+            self.has_keyword("AS") || self.eat_any(&["CHAR", "CHARACTER (", "NCHAR", "FLOAT (", "DOUBLE (", "REAL ("]);
+        Effect::RedefinesColumn { column: column.to_owned(), can_convert }
+    }
+
     fn affect_next_table(&mut self, effect: Effect) {
         let table = self.table();
         if !table.name.is_empty() {
@@ -154,7 +228,7 @@ impl<'a> Parser<'a> {
         } else if self.eat_any(&["INSERT", "REPLACE"]) {
             while self.eat_any(&["LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "IGNORE", "INTO"]) {}
             self.affect_next_table(Effect::LogsStatement);
-        } else if self.eat_any(&["UPDATE", "DELETE", "WITH", "LOAD"]) {
+        } else if self.eat_any(&["UPDATE", "DELETE", "WITH", "LOAD", "SELECT"]) {
             while !self.tokens.is_empty() {
                 self.affect_next_table(Effect::LogsStatement);
             }
@@ -178,6 +252,9 @@ impl<'a> Parser<'a> {
 
     fn alter(&mut self) {
         let table = self.table();
+        if self.has_keyword("REORGANIZE") && self.has_keyword("IN") {
+            self.effects.push((table.clone(), Effect::ReorganizesLists));
+        }
         let mut depth = 0;
         let tokens = self.tokens;
         for clause in tokens.split(|token| {
@@ -202,6 +279,12 @@ impl<'a> Parser<'a> {
             self.affect_next_table(effect.clone());
             return vec![effect];
         }
+        if self.eat_any(&["ENGINE = BLACKHOLE", "ENGINE BLACKHOLE"]) {
+            return vec![Effect::RemovesRows("ENGINE = BLACKHOLE")];
+        }
+        if self.eat("ADD SYSTEM VERSIONING") {
+            return vec![Effect::ChangesRows("ADD SYSTEM VERSIONING")];
+        }
         let verb = self.word().to_uppercase();
         if self.eat_any(&NOT_COLUMNS) {
             return Vec::new();
@@ -224,11 +307,13 @@ impl<'a> Parser<'a> {
             "CHANGE" | "RENAME" => {
                 self.eat("TO");
                 let old = std::mem::replace(&mut column, self.column());
-                if old != column {
+                if old == column {
+                    effects.push(self.redefinition(&column));
+                } else {
                     effects.extend([old, column.clone()].map(Effect::NamesColumn));
                 }
             }
-            "MODIFY" => {}
+            "MODIFY" => effects.push(self.redefinition(&column)),
             _ => return effects,
         }
         while self.tokens.split_last().is_some_and(|(last, _)| last.is(";")) {
@@ -270,7 +355,12 @@ mod tests {
             ),
             (
                 "ALTER TABLE t CHANGE a a INT FIRST, RENAME COLUMN b TO ä",
-                vec![places("a", None), names("b"), names("ä")],
+                vec![
+                    Effect::RedefinesColumn { column: "a".to_owned(), can_convert: false },
+                    places("a", None),
+                    names("b"),
+                    names("ä"),
+                ],
             ),
             ("ALTER TABLE t ADD (a INT, b INT)", vec![names("a"), names("b")]),
             ("INSERT IGNORE INTO u SELECT * FROM t", vec![]),

@@ -61,11 +61,8 @@ impl RowFormat {
         if code == event::PARTIAL_UPDATE_ROWS {
             return Err(self.incomplete("partial JSON updates", "binlog_row_value_options = ''"));
         }
-        if code >= event::WRITE_ROWS {
-            // The length of the extra header includes its own two bytes.
-            input.integer(2).and_then(|length| input.take(length.checked_sub(2)?)).ok_or_else(malformed)?;
-        }
-        let count = input.packed().filter(|count| *count <= self.storage.len()).ok_or_else(malformed)?;
+        let count =
+            column_count(code, &mut input).filter(|count| *count <= self.storage.len()).ok_or_else(malformed)?;
         let mut read_present = || {
             let bitmap = input.take(count.div_ceil(8)).ok_or_else(malformed)?;
             let present: Vec<usize> = (0..count).filter(|ordinal| is_set(bitmap, *ordinal)).collect();
@@ -102,10 +99,7 @@ impl RowFormat {
         time: u32,
         input: &mut ByteReader<'a>,
     ) -> Option<Row> {
-        let nulls = input.take(present.len().div_ceil(8))?;
-        for (index, ordinal) in present.iter().enumerate() {
-            cells[*ordinal] = if is_set(nulls, index) { None } else { Some(self.storage[*ordinal].take(input)?) };
-        }
+        read_cells(&self.storage, present, cells, input)?;
         let mut values = Vec::with_capacity(self.ordinals.len());
         for (ordinal, column) in self.ordinals.iter().zip(&self.table.columns) {
             values.push(match cells[*ordinal] {
@@ -120,6 +114,66 @@ impl RowFormat {
         unreadable(format!("a change of {} was logged with {feature}", self.name()))
             .with_hint(format!("Set {setting} for the server and all sessions. {RESTART_HINT}"))
     }
+}
+
+/// The row format of a table that a foreign key references. Its values are compared, but not decoded.
+pub(super) struct ParentFormat(Vec<Storage>);
+
+impl ParentFormat {
+    /// Reads the part of a table map event that follows the table's name.
+    pub(super) fn new(input: ByteReader<'_>) -> Option<Self> {
+        read_columns(input).map(|(storage, _)| Self(storage))
+    }
+
+    /// Returns whether an update event changes one of these columns, or `None` if its rows cannot be read.
+    pub(super) fn updates_any(&self, ordinals: &[usize], code: u8, mut input: ByteReader<'_>) -> Option<bool> {
+        if code == event::PARTIAL_UPDATE_ROWS {
+            return None;
+        }
+        let count = column_count(code, &mut input).filter(|count| *count <= self.0.len())?;
+        let mut read_present = || {
+            let bitmap = input.take(count.div_ceil(8))?;
+            let present: Vec<usize> = (0..count).filter(|ordinal| is_set(bitmap, *ordinal)).collect();
+            (!present.is_empty()).then_some(present)
+        };
+        let present = read_present()?;
+        let present_after = read_present()?;
+        let mut old = vec![None; count];
+        let mut new = Vec::new();
+        while !input.0.is_empty() {
+            read_cells(&self.0, &present, &mut old, &mut input)?;
+            new.clone_from(&old);
+            read_cells(&self.0, &present_after, &mut new, &mut input)?;
+            if ordinals.iter().any(|ordinal| old.get(*ordinal) != new.get(*ordinal)) {
+                return Some(true);
+            }
+        }
+        Some(false)
+    }
+}
+
+/// Reads the header of a rows event up to its number of columns.
+fn column_count(code: u8, input: &mut ByteReader<'_>) -> Option<usize> {
+    if code >= event::WRITE_ROWS {
+        // The length of the extra header includes its own two bytes.
+        let length = input.integer(2)?;
+        input.take(length.checked_sub(2)?)?;
+    }
+    input.packed()
+}
+
+/// Splits one image into the bytes of the columns that are `present`.
+fn read_cells<'a>(
+    storage: &[Storage],
+    present: &[usize],
+    cells: &mut [Option<&'a [u8]>],
+    input: &mut ByteReader<'a>,
+) -> Option<()> {
+    let nulls = input.take(present.len().div_ceil(8))?;
+    for (index, ordinal) in present.iter().enumerate() {
+        cells[*ordinal] = if is_set(nulls, index) { None } else { Some(storage[*ordinal].take(input)?) };
+    }
+    Some(())
 }
 
 fn is_set(bitmap: &[u8], index: usize) -> bool {

@@ -260,6 +260,8 @@ RENAME TABLE t TO renamed => RENAME TABLE has replaced rows
 DELETE FROM t; ALTER TABLE t MODIFY unread INT FIRST => order of the columns
 ALTER TABLE t ADD x INT FIRST; DELETE FROM t; ALTER TABLE t DROP x => order of the columns
 DELETE FROM t; ALTER TABLE t MODIFY v ENUM('b', 'a') => type of column v
+ALTER TABLE t MODIFY v INT => type of column v
+ALTER TABLE t ENGINE = BLACKHOLE => BLACKHOLE has removed rows
 ALTER TABLE t DROP v, ADD v ENUM('a', 'b') AFTER unread => added, dropped or renamed
 SET binlog_row_value_options = PARTIAL_JSON; UPDATE t SET j = JSON_SET(j, '$[0]', 2) => partial JSON";
 
@@ -269,6 +271,35 @@ async fn unrepresentable_changes_fail_before_a_wrong_row(server: &DatabaseServer
         capture.stop();
         assert_fails(capture.after(statements).await, expected);
         assert_eq!(capture.changes, ["+I 1|a"], "{statements}");
+    }
+}
+
+/// Statements, and the warning to which they lead.
+const WARNINGS: &str = "DELETE FROM grandparent => cascading foreign key
+UPDATE parent SET id = 2 => cascading foreign key
+SET sql_mode = ''; ALTER TABLE child MODIFY v VARCHAR(1) => replaced the values
+ALTER TABLE child MODIFY v CHAR(9) => replaced the values
+CREATE VIEW children AS SELECT * FROM child; SET binlog_format = STATEMENT; DELETE FROM children => a view";
+
+async fn changes_that_may_be_missing_from_the_binlog_raise_a_lasting_warning(server: &DatabaseServer) {
+    for (statements, expected) in WARNINGS.lines().map(|line| line.split_once(" => ").unwrap()) {
+        server.sql(
+            "DROP TABLE IF EXISTS child, parent, grandparent; CREATE TABLE grandparent (id INT PRIMARY KEY);
+             CREATE TABLE parent (g INT, id INT PRIMARY KEY,
+               FOREIGN KEY (g) REFERENCES grandparent (id) ON DELETE CASCADE ON UPDATE CASCADE);
+             CREATE TABLE child (id INT PRIMARY KEY, v VARCHAR(5))",
+        );
+        let mut capture = submit(server, "child", COLUMNS, &[(MODE, "latest-offset")]).await.unwrap();
+        let harmless = "INSERT INTO grandparent VALUES (1), (2); INSERT INTO parent VALUES (1, 1);
+            ALTER TABLE child MODIFY v VARCHAR(9);
+            ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE ON UPDATE CASCADE;
+            INSERT INTO child VALUES (1, 'ab '); UPDATE parent SET g = 2; UPDATE grandparent SET id = id + 5";
+        capture.after(harmless).await.unwrap();
+        assert_eq!(capture.warnings(), "");
+        capture.after(statements).await.unwrap();
+        capture.stop();
+        capture.after("INSERT INTO grandparent VALUES (9)").await.unwrap();
+        assert!(capture.warnings().contains(expected), "{statements}");
     }
 }
 
@@ -296,6 +327,8 @@ async fn mysql_8() {
     let statements = "ALTER TABLE t ADD KEY ((id * 2)), ADD KEY ((CAST(j->'$.a' AS CHAR(5) ARRAY)));
         SET binlog_transaction_compression = ON; UPDATE t SET v = 'b'; DELETE FROM t";
     assert_eq!(capture.after(statements).await.unwrap(), ["-U 1|a", "+U 1|b", "-D 1|b"]);
+    capture.stop();
+    changes_that_may_be_missing_from_the_binlog_raise_a_lasting_warning(&server).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -303,6 +336,9 @@ async fn mariadb() {
     let Some(server) = start(Product::MariaDb) else { return };
     passes_common_scenarios(&server).await;
     unrepresentable_changes_fail_before_a_wrong_row(&server, 4).await;
+    changes_that_may_be_missing_from_the_binlog_raise_a_lasting_warning(&server).await;
+    server.sql("CREATE TABLE versioned (id INT PRIMARY KEY) WITH SYSTEM VERSIONING");
+    assert_fails(submit(&server, "child|versioned", "id INT", &[]).await, "system-versioned");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,13 +11,14 @@ mod snapshot;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use arrow::array::RecordBatch;
 use async_trait::async_trait;
 use weir_connector_control::postgres_cdc::catalog::{self, ServerIdentity};
+use weir_connector_control::postgres_cdc::definition;
 use weir_connector_kinds::cdc::LogPosition;
 use weir_connector_kinds::postgres_cdc::{SLOT_NAME, publication};
+use weir_connector_kinds::unlogged::UnloggedChange;
 use weir_database_client::postgres::replication::{self, ReplicationStream, parse_lsn};
 use weir_database_client::{ConnectionSettings, Dialect, postgres};
 use weir_dataflow::source::{Source, SourceContext};
@@ -28,9 +29,6 @@ use self::rows::{BatchBuilder, TableScan};
 use self::snapshot::TableSnapshot;
 use crate::Runtime;
 use crate::cdc::database::{CapturedTable, Database, Log, Snapshot};
-
-/// The publication is checked once in this many queries of the log's end.
-const POLLS_PER_CHECK: u64 = 5;
 
 pub(crate) struct PostgresCdc;
 
@@ -52,7 +50,6 @@ struct PostgresDatabase {
     slot: String,
     publication: String,
     scans: Vec<Arc<TableScan>>,
-    polls: AtomicU64,
 }
 
 #[async_trait]
@@ -82,7 +79,7 @@ impl Database for PostgresDatabase {
             let relations = catalog::relations(&client, &table.spec, &table.position.table_ids).await?;
             scans.push(Arc::new(TableScan::new(table, relations)?));
         }
-        Ok(Self { settings, client, server, slot, publication: shared_publication, scans, polls: AtomicU64::new(1) })
+        Ok(Self { settings, client, server, slot, publication: shared_publication, scans })
     }
 
     async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>> {
@@ -107,13 +104,14 @@ impl Database for PostgresDatabase {
         Ok(Box::new(SlotLog::new(stream?, &self.scans, server, confirmed_lsn, standby)))
     }
 
+    async fn compare_definition(&self, table: usize, previous: &[u32]) -> Result<(Vec<UnloggedChange>, Vec<u32>)> {
+        let scan = &self.scans[table];
+        let oids: Vec<u32> = scan.relations.iter().map(|relation| relation.oid).collect();
+        catalog::check_published(&self.client, &scan.spec.connector, &oids).await?;
+        definition::compare(&self.client, &scan.spec, &scan.relations, previous).await
+    }
+
     async fn log_end(&self) -> Result<u64> {
-        if self.polls.fetch_add(1, Ordering::Relaxed).is_multiple_of(POLLS_PER_CHECK) {
-            for scan in &self.scans {
-                let oids: Vec<u32> = scan.relations.iter().map(|relation| relation.oid).collect();
-                catalog::check_published(&self.client, &scan.spec.connector, &oids).await?;
-            }
-        }
         let sql = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() \
             ELSE pg_current_wal_flush_lsn() END::text";
         let row = self.client.query_one(sql, &[]).await.map_err(postgres::error)?;

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::Stdio;
 
 use weir_connector_kinds::cdc::CopyProgress;
+use weir_connector_kinds::unlogged::UNLOGGED_CHANGES;
 use weir_testkit::database::{DatabaseServer, Options, PASSWORD, Product};
 use weir_types::{Code, Result};
 
@@ -308,4 +309,46 @@ async fn tables_whose_snapshot_and_log_would_differ_are_rejected() {
         "would reject updates",
     );
     server.sql("DELETE FROM keyless");
+}
+
+/// Statements, the response, and a part of its message.
+const UNLOGGED: &str = "CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2); INSERT INTO t VALUES (2) => none => -
+CREATE TABLE t3 (LIKE t); ALTER TABLE t ATTACH PARTITION t3 FOR VALUES IN (3) => none => -
+ALTER TYPE mood ADD VALUE 'b' BEFORE 'a'; ALTER TABLE t ALTER v TYPE numeric(9, 3), ADD x int => none => -
+CREATE TABLE t4 (LIKE t); INSERT INTO t4 VALUES (4); ALTER TABLE t ATTACH PARTITION t4 DEFAULT => warning => attached
+TRUNCATE t2 => warning => truncated
+ALTER TABLE t ALTER v TYPE numeric(9, 3) USING v + 1 => warning => replaced the values
+ALTER PUBLICATION weir_t SET (publish = 'insert, update, delete, truncate') => warning => publication was altered
+ALTER TABLE t DETACH PARTITION t4 => error => detached or dropped
+ALTER TABLE t ALTER v TYPE numeric(9, 1) => error => rounded
+ALTER TABLE t DROP v, ADD v numeric(9, 1) => error => was dropped
+ALTER TYPE mood RENAME VALUE 'a' TO 'z' => error => was renamed
+ALTER PUBLICATION weir_t DROP TABLE t; ALTER PUBLICATION weir_t ADD TABLE t => error => removed from the publication
+ALTER TABLE t3 SET UNLOGGED => error => unlogged or foreign";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unlogged_changes_are_reported_after_every_restore_until_they_are_accepted() {
+    let Some(server) = DatabaseServer::start(Product::Postgres) else { return };
+    server.sql(
+        "CREATE TYPE mood AS ENUM ('a'); CREATE TABLE t (id int, v numeric(8, 3), m mood[]) PARTITION BY LIST (id);
+         ALTER TABLE t REPLICA IDENTITY FULL",
+    );
+    let columns = "id INT, v STRING, m ARRAY<STRING>";
+    let mut capture = Capture::submit(&server, "t", columns, &[]).await.unwrap();
+    capture.catch_up().await.unwrap();
+    for case in UNLOGGED.lines() {
+        let [statements, response, text]: [&str; 3] = Vec::from_iter(case.split(" => ")).try_into().unwrap();
+        capture.stop();
+        server.sql(statements);
+        for mode in ["fail", "auto", "auto", "ignore"] {
+            capture.stop();
+            capture.spec.connector.options.insert(UNLOGGED_CHANGES.to_owned(), mode.to_owned());
+            let warnings = capture.catch_up().await.map(|_| capture.warnings());
+            match (mode, response) {
+                ("ignore", _) | (_, "none") => assert_eq!(warnings.unwrap(), "", "{case}"),
+                ("auto", "warning") => assert!(warnings.unwrap().contains(text), "{case}"),
+                _ => assert_fails(warnings, Code::Unsupported, text),
+            }
+        }
+    }
 }
