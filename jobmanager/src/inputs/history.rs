@@ -89,6 +89,23 @@ impl InputMonitor {
         self.observations().snapshots.get(&entry.id).cloned().unwrap_or_default()
     }
 
+    /// Returns the inputs that replication slots no longer retain for a snapshot, because it is unrestorable.
+    pub(crate) fn released_inputs(&self, entry: &SnapshotEntry) -> Vec<InputCheck> {
+        let Some(reason) = &entry.unrestorable else { return Vec::new() };
+        let Some(job) = self.node.read(|machine| machine.0.jobs.get(&entry.job).cloned()) else { return Vec::new() };
+        let groups = sources(&self.store, &job.graph, &job.sources, |connector| connector.slots);
+        let released = |reads: Reads<'_>| InputCheck {
+            table: reads.source.table.clone(),
+            uid: reads.source.uid.clone(),
+            state: InputState::Lost,
+            detail: reason.clone(),
+            checked_at: now(),
+            ..InputCheck::default()
+        };
+        let reads = groups.into_iter().flat_map(|(_, reads)| reads);
+        reads.filter(|reads| !reads.table.kind.is_bounded(reads.table)).map(released).collect()
+    }
+
     /// Returns the state of a snapshot that users see.
     pub(crate) fn snapshot_status(&self, state: &State, entry: &SnapshotEntry) -> &'static str {
         match state.snapshot_status(entry) {

@@ -18,6 +18,11 @@ pub(super) fn snapshot_inputs(monitor: &InputMonitor, entry: &SnapshotEntry) -> 
     monitor.inputs(entry).into_iter().map(input_view).collect()
 }
 
+/// Returns the inputs that a verification reports, which include those that are no longer retained or checked.
+pub(super) fn verified_inputs(monitor: &InputMonitor, entry: &SnapshotEntry) -> Vec<pb::SnapshotInput> {
+    monitor.inputs(entry).into_iter().chain(monitor.released_inputs(entry)).map(input_view).collect()
+}
+
 fn input_view(check: InputCheck) -> pb::SnapshotInput {
     let state = match check.state {
         InputState::Available => AVAILABLE,

@@ -61,7 +61,7 @@ impl Leader {
         let directory = self.entry(snapshot).map(|entry| entry.directory).unwrap_or_default();
         let inputs = self
             .entry(snapshot)
-            .map(|entry| super::input_views::snapshot_inputs(&self.inputs, &entry))
+            .map(|entry| super::input_views::verified_inputs(&self.inputs, &entry))
             .unwrap_or_default();
         let report = result.and_then(|()| report.unwrap_or_else(|| Err(Error::internal("there is no report"))));
         let reply = report.and_then(|report| {

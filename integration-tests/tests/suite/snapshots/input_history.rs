@@ -102,6 +102,7 @@ fn a_slot_follows_the_oldest_snapshot_and_is_dropped_after_the_last() {
     asked(&site.cluster, &["snapshots", "pin", &second]);
     asked(&site.cluster, &["quota", "set", "cluster", "--wal-bytes", "1"]);
     becomes("UNRESTORABLE", || show(&site.cluster, &first)["state"].clone());
+    assert_eq!(site.cluster.weir(&["snapshots", "verify", &first]).code, 10);
     becomes(second_offset, || site.confirmed());
     assert_eq!(show(&site.cluster, &second)["state"], "COMPLETED");
     asked(&site.cluster, &["quota", "set", "cluster", "--remove"]);
