@@ -8,6 +8,8 @@ mod changes;
 
 pub use avro::*;
 pub use changes::*;
+pub mod row_filter;
+
 use weir_types::connector::{CHANGELOG_MODE, DEBEZIUM_JSON, Format, OptionKind, OptionSpec, UPSERT};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};

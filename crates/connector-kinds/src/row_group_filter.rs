@@ -1,13 +1,14 @@
 //! The value ranges by which a source skips the row groups of Parquet files. The planner derives them from a query's
 //! conditions, and passes them in an internal table option. The rows that are read are still filtered.
 
+use serde::{Deserialize, Serialize};
 use weir_types::graph::ConnectorSpec;
 
 /// The option that holds the filter. Table definitions cannot set it.
 pub const ROW_GROUP_FILTER: &str = "$row-groups";
 
 /// A value in the representation of its column's type.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Bound {
     /// An integer, a date, a timestamp or an unscaled decimal.
     Number(i128),

@@ -37,6 +37,16 @@ impl NullsBuilder {
         self.len += 1;
     }
 
+    /// Appends nulls until there are `len` values.
+    pub fn pad(&mut self, len: usize) {
+        self.nulls.resize(self.nulls.len().max(len.div_ceil(BITS)), 0);
+        while self.len < len {
+            let count = (len - self.len).min(BITS - self.len % BITS);
+            self.nulls[self.len / BITS] |= u64::MAX >> (BITS - count) << (self.len % BITS);
+            self.len += count;
+        }
+    }
+
     /// Returns whether the value at `row` is null.
     #[inline]
     pub fn is_null(&self, row: usize) -> bool {
@@ -81,6 +91,8 @@ mod tests {
                 plain.extend(values);
                 builder.truncate(kept);
                 plain.truncate(kept);
+                builder.pad(kept / 2);
+                plain.resize(plain.len().max(kept / 2), false);
             }
             prop_assert_eq!(&(0..builder.len()).map(|row| !builder.is_null(row)).collect::<Vec<_>>(), &plain);
             prop_assert_eq!(builder.finish(), plain.contains(&false).then(|| NullBuffer::from(plain)));

@@ -116,7 +116,7 @@ pub fn integer(text: &[u8]) -> Option<(i64, usize)> {
 
 /// Parses up to eight leading digits and returns their value and count.
 #[inline(always)]
-fn digits(bytes: [u8; 8]) -> (u64, usize) {
+pub fn digits(bytes: [u8; 8]) -> (u64, usize) {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     let values = u64::from_le_bytes(bytes) ^ (ONES * b'0' as u64);
     // A carry can only corrupt bytes after the first non-digit.

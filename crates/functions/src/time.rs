@@ -136,6 +136,7 @@ impl Local {
     }
 
     /// Converts to a count of `unit` since the epoch, truncating finer digits. Returns `None` on overflow.
+    #[inline]
     pub fn to_unit(self, unit: TimeUnit) -> Option<i64> {
         // Constant divisors avoid a division instruction.
         let fraction = match unit {

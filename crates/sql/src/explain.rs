@@ -10,6 +10,7 @@ use std::fmt::Write;
 use arrow::datatypes::SchemaRef;
 use serde_json::{Value, json};
 use sqlparser::tokenizer::Location;
+use weir_connector_kinds::formats::row_filter::ROW_FILTER;
 use weir_connector_kinds::jdbc::pushdown::{PUSHDOWN, Pushdown};
 use weir_connector_kinds::row_group_filter::{self, ROW_GROUP_FILTER};
 use weir_functions::budget;
@@ -281,7 +282,7 @@ fn source_details(source: &SourceSpec, output: &SchemaRef) -> Vec<String> {
         .connector
         .shown()
         .into_iter()
-        .filter(|(key, _)| *key != PUSHDOWN && *key != ROW_GROUP_FILTER)
+        .filter(|(key, _)| ![PUSHDOWN, ROW_FILTER, ROW_GROUP_FILTER].contains(key))
         .map(|(key, value)| format!("{key}: {value}"))
         .collect();
     details.push(format!("scan: {}", scan.join(", ")));

@@ -14,6 +14,7 @@ mod generated;
 mod moves;
 mod nexmark;
 mod processes;
+mod row_filters;
 mod scripts;
 mod settled;
 mod statements;

@@ -22,6 +22,7 @@ use weir_types::{Error, Result};
 use self::positions::{Topics, unwanted};
 use self::reset::{OFFSET_RESET, OffsetReset};
 use crate::formats;
+use crate::formats::row_filter::ROW_FILTER;
 
 /// The `kafka` connector.
 pub const KIND: ConnectorKind = ConnectorKind::new(&KAFKA);
@@ -343,6 +344,9 @@ pub fn of_format(table: &ConnectorSpec, is_key: bool) -> ConnectorSpec {
         return table.clone();
     }
     let of_keys = |(key, value): (&String, &String)| {
+        if key == ROW_FILTER {
+            return None;
+        }
         // The options that the JobManager adds, such as the roots and the allowed hosts, restrict both formats.
         let key = if key.starts_with('$') { key } else { key.strip_prefix(KEY).filter(|key| !key.starts_with('$'))? };
         Some((key.to_owned(), value.clone()))

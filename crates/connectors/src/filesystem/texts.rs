@@ -9,13 +9,16 @@ use weir_dataflow::batch_size::BatchSize;
 use weir_storage::{FileReader, Location, io_error};
 use weir_types::Result;
 
-use super::lines::{CHUNK_BYTES, Framing, RecordReader};
+use super::lines::{Framing, RecordReader};
 use super::{in_file, ranges};
 use crate::format::csv::header::HeaderCheck;
 use crate::format::rows::{DecodeWarning, Decoded, Decoder};
 
 /// The maximum number of values per batch. A short line can decode to a row with thousands of NULLs.
 const VALUES_MAX: usize = 1 << 20;
+
+/// The approximate limit on the input of one batch. Smaller batches would be concatenated later, which copies them.
+const BATCH_BYTES: usize = 2 << 20;
 
 /// The reader and decoder of a line-based file.
 pub(super) struct Texts {
@@ -64,7 +67,7 @@ impl Texts {
             let mut records = 0;
             let mut bytes = 0;
             while records < records_max
-                && bytes < CHUNK_BYTES
+                && bytes < BATCH_BYTES
                 && let Some(chunk) = reader.next_chunk(records_max - records).map_err(in_file)?
             {
                 let place = |index| format!("{path}:{}{line_origin}", chunk.line(index));

@@ -9,10 +9,13 @@ use arrow::array::{
 };
 use arrow::buffer::{Buffer, NullBuffer, OffsetBuffer};
 use arrow_schema::{ArrowError, DataType, FieldRef, TimeUnit};
+use weir_connector_kinds::formats::row_filter::FieldRange;
 use weir_functions::nulls::NullsBuilder;
 use weir_functions::types;
+use weir_types::copy;
 
 use super::json_text::Cursor;
+use super::row_filter::{Demand, Verdict};
 use super::times::Units;
 use super::{Columns, DecodeError, scalars, strict, times};
 
@@ -42,8 +45,13 @@ pub(super) struct Column {
     pub(super) is_strict: bool,
     /// The cached minute of the last parsed timestamp.
     minute: times::Minute,
+    /// The values with which a row can pass the query's filter.
+    pub(super) range: Option<Box<FieldRange>>,
+    pub(super) demand: Demand,
 }
 
+// An explicit tag is cheaper to test than one that is encoded in a vector's capacity.
+#[repr(u8)]
 pub(super) enum Values {
     Booleans(BooleanBufferBuilder),
     /// Integers, dates and times.
@@ -53,6 +61,7 @@ pub(super) enum Values {
     /// The concatenated bytes of all values, and their offsets.
     Texts(Vec<u8>, Vec<i32>),
     Bytes(Vec<u8>, Vec<i32>),
+    /// The fields of a NULL row get their values later. Call [`Columns::pad`] before appending to them.
     Rows(Columns),
     /// The elements of all lists, and the offsets of the lists.
     Lists(Box<Column>, Vec<i32>),
@@ -105,6 +114,8 @@ impl Column {
             written: ValueEncoding::Counting(Units::default()),
             is_strict: false,
             minute: times::Minute::default(),
+            range: None,
+            demand: Demand::Always,
         }
     }
 
@@ -120,6 +131,7 @@ impl Column {
         self.field.is_nullable()
     }
 
+    #[inline]
     pub(super) fn len(&self) -> usize {
         self.nulls.len()
     }
@@ -196,20 +208,68 @@ impl Column {
         Some(rest)
     }
 
-    /// Appends the short DECIMAL at `cursor`. Returns the cursor after it, or `None` if the caller must use the slow
-    /// path.
+    /// Appends the first `length` bytes of `input`, which must be UTF-8, or an empty string if the query does not need
+    /// them. Returns `false` unless this is a string column.
     #[inline(always)]
-    pub(super) fn push_small_decimal<'a>(&mut self, cursor: Cursor<'a>) -> Option<Cursor<'a>> {
+    pub(super) fn push_utf8(&mut self, input: &[u8], length: usize, verdict: Verdict) -> bool {
+        let Values::Texts(bytes, ends) = &mut self.values else { return false };
+        if self.demand.applies(verdict) {
+            copy::append(bytes, input, length);
+        }
+        end(bytes.len(), ends);
+        self.valid_if(true)
+    }
+
+    /// Appends the JSON value at `cursor`, which begins with the byte `first`, if it has the usual form for the column's
+    /// type. Returns the cursor after it, or `None` if the caller must use the slow path.
+    #[inline(always)]
+    pub(super) fn push_plain<'a>(&mut self, cursor: Cursor<'a>, first: u8, verdict: Verdict) -> Option<Cursor<'a>> {
+        if first == b'"' {
+            let content = cursor.rest().get(1..)?;
+            if self.is_text() {
+                let length = cursor.plain_string_length()?;
+                self.push_utf8(content, length, verdict);
+                return Some(cursor.advanced(length + 2));
+            }
+            let Values::Integers(values, Count::Instants(unit)) = &mut self.values else { return None };
+            if self.is_strict || matches!(self.written, ValueEncoding::Unscaled(_)) {
+                return None;
+            }
+            let (time, [b'"', rest @ ..] | [b'Z', b'"', rest @ ..]) = self.minute.leading_timestamp(content)? else {
+                return None;
+            };
+            values.push(time.to_unit(*unit)?);
+            self.nulls.push(true);
+            return Some(cursor.advanced(1 + content.len() - rest.len()));
+        }
+        if first == b'n' {
+            let after = cursor.null()?;
+            if !self.field.is_nullable() {
+                return None;
+            }
+            self.push_nothing();
+            return Some(after);
+        }
+        match self.values {
+            Values::Integers(_, Count::Ones(_)) => self.push_small_integer(cursor.small_integer()),
+            Values::Decimals(_) => self.push_small_decimal(cursor).map(|length| cursor.advanced(length)),
+            _ => None,
+        }
+    }
+
+    /// Appends the short DECIMAL at `cursor` and returns its length.
+    #[inline(always)]
+    fn push_small_decimal(&mut self, cursor: Cursor<'_>) -> Option<usize> {
         let (Values::Decimals(values), DataType::Decimal128(precision, scale)) =
             (&mut self.values, self.field.data_type())
         else {
             return None;
         };
-        let found = scalars::small_decimal(cursor.rest(), *precision, *scale);
-        let (value, behind) = cursor.number(found)?;
+        let (value, length) = scalars::small_decimal(cursor.rest(), *precision, *scale)?;
+        cursor.number(Some(((), length)))?;
         values.push(value);
         self.nulls.push(true);
-        Some(behind)
+        Some(length)
     }
 
     /// Parses a numeric literal and appends it. Returns `false` if it is not a valid value of the column's type.
@@ -269,6 +329,7 @@ impl Column {
     }
 
     /// Completes a row, list or map after its children have been appended.
+    #[inline]
     pub(super) fn end_nested(&mut self) {
         match &mut self.values {
             Values::Lists(elements, ends) => _ = end(elements.len(), ends),
@@ -291,18 +352,21 @@ impl Column {
     }
 
     /// Appends a NULL without checking nullability, for a value whose enclosing row is NULL or will be replaced.
+    #[inline(always)]
     pub(super) fn push_nothing(&mut self) {
         match &mut self.values {
-            Values::Booleans(values) => values.append(false),
-            Values::Integers(values, _) => values.push(0),
-            Values::Floats(values) => values.push(0.0),
-            Values::Decimals(values) => values.push(0),
-            Values::Texts(bytes, ends) | Values::Bytes(bytes, ends) => _ = end(bytes.len(), ends),
-            Values::Rows(columns) => columns.all.iter_mut().for_each(Column::push_nothing),
-            Values::Lists(elements, ends) => _ = end(elements.len(), ends),
-            Values::Maps(entries, ends) => _ = end(entries[0].len(), ends),
+            Values::Rows(columns) => columns.has_gaps = true,
+            values => values.pad(self.nulls.len() + 1),
         }
         self.nulls.push(false);
+    }
+
+    /// Appends NULLs until the column has `rows` values.
+    pub(super) fn pad(&mut self, rows: usize) {
+        if self.len() < rows {
+            self.values.pad(rows);
+            self.nulls.pad(rows);
+        }
     }
 
     /// Keeps the first `rows` values and discards the rest, including any partly appended value.
@@ -373,6 +437,7 @@ impl Column {
                 Arc::new(BinaryArray::try_new(offsets(ends), Buffer::from_vec(renew(bytes)), nulls)?)
             }
             (Values::Rows(columns), DataType::Struct(fields)) => {
+                columns.pad(rows);
                 Arc::new(StructArray::try_new_with_length(fields.clone(), columns.finish()?, nulls, rows)?)
             }
             (Values::Lists(elements, ends), DataType::List(element)) => {
@@ -391,6 +456,24 @@ impl Column {
             }
             _ => return Err(unknown(data_type)),
         })
+    }
+}
+
+impl Values {
+    /// Appends the placeholders of NULLs until there are `rows` values.
+    #[inline(never)]
+    fn pad(&mut self, rows: usize) {
+        let repeat = |ends: &mut Vec<i32>, at: usize| ends.resize(rows + 1, i32::try_from(at).unwrap_or(i32::MAX));
+        match self {
+            Self::Booleans(values) => values.resize(rows),
+            Self::Integers(values, _) => values.resize(rows, 0),
+            Self::Floats(values) => values.resize(rows, 0.0),
+            Self::Decimals(values) => values.resize(rows, 0),
+            Self::Texts(bytes, ends) | Self::Bytes(bytes, ends) => repeat(ends, bytes.len()),
+            Self::Rows(columns) => columns.has_gaps = true,
+            Self::Lists(elements, ends) => repeat(ends, elements.len()),
+            Self::Maps(entries, ends) => repeat(ends, entries[0].len()),
+        }
     }
 }
 
@@ -416,6 +499,7 @@ impl Count {
     }
 }
 
+#[inline]
 fn in_range(value: i64, greatest: i64) -> bool {
     (-greatest - 1..=greatest).contains(&value)
 }
@@ -425,6 +509,7 @@ fn push<T>(values: &mut Vec<T>, value: Option<T>) -> bool {
 }
 
 /// Appends the end offset of a variable-length value. Offsets saturate at `i32::MAX` (2 GiB).
+#[inline(always)]
 fn end(at: usize, ends: &mut Vec<i32>) -> bool {
     ends.push(i32::try_from(at).unwrap_or(i32::MAX));
     true

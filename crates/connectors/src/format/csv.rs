@@ -19,6 +19,7 @@ use self::header::HeaderCheck;
 use self::null_literal::{NullLiteral, NullMatch};
 use super::columns::Values;
 use super::csv_fields::Marks;
+use super::row_filter::Verdict;
 use super::rows::{Decoder, Misfits, Read, Rows};
 use super::{Column, DecodeError, Encode, Records, check_types, csv_lines, is_scalar, json, written};
 
@@ -169,12 +170,14 @@ impl Lines {
         let mut next = Some(0);
         let mut count = 0;
         let mut is_last_empty = false;
+        rows.misfits.verdict = Verdict::Open;
         while let Some(start) = next {
             let mut column = rows.columns.all.get_mut(count);
             count += 1;
             if let Some(column) = column.as_mut().filter(|column| self.has_plain_integers && column.is_integer())
                 && let Some(behind) = column.push_small_integer(marks.integer(record, start))
             {
+                column.apply_filter(&mut rows.misfits.verdict);
                 (next, is_last_empty) = (behind, false);
                 continue;
             }
@@ -194,7 +197,8 @@ impl Lines {
                     }
                     NullMatch::Null | NullMatch::Quoted => return column.push_null(),
                 }
-                if column.push_text(text) {
+                if column.push_utf8(text.as_bytes(), text.len(), rows.misfits.verdict) || column.push_text(text) {
+                    column.apply_filter(&mut rows.misfits.verdict);
                     return Ok(());
                 }
                 if let Values::Lists(elements, _) = &column.values
@@ -326,10 +330,12 @@ fn push_parts(column: &mut Column, text: &str, options: &CsvOptions, misfits: &m
             misfits.handle(column, part)
         }
     };
+    let row = column.len();
     let pushed = match &mut column.values {
         Values::Lists(..) if text.is_empty() => Ok(()),
         Values::Lists(elements, _) => parts.try_for_each(|part| push(elements, part)),
         Values::Rows(fields) if parts.clone().count() == fields.all.len() => {
+            fields.pad(row);
             fields.all.iter_mut().zip(parts).try_for_each(|(field, part)| push(field, part))
         }
         _ => return misfits.handle(column, text).map_err(|flaw| explained(flaw, column, text, options)),

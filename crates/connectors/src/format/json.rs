@@ -15,6 +15,7 @@ use weir_types::graph::ConnectorSpec;
 use super::columns::{Count, ValueEncoding, Values};
 use super::json_text::{Cursor, push_without_blanks};
 use super::members::Member;
+use super::row_filter::Verdict;
 use super::rows::{Decoder, Misfits, Read, Rows};
 use super::times::{SECONDS_A_DAY, Units};
 use super::{Column, Columns, DecodeError, check_types, is_scalar};
@@ -108,7 +109,11 @@ impl Read for Objects {
             _ => return Err(DecodeError::of("not a JSON object")),
         }
         self.raise_warnings(rows);
-        if cursor.peek().is_some() { Err(DecodeError::of("not exactly one JSON object")) } else { Ok(()) }
+        if !cursor.rest().is_empty() && cursor.peek().is_some() {
+            Err(DecodeError::of("not exactly one JSON object"))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -136,7 +141,15 @@ impl Objects {
             return Err(DecodeError::of("not a JSON object"));
         }
         let at = rows.len();
+        let start = *cursor;
+        rows.misfits.verdict = Verdict::Open;
         self.object(&mut rows.columns, at, cursor, &mut rows.misfits)?;
+        if rows.misfits.verdict == Verdict::Void {
+            // The value that ruled the row out may have been replaced, so the omitted strings may be needed.
+            rows.columns.truncate(at);
+            cursor.go_to(start);
+            self.object(&mut rows.columns, at, cursor, &mut rows.misfits)?;
+        }
         rows.end(RowOp::Insert)
     }
 
@@ -148,13 +161,61 @@ impl Objects {
         cursor: &mut Cursor<'_>,
         misfits: &mut Misfits,
     ) -> Result<(), DecodeError> {
-        cursor.pass();
-        let mut member = 0;
+        // The loop never takes the address of this cursor, so it stays in registers.
+        let mut here = cursor.advanced(1);
+        let mut members = 0;
         let mut filled = 0;
-        loop {
-            let (members, of_columns) = columns.usual_members(member, at, cursor);
-            (member, filled) = (member + members, filled + of_columns);
-            let Some(found) = columns.member(member, cursor, &mut self.text)? else { break };
+        for (prefix, member) in &columns.members {
+            let Some((value, first)) = here.behind(prefix) else { break };
+            if let Member::Column(place) = *member {
+                let column = &mut columns.all[place];
+                if column.len() > at {
+                    break;
+                }
+                if let Some(after) = column.push_plain(value, first, misfits.verdict) {
+                    here.go_to(after);
+                } else {
+                    cursor.go_to(value);
+                    if let (b'{', Values::Rows(fields)) = (first, &mut column.values) {
+                        fields.pad(at);
+                        self.object(fields, at, cursor, misfits).map_err(|flaw| flaw.within(column.name()))?;
+                        column.valid_if(true);
+                    } else {
+                        self.any_value(column, cursor, misfits)?;
+                    }
+                    here.go_to(*cursor);
+                }
+                column.apply_filter(&mut misfits.verdict);
+                filled += 1;
+            } else if let Some(after) = value.plain_value(first) {
+                here.go_to(after);
+            } else {
+                cursor.go_to(value);
+                cursor.pass_value()?;
+                here.go_to(*cursor);
+            }
+            members += 1;
+        }
+        if filled == columns.all.len() && here.rest().first() == Some(&b'}') {
+            cursor.go_to(here.advanced(1));
+            return Ok(());
+        }
+        cursor.go_to(here);
+        self.other_members(columns, at, members, filled, cursor, misfits)
+    }
+
+    /// Decodes the rest of an object whose first `member` members had the cached layout and filled `filled` columns.
+    #[inline(never)]
+    fn other_members(
+        &mut self,
+        columns: &mut Columns,
+        at: usize,
+        mut member: usize,
+        mut filled: usize,
+        cursor: &mut Cursor<'_>,
+        misfits: &mut Misfits,
+    ) -> Result<(), DecodeError> {
+        while let Some(found) = columns.member(member, cursor, &mut self.text)? {
             member += 1;
             let Member::Column(place) = found else {
                 cursor.pass_value()?;
@@ -164,10 +225,14 @@ impl Objects {
             if column.len() > at {
                 // For a duplicate field name, the last value wins.
                 column.truncate(at);
+                if misfits.verdict == Verdict::Dropped {
+                    misfits.verdict = Verdict::Void;
+                }
             } else {
                 filled += 1;
             }
             self.value(column, cursor, misfits)?;
+            column.apply_filter(&mut misfits.verdict);
         }
         if filled == columns.all.len() {
             return Ok(());
@@ -186,14 +251,24 @@ impl Objects {
         cursor: &mut Cursor<'_>,
         misfits: &mut Misfits,
     ) -> Result<(), DecodeError> {
-        let first = cursor.peek();
-        if column.is_integer()
-            && let Some(behind) = column.push_small_integer(cursor.small_integer())
+        if let Some(first) = cursor.peek()
+            && let Some(after) = column.push_plain(*cursor, first, misfits.verdict)
         {
-            cursor.go_to(behind);
+            cursor.go_to(after);
             return Ok(());
         }
-        match first {
+        self.any_value(column, cursor, misfits)
+    }
+
+    /// The slow path of [`Objects::value`].
+    #[inline(never)]
+    fn any_value(
+        &mut self,
+        column: &mut Column,
+        cursor: &mut Cursor<'_>,
+        misfits: &mut Misfits,
+    ) -> Result<(), DecodeError> {
+        match cursor.peek() {
             Some(b'"') => {
                 let text = cursor.string(&mut self.text)?;
                 if column.push_text(text) { Ok(()) } else { misfits.handle(column, text) }
@@ -234,7 +309,10 @@ impl Objects {
         let at = column.len();
         let is_object = cursor.peek() == Some(b'{');
         let read = match &mut column.values {
-            Values::Rows(columns) if is_object => self.object(columns, at, cursor, misfits),
+            Values::Rows(columns) if is_object => {
+                columns.pad(at);
+                self.object(columns, at, cursor, misfits)
+            }
             Values::Maps(entries, _) if is_object => self.entries(entries, cursor, misfits),
             Values::Lists(elements, _) if !is_object => {
                 cursor.pass();

@@ -3,20 +3,24 @@
 //! Each row becomes one object with all its fields. Timestamps use Flink's SQL format or ISO 8601, and intervals are
 //! numbers of milliseconds or months.
 
-use std::io::Write as _;
+mod digits;
+mod object;
+
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, StringArray, StructArray, make_array};
 use arrow::compute::cast;
 use arrow::datatypes::{Int64Type, IntervalYearMonthType};
-use arrow::json::writer::{Encoder, EncoderFactory, EncoderOptions, LineDelimited, NullableEncoder, make_encoder};
+use arrow::json::writer::{Encoder, EncoderFactory, EncoderOptions, LineDelimited, NullableEncoder};
 use arrow::json::{StructMode, WriterBuilder};
-use arrow_schema::{ArrowError, DataType, Field, FieldRef, IntervalUnit, SchemaRef, TimeUnit};
-use weir_functions::time::{Local, write_date, write_time};
+use arrow_schema::{ArrowError, DataType, FieldRef, IntervalUnit, SchemaRef, TimeUnit};
+use weir_functions::time::{Local, per_second, write_date, write_time};
 use weir_types::graph::ConnectorSpec;
 use weir_types::options::parse_boolean;
-use weir_types::{Error, Result};
+use weir_types::{Error, Result, copy};
 
+use self::object::ObjectEncoder;
 use super::written::presentable;
 use super::{Encode, Records, check_types, json, setting};
 
@@ -45,10 +49,13 @@ impl EncoderFactory for Values {
             DataType::Timestamp(unit, zone) => Box::new(Moments {
                 counts: counts(&make_array(array.to_data()))?,
                 unit: *unit,
-                end: if zone.is_some() { "Z\"" } else { "\"" },
+                has_zone: zone.is_some(),
                 between: self.between,
                 digits: self.digits,
-                shown: None,
+                second: 0..0,
+                second_text: String::new(),
+                second_length: 0,
+                unit_nanos: 1_000_000_000 / per_second(*unit),
             }),
             DataType::Duration(_) => {
                 let millis = cast(&make_array(array.to_data()), &DataType::Duration(TimeUnit::Millisecond))?;
@@ -78,11 +85,12 @@ impl<'a> Texts<'a> {
 }
 
 impl Encoder for Texts<'_> {
+    #[inline(always)]
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
         let text = self.texts.value(row);
         if self.are_plain || is_plain(text.as_bytes()) {
             out.push(b'"');
-            out.extend_from_slice(text.as_bytes());
+            copy::append(out, &self.texts.value_data()[self.texts.value_offsets()[row] as usize..], text.len());
             out.push(b'"');
         } else {
             // Writing to a vector cannot fail.
@@ -99,35 +107,51 @@ fn is_plain(text: &[u8]) -> bool {
 struct Moments {
     counts: Int64Array,
     unit: TimeUnit,
-    end: &'static str,
+    unit_nanos: i64,
+    has_zone: bool,
     between: char,
     digits: usize,
-    /// The last second written and its formatted form, which consecutive rows often share.
-    shown: Option<(i64, String)>,
+    /// The values in the last second written, which consecutive rows often share.
+    second: Range<i64>,
+    /// The formatted second, padded for [`copy::append`], and its length without the padding.
+    second_text: String,
+    second_length: usize,
+}
+
+impl Moments {
+    /// Formats the second that contains `count`, and returns the nanoseconds of `count` within it.
+    fn enter_second(&mut self, count: i64) -> u32 {
+        let moment = Local::from_unit(count, self.unit);
+        let text = &mut self.second_text;
+        text.clear();
+        text.push('"');
+        write_date(moment.days(), text);
+        text.push(self.between);
+        write_time(moment.second_of_day(), 0, 0, text);
+        self.second_length = text.len();
+        text.extend(std::iter::repeat_n(' ', copy::BLOCK.saturating_sub(self.second_length)));
+        let units = per_second(self.unit);
+        self.second = moment.seconds.checked_mul(units).map_or(0..0, |start| start..start.saturating_add(units));
+        moment.nanos
+    }
 }
 
 impl Encoder for Moments {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
-        let moment = Local::from_unit(self.counts.value(row), self.unit);
-        if self.shown.as_ref().is_none_or(|(second, _)| *second != moment.seconds) {
-            let mut text = String::from("\"");
-            write_date(moment.days(), &mut text);
-            text.push(self.between);
-            write_time(moment.second_of_day(), 0, 0, &mut text);
-            self.shown = Some((moment.seconds, text));
+        let count = self.counts.value(row);
+        let nanos = if self.second.contains(&count) {
+            ((count - self.second.start) * self.unit_nanos) as u32
+        } else {
+            self.enter_second(count)
+        };
+        copy::append(out, self.second_text.as_bytes(), self.second_length);
+        if nanos > 0 {
+            digits::push_fraction(nanos, self.digits, out);
         }
-        out.extend_from_slice(self.shown.as_ref().map_or(&[], |(_, text)| text.as_bytes()));
-        if moment.nanos > 0 {
-            let mut fraction = [b'.'; 10];
-            let mut rest = moment.nanos;
-            for digit in fraction[1..].iter_mut().rev() {
-                (*digit, rest) = (b'0' + (rest % 10) as u8, rest / 10);
-            }
-            let zeros = fraction.iter().rev().take_while(|digit| **digit == b'0').count();
-            out.extend_from_slice(&fraction);
-            out.truncate(out.len() - if self.digits == 1 { zeros } else { zeros / self.digits * self.digits });
+        if self.has_zone {
+            out.push(b'Z');
         }
-        out.extend_from_slice(self.end.as_bytes());
+        out.push(b'"');
     }
 }
 
@@ -135,7 +159,7 @@ struct Counts(Int64Array);
 
 impl Encoder for Counts {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
-        let _ = write!(out, "{}", self.0.value(row));
+        digits::push_integer(self.0.value(row), out);
     }
 }
 
@@ -180,8 +204,8 @@ impl Encode for JsonEncoder {
         let options =
             EncoderOptions::default().with_explicit_nulls(self.has_nulls).with_encoder_factory(Arc::new(values));
         let rows = StructArray::from(presentable(rows)?);
-        let field = Arc::new(Field::new("", rows.data_type().clone(), false));
-        let mut encoder = make_encoder(&field, &rows, &options).map_err(|error| unwritable(&error))?;
+        let mut encoder = ObjectEncoder::new(&rows, &options).map_err(|error| unwritable(&error))?;
+        out.places.reserve(rows.len());
         out.bytes.reserve(rows.len() * self.row_bytes);
         let first = out.bytes.len();
         for row in 0..rows.len() {

@@ -14,31 +14,45 @@ const DEPTH_MAX: usize = 512;
 #[derive(Default)]
 pub(super) struct Expected {
     text: String,
-    /// The first bytes as 64-bit words, each with a mask of the bits in use.
-    words: [(u64, u64); WORDS],
+    /// The first bytes as blocks, each with a mask of the bits in use.
+    blocks: [(u128, u128); 2],
 }
 
-/// The number of words compared, which covers most field names with their punctuation.
-const WORDS: usize = 3;
+/// The number of bytes compared at once, which covers most field names with their punctuation.
+const BLOCK: usize = size_of::<u128>();
 
 impl Expected {
     pub(super) fn set(&mut self, text: &str) {
         text.clone_into(&mut self.text);
-        let mut pieces = text.as_bytes().chunks(size_of::<u64>());
-        self.words = std::array::from_fn(|_| {
+        let mut pieces = text.as_bytes().chunks(BLOCK);
+        self.blocks = std::array::from_fn(|_| {
             let piece = pieces.next().unwrap_or_default().iter().rev();
-            piece.fold((0, 0), |(word, bits), byte| (word << 8 | u64::from(*byte), bits << 8 | 0xff))
+            piece.fold((0, 0), |(block, bits), byte| (block << 8 | u128::from(*byte), bits << 8 | 0xff))
         });
     }
 
     #[inline(always)]
     fn begins(&self, text: &[u8]) -> bool {
-        match text.as_chunks().0.first_chunk::<WORDS>() {
-            Some(found) if self.text.len() <= WORDS * size_of::<u64>() => {
-                found.iter().zip(self.words).all(|(found, (word, bits))| u64::from_le_bytes(*found) & bits == word)
+        match text.first_chunk() {
+            Some(found) if self.text.len() <= BLOCK => self.has_block(0, found),
+            _ => self.begins_with_any_length(text),
+        }
+    }
+
+    #[inline(never)]
+    fn begins_with_any_length(&self, text: &[u8]) -> bool {
+        match text.as_chunks::<BLOCK>().0 {
+            [first, second, ..] if self.text.len() <= 2 * BLOCK => {
+                self.has_block(0, first) && self.has_block(1, second)
             }
             _ => text.starts_with(self.text.as_bytes()),
         }
+    }
+
+    #[inline(always)]
+    fn has_block(&self, index: usize, found: &[u8; BLOCK]) -> bool {
+        let (block, bits) = self.blocks[index];
+        u128::from_le_bytes(*found) & bits == block
     }
 }
 
@@ -91,12 +105,15 @@ impl<'a> Cursor<'a> {
     /// Parses a short integer, and returns it with the cursor after it.
     #[inline(always)]
     pub(super) fn small_integer(self) -> Option<(i64, Self)> {
-        self.number(scan::integer(self.rest()))
+        match self.short_natural() {
+            None => self.number(scan::integer(self.rest())),
+            found => found,
+        }
     }
 
     /// Returns the cursor after the next number if it is a short integer or decimal without an exponent.
     #[inline(always)]
-    pub(super) fn plain_number(self) -> Option<Self> {
+    fn plain_number(self) -> Option<Self> {
         let (_, mut length) = scan::integer(self.rest())?;
         if let [b'.', fraction @ ..] = &self.rest()[length..]
             && fraction.first() != Some(&b'-')
@@ -121,12 +138,47 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Returns the string at the cursor and the cursor after it, or `None` if the string has escapes or is
+    /// Returns the length of the string at the cursor without its quotes, or `None` if the string has escapes or is
     /// unterminated.
     #[inline(always)]
-    pub(super) fn plain_string(self) -> Option<(&'a str, Self)> {
+    pub(super) fn plain_string_length(self) -> Option<usize> {
         let end = scan::find(self.text.as_bytes(), self.at + 1, [b'"', b'\\'])?;
-        (self.text.as_bytes()[end] == b'"').then(|| (&self.text[self.at + 1..end], Self { at: end + 1, ..self }))
+        (self.text.as_bytes()[end] == b'"').then_some(end - self.at - 1)
+    }
+
+    /// Returns the cursor after the next value if it is `null` and a delimiter follows directly.
+    #[inline(always)]
+    pub(super) fn null(self) -> Option<Self> {
+        let (word, rest) = self.rest().split_first_chunk::<4>()?;
+        (word == b"null" && matches!(rest, [b',' | b'}', ..])).then_some(self.advanced(word.len()))
+    }
+
+    /// Returns the cursor after the next value, which begins with the byte `first`, if it is a simple scalar.
+    #[inline(always)]
+    pub(super) fn plain_value(self, first: u8) -> Option<Self> {
+        match first {
+            b'"' => self.plain_string_length().map(|length| self.advanced(length + 2)),
+            b'n' => self.null(),
+            _ => match self.short_natural() {
+                Some((_, after)) => Some(after),
+                None => self.plain_number(),
+            },
+        }
+    }
+
+    /// Returns the cursor after the next `bytes` bytes, which must end at a character boundary.
+    #[inline(always)]
+    pub(super) fn advanced(self, bytes: usize) -> Self {
+        Self { at: self.at + bytes, ..self }
+    }
+
+    /// Parses an unsigned integer of up to eight digits that a comma follows. Such a number needs few checks.
+    #[inline(always)]
+    fn short_natural(self) -> Option<(i64, Self)> {
+        let window = self.rest().first_chunk::<9>()?;
+        let (value, length) = scan::digits(*window.first_chunk()?);
+        let is_valid = window[length] == b',' && length > 0 && (window[0] != b'0' || length == 1);
+        is_valid.then_some((value.cast_signed(), self.advanced(length)))
     }
 
     /// Skips whitespace and returns the next byte without consuming it.

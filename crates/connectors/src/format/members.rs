@@ -24,7 +24,9 @@ pub(super) struct Columns {
     places: HashMap<String, usize>,
     /// The prefix of each member of the previous object, from the end of the preceding value through the colon. The
     /// next object usually has the same layout, so its names can be compared instead of parsed.
-    members: Vec<(Expected, Member)>,
+    pub(super) members: Vec<(Expected, Member)>,
+    /// Whether the columns lack the values of trailing NULL rows, which are cheaper to append in bulk.
+    pub(super) has_gaps: bool,
 }
 
 /// The destination of an object member's value.
@@ -40,39 +42,22 @@ impl Columns {
     pub(super) fn new(fields: &Fields) -> Self {
         let places = fields.iter().enumerate().map(|(place, field)| (field.name().clone(), place));
         let places = if fields.len() > SEARCHED_MAX { places.collect() } else { HashMap::new() };
-        Self { all: fields.iter().map(Column::new).collect(), declared: None, places, members: Vec::new() }
+        Self {
+            all: fields.iter().map(Column::new).collect(),
+            declared: None,
+            places,
+            members: Vec::new(),
+            has_gaps: false,
+        }
     }
 
-    /// Decodes members on the fast path, starting at member index `before`, while they match the cached layout and have
-    /// simple numbers or strings. `rows` is the length of the columns before this object. Returns the number of members
-    /// consumed and the number of columns filled.
-    ///
-    /// The loop never takes the cursor's address, so the cursor stays in registers.
+    /// Gives the fields of a ROW their values for the NULL rows that precede row `rows`.
     #[inline(always)]
-    pub(super) fn usual_members(&mut self, before: usize, rows: usize, cursor: &mut Cursor<'_>) -> (usize, usize) {
-        let mut here = *cursor;
-        let mut members = 0;
-        let mut filled = 0;
-        for (written, member) in self.members.get(before..).unwrap_or_default() {
-            let Some((value, first)) = here.behind(written) else { break };
-            let behind = match *member {
-                Member::Unknown if first == b'"' => value.plain_string().map(|(_, behind)| behind),
-                Member::Unknown => value.plain_number(),
-                Member::Column(place) => match &mut self.all[place] {
-                    column if column.len() > rows => None,
-                    column if first == b'"' => match value.plain_string() {
-                        Some((text, behind)) if column.push_text(text) => Some(behind),
-                        _ => None,
-                    },
-                    column if column.is_integer() => column.push_small_integer(value.small_integer()),
-                    column => column.push_small_decimal(value),
-                },
-            };
-            let Some(behind) = behind else { break };
-            (here, members, filled) = (behind, members + 1, filled + usize::from(*member != Member::Unknown));
+    pub(super) fn pad(&mut self, rows: usize) {
+        if self.has_gaps {
+            self.has_gaps = false;
+            self.all.iter_mut().for_each(|column| column.pad(rows));
         }
-        cursor.go_to(here);
-        (members, filled)
     }
 
     /// Reads the name of the member at index `before`. Returns `None` after the last member, and consumes the closing brace.
@@ -128,7 +113,8 @@ impl Columns {
         Ok(Some(member))
     }
 
-    fn place(&self, name: &str) -> Option<usize> {
+    /// Returns the index of the column with this name.
+    pub(super) fn place(&self, name: &str) -> Option<usize> {
         let is = |column: &Column| column.name() == name;
         if self.places.is_empty() { self.all.iter().position(is) } else { self.places.get(name).copied() }
     }

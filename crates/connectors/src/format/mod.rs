@@ -21,6 +21,7 @@ pub(crate) mod parquet;
 mod protobuf;
 mod raw;
 mod registry;
+mod row_filter;
 pub(crate) mod rows;
 mod scalars;
 mod strict;

@@ -5,12 +5,14 @@ use arrow::buffer::ScalarBuffer;
 use arrow_schema::{ArrowError, Field, SchemaRef};
 use async_trait::async_trait;
 use metrics::counter;
+use weir_connector_kinds::formats::row_filter::RowFilter;
 use weir_dataflow::element::RowOp;
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
 use super::columns::ValueEncoding;
+use super::row_filter::{self, Verdict};
 use super::{Column, Columns, DecodeError};
 
 /// The maximum number of values in the rows of one record, so that an array of empty objects cannot exhaust memory.
@@ -119,6 +121,8 @@ pub(super) struct Misfits {
     pub(super) found_placeholder: bool,
     /// A warning about a value of the current record that was accepted, but may have been misinterpreted.
     pub(super) warning: Option<&'static str>,
+    /// Whether the current row's values fit the query's filter. A format that uses it resets it for each row.
+    pub(super) verdict: Verdict,
 }
 
 /// Non-standard values that the producers of one format write. They are tried only after normal parsing has failed, so
@@ -270,11 +274,18 @@ impl Decoder {
     ) -> Result<Self> {
         let ignores = ignore_option.map_or(Ok(false), |option| spec.boolean(option, false))?;
         let ignore_option = ignore_option.map(str::to_owned);
-        let misfits =
-            Misfits { become_null: ignores, found: false, dialect: None, found_placeholder: false, warning: None };
+        let misfits = Misfits {
+            become_null: ignores,
+            found: false,
+            dialect: None,
+            found_placeholder: false,
+            warning: None,
+            verdict: Verdict::Open,
+        };
         let (envelope, columns): (Vec<_>, Vec<_>) =
             schema.fields().iter().cloned().partition(|field| is_envelope(field));
-        let columns = Columns::new(&columns.into());
+        let mut columns = Columns::new(&columns.into());
+        row_filter::enable(&mut columns, RowFilter::of(spec));
         let envelope = Columns::new(&envelope.into());
         let rows = Rows {
             columns,

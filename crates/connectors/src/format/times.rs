@@ -68,6 +68,14 @@ impl Default for Minute {
 }
 
 impl Minute {
+    /// Parses the timestamp at the start of `text` if it is in the cached minute, and returns it with the remaining input.
+    #[inline(always)]
+    pub(super) fn leading_timestamp<'a>(&self, text: &'a [u8]) -> Option<(Local, &'a [u8])> {
+        let (_, rest) = text.split_first_chunk::<16>().filter(|(minute, _)| **minute == self.0)?;
+        let (second @ 0..60, nanos, rest) = seconds(rest)? else { return None };
+        Some((Local { seconds: self.1 + i64::from(second), nanos }, rest))
+    }
+
     /// Like [`timestamp`], but reuses the cached minute.
     #[inline(always)]
     pub(super) fn timestamp(&mut self, text: &str) -> Option<Local> {
@@ -147,13 +155,13 @@ fn seconds(text: &[u8]) -> Option<(u32, u32, &[u8])> {
     let [b':', tens, ones, rest @ ..] = text else { return Some((0, 0, text)) };
     let second = number(&[*tens, *ones])?;
     let [b'.' | b',', rest @ ..] = rest else { return Some((second, 0, rest)) };
-    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let (fraction, rest) = rest.split_at(digits);
-    if fraction.is_empty() {
-        return None;
+    let mut nanos = 0;
+    let mut digits = 0;
+    while let Some(digit @ b'0'..=b'9') = rest.get(digits) {
+        digits += 1;
+        nanos += NANOS.get(digits).map_or(0, |weight| weight * u32::from(digit - b'0'));
     }
-    let known = &fraction[..digits.min(9)];
-    Some((second, number(known)? * NANOS[known.len()], rest))
+    (digits > 0).then(|| (second, nanos, &rest[digits..]))
 }
 
 /// Parses a UTC offset as seconds east of UTC: `Z`, `+02`, `+02:00`, `+0200`, or a historical offset such as

@@ -5,6 +5,7 @@ mod database;
 mod pattern;
 pub(crate) mod phases;
 mod placed;
+mod row_filter;
 mod row_groups;
 mod scan;
 mod schema;
@@ -44,6 +45,7 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
                 let readers = nodes.iter().filter(|node| node.inputs.iter().any(|input| input.from == index));
                 scan.split_filter = splits::filter(table, &scan, readers.clone());
                 scan.pushdown.filter = database::filter(table, &scan, readers.clone());
+                scan.row_filter = row_filter::of(table, &scan, readers.clone())?;
                 scan.row_group_ranges = row_groups::ranges(table, &scan, readers);
             }
             scans.insert(index, scan);

@@ -16,7 +16,7 @@ use crate::lower::{Node, NodeKind};
 use crate::relations::{Table, column_index, substitute};
 
 /// The range of each restricted column.
-type Ranges = BTreeMap<usize, ColumnRange>;
+pub(super) type Ranges = BTreeMap<usize, ColumnRange>;
 
 /// Returns the ranges of the scan's columns that contain the rows that any of `readers` needs.
 pub(super) fn ranges<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item = &'n Node>) -> Vec<ColumnRange> {
@@ -39,7 +39,7 @@ pub(super) fn ranges<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item
 }
 
 /// Returns the ranges that hold where `condition` is true.
-fn implied(condition: &Expr, schema: &Schema) -> Ranges {
+pub(super) fn implied(condition: &Expr, schema: &Schema) -> Ranges {
     let compare = |left: &Expr, op: Operator, right: &Expr| -> Ranges {
         let range = comparison(left, op, right, schema).or_else(|| comparison(right, op.swap()?, left, schema));
         range.map(|range| (range.column, range)).into_iter().collect()
@@ -113,7 +113,7 @@ fn both(mut left: Ranges, right: Ranges) -> Ranges {
     left
 }
 
-fn either(left: Ranges, mut right: Ranges) -> Ranges {
+pub(super) fn either(left: Ranges, mut right: Ranges) -> Ranges {
     let widen = |(column, range): (usize, ColumnRange)| {
         let other = right.remove(&column)?;
         let lower = range.lower.zip(other.lower).map(|(left, right)| left.min(right));

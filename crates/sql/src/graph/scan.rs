@@ -12,6 +12,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, Tr
 use datafusion::common::{ScalarValue, plan_err};
 use datafusion::logical_expr::{BinaryExpr, Operator, lit};
 use datafusion::prelude::Expr;
+use weir_connector_kinds::formats::row_filter::RowFilter;
 use weir_connector_kinds::jdbc::pushdown::Pushdown;
 use weir_connector_kinds::row_group_filter::ColumnRange;
 use weir_types::graph::PushedFilter;
@@ -34,6 +35,8 @@ pub(crate) struct Scan {
     pub(crate) split_filter: Option<Expr>,
     /// The ranges that skip parts of files. See [`super::row_groups`].
     pub(crate) row_group_ranges: Vec<ColumnRange>,
+    /// The filter for the decoder. See [`super::row_filter`].
+    pub(crate) row_filter: RowFilter,
     /// The conditions for a database. See [`super::database`].
     pub(crate) pushdown: Pushdown,
     /// The source's output as expressions over `columns`, or `None` if it emits `columns` unchanged.
@@ -121,6 +124,7 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
         filters: filter.into_iter().map(|filter| filter.pushed).collect(),
         split_filter: None,
         row_group_ranges: Vec::new(),
+        row_filter: RowFilter::default(),
         pushdown: Pushdown::default(),
         exprs,
         watermark,

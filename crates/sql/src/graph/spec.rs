@@ -79,6 +79,7 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
         connector.options.insert(DECLARED_FIELDS.to_owned(), formats::declared_fields(table));
     }
     scan.pushdown.store(&mut connector);
+    scan.row_filter.store(&mut connector);
     row_group_filter::store(&scan.row_group_ranges, &mut connector);
     let split_filter = scan.split_filter.map(|filter| encode(&filter, &scan_schema)).transpose()?;
     let calc = scan.exprs.map(|exprs| calc_spec(None, &exprs, &scan_schema)).transpose()?;

@@ -13,6 +13,7 @@ use weir_functions::types;
 use weir_types::Result;
 
 use super::super::columns::{Count, Values};
+use super::super::row_filter::Verdict;
 use super::super::rows::Misfits;
 use super::super::scalars::power;
 use super::super::{Column, Columns, DecodeError};
@@ -174,6 +175,7 @@ impl Plan {
         at: usize,
         misfits: &mut Misfits,
     ) -> Result<(), DecodeError> {
+        misfits.verdict = Verdict::Open;
         self.row(input)?.read(&self.schema, input, columns, at, misfits)
     }
 
@@ -285,6 +287,7 @@ impl Row {
                 Some((place, how)) => {
                     let column = &mut columns.all[*place];
                     how.read(schema, input, column, misfits).map_err(|flaw| flaw.of_column(column))?;
+                    column.apply_filter(&mut misfits.verdict);
                 }
             }
         }
@@ -505,7 +508,10 @@ impl How {
     ) -> Result<(), DecodeError> {
         let at = column.len();
         let read = match (self, &mut column.values) {
-            (Self::Row(row), Values::Rows(columns)) => row.read(schema, input, columns, at, misfits),
+            (Self::Row(row), Values::Rows(columns)) => {
+                columns.pad(at);
+                row.read(schema, input, columns, at, misfits)
+            }
             (Self::List(how), Values::Lists(elements, _)) => {
                 input.elements(|input| how.read(schema, input, elements, misfits))
             }
@@ -528,6 +534,9 @@ impl How {
 }
 
 fn push_text(bytes: &[u8], column: &mut Column, misfits: &mut Misfits) -> Result<(), DecodeError> {
+    if bytes.is_ascii() && column.push_utf8(bytes, bytes.len(), misfits.verdict) {
+        return Ok(());
+    }
     match std::str::from_utf8(bytes) {
         Ok(text) if column.push_text(text) => Ok(()),
         Ok(text) => misfits.handle(column, text),

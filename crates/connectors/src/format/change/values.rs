@@ -101,7 +101,7 @@ impl Placeholder {
             }
             Values::Lists(elements, ends) => self.is_in_elements(elements, span(ends, row)),
             Values::Maps(entries, ends) => self.is_in_elements(&entries[0], span(ends, row)),
-            Values::Rows(fields) => fields.all.iter().any(|field| self.is_point(field, row)),
+            Values::Rows(fields) => !column.is_null(row) && fields.all.iter().any(|field| self.is_point(field, row)),
             _ => false,
         }
     }

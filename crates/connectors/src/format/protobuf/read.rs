@@ -440,6 +440,7 @@ impl Of {
         let at = column.len();
         let read = match (self, &mut column.values) {
             (Self::Message(of), Values::Rows(columns)) => {
+                columns.pad(at);
                 let read = of.read(message, &mut columns.all, at, misfits);
                 if read.is_ok() {
                     column.end_nested();
