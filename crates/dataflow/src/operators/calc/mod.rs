@@ -7,6 +7,7 @@
 //! fails, it retries with fewer rows. It reports an error only if a single row fails.
 
 mod common_subexpressions;
+mod eager_case;
 mod unsettled;
 
 use std::collections::BTreeMap;
@@ -414,6 +415,9 @@ fn extended(rows: RecordBatch, exprs: &[Expr]) -> Result<RecordBatch> {
 fn narrow(projection: Vec<Expr>) -> Result<Projection> {
     let (reads, mut exprs) = renumbered(projection)?;
     let shared = shared(&mut exprs, &mut [], reads.len())?;
+    for expr in &mut exprs {
+        eager_case::replace(&mut expr.physical);
+    }
     Ok(Projection::Computed { reads, shared, exprs })
 }
 
