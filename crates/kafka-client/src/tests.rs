@@ -125,7 +125,7 @@ fn batch(records: &[Plain], compression: Compression) -> Bytes {
             NewRecord { key: key.as_deref(), value: value.as_deref(), headers: &headers, ..NewRecord::default() };
         filling.push(&record, *timestamp);
     }
-    filling.take().seal(STAMP, 5, compression).unwrap()
+    filling.take().seal(STAMP, 5, compression).unwrap().concat().into()
 }
 
 fn read(batch: &Bytes, from: i64) -> Option<Records> {

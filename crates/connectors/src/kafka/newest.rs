@@ -91,7 +91,7 @@ impl Newest {
                 value: waiting.value.as_deref(),
                 headers: &headers,
             };
-            send(producer, &record).await?;
+            send(producer, &[record]).await?;
         }
         Ok(())
     }

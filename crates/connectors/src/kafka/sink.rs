@@ -39,6 +39,9 @@ use crate::changes::{ChangeEncoding, Upserts};
 use crate::format::{self, Encode, Records, json_lines};
 use crate::writer::{Output, Writer};
 
+/// The number of records that are passed to the producer at once.
+const RUN_RECORDS: usize = 256;
+
 /// Writes rows to topics.
 pub(super) struct KafkaSink {
     table: String,
@@ -319,10 +322,14 @@ impl Sender {
     async fn send(&mut self, producer: &mut Producer, piece: &Piece) -> Result<()> {
         let times = piece.times.as_ref().map(|times| times.as_primitive::<TimestampMillisecondType>());
         let mut known = BTreeSet::new();
+        let headers: Vec<_> = match &piece.headers {
+            Some(headers) => (0..headers.len()).map(|row| headers_of(headers, row)).collect(),
+            None => Vec::new(),
+        };
+        let mut run = Vec::with_capacity(piece.values.iter().len().min(RUN_RECORDS));
         for (row, value) in piece.values.iter().enumerate() {
             let topic = self.to.topic(piece, row, &mut known)?;
             let place = piece.places.as_ref().and_then(|places| places[row].as_deref());
-            let headers = piece.headers.as_ref().map(|headers| headers_of(headers, row)).unwrap_or_default();
             let is_deleted = piece.deletes.as_ref().is_some_and(|deletes| deletes.value(row));
             let record = NewRecord {
                 topic,
@@ -330,29 +337,34 @@ impl Sender {
                 timestamp: times.filter(|times| times.is_valid(row)).map(|times| times.value(row)),
                 key: piece.keys.as_ref().and_then(|keys| keys[row].as_deref()),
                 value: (!is_deleted).then_some(value),
-                headers: &headers,
+                headers: headers.get(row).map(Vec::as_slice).unwrap_or_default(),
             };
             let Some(newest) = &mut self.newest else {
-                send(producer, &record).await?;
+                run.push(record);
+                if run.len() == RUN_RECORDS {
+                    send(producer, &run).await?;
+                    run.clear();
+                }
                 continue;
             };
             if newest.keep(&record) {
                 newest.write(producer).await?;
             }
         }
-        Ok(())
+        send(producer, &run).await
     }
 }
 
-/// Queues a record, retrying for as long as the brokers are unavailable. Any other error is returned immediately.
-pub(super) async fn send(producer: &mut Producer, record: &NewRecord<'_>) -> Result<()> {
+/// Queues records, retrying for as long as the brokers are unavailable. Any other error is returned immediately.
+pub(super) async fn send(producer: &mut Producer, mut records: &[NewRecord<'_>]) -> Result<()> {
     let mut backoff = Backoff::default();
-    loop {
-        match producer.send(record).await {
+    while !records.is_empty() {
+        match producer.send_some(records).await {
             Err(error) if error.code == Code::Unavailable => pause(&mut backoff, &error).await,
-            sent => return sent,
+            queued => records = &records[queued?..],
         }
     }
+    Ok(())
 }
 
 fn headers_of(headers: &MapArray, row: usize) -> Vec<(&str, Option<&[u8]>)> {

@@ -298,7 +298,8 @@ impl Source for KafkaSource {
 
 /// Returns up to `max` queued records with offsets below `end`, and the position after them.
 fn gather(queue: &VecDeque<Queued>, max: usize, end: Option<i64>) -> (Vec<Item<'_>>, Position) {
-    let mut items = Vec::new();
+    let available: usize = queue.iter().take(max).map(|queued| queued.batch.len() - queued.taken).sum();
+    let mut items = Vec::with_capacity(available.min(max));
     let mut next = Position::default();
     for Queued { batch, taken } in queue {
         for record in batch.records().skip(*taken) {

@@ -5,7 +5,7 @@ mod scram;
 mod tls;
 mod token;
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -156,13 +156,25 @@ impl Connection {
         body: impl FnOnce(&mut BytesMut) -> io::Result<()>,
         read: impl FnOnce(&mut Fields) -> Read<T>,
     ) -> Result<T> {
+        self.call_with_parts::<R, T>(version, patience, body, &[], read).await
+    }
+
+    /// Like [`Connection::call_with`], for a body that continues with `parts`, which are sent without being copied.
+    pub(crate) async fn call_with_parts<R: Request, T>(
+        &mut self,
+        version: i16,
+        patience: Duration,
+        body: impl FnOnce(&mut BytesMut) -> io::Result<()>,
+        parts: &[Bytes],
+        read: impl FnOnce(&mut Fields) -> Read<T>,
+    ) -> Result<T> {
         self.correlation = self.correlation.wrapping_add(1);
-        let frame = self.frame::<R>(version, body).map_err(|error| {
+        let frame = self.frame::<R>(version, body, parts).map_err(|error| {
             Error::internal(format!("could not encode a request with API key {}", R::KEY))
                 .with_detail(error.to_string())
         })?;
         let has_tags = <R::Response as HeaderVersion>::header_version(version) >= 1;
-        let answer = timeout(patience, self.exchange(frame, has_tags)).await;
+        let answer = timeout(patience, self.exchange(frame, parts, has_tags)).await;
         let answer = answer.map_err(|_| Error::unavailable("a broker did not respond in time"))??;
         self.used = Instant::now();
         let mut fields = Fields::new(answer, R::header_version(version) >= 2);
@@ -172,11 +184,12 @@ impl Connection {
         })
     }
 
-    /// Encodes a request frame: length, header and body.
+    /// Encodes a request frame: length, header and body. The length includes `parts`.
     fn frame<R: Request>(
         &self,
         version: i16,
         body: impl FnOnce(&mut BytesMut) -> io::Result<()>,
+        parts: &[Bytes],
     ) -> io::Result<BytesMut> {
         let header = RequestHeader::default()
             .with_request_api_key(R::KEY)
@@ -187,15 +200,15 @@ impl Connection {
         frame.put_u32(0);
         header.encode(&mut frame, R::header_version(version)).map_err(io::Error::other)?;
         body(&mut frame)?;
-        let length = i32::try_from(frame.len() - 4).map_err(io::Error::other)?;
+        let length =
+            i32::try_from(frame.len() - 4 + parts.iter().map(Bytes::len).sum::<usize>()).map_err(io::Error::other)?;
         frame[..4].copy_from_slice(&length.to_be_bytes());
         Ok(frame)
     }
 
     /// Sends a frame and returns the body of the response.
-    async fn exchange(&mut self, frame: BytesMut, has_tags: bool) -> Result<Bytes> {
-        self.stream.write_all(&frame).await.map_err(lost)?;
-        self.stream.flush().await.map_err(lost)?;
+    async fn exchange(&mut self, frame: BytesMut, parts: &[Bytes], has_tags: bool) -> Result<Bytes> {
+        self.send(&frame, parts).await.map_err(lost)?;
         drop(frame);
         let answer = self.receive().await?;
         let mut header = Fields::new(answer.slice(..4), false);
@@ -206,6 +219,20 @@ impl Connection {
         let mut rest = Fields::new(answer.slice(4..), has_tags);
         rest.end().map_err(|_| Error::new(Code::Corrupt, "could not decode a broker's response"))?;
         Ok(rest.into_rest())
+    }
+
+    async fn send(&mut self, frame: &[u8], parts: &[Bytes]) -> io::Result<()> {
+        let mut slices = vec![IoSlice::new(frame)];
+        slices.extend(parts.iter().map(|part| IoSlice::new(part)));
+        let mut unsent = slices.as_mut_slice();
+        while !unsent.is_empty() {
+            let written = self.stream.write_vectored(unsent).await?;
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            IoSlice::advance_slices(&mut unsent, written);
+        }
+        self.stream.flush().await
     }
 
     async fn receive(&mut self) -> Result<Bytes> {

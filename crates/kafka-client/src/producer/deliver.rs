@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
-use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, ProduceRequest};
 use weir_types::{Error, Result};
 
 use super::lanes::{Identity, Parcel};
+use super::request::ProduceBody;
 use crate::answers;
 use crate::client::{Client, by_topic, each};
 use crate::cluster::{Coordinated, To, topic_name};
@@ -91,7 +91,7 @@ async fn write(
     if let Some(id) = identity.transactional_id.as_deref().filter(|_| version <= OLDER_TRANSACTIONS) {
         join(client, identity, id, group).await?;
     }
-    let mut batches = BTreeMap::<&TopicPartition, Bytes>::new();
+    let mut batches = BTreeMap::<&TopicPartition, Vec<Bytes>>::new();
     for Sent { partition, parcel, epoch_bumps, .. } in group {
         let stamp = Stamp { epoch: identity.stamp.epoch + epoch_bumps, ..identity.stamp };
         let sealed = parcel.filled.seal(stamp, parcel.sequence, config.produce.compression);
@@ -100,18 +100,20 @@ async fn write(
             sealed.map_err(|error| Error::internal(format!("could not compress a batch: {error}")))?,
         );
     }
-    let topics = by_topic(batches.keys().copied(), |partition| {
-        PartitionProduceData::default().with_index(partition.partition).with_records(Some(batches[partition].clone()))
-    });
-    let topic = |(name, batches)| TopicProduceData::default().with_name(topic_name(name)).with_partition_data(batches);
-    let acks = if config.produce.acks_all || identity.stamp.is_transactional { -1 } else { 1 };
-    let request = ProduceRequest::default()
-        .with_transactional_id(identity.transactional_id.as_deref().map(transactional))
-        .with_acks(acks)
-        .with_timeout_ms(config.patience.request.as_millis().try_into().unwrap_or(i32::MAX))
-        .with_topic_data(topics.into_iter().map(topic).collect());
-    let answer =
-        connection.call(&request, version, config.patience.request, |fields| answers::written(fields, version));
+    let body = ProduceBody {
+        transactional_id: identity.transactional_id.as_deref(),
+        acks: if config.produce.acks_all || identity.stamp.is_transactional { -1 } else { 1 },
+        timeout_ms: config.patience.request.as_millis().try_into().unwrap_or(i32::MAX),
+        topics: by_topic(batches.keys().copied(), |partition| (partition.partition, batches[partition].clone())),
+    };
+    let parts = body.encode(version).map_err(|_| Error::internal("a field of a Produce request is too long"))?;
+    let answer = connection.call_with_parts::<ProduceRequest, _>(
+        version,
+        config.patience.request,
+        |_| Ok(()),
+        &parts,
+        |fields| answers::written(fields, version),
+    );
     let answer = answer.await.inspect_err(|_| client.cluster.drop_idle(broker))?;
     client.cluster.give_back(broker, connection);
     let outcome = |(partition, (_, code, offset, message)): (TopicPartition, answers::ProduceOutcome)| {

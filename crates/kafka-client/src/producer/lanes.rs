@@ -116,6 +116,37 @@ pub(super) fn following(sequence: i32, records: i32) -> i32 {
     sequence.wrapping_add(records) & i32::MAX
 }
 
+impl State {
+    /// Returns the limit on `buffered_bytes`.
+    pub(super) fn buffer_limit(&self, settings: &Produce) -> usize {
+        self.debloater.limit(CLIENT_BYTES_MIN, settings.buffer_bytes)
+    }
+
+    /// Adds a record to the batch of lane `index`. Returns whether the sender task must be woken.
+    #[inline]
+    pub(super) fn append(
+        &mut self,
+        index: usize,
+        record: &NewRecord<'_>,
+        timestamp: i64,
+        size: usize,
+        settings: &Produce,
+    ) -> bool {
+        let lane = &mut self.lanes[index];
+        if !lane.filling.is_empty() && lane.filling.len() + size > lane.batch_bytes_max {
+            lane.close();
+        }
+        let before = lane.filling.len();
+        if lane.filling.is_empty() {
+            lane.since = Instant::now();
+            self.busy.insert(index);
+        }
+        self.buffered_bytes += lane.filling.push(record, timestamp);
+        // Wake the sender task when a batch starts and when it reaches the batch size.
+        before == 0 || before < settings.batch_bytes && lane.filling.len() >= settings.batch_bytes
+    }
+}
+
 impl Shared {
     pub(super) fn open_lane(&self, partition: TopicPartition, batch_bytes_max: usize) -> usize {
         let mut state = self.state.lock();
@@ -170,25 +201,13 @@ impl Shared {
         if let Some(error) = &state.failure {
             return Err(error.clone());
         }
-        let limit = state.debloater.limit(CLIENT_BYTES_MIN, settings.buffer_bytes);
+        let limit = state.buffer_limit(settings);
         state.is_full = state.buffered_bytes > 0 && state.buffered_bytes + size > limit;
         if state.is_full {
             self.wake.notify_one();
             return Ok(false);
         }
-        let index = lane;
-        let lane = &mut state.lanes[index];
-        if !lane.filling.is_empty() && lane.filling.len() + size > lane.batch_bytes_max {
-            lane.close();
-        }
-        let before = lane.filling.len();
-        if lane.filling.is_empty() {
-            lane.since = Instant::now();
-            state.busy.insert(index);
-        }
-        state.buffered_bytes += lane.filling.push(record, timestamp);
-        // Wake the sender task when a batch starts and when it reaches the batch size.
-        let is_news = before == 0 || before < settings.batch_bytes && lane.filling.len() >= settings.batch_bytes;
+        let is_news = state.append(lane, record, timestamp, size, settings);
         drop(guard);
         if is_news {
             self.wake.notify_one();

@@ -8,6 +8,7 @@ mod deliver;
 mod driver;
 mod lanes;
 mod partitioner;
+mod request;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -46,6 +47,7 @@ pub struct NewRecord<'a> {
 
 impl NewRecord<'_> {
     /// Returns an upper bound on the encoded size in bytes.
+    #[inline]
     fn size(&self) -> usize {
         // An allowance for the varint lengths and deltas.
         const FIELDS: usize = 48;
@@ -84,6 +86,14 @@ struct Partitions {
 }
 
 impl Partitions {
+    /// Returns the number of a record's partition, which may not exist if the record specifies it.
+    fn number(&mut self, record: &NewRecord<'_>, size: usize, settings: &Produce) -> usize {
+        match record.partition {
+            Some(number) => usize::try_from(number).unwrap_or(usize::MAX),
+            None => self.choose(record.key, size, settings),
+        }
+    }
+
     /// Chooses the partition for a record of `size` bytes that does not specify one.
     fn choose(&mut self, key: Option<&[u8]>, size: usize, settings: &Produce) -> usize {
         let count = self.lanes.len();
@@ -98,6 +108,10 @@ impl Partitions {
         }
         chosen
     }
+}
+
+fn now_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
 impl std::fmt::Debug for Producer {
@@ -158,13 +172,48 @@ impl Producer {
         if self.open.is_none() && !self.shared.has_identity() {
             self.identify().await?;
         }
-        let timestamp = record.timestamp.unwrap_or_else(|| {
-            SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
-        });
+        let timestamp = record.timestamp.unwrap_or_else(now_ms);
         while !self.shared.push(lane, record, timestamp, size, &settings)? {
             self.shared.progress.notified().await;
         }
         Ok(())
+    }
+
+    /// Queues the first record as [`Producer::send`] does, and then the following records of the same topic, up to the
+    /// first one that would wait or fail. Returns the number of records queued. This is much cheaper per record.
+    ///
+    /// # Errors
+    /// The same as [`Producer::send`]. No record is queued in that case.
+    pub async fn send_some(&mut self, records: &[NewRecord<'_>]) -> Result<usize> {
+        let Some((first, following)) = records.split_first() else { return Ok(0) };
+        self.send(first).await?;
+        Ok(1 + self.queue_following(first.topic, following))
+    }
+
+    /// Queues records under one lock, directly after a record of `topic` has been queued. Returns their number.
+    fn queue_following(&mut self, topic: &str, records: &[NewRecord<'_>]) -> usize {
+        let Some(partitions) = self.topics.get_mut(topic) else { return 0 };
+        let settings = self.client.config().produce;
+        let now = now_ms();
+        let mut state = self.shared.state.lock();
+        let limit = state.buffer_limit(&settings);
+        let mut must_wake = false;
+        let mut count = 0;
+        for record in records {
+            let size = record.size();
+            if record.topic != topic || size > settings.batch_bytes_max || state.buffered_bytes + size > limit {
+                break;
+            }
+            let number = partitions.number(record, size, &settings);
+            let Some(lane) = partitions.lanes.get(number) else { break };
+            must_wake |= state.append(*lane, record, record.timestamp.unwrap_or(now), size, &settings);
+            count += 1;
+        }
+        drop(state);
+        if must_wake {
+            self.shared.wake.notify_one();
+        }
+        count
     }
 
     /// Waits until all queued records are acknowledged.
@@ -248,10 +297,7 @@ impl Producer {
     async fn lane(&mut self, record: &NewRecord<'_>, size: usize, settings: &Produce) -> Result<usize> {
         let partitions = self.topic(record.topic, self.open.is_some()).await?;
         let count = partitions.lanes.len();
-        let number = match record.partition {
-            Some(number) => usize::try_from(number).unwrap_or(usize::MAX),
-            None => partitions.choose(record.key, size, settings),
-        };
+        let number = partitions.number(record, size, settings);
         partitions.lanes.get(number).copied().ok_or_else(|| {
             Error::not_found(format!("topic '{}' has no partition {number}: it has {count}", record.topic))
         })

@@ -139,7 +139,7 @@ impl Records {
             let (bytes, places) = legacy::parse(batch, &header, from, check_crc)?;
             return Ok(Self { bytes, places, repaired_headers, header });
         }
-        if check_crc && crc32c::crc32c(&batch[CHECKED_FROM..header.bytes]) != header.crc {
+        if check_crc && crc_fast::crc32_iscsi(&batch[CHECKED_FROM..header.bytes]) != header.crc {
             return Err(DecodeError("its checksum is wrong".to_owned()));
         }
         let packed = batch.slice(HEADER_BYTES..header.bytes);

@@ -3,10 +3,14 @@
 use std::io;
 
 use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
 
 use super::batch::{CHECKED_FROM, HEADER_BYTES, PREFIX_BYTES, TRANSACTIONAL};
 use super::{Compression, Header, Records, put_varint, varint_length};
 use crate::producer::NewRecord;
+
+/// The size of the segments of a large batch. A single buffer would be copied each time that it grows.
+const SEGMENT_BYTES: usize = 32 << 10;
 
 /// The producer id, epoch and transactional flag written in a batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,10 +25,14 @@ impl Stamp {
     pub(crate) const NOBODY: Self = Self { producer_id: -1, epoch: -1, is_transactional: false };
 }
 
-/// An open batch to which records are appended. Space for the header is reserved at its start.
+/// An open batch to which records are appended.
 #[derive(Debug, Default)]
 pub(crate) struct Filling {
-    bytes: Vec<u8>,
+    /// The encoded records that precede `tail`.
+    segments: Vec<Bytes>,
+    tail: Vec<u8>,
+    /// The size of the records and of the batch header, or 0 without records.
+    size: usize,
     count: i32,
     base_timestamp: i64,
     max_timestamp: i64,
@@ -41,14 +49,14 @@ impl Filling {
 
     /// Returns the uncompressed size in bytes.
     pub(crate) fn len(&self) -> usize {
-        self.bytes.len()
+        self.size
     }
 
     /// Appends a record and returns the number of bytes added.
     pub(crate) fn push(&mut self, record: &NewRecord<'_>, timestamp: i64) -> usize {
-        let before = self.bytes.len();
+        let before = self.size;
         if self.is_empty() {
-            self.bytes.resize(HEADER_BYTES, 0);
+            self.size = HEADER_BYTES;
             (self.base_timestamp, self.max_timestamp) = (timestamp, timestamp);
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);
@@ -63,8 +71,14 @@ impl Filling {
             + of(record.value)
             + varint_length(record.headers.len() as i64)
             + headers;
-        let to = &mut self.bytes;
-        to.reserve(length + 5);
+        let size = varint_length(length as i64) + length;
+        if self.tail.capacity() - self.tail.len() < size && self.tail.len() >= SEGMENT_BYTES / 2 {
+            let full = std::mem::replace(&mut self.tail, Vec::with_capacity(size.max(SEGMENT_BYTES)));
+            self.segments.push(full.into());
+        }
+        self.size += size;
+        let to = &mut self.tail;
+        to.reserve(size);
         put_varint(to, length as i64);
         to.push(0);
         put_varint(to, timestamp_delta);
@@ -77,12 +91,13 @@ impl Filling {
             put_sized(to, *value);
         }
         self.count += 1;
-        self.bytes.len() - before
+        self.size - before
     }
 
-    /// Closes and returns the current batch, and starts a new one with capacity for the same size.
+    /// Closes and returns the current batch, and starts a new one with capacity for a similar first segment.
     pub(crate) fn take(&mut self) -> Filled {
-        let next = Self { bytes: Vec::with_capacity(self.bytes.len()), ..Self::default() };
+        self.segments.push(std::mem::take(&mut self.tail).into());
+        let next = Self { tail: Vec::with_capacity(self.size.min(SEGMENT_BYTES)), ..Self::default() };
         Filled(std::mem::replace(self, next))
     }
 }
@@ -95,20 +110,25 @@ impl Filled {
 
     /// Returns the uncompressed size in bytes.
     pub(crate) fn len(&self) -> usize {
-        self.0.bytes.len()
+        self.0.size
     }
 
-    /// Compresses the batch and encodes it in wire format.
-    pub(crate) fn seal(&self, stamp: Stamp, sequence: i32, compression: Compression) -> io::Result<Bytes> {
-        let Filling { bytes: raw, count, base_timestamp, max_timestamp } = &self.0;
-        let mut bytes = Vec::with_capacity(if compression == Compression::None { raw.len() } else { raw.len() / 2 });
-        bytes.resize(HEADER_BYTES, 0);
-        compression.pack(&raw[HEADER_BYTES..], &mut bytes)?;
+    /// Compresses the batch and returns the consecutive parts of its wire format. Uncompressed records are not copied.
+    pub(crate) fn seal(&self, stamp: Stamp, sequence: i32, compression: Compression) -> io::Result<Vec<Bytes>> {
+        let Filling { segments, size, count, base_timestamp, max_timestamp, .. } = &self.0;
+        let mut parts = if compression == Compression::None {
+            segments.clone()
+        } else {
+            let mut packed = Vec::with_capacity(size / 2);
+            compression.pack(&segments.concat(), &mut packed)?;
+            vec![packed.into()]
+        };
+        let mut bytes = vec![0; HEADER_BYTES];
         let mut attributes = Compression::NAMES.iter().position(|(_, known)| *known == compression).unwrap_or(0) as i16;
         if stamp.is_transactional {
             attributes |= TRANSACTIONAL;
         }
-        let length = (bytes.len() - PREFIX_BYTES) as i32;
+        let length = (HEADER_BYTES - PREFIX_BYTES + parts.iter().map(Bytes::len).sum::<usize>()) as i32;
         let sequence = if stamp.producer_id < 0 { -1 } else { sequence };
         let mut put = |at: usize, field: &[u8]| bytes[at..at + field.len()].copy_from_slice(field);
         put(8, &length.to_be_bytes());
@@ -122,14 +142,17 @@ impl Filled {
         put(51, &stamp.epoch.to_be_bytes());
         put(53, &sequence.to_be_bytes());
         put(57, &count.to_be_bytes());
-        let crc = crc32c::crc32c(&bytes[CHECKED_FROM..]);
-        bytes[17..21].copy_from_slice(&crc.to_be_bytes());
-        Ok(bytes.into())
+        let mut crc = Digest::new(CrcAlgorithm::Crc32Iscsi);
+        crc.update(&bytes[CHECKED_FROM..]);
+        parts.iter().for_each(|part| crc.update(part));
+        bytes[17..21].copy_from_slice(&(crc.finalize() as u32).to_be_bytes());
+        parts.insert(0, bytes.into());
+        Ok(parts)
     }
 
     /// Splits the batch in half. Returns `None` if it has only one record.
     pub(crate) fn split(&self) -> Option<[Self; 2]> {
-        let sealed = self.seal(Stamp::NOBODY, 0, Compression::None).ok()?;
+        let sealed = Bytes::from(self.seal(Stamp::NOBODY, 0, Compression::None).ok()?.concat());
         let header = Header::parse(&sealed).ok()??;
         let records = Records::parse(&sealed, header, 0, false).ok()?;
         let middle = records.len() / 2;
@@ -141,12 +164,13 @@ impl Filled {
                     NewRecord { key: record.key, value: record.value, headers: &headers, ..NewRecord::default() };
                 filling.push(&copy, record.timestamp);
             }
-            Self(filling)
+            filling.take()
         };
         (middle > 0).then(|| [part(0, middle), part(middle, records.len())])
     }
 }
 
+#[inline(always)]
 fn put_sized(to: &mut Vec<u8>, part: Option<&[u8]>) {
     match part {
         Some(part) => {

@@ -75,7 +75,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads a zigzag varint. Returns `None` if it is truncated or too long.
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Option<i64> {
         let first = *self.bytes.get(self.at)?;
         self.at += 1;
