@@ -20,6 +20,7 @@ use weir_connector_kinds::filesystem::{KIND, files};
 use weir_connectors::Connectors;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::element::Batch;
+use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::sink::SinkContext;
 use weir_dataflow::source::{SourceContext, SourceEvent};
 use weir_types::debloat::DebloatTarget;
@@ -113,6 +114,7 @@ async fn read(connector: ConnectorSpec, file: &str, schema: &RecordBatch) -> usi
         spec,
         splits: files([file.to_owned()]),
         batch_size: weir_dataflow::batch_size::BatchSize::fixed(8192),
+        schedule: ReadSchedule::default(),
         io: tokio::runtime::Handle::current(),
         store_address: StoreAddress::default(),
         name: "bench".to_owned(),

@@ -14,6 +14,7 @@ use weir_connector_kinds::nexmark::KIND;
 use weir_connectors::{Connectors, nexmark};
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::source::{SourceContext, SourceEvent};
 use weir_types::graph::{ConnectorSpec, PushedFilter, SourceSpec};
 use weir_types::ids::Parallelism;
@@ -44,6 +45,7 @@ fn drain(runtime: &Runtime, spec: &SourceSpec) -> usize {
         spec: spec.clone(),
         splits,
         batch_size: BatchSize::fixed(BATCH_ROWS),
+        schedule: ReadSchedule::default(),
         io: runtime.handle().clone(),
         store_address: Default::default(),
         name: "bench".to_owned(),

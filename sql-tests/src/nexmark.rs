@@ -18,6 +18,7 @@ use weir_connector_kinds::nexmark;
 use weir_connectors::Connectors;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::source::{SourceContext, SourceEvent};
 use weir_types::graph::{ConnectorSpec, SourceSpec};
 use weir_types::ids::Parallelism;
@@ -146,6 +147,7 @@ async fn generate(variables: &Variables) -> Result<RecordBatch> {
             watermark: None,
         },
         batch_size: BatchSize::fixed(8192),
+        schedule: ReadSchedule::default(),
         io: tokio::runtime::Handle::current(),
         store_address: Default::default(),
         name: "events".to_owned(),

@@ -23,6 +23,7 @@ use weir_net::{Dial, Whom};
 use weir_proto::from_status;
 use weir_proto::pb::results::v1 as pb;
 use weir_proto::pb::results::v1::results_client::ResultsClient;
+use weir_types::graph::SinkSpec;
 use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
 
@@ -46,6 +47,10 @@ impl ConnectorFactory for WithResults {
             return self.others.sink(context);
         }
         Ok(Box::new(Results::new(&context, self.jobmanager.borrow().clone())?))
+    }
+
+    fn publishes_between_checkpoints(&self, sink: &SinkSpec) -> bool {
+        self.others.publishes_between_checkpoints(sink)
     }
 
     fn lookup_client(&self, context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {

@@ -40,7 +40,7 @@ use weir_dataflow::lookup::{Changes, LookupClient, LookupContext};
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_types::connector::ConnectorKind;
-use weir_types::graph::ConnectorSpec;
+use weir_types::graph::{ConnectorSpec, SinkSpec};
 use weir_types::{Code, Error, Result};
 
 /// The runtime implementation of every connector.
@@ -121,6 +121,11 @@ impl ConnectorFactory for Connectors {
     fn sink(&self, mut context: SinkContext) -> Result<Box<dyn Sink>> {
         context.spec.connector = opened(&context.spec.connector)?;
         not_null::DropNullRows::around(context, |context| runtime(context.spec.connector.kind)?.sink(&context))
+    }
+
+    fn publishes_between_checkpoints(&self, sink: &SinkSpec) -> bool {
+        let table = &sink.connector;
+        table.kind != kinds::blackhole::KIND && !matches!(table.kind.output(table), Ok(Some(_)))
     }
 
     fn lookup_client(&self, mut context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {

@@ -8,6 +8,7 @@ use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::calc::{Calc, Rest};
 use weir_dataflow::element::Batch;
 use weir_dataflow::lookup::{Change, Changes, Index, LookupContext};
+use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::Result;
@@ -82,6 +83,7 @@ impl Reader {
                 spec: table.clone(),
                 splits,
                 batch_size: BatchSize::fixed(BATCH_ROWS),
+                schedule: ReadSchedule::default(),
                 io: io.clone(),
                 store_address: store_address.clone(),
                 name: name.clone(),

@@ -1,9 +1,11 @@
 //! Split scheduling and rate limiting for generator sources: decides which of a subtask's splits generates rows next,
 //! how many, and when.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_dataflow::read_schedule::ReadSchedule;
 use weir_types::snapshot::SplitPosition;
 
 /// The progress of one split.
@@ -28,7 +30,6 @@ impl<S> Split<S> {
 pub(crate) struct Splits<S> {
     pub(crate) all: Vec<Split<S>>,
     pace: Option<Pace>,
-    io: tokio::runtime::Handle,
 }
 
 /// The source's next action. Splits are identified by their index.
@@ -45,10 +46,18 @@ pub(crate) enum Step {
 impl<S> Splits<S> {
     /// Creates the scheduler for a subtask's splits. `count` is the table's total number of splits, and `rate` is the
     /// limit in rows per second across all of them, or `None` for no limit.
-    pub(crate) fn new(all: Vec<Split<S>>, count: u64, rate: Option<u64>, io: tokio::runtime::Handle) -> Self {
+    pub(crate) fn new(all: Vec<Split<S>>, count: u64, rate: Option<u64>, schedule: ReadSchedule) -> Self {
+        let schedule = ReadSchedule::every(schedule.interval.max(PACE_STEP));
         let positions = || all.iter().map(|split| split.position).collect();
-        let pace = rate.map(|rate| Pace { rate, count, started: None, positions: positions() });
-        Self { all, pace, io }
+        let pace = rate.map(|rate| Pace {
+            rate,
+            count,
+            schedule,
+            started: None,
+            positions: positions(),
+            released: Duration::ZERO,
+        });
+        Self { all, pace }
     }
 
     /// Returns the next action, after waiting until the rate limit allows it.
@@ -61,7 +70,7 @@ impl<S> Splits<S> {
         let unfinished = self.all.iter().enumerate().filter(|(_, split)| split.position < split.end);
         let Some((index, split)) = unfinished.min_by_key(|(_, split)| split.position) else { return Step::End };
         let limit = match &mut self.pace {
-            Some(pace) => pace.allowed(&self.io, index, split.position).await.min(split.end),
+            Some(pace) => pace.allowed(index, split.position..split.end).await.min(split.end),
             None => split.end,
         };
         Step::Make(index, limit)
@@ -81,45 +90,53 @@ pub(crate) fn elapsed_ms(number: u64, rate: u64) -> i64 {
 struct Pace {
     rate: u64,
     count: u64,
+    schedule: ReadSchedule,
     /// When this attempt started emitting. `positions` holds each split's position at that time.
     started: Option<Instant>,
     positions: Vec<u64>,
+    /// The time since the start up to which rows have been released.
+    released: Duration,
 }
 
-/// The minimum wait between releases of rows.
+/// The minimum interval between scheduled releases of rows.
 const PACE_STEP: Duration = Duration::from_millis(10);
+/// This many due rows of a split are a backlog, which is released ahead of the schedule.
+const BACKLOG_ROWS: u64 = 1 << 16;
 
 impl Pace {
-    /// Waits until the split may emit more rows, and returns the position up to which it may advance.
-    async fn allowed(&mut self, io: &tokio::runtime::Handle, index: usize, position: u64) -> u64 {
-        let started = *self.started.get_or_insert_with(Instant::now);
+    /// Waits until the split may emit some of its `remaining` rows, and returns the position up to which it may advance.
+    async fn allowed(&mut self, index: usize, remaining: Range<u64>) -> u64 {
         loop {
-            let due = match self.portion(started.elapsed(), index, position) {
+            match self.portion(Instant::now(), index, &remaining) {
                 Ok(position) => return position,
-                Err(due) => due,
-            };
-            let sleep = {
-                let _guard = io.enter();
-                tokio::time::sleep_until(started + due)
-            };
-            sleep.await;
+                Err(due) => tokio::time::sleep_until(due).await,
+            }
         }
     }
 
-    /// Returns the position that the split may reach after `elapsed`. If no row is due yet, returns `Err` with the time
-    /// since the start at which to check again.
-    fn portion(&self, elapsed: Duration, index: usize, position: u64) -> Result<u64, Duration> {
-        let done = position - self.positions[index];
+    /// Returns the position that the split may reach, or `Err` with the time of the next release.
+    fn portion(&mut self, now: Instant, index: usize, remaining: &Range<u64>) -> Result<u64, Instant> {
+        let started = *self.started.get_or_insert(now);
+        let first = self.positions[index];
         // Each split emits `rate` rows in `count` seconds.
         let rows = u128::from(self.rate);
         let within_ns = u128::from(self.count) * 1_000_000_000;
-        let emitted = u64::try_from(elapsed.as_nanos().saturating_mul(rows) / within_ns).unwrap_or(u64::MAX);
-        if emitted > done {
-            return Ok(self.positions[index].saturating_add(emitted));
+        let time_to_reach = |position: u64| {
+            let nanos = (u128::from(position - first) * within_ns).div_ceil(rows);
+            Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
+        };
+        let next_row = time_to_reach(remaining.start + 1);
+        if next_row > self.released {
+            let scheduled = self.schedule.next_read(started + self.released) - started;
+            let latest = time_to_reach(remaining.end.min(remaining.start.saturating_add(BACKLOG_ROWS)));
+            let due = started + scheduled.min(latest).max(next_row);
+            if now < due {
+                return Err(due);
+            }
+            self.released = now - started;
         }
-        let one_more = (u128::from(done + 1) * within_ns).div_ceil(rows);
-        let due = Duration::from_nanos(u64::try_from(one_more).unwrap_or(u64::MAX));
-        Err(due.max(elapsed + PACE_STEP))
+        let released_rows = self.released.as_nanos().saturating_mul(rows) / within_ns;
+        Ok(first.saturating_add(u64::try_from(released_rows).unwrap_or(u64::MAX)))
     }
 }
 
@@ -127,24 +144,38 @@ impl Pace {
 mod tests {
     use super::*;
 
-    #[test]
-    fn rows_are_emitted_in_portions_as_soon_as_they_are_due() {
-        let pace = Pace { rate: 2000, count: 2, started: None, positions: vec![0, 0] };
-        let ms = Duration::from_millis;
+    /// Returns the time in ms and the end position of each portion of a split, if processing one takes `busy_ms`.
+    fn portions(rate: u64, end: u64, busy_ms: u64) -> Vec<(u128, u64)> {
+        let schedule = ReadSchedule::every(PACE_STEP);
+        let mut pace =
+            Pace { rate: rate * 2, count: 2, schedule, started: None, positions: vec![0, 0], released: Duration::ZERO };
         let mut portions = Vec::new();
-        let mut now = Duration::ZERO;
+        let mut now = schedule.origin;
         let mut position = 0;
-        while position < 400 {
-            match pace.portion(now, 0, position) {
+        while position < end {
+            match pace.portion(now, 0, &(position..end)) {
                 Ok(next) => {
-                    portions.push((now, next));
+                    portions.push(((now - schedule.origin).as_millis(), next));
                     position = next;
+                    now += Duration::from_millis(busy_ms);
                 }
                 Err(due) => now = due,
             }
         }
-        assert_eq!(portions, (1..=40).map(|number| (ms(number * 10), number * 10)).collect::<Vec<_>>());
-        // A source that was delayed catches up.
-        assert_eq!((pace.portion(ms(150), 0, 100), pace.portion(ms(5000), 0, 100)), (Ok(150), Ok(5000)));
+        portions
+    }
+
+    #[test]
+    fn rows_are_emitted_in_one_portion_per_interval() {
+        for busy_ms in [0, 2] {
+            assert_eq!(portions(1000, 35, busy_ms), [(10, 10), (20, 20), (30, 30), (35, 35)]);
+        }
+        assert_eq!(portions(40, 2, 0), [(25, 1), (50, 2)]);
+    }
+
+    #[test]
+    fn a_backlog_does_not_wait() {
+        assert_eq!(portions(1000, 5010, 5000), [(10, 10), (5010, 5010)]);
+        assert_eq!(portions(BACKLOG_ROWS * 1000, BACKLOG_ROWS * 2, 0), [(1, BACKLOG_ROWS), (2, BACKLOG_ROWS * 2)]);
     }
 }

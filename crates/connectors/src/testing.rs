@@ -9,6 +9,7 @@ use arrow_schema::{Schema, SchemaRef};
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::element::Batch;
+use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_types::Result;
@@ -90,6 +91,7 @@ impl Table {
             spec: self.spec(),
             splits,
             batch_size: BatchSize::fixed(batch_rows),
+            schedule: ReadSchedule::default(),
             io: tokio::runtime::Handle::current(),
             store_address: self.store_address.clone(),
             name: "test".to_owned(),

@@ -13,6 +13,7 @@ pub mod element;
 mod fixtures;
 pub mod operator;
 mod operators;
+pub mod read_schedule;
 mod runtime;
 mod select;
 pub mod sink;
@@ -27,6 +28,7 @@ pub use runtime::{
     chain, channel, exchange, grants, in_flight, input_gate, late, memory, metrics, plan, source_reader, spill, subtask,
 };
 use weir_types::Result;
+use weir_types::graph::SinkSpec;
 
 /// Creates connectors. `weir-connectors` implements it, and tests provide their own implementations.
 pub trait ConnectorFactory: Send + Sync {
@@ -41,6 +43,12 @@ pub trait ConnectorFactory: Send + Sync {
     /// # Errors
     /// If the options or the schema are invalid.
     fn sink(&self, context: sink::SinkContext) -> Result<Box<dyn sink::Sink>>;
+
+    /// Returns whether readers can see a sink's rows before the next checkpoint. If no sink of a job publishes rows that
+    /// early, its sources [read less often](read_schedule).
+    fn publishes_between_checkpoints(&self, _sink: &SinkSpec) -> bool {
+        true
+    }
 
     /// Creates the client of a lookup table that is queried by key, or returns `None` if the table is held in memory.
     ///

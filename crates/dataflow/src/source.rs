@@ -9,6 +9,7 @@ use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
 use crate::batch_size::BatchSize;
+use crate::read_schedule::ReadSchedule;
 use crate::warnings::SourceWarnings;
 
 /// The arguments from which a source connector is built.
@@ -21,6 +22,8 @@ pub struct SourceContext {
     /// The maximum number of records to read for one batch. It shrinks under backpressure, because a barrier has to wait until the
     /// whole batch is processed.
     pub batch_size: BatchSize,
+    /// How often to deliver new records while there is no backlog.
+    pub schedule: ReadSchedule,
     /// The runtime for network and file I/O. The compute thread only decodes.
     pub io: tokio::runtime::Handle,
     /// The address of the stream store.

@@ -10,6 +10,7 @@ use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
 use weir_database_client::postgres::replication::parse_lsn;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_sql::{PlanContext, plan};
 use weir_store_client::StoreClient;
@@ -118,6 +119,7 @@ impl<'a> Capture<'a> {
                 spec: self.spec.clone(),
                 splits: vec![self.split.clone()],
                 batch_size: BatchSize::fixed(BATCH_ROWS),
+                schedule: ReadSchedule::default(),
                 io: tokio::runtime::Handle::current(),
                 store_address: StoreAddress::default(),
                 name: format!("job{}-uid-0", self.server.port()),

@@ -50,7 +50,7 @@ struct DatagenSource {
 
 impl DatagenSource {
     fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_size, io, .. } = context;
+        let SourceContext { spec, splits, batch_size, schedule, .. } = context;
         let rate = rows_per_second(&spec.connector).map_err(|refusal| *refusal.error)?;
         let end = values::rows(&spec.connector)?;
         let split = |position: &weir_types::snapshot::SplitPosition| {
@@ -71,7 +71,7 @@ impl DatagenSource {
         Ok(Self {
             schema: spec.scan_schema,
             columns,
-            splits: Splits::new(splits, count, Some(rate), io),
+            splits: Splits::new(splits, count, Some(rate), schedule),
             rate,
             rows_max: (BATCH_BYTES / row_bytes).max(1),
             batch_size,

@@ -49,7 +49,7 @@ struct FakerSource {
 
 impl FakerSource {
     fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_size, io, .. } = context;
+        let SourceContext { spec, splits, batch_size, schedule, .. } = context;
         let table = &spec.connector;
         let rate = rows_per_second(table).map_err(|refusal| *refusal.error)?;
         let end = rows(table)?;
@@ -70,7 +70,7 @@ impl FakerSource {
         Ok(Self {
             columns,
             schema: Arc::clone(&spec.scan_schema),
-            splits: Splits::new(splits, count, Some(rate), io),
+            splits: Splits::new(splits, count, Some(rate), schedule),
             rate,
             rows_max: (BATCH_BYTES / row_bytes.max(1)).max(1),
             batch_size,

@@ -17,6 +17,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use weir_connector_kinds::kafka::discovery_interval;
 use weir_connector_kinds::kafka::positions::{is_pattern, reads_recreated_topics};
 use weir_connector_kinds::kafka::reset::OffsetReset;
+use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::warnings::SourceWarnings;
 use weir_kafka_client::{Batch, Client, Loss, LossKind, OffsetAt, Position, Reader, TopicPartition};
 use weir_types::backoff::Backoff;
@@ -68,12 +69,12 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    pub(super) fn new(spec: &SourceSpec, warnings: SourceWarnings) -> Result<Self> {
+    pub(super) fn new(spec: &SourceSpec, schedule: ReadSchedule, warnings: SourceWarnings) -> Result<Self> {
         let table = &spec.connector;
         let client = super::client(table)?;
         Ok(Self {
             table: spec.table.clone(),
-            reader: Reader::new(&client),
+            reader: Reader::new(&client).paced(schedule.origin, schedule.interval),
             client,
             warnings,
             reset: OffsetReset::of(table)?,

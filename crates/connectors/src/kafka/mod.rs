@@ -14,20 +14,26 @@ mod transactions;
 
 use async_trait::async_trait;
 use tracing::warn;
-use weir_connector_kinds::kafka::properties;
+use weir_connector_kinds::kafka::{guarantee, properties};
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_kafka_client::{Client, Config};
 use weir_net::outbound::HostPolicy;
 use weir_types::backoff::Backoff;
 use weir_types::graph::ConnectorSpec;
+use weir_types::output::EXACTLY_ONCE;
 use weir_types::{Error, Result};
 
 use crate::Runtime;
 
 /// Creates a client that connects only to the table's allowed hosts.
 fn client(table: &ConnectorSpec) -> Result<Client> {
-    Ok(Client::new(Config::from_properties(&properties(table))?.with_hosts(HostPolicy::of(table)?)))
+    let mut properties = properties(table);
+    if guarantee(table) != EXACTLY_ONCE {
+        // Rows reach a sink in batches, and further rows accumulate while a request is in flight.
+        properties.entry("linger.ms".to_owned()).or_insert_with(|| "0".to_owned());
+    }
+    Ok(Client::new(Config::from_properties(&properties)?.with_hosts(HostPolicy::of(table)?)))
 }
 
 /// Backs off before retrying a request while the brokers are unavailable.

@@ -150,11 +150,11 @@ fn signed(offset: u64) -> Result<i64> {
 
 impl KafkaSource {
     pub(super) fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_size, io, .. } = context;
+        let SourceContext { spec, splits, batch_size, schedule, io, .. } = context;
         let rows = Rows::new(&spec, &io)?;
         let splits = splits.iter().map(|split| Split::new(split, &spec.table)).collect::<Result<Vec<_>>>()?;
         let warnings = rows.warnings.clone();
-        let feed = Feed::new(&spec, warnings.clone())?;
+        let feed = Feed::new(&spec, schedule, warnings.clone())?;
         let (assignments, assigned) = mpsc::unbounded_channel();
         splits.iter().filter_map(Split::assignment).for_each(|split| drop(assignments.send(split)));
         let (sender, deliveries) = mpsc::channel(BATCHES_AHEAD);

@@ -69,7 +69,7 @@ struct NexmarkSource {
 
 impl NexmarkSource {
     fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_size, io, .. } = context;
+        let SourceContext { spec, splits, batch_size, schedule, .. } = context;
         let config = Config::new(&spec.connector)?;
         let events = spec.connector.integer("events.num", 0)?;
         let split = |position: &weir_types::snapshot::SplitPosition| {
@@ -84,7 +84,7 @@ impl NexmarkSource {
         let full = if config.push_down || is_full { None } else { Some(Scan::new(schema(), &[], batch_rows)?) };
         Ok(Self {
             scan,
-            splits: Splits::new(splits, count, config.emit_rate, io),
+            splits: Splits::new(splits, count, config.emit_rate, schedule),
             generator: Generator::new(config),
             full,
             scan_schema: spec.scan_schema,

@@ -9,6 +9,7 @@ use arrow::datatypes::{Int32Type, Int64Type, TimestampMillisecondType};
 use proptest::prelude::*;
 use weir_connector_kinds::nexmark::KIND;
 use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::read_schedule::ReadSchedule;
 use weir_types::graph::{ConnectorSpec, PushedFilter, SourceSpec};
 use weir_types::ids::Parallelism;
 use weir_types::snapshot::SplitPosition;
@@ -45,6 +46,7 @@ fn source(spec: &SourceSpec, splits: Vec<SplitPosition>, batch_rows: usize) -> R
         spec: spec.clone(),
         splits,
         batch_size: BatchSize::fixed(batch_rows),
+        schedule: ReadSchedule::default(),
         io: tokio::runtime::Handle::current(),
         store_address: Default::default(),
         name: "test".to_owned(),

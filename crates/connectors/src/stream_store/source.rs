@@ -5,6 +5,7 @@
 //! others.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Int32Array, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray};
@@ -12,9 +13,11 @@ use arrow::compute::concat_batches;
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use weir_connector_kinds::stream_store::stream;
 use weir_dataflow::batch_size::BatchSize;
+use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_store_client::Record;
@@ -29,8 +32,10 @@ use super::{arrow_schema, check_format, isolation, places, stored};
 use crate::format::layout::Layout;
 use crate::format::{self, rows};
 
-/// The capacity of the channel to the compute thread, in blocks.
-const BLOCKS_AHEAD: usize = 4;
+/// The capacity of the channel to the compute thread, in groups of blocks.
+const GROUPS_AHEAD: usize = 4;
+/// A group of this size is passed to the compute thread without waiting for the read schedule.
+const GROUP_BYTES: usize = 256 << 10;
 /// The source stops receiving blocks while this many bytes are waiting to be decoded.
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
@@ -109,14 +114,14 @@ impl Queued {
 
 enum Arrived {
     Schema(SchemaRef),
-    Step(Step),
+    Steps(Vec<Step>),
     /// Every partition has been read to its end. Any offsets that were not delivered belong to aborted records.
     End,
 }
 
 impl StreamSource {
     pub(super) fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_size, io, store_address, .. } = context;
+        let SourceContext { spec, splits, batch_size, schedule, io, store_address, .. } = context;
         let stream = stream(&spec.connector)?;
         let format = stored(&spec.connector);
         let isolation = isolation(&spec.connector)?;
@@ -146,12 +151,13 @@ impl StreamSource {
         let unfinished = || partitions.iter().filter(|partition| !partition.finished);
         let from = unfinished().map(|partition| (partition.id, Offset(partition.position))).collect();
         let until = unfinished().filter_map(|partition| Some((partition.id, Offset(partition.end?)))).collect();
-        let (sender, blocks) = mpsc::channel(BLOCKS_AHEAD);
+        let (sender, blocks) = mpsc::channel(GROUPS_AHEAD);
         let theirs = stream.clone();
         let cut = StreamCut(from);
         let until = StreamCut(until);
         io.spawn(async move {
-            if let Err(error) = read(&store_address, &theirs, (format, isolation), cut, until, &sender).await {
+            if let Err(error) = read(&store_address, &theirs, (format, isolation), cut, until, schedule, &sender).await
+            {
                 // The receiver is gone if the subtask has been cancelled.
                 let _ = sender.send(Err(with_hint(error, &theirs))).await;
             }
@@ -180,7 +186,18 @@ impl StreamSource {
                 let places = places(&self.stream, &schema, &self.layout.physical)?;
                 self.decoder = Decoder::Arrow(Some((schema, places)));
             }
-            Arrived::Step(Step::Block(block)) => {
+            Arrived::Steps(steps) => steps.into_iter().try_for_each(|step| self.accept_step(step))?,
+            Arrived::End => self.partitions.iter_mut().for_each(|partition| {
+                partition.complete = true;
+                partition.finish_if_empty();
+            }),
+        }
+        Ok(())
+    }
+
+    fn accept_step(&mut self, step: Step) -> Result<()> {
+        match step {
+            Step::Block(block) => {
                 let partition = self.partitions.iter_mut().find(|partition| partition.id == block.partition);
                 let Some(partition) = partition else {
                     return Err(Error::internal(format!("partition {} was not requested", block.partition)));
@@ -190,7 +207,7 @@ impl StreamSource {
                 partition.store_end = Some(block.end.0);
                 partition.queue.push_back(Queued { block, taken: 0, rows: None });
             }
-            Arrived::Step(Step::CaughtUp(caught_up)) => {
+            Step::CaughtUp(caught_up) => {
                 for partition in &mut self.partitions {
                     partition.caught_up = caught_up.contains(&partition.id);
                     if partition.caught_up {
@@ -200,10 +217,6 @@ impl StreamSource {
                     }
                 }
             }
-            Arrived::End => self.partitions.iter_mut().for_each(|partition| {
-                partition.complete = true;
-                partition.finish_if_empty();
-            }),
         }
         Ok(())
     }
@@ -415,6 +428,7 @@ async fn read(
     (format, isolation): (RecordFormat, Isolation),
     from: StreamCut,
     until: StreamCut,
+    schedule: ReadSchedule,
     blocks: &mpsc::Sender<Result<Arrived>>,
 ) -> Result<()> {
     if from.0.is_empty() {
@@ -432,19 +446,56 @@ async fn read(
     let until = (!until.0.is_empty()).then_some(until);
     let mut reader =
         Reader::open(&client, stream, from, ReaderOptions { until, isolation, ..ReaderOptions::default() });
+    let mut group = StepGroup { steps: Vec::new(), bytes: 0, due: Instant::now(), schedule };
     loop {
-        let step = tokio::select! {
-            () = blocks.closed() => return Ok(()),
-            step = reader.step() => step?,
+        let mut next = pin!(reader.step());
+        let step = loop {
+            tokio::select! {
+                biased;
+                () = blocks.closed() => return Ok(()),
+                step = &mut next => break step,
+                () = group.wait_until_due(), if !group.steps.is_empty() => group.send(blocks).await,
+            }
         };
-        let Some(step) = step else {
+        let Ok(Some(step)) = step else {
+            group.send(blocks).await;
+            step?;
             // The receiver is gone if the subtask has been cancelled.
             let _ = blocks.send(Ok(Arrived::End)).await;
             return Ok(());
         };
-        if blocks.send(Ok(Arrived::Step(step))).await.is_err() {
-            return Ok(());
+        group.bytes += size_of::<Step>();
+        if let Step::Block(block) = &step {
+            group.bytes += block.block.payload().len();
         }
+        group.steps.push(step);
+        if group.bytes >= GROUP_BYTES {
+            group.send(blocks).await;
+        }
+    }
+}
+
+/// Collects the reader's results, so that the compute thread is woken once for all of them.
+struct StepGroup {
+    steps: Vec<Step>,
+    bytes: usize,
+    due: Instant,
+    schedule: ReadSchedule,
+}
+
+impl StepGroup {
+    async fn wait_until_due(&self) {
+        // A timer would round a time that has just passed up to the next millisecond.
+        if self.due > Instant::now() {
+            sleep_until(self.due).await;
+        }
+    }
+
+    async fn send(&mut self, blocks: &mpsc::Sender<Result<Arrived>>) {
+        self.bytes = 0;
+        self.due = self.schedule.next_read(Instant::now());
+        // The caller detects a closed channel.
+        let _ = blocks.send(Ok(Arrived::Steps(std::mem::take(&mut self.steps)))).await;
     }
 }
 

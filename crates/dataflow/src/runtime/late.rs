@@ -75,6 +75,16 @@ impl Borders {
         Self { step_ms, offset_ms: self.offset_ms.rem_euclid(step_ms) }
     }
 
+    /// Returns these boundaries, or the multiples of `step_ms` if these are closer together.
+    pub(crate) fn at_least(self, step_ms: i64) -> Self {
+        if (1..step_ms).contains(&self.step_ms) { Self { step_ms, offset_ms: 0 } } else { self }
+    }
+
+    /// Returns whether a watermark passes a boundary when it advances from `from_ms` to `to_ms`.
+    pub(crate) fn is_crossed(self, from_ms: i64, to_ms: i64) -> bool {
+        self != Self::NONE && self.passed(to_ms) > from_ms
+    }
+
     /// Returns the lowest watermark that has passed the same boundaries, which is 1 ms before the last of them.
     fn passed(self, watermark_ms: i64) -> i64 {
         if self.step_ms == 1 {

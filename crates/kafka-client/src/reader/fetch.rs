@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use tokio::time::{Instant, sleep_until};
 use weir_types::error::Facts;
 use weir_types::stream::Offset;
 use weir_types::{Code, Error, Result};
@@ -68,11 +69,15 @@ pub(super) enum Outcome {
 #[derive(Debug)]
 pub(super) struct Completed {
     pub(super) step: Step,
+    pub(super) sent_at: Instant,
     pub(super) outcomes: Vec<(Wanted, Outcome)>,
 }
 
-/// Sends one request.
-pub(super) async fn run(client: Client, step: Step, wanted: Vec<Wanted>) -> Completed {
+/// Sends one request, no earlier than `send_at`.
+pub(super) async fn run(client: Client, step: Step, wanted: Vec<Wanted>, send_at: Instant) -> Completed {
+    if send_at > Instant::now() {
+        sleep_until(send_at).await;
+    }
     let outcomes = match step {
         Step::FindLeaders => find_leaders(&client, &wanted).await,
         Step::Validate(broker) => validate(&client, broker, &wanted).await,
@@ -80,7 +85,7 @@ pub(super) async fn run(client: Client, step: Step, wanted: Vec<Wanted>) -> Comp
     };
     let outcomes = outcomes.unwrap_or_else(|error| wanted.iter().map(|_| Err(error.clone())).collect());
     let outcomes = outcomes.into_iter().map(|outcome| outcome.unwrap_or_else(Outcome::Failed));
-    Completed { step, outcomes: wanted.into_iter().zip(outcomes).collect() }
+    Completed { step, sent_at: send_at, outcomes: wanted.into_iter().zip(outcomes).collect() }
 }
 
 /// The outcome of each wanted partition, in order.

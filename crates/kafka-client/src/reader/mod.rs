@@ -5,6 +5,7 @@
 
 mod chunk;
 mod fetch;
+mod pacing;
 mod partition;
 mod position;
 mod validate;
@@ -21,7 +22,8 @@ use weir_types::{Code, Error, Result};
 use crate::client::Client;
 use crate::records::{Record, Records, TimestampType};
 use crate::topic::TopicPartition;
-use fetch::{Completed, Step, Wanted};
+use fetch::{Completed, Outcome, Step, Wanted};
+use pacing::FetchPacer;
 use partition::PartitionState;
 pub use position::Position;
 
@@ -55,6 +57,7 @@ pub struct Reader {
     /// The earliest time at which a partition's backoff ends.
     wake_at: Option<Instant>,
     lost: Option<Loss>,
+    pacer: FetchPacer,
 }
 
 /// A position that no longer exists.
@@ -124,7 +127,14 @@ impl Reader {
             may_fetch: false,
             wake_at: None,
             lost: None,
+            pacer: FetchPacer { origin: Instant::now(), interval: Duration::ZERO },
         }
+    }
+
+    /// Fetches partitions without a backlog at most once in each `interval` since `origin`.
+    #[must_use]
+    pub fn paced(self, origin: Instant, interval: Duration) -> Self {
+        Self { pacer: FetchPacer { origin, interval }, ..self }
     }
 
     /// Starts reading a partition at offset `from`. If the partition is already being read, seeks to that offset.
@@ -348,7 +358,9 @@ impl Reader {
         self.wake_at = waiting.filter_map(|state| state.not_before).min();
         for (step, wanted) in groups {
             *self.in_flight.entry(step).or_default() += 1;
-            self.requests.spawn(fetch::run(self.client.clone(), step, wanted));
+            let caught_up_at = wanted.iter().map(|wanted| self.partitions.get(&wanted.partition)?.caught_up_at);
+            let send_at = self.pacer.send_at(caught_up_at, now);
+            self.requests.spawn(fetch::run(self.client.clone(), step, wanted, send_at));
         }
     }
 
@@ -377,7 +389,7 @@ impl Reader {
 
     /// Applies the outcomes of a request.
     fn accept(&mut self, completed: Result<Completed, JoinError>) -> Result<()> {
-        let Completed { step, outcomes } =
+        let Completed { step, sent_at, outcomes } =
             completed.map_err(|error| Error::internal("a fetch was interrupted").with_detail(error.to_string()))?;
         self.may_fetch = true;
         if let Some(count) = self.in_flight.get_mut(&step) {
@@ -389,6 +401,8 @@ impl Reader {
                 continue;
             };
             self.buffered_bytes -= state.buffered_bytes();
+            let is_caught_up = matches!(&outcome, Outcome::Records(chunk) if chunk.end().offset >= chunk.ends.readable);
+            state.caught_up_at = is_caught_up.then_some(sent_at);
             state.complete(&wanted, outcome, now, self.client.config());
             self.buffered_bytes += state.buffered_bytes();
             if state.not_before.is_some() {

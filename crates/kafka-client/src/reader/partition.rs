@@ -53,6 +53,8 @@ pub(super) struct PartitionState {
     /// The error that stopped reading, kept until the caller receives it.
     pub(super) failure: Option<(Option<LossKind>, Error)>,
     pub(super) not_before: Option<Instant>,
+    /// The start of the previous request, if it fetched all readable records.
+    pub(super) caught_up_at: Option<Instant>,
     outage: Option<Outage>,
     /// A loss that may still turn out to be stale metadata, and when it was first seen.
     suspected: Option<(LossKind, Instant)>,
@@ -84,6 +86,7 @@ impl PartitionState {
             is_stopped: false,
             failure: None,
             not_before: None,
+            caught_up_at: None,
             outage: None,
             suspected: None,
             was_deleted: false,

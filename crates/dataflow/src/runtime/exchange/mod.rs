@@ -8,9 +8,9 @@
 //! - The latest watermark precedes each barrier, so all downstream subtasks have the same watermark at a barrier.
 //!
 //! Rows are sent when a batch is full, at the time that the edge's pacer chooses, and before a barrier or the end of
-//! input. Only the latest watermark is sent, about once per [`WATERMARK_INTERVAL`] unless it is
-//! [hurried](Outputs::hurry_watermark). It is sent immediately when the input becomes idle or ends, before late rows,
-//! and before a barrier. The caller passes in the current time.
+//! input. Only the latest watermark is sent, about once per [`WATERMARK_INTERVAL`]. If it can fire a window and the subtask
+//! has run out of input, it is hurried: it is sent as soon as a row would be. It is sent immediately when the input becomes
+//! idle or ends, before late rows, and before a barrier. The caller passes in the current time.
 //!
 //! With buffer debloating, a watermark is also sent once the channels have carried as many rows as they may hold. An
 //! event-time operator accepts rows without backpressure until a watermark makes it emit. It would otherwise absorb a
@@ -32,6 +32,7 @@ use weir_types::{Error, Result};
 
 use crate::element::{Batch, Element, Watermark};
 use crate::runtime::channel::{ChannelSender, Urgency};
+use crate::runtime::late::Borders;
 use buffer::RowBuffer;
 use pacer::Pacer;
 pub(crate) use partition::Partitioner;
@@ -39,6 +40,9 @@ use target::Target;
 
 /// The interval between watermarks, except when one must be sent sooner.
 pub const WATERMARK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The minimum event time between hurried watermarks, for operators whose timers can fire at any instant.
+const HURRIED_STEP_MS: i64 = 20;
 
 /// A hash exchange collects up to this many rows per channel before it partitions them.
 const UNPARTITIONED_ROWS_PER_CHANNEL: usize = 128;
@@ -87,6 +91,8 @@ struct EdgeOutput {
     /// The latest watermark. `watermark_due` is true until it has been sent.
     watermark: Watermark,
     watermark_due: bool,
+    /// Whether the pending watermark can fire a window that the previous one did not.
+    can_fire: bool,
     watermark_sent: Option<Instant>,
     rows_since_watermark: usize,
     idle: bool,
@@ -95,13 +101,19 @@ struct EdgeOutput {
 /// All edges out of one operator chain.
 pub struct Outputs {
     edges: Vec<EdgeOutput>,
+    borders: Borders,
     limits: BatchLimits,
 }
 
 impl Outputs {
     /// Creates outputs without any edges.
     pub fn new(limits: BatchLimits) -> Self {
-        Self { edges: Vec::new(), limits }
+        Self { edges: Vec::new(), borders: Borders::NONE, limits }
+    }
+
+    /// Sets the event times at which the job's windows end.
+    pub(crate) fn with_borders(self, borders: Borders) -> Self {
+        Self { borders: borders.at_least(HURRIED_STEP_MS), ..self }
     }
 
     /// Adds an edge and returns its index. `senders` has one sender per downstream subtask, in subtask order. A forward
@@ -133,6 +145,7 @@ impl Outputs {
             targets: senders.into_iter().map(Target::new).collect(),
             watermark: Watermark::MIN,
             watermark_due: false,
+            can_fire: false,
             watermark_sent: None,
             rows_since_watermark: 0,
             idle: false,
@@ -167,11 +180,13 @@ impl Outputs {
     /// # Errors
     /// As [`Outputs::emit`].
     pub fn watermark(&mut self, edge: usize, watermark: Watermark, now: Instant) -> Result<()> {
+        let borders = self.borders;
         let edge = self.edge(edge)?;
         let advanced = watermark > edge.watermark;
         if !advanced && !edge.idle {
             return Ok(());
         }
+        edge.can_fire |= borders.is_crossed(edge.watermark.0, watermark.0);
         edge.watermark = edge.watermark.max(watermark);
         edge.watermark_due = true;
         let is_overdue = edge.watermark_sent.is_none() || edge.rows_since_watermark >= edge.capacity_rows;
@@ -179,15 +194,6 @@ impl Outputs {
             edge.send_watermark(now, Urgency::Immediate)?;
         }
         edge.send_periodic_watermark(now)
-    }
-
-    /// Sends the pending watermark of an edge, if any, as soon as a row would be sent.
-    pub fn hurry_watermark(&mut self, edge: usize, now: Instant) {
-        if let Some(edge) = self.edges.get_mut(edge)
-            && edge.watermark_due
-        {
-            edge.hurried_since.get_or_insert(now);
-        }
     }
 
     /// Flushes all edges and marks them as idle.
@@ -253,9 +259,19 @@ impl Outputs {
     /// As [`Outputs::emit`].
     pub fn flush_idle(&mut self, now: Instant) -> Result<()> {
         for edge in &mut self.edges {
+            if edge.can_fire {
+                edge.hurried_since.get_or_insert(now);
+            }
             edge.is_task_idle = edge.waiting_since().is_some();
         }
         self.flush_due(now)
+    }
+
+    /// Returns whether there is output that [`Outputs::flush_idle`] has not yet sent or scheduled.
+    pub(crate) fn awaits_idle_flush(&self) -> bool {
+        self.edges.iter().any(|edge| {
+            (edge.can_fire && edge.hurried_since.is_none()) || (!edge.is_task_idle && edge.waiting_since().is_some())
+        })
     }
 
     /// Returns the next time at which [`Outputs::flush_due`] must be called.
@@ -400,6 +416,7 @@ impl EdgeOutput {
         if std::mem::take(&mut self.watermark_due) {
             self.watermark_sent = Some(now);
             self.hurried_since = None;
+            self.can_fire = false;
             self.rows_since_watermark = 0;
             self.send_all(&Element::Watermark(self.watermark), urgency)?;
         }

@@ -76,22 +76,26 @@ fn rows_leave_when_a_batch_is_full_or_their_deadline_has_passed() {
 
 #[test]
 fn a_subtask_without_input_sends_rows_and_hurried_watermarks_once_per_millisecond() {
-    let (mut outputs, mut receivers) = outputs(&hash(), 2, BatchLimits::default());
+    let (outputs, mut receivers) = outputs(&hash(), 2, BatchLimits::default());
+    let mut outputs = outputs.with_borders(Borders::ALL);
     let receiver = &mut receivers[owner_of(1, 2)];
     outputs.emit(0, batch(&[(1, 0)]), Watermark::MIN, at(0)).unwrap();
     outputs.flush_idle(at(0)).unwrap();
     assert_eq!(seen(receiver), ["rows [1]"]);
     outputs.watermark(0, Watermark(1), at(0)).unwrap();
-    outputs.watermark(0, Watermark(2), at(0)).unwrap();
-    outputs.hurry_watermark(0, at(0));
+    outputs.watermark(0, Watermark(18), at(0)).unwrap();
+    assert!(!outputs.awaits_idle_flush(), "a window that ends at 20 fires at 19");
+    outputs.watermark(0, Watermark(19), at(0)).unwrap();
+    assert!(outputs.awaits_idle_flush());
     for _ in 0..2 {
         outputs.emit(0, batch(&[(1, 0)]), Watermark::MIN, at(0)).unwrap();
         outputs.flush_idle(at(0)).unwrap();
     }
     assert_eq!(seen(receiver), ["watermark 1"]);
+    assert!(!outputs.awaits_idle_flush());
     assert_eq!(outputs.deadline(), Some(at(1)));
     outputs.flush_due(at(1)).unwrap();
-    assert_eq!(seen(receiver), ["rows [1, 1]", "watermark 2"]);
+    assert_eq!(seen(receiver), ["rows [1, 1]", "watermark 19"]);
     assert_eq!(outputs.deadline(), None);
 }
 

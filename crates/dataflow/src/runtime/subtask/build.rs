@@ -34,6 +34,7 @@ use crate::operators::lookup::{LookupContext, LookupJoin, remote};
 use crate::operators::unnest::Unnest;
 use crate::operators::user_function::UserFunctions;
 use crate::operators::watermark::WatermarkGenerator;
+use crate::read_schedule::ReadSchedule;
 use crate::runtime::chain::{Link, Node, OperatorChain, Stage, named};
 use crate::runtime::channel::ChannelSender;
 use crate::runtime::exchange::{BatchLimits, Outputs};
@@ -80,7 +81,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         debloat,
         lookup_warnings: &metrics.lookup_warnings,
         senders: in_order("output", &plan.outputs, outputs)?,
-        outputs: Outputs::new(limits),
+        outputs: Outputs::new(limits).with_borders(Borders::of(&plan.graph)),
     };
     let head = builder.head()?;
     let root = builder.node(head).await?;
@@ -425,6 +426,7 @@ impl<'a> Builder<'a> {
             spec: spec.clone(),
             splits: plan.splits.clone(),
             batch_size: sizer.size().clone(),
+            schedule: ReadSchedule::of(&plan.graph, self.factory),
             io: self.io.clone(),
             store_address: plan.store_address.clone(),
             name: format!("{}-{}-{}", plan.id.job, uid(operator)?, plan.id.index),

@@ -43,6 +43,8 @@ enum Wake {
     /// The next initial rows, or `None` after the last ones.
     Initial(Option<Injection>),
     Timer,
+    /// Output is buffered, and no input is ready.
+    NoInput,
 }
 
 /// Whether the task loop continues, finishes or is cancelled.
@@ -134,6 +136,7 @@ impl Subtask {
                     }
                 }
                 Wake::Timer => self.on_timer(room)?,
+                Wake::NoInput => self.chain.outputs().flush_idle(Instant::now())?,
             }
         }
     }
@@ -155,8 +158,10 @@ impl Subtask {
 
     /// Waits for the next event. Reads input only if there is downstream capacity and no queued work.
     async fn wake(&mut self, room: bool) -> Result<Wake> {
-        let deadline = self.deadline(room);
         let listening = room && self.work.is_empty() && (self.initial_rows.is_some() || self.is_reading());
+        let must_flush = room && self.work.is_empty() && self.chain.outputs().awaits_idle_flush();
+        // Setting a timer can cost a system call, which is wasted if this call does not wait.
+        let deadline = self.deadline(room).filter(|deadline| !must_flush || *deadline <= Instant::now());
         if let Input::Source(reader) = &mut self.input
             && self.work.is_empty()
         {
@@ -216,6 +221,7 @@ impl Subtask {
             wake = chain => wake,
             () = timer => Ok(Wake::Timer),
             wake = input, if listening => wake,
+            () = std::future::ready(()), if must_flush => Ok(Wake::NoInput),
         }
     }
 

@@ -209,6 +209,20 @@ fn windows_survive_a_snapshot_at_any_row_and_any_parallelism() {
 }
 
 #[test]
+fn a_window_fires_without_waiting_for_the_watermark_interval() {
+    run(async {
+        let connectors = connectors(false);
+        let mut job = LocalJob::start(&job(2, 1, splits()), &connectors, 1 << 20).await.unwrap();
+        for (rows, has_fired) in [(1, false), (14, true)] {
+            connectors.release("in", "p-0", rows);
+            connectors.release("in", "p-1", rows);
+            job.run_until_idle().await;
+            assert_eq!(!counts(&connectors).is_empty(), has_fired);
+        }
+    });
+}
+
+#[test]
 fn late_rows_go_to_the_side_output_and_are_counted() {
     run(async {
         let connectors = connectors(true);
