@@ -81,6 +81,26 @@ proptest! {
 }
 
 #[test]
+fn keys_with_colliding_hashes_keep_their_own_slots() {
+    // Every key occurs twice, and is numbered in the order of its first row.
+    let numbers: Vec<u32> = (0..600).map(|row| row / 2).collect();
+    let rows: Vec<u32> = (0..600).collect();
+    // The hashes are at both ends of the index, so that searches wrap around. One of them is zero.
+    let hashes: Vec<u64> = numbers.iter().map(|&number| u64::from(number % 40).wrapping_sub(20)).collect();
+    let keys: Vec<Key> = numbers.iter().map(|&n| (Some(n.into()), Some(n.to_string()), n.into())).collect();
+    let forms = [Form::Word, Form::Bytes, Form::Wide];
+    let (values, _) = columns(&keys);
+    for used in [0..1, 1..2, 2..3, 0..3] {
+        let mut table = KeyTable::new(&forms[used.clone()], 0);
+        let mut slots = Vec::new();
+        for _ in 0..2 {
+            table.lookup_or_insert(&hashes, &values[used.clone()], &rows, &mut slots).unwrap();
+            assert_eq!(slots, numbers, "columns {used:?}");
+        }
+    }
+}
+
+#[test]
 fn a_null_after_plain_keys_is_a_key_of_its_own() {
     let mut table = KeyTable::new(&[Form::Word], 0);
     let mut insert = |numbers: Vec<Option<i64>>| {

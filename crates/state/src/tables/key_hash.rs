@@ -15,6 +15,9 @@ pub const EMPTY_KEY_HASH: u64 = 0x2d06_8005_38d3_94c2;
 
 /// The encoding of a null.
 const NULL: u8 = 0;
+/// The size up to which keys are encoded before they are hashed. Hashing a key immediately after writing its parts
+/// would stall the CPU until those writes complete.
+const ENCODED_BYTES: usize = 512;
 
 /// Overwrites `hashes` with the hash of each row's key. `columns` are the key columns and must have equal lengths.
 /// Without columns the row count is unknown, so `hashes` is left empty (use [`EMPTY_KEY_HASH`]).
@@ -53,13 +56,18 @@ pub fn hash_values(columns: &[Values], rows: usize, hashes: &mut Vec<u64>) {
         columns => {
             hashes.clear();
             hashes.reserve(rows);
-            let mut encoded = Vec::with_capacity(64);
+            let mut encoded = Vec::with_capacity(2 * ENCODED_BYTES);
+            let mut keys = Vec::new();
             for row in 0..rows {
-                encoded.clear();
+                let start = encoded.len();
                 for (i, column) in columns.iter().enumerate() {
                     encode(column, row, i + 1 == columns.len(), &mut encoded);
                 }
-                hashes.push(xxh3_64(&encoded));
+                keys.push(start..encoded.len());
+                if encoded.len() >= ENCODED_BYTES || row + 1 == rows {
+                    hashes.extend(keys.drain(..).map(|key| xxh3_64(&encoded[key])));
+                    encoded.clear();
+                }
             }
         }
     }

@@ -22,10 +22,8 @@ pub use column::KeyValue;
 use column::{KeyColumn, Store, put};
 pub(crate) use frozen::FrozenKeyColumn;
 pub use frozen::FrozenKeys;
-use index::{Index, ProbeResult, slot_of};
+use index::{Index, NO_SLOT, ProbeResult, STRIDE};
 
-/// The number of rows whose keys are looked up together.
-const STRIDE: usize = 256;
 /// The multiplier that spreads consecutive numbers over all 32 hash bits that the index uses (Knuth's multiplicative
 /// hashing).
 const SPREAD: u64 = 0x9e37_79b9;
@@ -48,8 +46,9 @@ pub struct KeyTable {
 #[derive(Debug, Default)]
 pub(crate) struct Free {
     stack: Vec<u32>,
-    /// The slots of `stack`, as a bitmap.
-    pub(crate) vacant: Arc<Bits>,
+    /// The slots of `stack`, as a bitmap. A snapshot copies it, because sharing it would cost an atomic operation for
+    /// every change.
+    pub(crate) vacant: Bits,
 }
 
 impl Free {
@@ -65,13 +64,13 @@ impl Free {
 
     fn pop(&mut self) -> Option<u32> {
         let slot = self.stack.pop()?;
-        Arc::make_mut(&mut self.vacant).clear(slot);
+        self.vacant.clear(slot);
         Some(slot)
     }
 
     pub(crate) fn push(&mut self, slot: u32) {
         self.stack.push(slot);
-        Arc::make_mut(&mut self.vacant).set(slot);
+        self.vacant.set(slot);
     }
 }
 
@@ -146,25 +145,29 @@ impl KeyTable {
             }
             return Ok(());
         }
-        let mut first = [0; STRIDE];
         for rows in rows.chunks(STRIDE) {
             self.index.reserve(rows.len())?;
-            self.index.first_words(hashes, rows, &mut first);
+            let start = slots.len();
+            self.index.candidates(hashes, rows, slots);
+            let slots = &mut slots[start..];
+            for (column, key) in self.columns.iter().zip(keys) {
+                column.reject_unequal(key, rows, slots);
+            }
             let plain = matches!((keys, self.columns.as_slice()), ([Values { nulls: None, .. }], [column]) if column.nulls.is_none());
             match keys {
                 [Values { data: Data::Words(words), .. }] if plain => {
-                    self.resolve((hashes, keys), rows, &first, slots, |columns, slot, row| match &columns[0].store {
+                    self.resolve((hashes, keys), rows, slots, |columns, slot, row| match &columns[0].store {
                         Store::Words(pages) => *pages.get(slot) == words[row],
                         _ => false,
                     })?;
                 }
                 [Values { data: Data::Wides(wides), .. }] if plain => {
-                    self.resolve((hashes, keys), rows, &first, slots, |columns, slot, row| match &columns[0].store {
+                    self.resolve((hashes, keys), rows, slots, |columns, slot, row| match &columns[0].store {
                         Store::Wides(pages) => *pages.get(slot) == wides[row],
                         _ => false,
                     })?;
                 }
-                _ => self.resolve((hashes, keys), rows, &first, slots, |columns, slot, row| {
+                _ => self.resolve((hashes, keys), rows, slots, |columns, slot, row| {
                     columns.iter().zip(keys).all(|(column, key)| column.equals(slot, key, row))
                 })?,
             }
@@ -172,23 +175,20 @@ impl KeyTable {
         Ok(())
     }
 
-    /// Looks up or inserts the keys of `rows`. `first` contains the index words at their home positions.
+    /// Looks up or inserts the keys of the rows whose entry in `slots` is [`NO_SLOT`], in order. Such a key is new, or
+    /// shares its tag with another key.
     #[inline]
     fn resolve(
         &mut self,
         (hashes, keys): (&[u64], &[Values]),
         rows: &[u32],
-        first: &[u64],
-        slots: &mut Vec<u32>,
+        slots: &mut [u32],
         equal: impl Fn(&[KeyColumn], u32, usize) -> bool,
     ) -> Result<()> {
-        for (&row, &word) in rows.iter().zip(first) {
-            let (row, hash) = (row as usize, hashes[row as usize]);
-            let slot = match slot_of(word, hash).filter(|&slot| equal(&self.columns, slot, row)) {
-                Some(slot) => slot,
-                None => self.resolve_one(hash, keys, row, &equal)?,
-            };
-            slots.push(slot);
+        for (&row, slot) in rows.iter().zip(slots) {
+            if *slot == NO_SLOT {
+                *slot = self.resolve_one(hashes[row as usize], keys, row as usize, &equal)?;
+            }
         }
         Ok(())
     }
@@ -295,6 +295,14 @@ impl KeyTable {
         self.columns[column].value(slot)
     }
 
+    /// Returns a key column by slot, if it consists of words and has never had a null.
+    pub fn non_null_words(&self, column: usize) -> Option<&Pages<i64>> {
+        match &self.columns[column] {
+            KeyColumn { store: Store::Words(pages), nulls: None } => Some(pages),
+            _ => None,
+        }
+    }
+
     /// Inserts the key from `slot` of `other`, unless it is already present. Both tables must have the same column
     /// forms.
     ///
@@ -367,7 +375,7 @@ impl KeyTable {
         Values { data, nulls }
     }
 
-    /// Performs the synchronous part of a snapshot: shares the pages and bitmaps, regardless of how much has changed.
+    /// Performs the synchronous part of a snapshot: shares the pages, regardless of how much has changed.
     /// Pages that later belong to the snapshot alone are charged to `memory`.
     ///
     /// If an earlier freeze may have had a different outcome for this table than for the others, the next freeze must
@@ -384,7 +392,7 @@ impl KeyTable {
         FrozenKeys {
             hashes: self.hashes.freeze(memory),
             columns: self.columns.iter_mut().map(|column| column.freeze(memory)).collect(),
-            vacant: Arc::clone(&self.free.vacant),
+            vacant: Arc::new(self.free.vacant.clone()),
             len: self.len(),
             changed: changed.filter(|_| all_known),
             removed,

@@ -283,12 +283,17 @@ fn zigzag_wide(wide: i128) -> u128 {
 fn load(bytes: &[u8], at: usize) -> u64 {
     match bytes.get(at..at + size_of::<u64>()).and_then(<[u8]>::first_chunk) {
         Some(eight) => u64::from_le_bytes(*eight),
-        None => load_few(&bytes[at..]),
+        None => load_tail(bytes, at),
     }
 }
 
-fn load_few(bytes: &[u8]) -> u64 {
-    bytes.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte))
+/// Like [`load`], for an offset within the last seven bytes.
+fn load_tail(bytes: &[u8], at: usize) -> u64 {
+    let tail = &bytes[at..];
+    match bytes.last_chunk() {
+        Some(eight) => u64::from_le_bytes(*eight).checked_shr(u64::BITS - 8 * tail.len() as u32).unwrap_or(0),
+        None => tail.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte)),
+    }
 }
 
 /// Returns the sum of the four-bit widths in a word.

@@ -243,7 +243,7 @@ impl RowTable {
             packed: self.packed.freeze(memory),
             owners: self.owners.freeze(memory),
             numbers: self.numbers.as_mut().map(|numbers| numbers.freeze(memory)),
-            vacant: Arc::clone(&self.free.vacant),
+            vacant: Arc::new(self.free.vacant.clone()),
             len: self.len(),
             changed: changed.filter(|_| all_known),
             removed: Arc::new(removed.iter().map(|keys| keys.as_ref().clone()).collect()),
