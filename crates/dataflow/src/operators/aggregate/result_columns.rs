@@ -43,6 +43,20 @@ impl Slots<'_> {
         };
         range.chain(list.iter().copied())
     }
+
+    /// Appends one value for each slot. The loop is kept short, so that the cache misses of many slots overlap.
+    #[inline]
+    fn read<T>(self, values: &mut Vec<T>, value: impl FnMut(u32) -> T) {
+        match self {
+            Self::Range(from, to) => values.extend((from as u32..to as u32).map(value)),
+            Self::List(list) => values.extend(list.iter().copied().map(value)),
+        }
+    }
+}
+
+/// Returns an empty vector with capacity for the selected slots of all parts.
+fn column_buffer<T>(parts: &[TableSlice<'_>]) -> Vec<T> {
+    Vec::with_capacity(parts.iter().map(|part| part.slots.iter().size_hint().0).sum())
 }
 
 /// Builds the output column of a key.
@@ -52,6 +66,9 @@ pub(crate) fn key_column(
     form: Form,
     data_type: &DataType,
 ) -> Result<ArrayRef> {
+    if let Some(words) = non_null_words(parts, column) {
+        return Values::words_to_array(data_type, words, None);
+    }
     let keys = parts.iter().flat_map(|part| part.slots.iter().map(|slot| part.table.keys.key(column, slot)));
     match form {
         Form::Word | Form::Float => {
@@ -78,57 +95,64 @@ pub(crate) fn key_column(
     }
 }
 
+/// Returns the values of a key column, if there are parts and all of them store it as words without nulls.
+fn non_null_words(parts: &[TableSlice<'_>], column: usize) -> Option<Vec<i64>> {
+    parts.first()?.table.keys.non_null_words(column)?;
+    let mut words = column_buffer(parts);
+    for part in parts {
+        let pages = part.table.keys.non_null_words(column)?;
+        part.slots.read(&mut words, |slot| *pages.get(slot));
+    }
+    Some(words)
+}
+
 /// Builds the output column of an aggregate call.
 pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Call) -> Result<ArrayRef> {
     let output = &call.output_type;
     let is_sum = call.fold.function == AggregateFunction::Sum;
     match parts.first().map(|part| &part.table.accumulators[index]) {
         Some(Accumulator::Count(_)) => {
-            let (counts, nulls) = collect(cells(parts, index, counts).map(|&count| Some(count)));
+            let (counts, nulls) = gather(parts, index, counts, |&count| Some(count));
             Values::words_to_array(output, counts, nulls)
         }
         Some(Accumulator::Word(_)) => {
-            let (words, nulls) = collect(cells(parts, index, words).copied());
+            let (words, nulls) = gather(parts, index, words, |&value| value);
             match output {
                 DataType::Float32 | DataType::Float64 => Err(mismatch(output)),
                 _ => Values::words_to_array(output, words, nulls),
             }
         }
         Some(Accumulator::Float(_)) => {
-            let (floats, nulls) = collect(cells(parts, index, floats).copied());
+            let (floats, nulls) = gather(parts, index, floats, |&value| value);
             Values::floats_to_array(output, floats, nulls)
         }
         Some(Accumulator::Wide(_)) => {
-            let (wides, nulls) = collect(cells(parts, index, wides).map(|wide| wide.filter(|&wide| wide != OVERFLOW)));
+            let (wides, nulls) = gather(parts, index, wides, |wide| wide.filter(|&wide| wide != OVERFLOW));
             Values::wides_to_array(output, wides, nulls)
         }
         Some(Accumulator::Bytes { .. }) => {
             Values::bytes_to_array(output, cells(parts, index, bytes).map(Option::as_deref))
         }
         Some(Accumulator::WordMean(_)) if is_sum => {
-            let means = cells(parts, index, word_means);
-            let (words, nulls) = collect(means.map(|mean| (mean.count != 0).then_some(mean.sum)));
+            let (words, nulls) = gather(parts, index, word_means, |mean| (mean.count != 0).then_some(mean.sum));
             Values::words_to_array(output, words, nulls)
         }
         Some(Accumulator::FloatMean(_)) if is_sum => {
-            let means = cells(parts, index, float_means);
-            let (floats, nulls) = collect(means.map(|mean| (mean.count != 0).then_some(mean.sum)));
+            let (floats, nulls) = gather(parts, index, float_means, |mean| (mean.count != 0).then_some(mean.sum));
             Values::floats_to_array(output, floats, nulls)
         }
         Some(Accumulator::WideMean(_)) if is_sum => {
-            let means = cells(parts, index, wide_means);
             let sum = |mean: &Mean<i128>| (mean.count != 0 && mean.sum != OVERFLOW).then_some(mean.sum);
-            let (wides, nulls) = collect(means.map(sum));
+            let (wides, nulls) = gather(parts, index, wide_means, sum);
             Values::wides_to_array(output, wides, nulls)
         }
         Some(Accumulator::WordMean(_)) => {
-            let means = cells(parts, index, word_means);
-            let (words, nulls) = collect(means.map(|mean| mean.sum.checked_div(mean.count)));
+            let (words, nulls) = gather(parts, index, word_means, |mean| mean.sum.checked_div(mean.count));
             Values::words_to_array(output, words, nulls)
         }
         Some(Accumulator::FloatMean(_)) => {
-            let means = cells(parts, index, float_means);
-            let (floats, nulls) = collect(means.map(|mean| (mean.count != 0).then(|| mean.sum / mean.count as f64)));
+            let (floats, nulls) =
+                gather(parts, index, float_means, |mean| (mean.count != 0).then(|| mean.sum / mean.count as f64));
             Values::floats_to_array(output, floats, nulls)
         }
         Some(Accumulator::WideMean(_)) => {
@@ -136,22 +160,19 @@ pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Ca
                 (Some(DataType::Decimal128(_, from)), DataType::Decimal128(_, to)) => to - from,
                 _ => return Err(mismatch(output)),
             };
-            let means = cells(parts, index, wide_means);
-            let (wides, nulls) = collect(means.map(|mean| wide_mean(mean, scales.unsigned_abs().into())));
+            let (wides, nulls) = gather(parts, index, wide_means, |mean| wide_mean(mean, scales.unsigned_abs().into()));
             Values::wides_to_array(output, wides, nulls)
         }
         Some(Accumulator::Sums(_)) => {
-            let sums = cells(parts, index, sums);
             if let (Some(DataType::Decimal128(_, from)), DataType::Decimal128(_, to)) = (&call.argument_type, output) {
-                let (wides, nulls) = collect(sums.map(|sums| sums.decimal(call.fold.function, *from, *to)));
+                let (wides, nulls) = gather(parts, index, sums, |sums| sums.decimal(call.fold.function, *from, *to));
                 return Values::wides_to_array(output, wides, nulls);
             }
-            let (words, nulls) = collect(sums.map(|sums| sums.whole(call.fold.function)));
+            let (words, nulls) = gather(parts, index, sums, |sums| sums.whole(call.fold.function));
             Values::words_to_array(output, words, nulls)
         }
         Some(Accumulator::Moments(_)) => {
-            let (floats, nulls) =
-                collect(cells(parts, index, moments).map(|moments| moments.result(call.fold.function)));
+            let (floats, nulls) = gather(parts, index, moments, |moments| moments.result(call.fold.function));
             Values::floats_to_array(output, floats, nulls)
         }
         Some(Accumulator::List { form, .. }) => {
@@ -216,8 +237,32 @@ fn mismatch(output: &DataType) -> Error {
 
 pub(crate) fn collect<T: Default>(cells: impl Iterator<Item = Option<T>>) -> (Vec<T>, Option<NullBuffer>) {
     let mut nulls = NullsBuilder::default();
-    let values = cells.inspect(|cell| nulls.push(cell.is_some())).map(Option::unwrap_or_default).collect();
+    let values = cells.map(|cell| record_null(cell, &mut nulls)).collect();
     (values, nulls.finish())
+}
+
+/// Appends the validity of `value` to `nulls`, and returns the value to store in the column.
+#[inline(always)]
+fn record_null<T: Default>(value: Option<T>, nulls: &mut NullsBuilder) -> T {
+    nulls.push(value.is_some());
+    value.unwrap_or_default()
+}
+
+/// Returns the fixed-width `result` of each accumulator cell of `parts`. `pick` selects the accumulator variant.
+fn gather<C: Cell + Copy, T: Default>(
+    parts: &[TableSlice<'_>],
+    index: usize,
+    pick: fn(&Accumulator) -> Option<&Pages<C>>,
+    result: impl Fn(&C) -> Option<T>,
+) -> (Vec<T>, Option<NullBuffer>) {
+    // Copy the cells first, so that no computation or branch waits for a cache miss.
+    let mut cells = column_buffer(parts);
+    for part in parts {
+        if let Some(pages) = pick(&part.table.accumulators[index]) {
+            part.slots.read(&mut cells, |slot| *pages.get(slot));
+        }
+    }
+    collect(cells.iter().map(result))
 }
 
 /// Returns the accumulator cells of `parts` in order. `pick` selects the accumulator variant.

@@ -4,7 +4,7 @@
 //! touching the state of other windows. An updating aggregate has a single table for its whole lifetime.
 
 use arrow::array::{Array, ArrayRef, AsArray};
-use arrow::buffer::BooleanBuffer;
+use arrow::buffer::{BooleanBuffer, NullBuffer};
 use arrow::datatypes::DataType;
 use weir_state::key_hash::hash_values;
 use weir_state::keys::{KeyTable, KeyValue};
@@ -206,15 +206,11 @@ impl GroupTable {
                 apply(accumulator, call, values, rows, &scratch.slots)?;
                 continue;
             }
-            scratch.chosen_rows.clear();
-            scratch.chosen_slots.clear();
-            for (&row, &slot) in rows.iter().zip(&scratch.slots) {
-                if nulls.is_none_or(|nulls| nulls.is_valid(row as usize)) && input.passes(call.filter, row) {
-                    scratch.chosen_rows.push(row);
-                    scratch.chosen_slots.push(slot);
-                }
-            }
-            apply(accumulator, call, values, &scratch.chosen_rows, &scratch.chosen_slots)?;
+            let Scratch { slots, chosen_rows, chosen_slots, .. } = scratch;
+            let valid = nulls.map(NullBuffer::inner);
+            let filter = call.filter.map(|filter| &input.filters[filter]);
+            choose(rows, slots, chosen_rows, chosen_slots, |_, row| is_set(valid, row) & is_set(filter, row));
+            apply(accumulator, call, values, chosen_rows, chosen_slots)?;
         }
         Ok(())
     }
@@ -229,21 +225,17 @@ impl GroupTable {
     ) -> Result<()> {
         let (distinct, set, (values, hashes)) = (&mut self.distincts[set], &plan.sets[set], &input.sets[set]);
         let Scratch { slots, chosen_rows, chosen_slots, bits, entries } = scratch;
-        chosen_rows.clear();
-        chosen_slots.clear();
         bits.clear();
-        for (&row, &slot) in rows.iter().zip(slots.iter()) {
-            if values.is_null(row as usize) {
-                continue;
-            }
-            let passed = set.filters.iter().enumerate().filter(|(_, filter)| input.passes(**filter, row));
-            let passed = passed.fold(0, |bits, (bit, _)| bits | 1u64 << bit);
-            if passed != 0 {
-                chosen_rows.push(row);
-                chosen_slots.push(slot);
-                bits.push(passed);
+        bits.resize(rows.len(), 0);
+        let valid = values.nulls.as_ref().map(NullBuffer::inner);
+        for (bit, filter) in set.filters.iter().enumerate() {
+            let filter = filter.map(|filter| &input.filters[filter]);
+            for (passed, &row) in bits.iter_mut().zip(rows) {
+                *passed |= u64::from(is_set(valid, row) & is_set(filter, row)) << bit;
             }
         }
+        choose(rows, slots, chosen_rows, chosen_slots, |position, _| bits[position] != 0);
+        bits.retain(|&passed| passed != 0);
         let found = DistinctValues { owners: chosen_slots, rows: chosen_rows, values, hashes };
         distinct.insert(found, bits, entries)?;
         let argument = &input.arguments[set.argument];
@@ -360,6 +352,33 @@ impl GroupTable {
     }
 }
 
+/// Returns a row's bit in `mask`, or `true` if there is no mask.
+#[inline]
+fn is_set(mask: Option<&BooleanBuffer>, row: u32) -> bool {
+    mask.is_none_or(|mask| mask.value(row as usize))
+}
+
+/// Overwrites `chosen_rows` and `chosen_slots` with the rows and slots for which `keep` holds. `keep` receives a position
+/// in `rows` and the row at that position. The loop does not branch on the result, which is often unpredictable.
+fn choose(
+    rows: &[u32],
+    slots: &[u32],
+    chosen_rows: &mut Vec<u32>,
+    chosen_slots: &mut Vec<u32>,
+    keep: impl Fn(usize, u32) -> bool,
+) {
+    chosen_rows.resize(rows.len(), 0);
+    chosen_slots.resize(rows.len(), 0);
+    let mut count = 0;
+    for (position, (&row, &slot)) in rows.iter().zip(slots).enumerate() {
+        chosen_rows[count] = row;
+        chosen_slots[count] = slot;
+        count += usize::from(keep(position, row));
+    }
+    chosen_rows.truncate(count);
+    chosen_slots.truncate(count);
+}
+
 /// For each filter, updates its calls with the values that have passed that filter for the first time.
 fn feed(
     accumulators: &mut [Accumulator],
@@ -370,11 +389,12 @@ fn feed(
     slots: &[u32],
     bits: &[u64],
 ) -> Result<()> {
+    let mut new_rows = Vec::new();
+    let mut new_slots = Vec::new();
     for (bit, calls) in calls.iter().enumerate() {
-        let new = |i: &usize| bits[*i] & (1 << bit) != 0;
-        let (rows, slots): (Vec<u32>, Vec<u32>) = (0..rows.len()).filter(new).map(|i| (rows[i], slots[i])).unzip();
+        choose(rows, slots, &mut new_rows, &mut new_slots, |position, _| bits[position] & (1 << bit) != 0);
         for &call in calls {
-            accumulators[call].update(plan.calls[call].fold, Some(values), &rows, &slots)?;
+            accumulators[call].update(plan.calls[call].fold, Some(values), &new_rows, &new_slots)?;
         }
     }
     Ok(())

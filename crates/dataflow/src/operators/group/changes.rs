@@ -13,6 +13,12 @@ use crate::element::{Batch, RowOp};
 /// The sentinel for a retraction that left its group empty.
 const EMPTIES: u32 = u32::MAX;
 
+/// Returns whether a row op is a retraction.
+#[inline]
+pub(super) fn retracts(op: &u8) -> bool {
+    *op == RowOp::UpdateBefore as u8 || *op == RowOp::Delete as u8
+}
+
 /// The rows of a batch that have an effect, in order.
 pub(super) struct Changes {
     pub(super) rows: Vec<u32>,
@@ -22,7 +28,6 @@ pub(super) struct Changes {
 
 impl Changes {
     pub(super) fn of(batch: &Batch) -> Self {
-        let retracts = |op: &u8| *op == RowOp::UpdateBefore as u8 || *op == RowOp::Delete as u8;
         let ops = batch.ops.as_ref().filter(|ops| ops.iter().any(retracts));
         Self { rows: (0..batch.len() as u32).collect(), retracted: ops.map(|ops| ops.iter().map(retracts).collect()) }
     }
@@ -76,33 +81,26 @@ pub(super) struct Touched {
     pub(super) existed: Vec<bool>,
     /// The groups that became empty at some point in the batch.
     pub(super) emptied: Vec<u32>,
-    /// For each slot, the number of the last batch that touched it, plus one if that batch emptied it.
-    seen: Vec<u32>,
-    /// The number of the current batch. It is even, which leaves the low bit of `seen` free.
-    batch: u32,
+    /// The members of `slots`.
+    slots_set: SlotSet,
+    /// The members of `emptied`.
+    emptied_set: SlotSet,
 }
 
 impl Touched {
     /// Starts a batch for a table with `slots` slots.
     pub(super) fn begin(&mut self, slots: usize) {
+        self.slots_set.reset(&self.slots, slots);
+        self.emptied_set.reset(&self.emptied, slots);
         self.slots.clear();
         self.existed.clear();
         self.emptied.clear();
-        self.batch = self.batch.wrapping_add(2);
-        if self.batch == 0 {
-            self.seen.fill(0);
-            self.batch = 2;
-        }
-        self.seen.resize(slots.max(self.seen.len()), 0);
     }
 
     pub(super) fn add(&mut self, slots: &[u32], existed: impl Fn(u32) -> bool) {
-        for &slot in slots {
-            if std::mem::replace(&mut self.seen[slot as usize], self.batch) != self.batch {
-                self.slots.push(slot);
-                self.existed.push(existed(slot));
-            }
-        }
+        let start = self.slots.len();
+        self.slots.extend(slots.iter().copied().filter(|&slot| self.slots_set.insert(slot)));
+        self.existed.extend(self.slots[start..].iter().copied().map(existed));
     }
 
     /// Returns the groups that did not exist before the batch.
@@ -111,18 +109,46 @@ impl Touched {
     }
 
     pub(super) fn was_emptied(&self, slot: u32) -> bool {
-        self.seen[slot as usize] != self.batch
+        self.emptied_set.contains(slot)
     }
 
     fn note_emptied(&mut self, slot: u32) {
-        if !self.was_emptied(slot) {
-            self.seen[slot as usize] = self.batch + 1;
+        if self.emptied_set.insert(slot) {
             self.emptied.push(slot);
         }
     }
 
     /// Returns the memory usage in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.seen.len() * size_of::<u32>()
+        (self.slots_set.words.len() + self.emptied_set.words.len()) * size_of::<u64>()
+    }
+}
+
+/// A set with one bit per slot, which stays in the CPU cache even for millions of groups.
+#[derive(Debug, Default)]
+struct SlotSet {
+    words: Vec<u64>,
+}
+
+impl SlotSet {
+    /// Empties the set, given all of its `members`, and extends it to a table with `slots` slots.
+    fn reset(&mut self, members: &[u32], slots: usize) {
+        members.iter().for_each(|&slot| self.words[slot as usize / 64] = 0);
+        self.words.resize(slots.div_ceil(64).max(self.words.len()), 0);
+    }
+
+    #[inline]
+    fn contains(&self, slot: u32) -> bool {
+        self.words[slot as usize / 64] & (1 << (slot % 64)) != 0
+    }
+
+    /// Adds a slot, and returns whether it was absent.
+    #[inline]
+    fn insert(&mut self, slot: u32) -> bool {
+        let is_absent = !self.contains(slot);
+        if is_absent {
+            self.words[slot as usize / 64] |= 1 << (slot % 64);
+        }
+        is_absent
     }
 }

@@ -22,7 +22,7 @@ mod user_calls;
 use std::task::{Context, Poll};
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, UInt32Array, make_comparator};
-use arrow::buffer::ScalarBuffer;
+use arrow::buffer::{BooleanBuffer, ScalarBuffer};
 use arrow::compute::kernels::cmp::distinct;
 use arrow::compute::{SortOptions, interleave, take};
 use arrow_schema::{ArrowError, SchemaRef};
@@ -45,7 +45,7 @@ use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_c
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::portion::{Portion, Room, WIDE_BYTES};
 use aging::Aging;
-use changes::{Changes, Touched};
+use changes::{Changes, Touched, retracts};
 use closing::Closing;
 use counted::Counted;
 use user_calls::PendingBatch;
@@ -273,7 +273,7 @@ impl GroupAggregate {
             Some(before) if !self.always_changes => differing(before, &after)?,
             _ => None,
         };
-        let emitted = self.choose(changed.as_ref());
+        let emitted = self.choose(changed.as_ref().map(BooleanArray::values));
         if emitted.ops.is_empty() {
             return Ok(());
         }
@@ -295,18 +295,18 @@ impl GroupAggregate {
     }
 
     /// Chooses the versions of the touched groups to emit, and their row ops.
-    fn choose(&self, changed: Option<&BooleanArray>) -> Emitted {
+    fn choose(&self, changed: Option<&BooleanBuffer>) -> Emitted {
         let touched = self.touched.slots.len();
-        let mut emitted = Emitted { touched, ops: Vec::with_capacity(touched), picks: Vec::with_capacity(touched) };
+        let mut emitted = Emitted { touched, ops: Vec::with_capacity(touched), groups: Vec::with_capacity(touched) };
         for (index, (&slot, &existed)) in self.touched.slots.iter().zip(&self.touched.existed).enumerate() {
             match (existed, self.exists(slot)) {
-                (false, true) => emitted.push(RowOp::Insert, index, true),
-                (true, false) => emitted.push(RowOp::Delete, index, false),
+                (false, true) => emitted.push(RowOp::Insert, index),
+                (true, false) => emitted.push(RowOp::Delete, index),
                 (true, true) if self.always_changes || changed.is_some_and(|changed| changed.value(index)) => {
                     if self.update_before {
-                        emitted.push(RowOp::UpdateBefore, index, false);
+                        emitted.push(RowOp::UpdateBefore, index);
                     }
-                    emitted.push(RowOp::UpdateAfter, index, true);
+                    emitted.push(RowOp::UpdateAfter, index);
                 }
                 (true, true) | (false, false) => {}
             }
@@ -349,33 +349,37 @@ struct Emitted {
     /// Number of touched groups.
     touched: usize,
     ops: Vec<u8>,
-    /// For each row, the version (0 for previous, 1 for current) and the index of the touched group.
-    picks: Vec<(usize, usize)>,
+    /// For each row, the index of the touched group. A retraction has the group's previous version.
+    groups: Vec<u32>,
 }
 
 impl Emitted {
-    fn push(&mut self, op: RowOp, index: usize, after: bool) {
+    #[inline]
+    fn push(&mut self, op: RowOp, index: usize) {
         self.ops.push(op as u8);
-        self.picks.push((usize::from(after), index));
+        self.groups.push(index as u32);
     }
 
     /// Returns whether every touched group is emitted exactly once, in its current version.
     fn all_after(&self) -> bool {
-        self.picks.len() == self.touched && self.picks.iter().all(|(version, _)| *version == 1)
+        // Without an early exit, the loop vectorises.
+        self.ops.len() == self.touched && !self.ops.iter().fold(false, |any, op| any | retracts(op))
     }
 
     fn of_keys(&self, values: &ArrayRef) -> Result<ArrayRef> {
         if self.all_after() {
             return Ok(ArrayRef::clone(values));
         }
-        let indices: UInt32Array = self.picks.iter().map(|(_, index)| *index as u32).collect();
+        let indices = UInt32Array::from(self.groups.clone());
         take(values, &indices, None).map_err(|error| failed(&error))
     }
 
     fn of_results(&self, before: Option<&ArrayRef>, after: &ArrayRef) -> Result<ArrayRef> {
         match before {
             Some(before) if !self.all_after() => {
-                interleave(&[before.as_ref(), after.as_ref()], &self.picks).map_err(|error| failed(&error))
+                let rows = self.ops.iter().zip(&self.groups);
+                let picks: Vec<_> = rows.map(|(op, &group)| (usize::from(!retracts(op)), group as usize)).collect();
+                interleave(&[before.as_ref(), after.as_ref()], &picks).map_err(|error| failed(&error))
             }
             _ => self.of_keys(after),
         }
