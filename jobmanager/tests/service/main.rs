@@ -265,9 +265,9 @@ async fn a_savepoint_that_was_moved_is_restored_at_another_parallelism() {
     assert!(restored.splits.iter().all(|split| split.index.0 == 0));
     assert_eq!(restored.restore.unwrap().directory, moved.display().to_string());
 
-    // Both state without a matching operator and a missing snapshot are rejected.
+    // Both state without a matching operator and a missing snapshot are rejected. A table that is only renamed would match.
     let other = client::SubmitRequest {
-        sql: cluster.script("").replace("TABLE t", "TABLE u").replace("FROM t", "FROM u"),
+        sql: cluster.script("CREATE TABLE u (a BIGINT) WITH ('connector' = 'datagen');").replace("FROM t", "FROM u"),
         ..restore.clone()
     };
     let error = from_status(&jobmanager.client.submit(other).await.unwrap_err());
