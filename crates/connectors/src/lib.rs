@@ -125,7 +125,7 @@ impl ConnectorFactory for Connectors {
 
     fn publishes_between_checkpoints(&self, sink: &SinkSpec) -> bool {
         let table = &sink.connector;
-        table.kind != kinds::blackhole::KIND && !matches!(table.kind.output(table), Ok(Some(_)))
+        !matches!(table.kind.output(table), Ok(Some(_)))
     }
 
     fn lookup_client(&self, mut context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {
