@@ -164,7 +164,6 @@ pub struct Subtask {
 }
 
 /// The input of a chain.
-#[expect(clippy::large_enum_variant, reason = "a subtask has one, and asks it for every batch")]
 enum Input {
     Gate(OvertakingGate),
     Source(SourceReader),
