@@ -106,7 +106,9 @@ pub(crate) fn must_hold_sources(plan: &SubtaskPlan) -> bool {
         let Some(chain) = plan.graph.chain_of(correction.sink) else { return true };
         let is_chained = correction.new.iter().all(|path| !path.is_previous && chain.operators.contains(&path.origin));
         let is_local = is_chained && (correction.old.is_empty() || merge_key(plan, correction).is_some());
-        chain.parallelism > Parallelism::ONE && !is_local
+        let name = plan.graph.operator(correction.sink).map(|sink| &sink.name);
+        let writers = plan.graph.operators.iter().filter(|operator| Some(&operator.name) == name);
+        writers.count() > 1 || (chain.parallelism > Parallelism::ONE && !is_local)
     })
 }
 
