@@ -188,6 +188,14 @@ impl GateState {
 
     /// Cancels the alignment of an aborted snapshot, or of an earlier one, and unblocks the channels.
     pub fn cancel(&mut self, barrier: BarrierId) {
+        // The coalescer reads one event ahead, so an aligned barrier may not have been delivered yet.
+        for event in &mut self.events {
+            if let GateEvent::Barrier(aligned) = event
+                && aligned.barrier.id <= barrier
+            {
+                *event = GateEvent::Cancelled(aligned.barrier.clone());
+            }
+        }
         if self.alignment.as_ref().is_some_and(|alignment| alignment.barrier.id <= barrier) {
             self.give_up();
         }

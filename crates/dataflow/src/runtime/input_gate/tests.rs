@@ -219,6 +219,16 @@ async fn channels_are_read_in_turn() {
 }
 
 #[test]
+fn an_abort_cancels_a_barrier_that_is_aligned_but_not_delivered() {
+    for (aborted, expected) in [(1, "barrier 2 after 0 us"), (2, "cancelled 2")] {
+        let mut scenario = Scenario::new(1);
+        scenario.gate.on_element(0, Element::Barrier(barrier(2)), 0);
+        scenario.gate.cancel(BarrierId(aborted));
+        assert_eq!(scenario.events(), [expected]);
+    }
+}
+
+#[test]
 fn small_batches_are_coalesced_within_an_edge_and_between_other_events() {
     let rows = |count| Element::Batch(batch(&vec![(0, 0); count]));
     let late = Element::Late { batch: batch(&[(0, 0)]), passed: Watermark(3) };
