@@ -35,7 +35,7 @@ enum Difference {
     More,
 }
 
-/// Returns the changes since the summary `previous`, which may be empty, and the new summary.
+/// Returns the changes since the summary `previous`, which may be empty, with the certain ones first, and the new summary.
 ///
 /// # Errors
 /// If the catalog cannot be read.
@@ -49,7 +49,7 @@ pub async fn compare(
     let entries = CatalogEntries::read(client, spec, relations, highest_partition).await?;
     let mut changes = entries.changes_since(previous);
     if entries.has("unlogged partition") {
-        changes.push(UnloggedChange::PartitionNotLogged);
+        changes.insert(0, UnloggedChange::PartitionNotLogged);
     }
     if skips_truncate(&spec.connector) {
         changes
