@@ -3,6 +3,7 @@
 //! The index is updated one job at a time, so handling an event does not scan all jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use weir_types::ids::{JobId, TaskManagerId};
 use weir_types::time::Millis;
@@ -31,20 +32,20 @@ pub(super) struct Agenda {
 #[derive(Debug)]
 struct Noted {
     order: u64,
-    slots: BTreeSet<(TaskManagerId, u32)>,
+    slots: Arc<BTreeSet<(TaskManagerId, u32)>>,
 }
 
 impl Agenda {
     /// Updates the index for one job, or removes the job if `execution` is `None`.
     pub(super) fn note(&mut self, now: Millis, config: Config, job: &JobId, execution: Option<&Execution>) {
         let before = self.noted.remove(job);
-        let slots: BTreeSet<_> = execution.into_iter().flat_map(Execution::slots).collect();
+        let slots = execution.map(Execution::shared_slots).unwrap_or_default();
         let held = before.as_ref().map(|noted| &noted.slots);
-        if held != Some(&slots) {
-            for (on, slot) in &slots {
+        if held.is_none_or(|held| !Arc::ptr_eq(held, &slots)) {
+            for (on, slot) in slots.iter() {
                 self.occupied.take(on, *slot);
             }
-            for (on, slot) in held.into_iter().flatten() {
+            for (on, slot) in held.into_iter().flat_map(|held| held.iter()) {
                 self.occupied.release(on, *slot);
                 self.has_new_slots |= !slots.contains(&(on.clone(), *slot));
             }

@@ -5,6 +5,7 @@ mod cause;
 mod retaining;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use weir_types::Error;
 use weir_types::control::SubtaskStatus;
@@ -50,7 +51,7 @@ pub(super) struct Execution {
     /// The subtask placements of the attempt. Empty if nothing is running.
     placements: Vec<Placement>,
     /// The slots of `placements`, cached because they are needed on every subtask status change.
-    slots: BTreeSet<(TaskManagerId, u32)>,
+    slots: Arc<BTreeSet<(TaskManagerId, u32)>>,
     /// The TaskManagers on which the subtasks last ran. Kept even if nothing is running.
     homes: Homes,
     subtasks: BTreeMap<SubtaskKey, Progress>,
@@ -85,7 +86,7 @@ impl Execution {
             not_before: Millis(0),
             adoption: None,
             placements: Vec::new(),
-            slots: BTreeSet::new(),
+            slots: Arc::default(),
             homes: Homes::new(),
             subtasks: BTreeMap::new(),
             retained: BTreeSet::new(),
@@ -159,7 +160,8 @@ impl Execution {
     /// Releases all placements except those that match `is_kept`.
     fn keep_places(&mut self, is_kept: impl Fn(&Placement) -> bool) {
         self.placements.retain(is_kept);
-        self.slots = self.placements.iter().map(|placement| (placement.task_manager.clone(), placement.slot)).collect();
+        let slots = self.placements.iter().map(|placement| (placement.task_manager.clone(), placement.slot));
+        self.slots = Arc::new(slots.collect());
     }
 
     pub(super) fn task_managers(&self) -> BTreeSet<TaskManagerId> {
@@ -184,6 +186,11 @@ impl Execution {
     /// Returns the slots that the job occupies.
     pub(super) fn slots(&self) -> impl Iterator<Item = (TaskManagerId, u32)> + '_ {
         self.slots.iter().cloned()
+    }
+
+    /// Returns the occupied slots without copying them. A change replaces the set.
+    pub(super) fn shared_slots(&self) -> Arc<BTreeSet<(TaskManagerId, u32)>> {
+        Arc::clone(&self.slots)
     }
 
     /// Returns whether the job and all of its subtasks have ended.
