@@ -7,7 +7,7 @@
 use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
-use weir_types::graph::{JobGraph, JobOptions, OperatorSpec};
+use weir_types::graph::{Exchange, JobGraph, JobOptions, OperatorSpec};
 
 use crate::ConnectorFactory;
 
@@ -15,6 +15,10 @@ use crate::ConnectorFactory;
 const PROMPT_INTERVAL_MS: u64 = 4;
 /// A long buffer timeout extends that interval to this fraction of the timeout.
 const PROMPT_INTERVALS_PER_TIMEOUT: u64 = 25;
+/// A wide hash exchange holds rows for longer than that interval anyway. The interval therefore grows by one millisecond
+/// for this many of its channels, up to [`WIDE_INTERVAL_MAX_MS`].
+const CHANNELS_PER_MS: u64 = 2;
+const WIDE_INTERVAL_MAX_MS: u64 = 30;
 const INTERVAL_MAX_MS: u64 = 100;
 /// The minimum number of intervals in the checkpoint interval and in the idle timeout.
 const INTERVALS_PER_PERIOD: u64 = 10;
@@ -41,7 +45,10 @@ impl ReadSchedule {
         let is_prompt = graph.operators.iter().any(|operator| {
             matches!(&operator.spec, OperatorSpec::Sink(sink) if factory.publishes_between_checkpoints(sink))
         });
-        Self::every(Duration::from_millis(interval_ms(&graph.options, is_prompt)))
+        let is_keyed =
+            graph.edges.iter().any(|edge| matches!(&edge.exchange, Exchange::Hash { keys } if !keys.is_empty()));
+        let channels = if is_keyed { graph.options.parallelism.get().into() } else { 1 };
+        Self::every(Duration::from_millis(interval_ms(&graph.options, is_prompt, channels)))
     }
 
     /// Returns the earliest time of the read that follows one at `previous`.
@@ -56,10 +63,10 @@ impl Default for ReadSchedule {
     }
 }
 
-fn interval_ms(options: &JobOptions, is_prompt: bool) -> u64 {
+fn interval_ms(options: &JobOptions, is_prompt: bool, channels: u64) -> u64 {
+    let prompt_ms = (channels / CHANNELS_PER_MS).clamp(PROMPT_INTERVAL_MS, WIDE_INTERVAL_MAX_MS);
     let timeout_ms = options.buffer_timeout_ms;
-    let wanted_ms =
-        if is_prompt { PROMPT_INTERVAL_MS.max(timeout_ms / PROMPT_INTERVALS_PER_TIMEOUT) } else { timeout_ms };
+    let wanted_ms = if is_prompt { prompt_ms.max(timeout_ms / PROMPT_INTERVALS_PER_TIMEOUT) } else { timeout_ms };
     let idle_timeout_ms = (options.source_idle_timeout_ms > 0).then_some(options.source_idle_timeout_ms);
     let periods_ms = options.checkpoint_interval_ms.into_iter().chain(idle_timeout_ms);
     periods_ms.map(|ms| ms / INTERVALS_PER_PERIOD).chain([timeout_ms, INTERVAL_MAX_MS]).fold(wanted_ms, u64::min)
@@ -91,8 +98,13 @@ mod tests {
                 source_idle_timeout_ms,
                 ..JobOptions::default()
             };
-            assert_eq!([true, false].map(|is_prompt| interval_ms(&options, is_prompt)), expected);
+            assert_eq!([true, false].map(|is_prompt| interval_ms(&options, is_prompt, 1)), expected);
         }
+    }
+
+    #[test]
+    fn the_interval_grows_with_the_width_of_a_hash_exchange() {
+        assert_eq!([8, 16, 64].map(|channels| interval_ms(&JobOptions::default(), true, channels)), [4, 8, 30]);
     }
 
     #[test]

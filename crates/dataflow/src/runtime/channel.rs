@@ -30,8 +30,8 @@ use weir_types::{Error, Result};
 use crate::batch_size::{BatchSize, BatchSizer};
 use crate::element::{Batch, Element};
 use crate::runtime::memory::MemoryBudget;
-pub(crate) use deferred::WAKE_DELAY;
 pub use deferred::{DeferredWakes, Urgency};
+pub(crate) use deferred::{SMALL_BATCH_BYTES, WAKE_DELAY};
 pub use pause::Pause;
 
 /// The minimum number of bytes charged for a batch, which bounds the number of tiny batches.
@@ -185,7 +185,10 @@ impl Queue {
         };
         let whole_rows = batch.len();
         // Allow at least two rows, so that the two rows of an update stay together.
-        let mut rows = batch.cut_within(self.sizer.size().rows().max(2));
+        let limit = self.sizer.size().rows().max(2);
+        // Partitioning scatters sizes around the limit, and a few excess rows do not justify another batch.
+        let is_near_limit = whole_rows.saturating_sub(limit) <= limit / 2;
+        let mut rows = if is_near_limit { whole_rows } else { batch.cut_within(limit) };
         let is_slice = std::mem::replace(&mut self.is_head_sliced, rows < whole_rows) || rows < whole_rows;
         let mut following = Vec::new();
         if rows < whole_rows {
@@ -272,7 +275,7 @@ impl ChannelSender {
         self.push_with(element, Urgency::Immediate)
     }
 
-    /// Like [`ChannelSender::push`], with the given urgency. An element that fills the channel is never deferred.
+    /// Like [`ChannelSender::push`], with the given urgency. If the channel is then full, only a few rows are deferred.
     ///
     /// # Errors
     /// As [`ChannelSender::push`].
@@ -285,7 +288,8 @@ impl ChannelSender {
             queue.urgency = urgency;
         }
         let pushed = queue.push(element, cost);
-        let may_defer = urgency == Urgency::Deferrable && queue.has_room(self.shared.bytes_max);
+        let is_small = queue.bytes < SMALL_BATCH_BYTES.min(self.shared.bytes_max) && queue.controls < CONTROLS_MAX;
+        let may_defer = urgency == Urgency::Deferrable && (is_small || queue.has_room(self.shared.bytes_max));
         drop(queue);
         match (&pushed, &self.deferred_wakes) {
             (Ok(()), Some(wakes)) if may_defer => wakes.add(Arc::clone(&self.shared)),

@@ -14,6 +14,10 @@ use super::Shared;
 /// The longest time by which one channel defers an element.
 pub(crate) const WAKE_DELAY: Duration = Duration::from_millis(5);
 
+/// A batch of up to this size may be deferred even if it reaches the row limit of a debloated channel. Such a channel has
+/// so little throughput that the delay does not lower it.
+pub(crate) const SMALL_BATCH_BYTES: usize = 4 << 10;
+
 /// How soon the receiver of an element must be woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {

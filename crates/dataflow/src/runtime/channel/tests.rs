@@ -212,6 +212,15 @@ fn a_debloated_channel_delivers_a_large_batch_in_slices_before_the_next_barrier(
 }
 
 #[test]
+fn a_batch_is_sliced_only_if_it_exceeds_the_limit_by_more_than_half() {
+    for (rows, expected) in [(48, 48), (49, 32)] {
+        let (mut sender, mut receiver) = debloated(&MemoryBudget::unlimited());
+        sender.push(Element::Batch(batch(&vec![(1, 1); rows]))).unwrap();
+        assert_eq!(received(&mut receiver).unwrap().unwrap().batch().map(Batch::len), Some(expected));
+    }
+}
+
+#[test]
 fn a_slice_never_separates_the_two_halves_of_an_update() {
     let (mut sender, mut receiver) = debloated(&MemoryBudget::unlimited());
     let updates = [RowOp::UpdateBefore as u8, RowOp::UpdateAfter as u8].repeat(50);

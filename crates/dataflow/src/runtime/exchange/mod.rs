@@ -132,17 +132,19 @@ impl Outputs {
             Exchange::Hash { keys } => Routing::Hash(Partitioner::new(keys.clone(), Parallelism::new(count)?)),
             Exchange::Rebalance => Routing::Rebalance { turn: 0 },
         };
+        let pacer = Pacer::new(senders.len(), self.limits.timeout);
+        let urgency = if matches!(routing, Routing::Hash(_)) { pacer.burst_urgency() } else { Urgency::Immediate };
         let mut edge = EdgeOutput {
             routing,
             limits: self.limits,
-            pacer: Pacer::new(senders.len(), self.limits.timeout),
+            pacer,
             unpartitioned: RowBuffer::new(),
             unpartitioned_rows_max: 0,
             capacity_rows: 0,
             routed_since: None,
             hurried_since: None,
             is_task_idle: false,
-            targets: senders.into_iter().map(Target::new).collect(),
+            targets: senders.into_iter().map(|sender| Target::new(sender, urgency)).collect(),
             watermark: Watermark::MIN,
             watermark_due: false,
             can_fire: false,

@@ -100,8 +100,17 @@ impl Pacer {
         let unix_time = unix_origin + after.duration_since(origin);
         let elapsed_ns = unix_time.as_nanos().checked_rem(interval.as_nanos()).unwrap_or(0);
         let wait = interval - Duration::from_nanos(u64::try_from(elapsed_ns).unwrap_or(0));
+        (after + wait, self.urgency_at(interval))
+    }
+
+    /// Returns the urgency of the batches that this edge sends to all of its channels at about the same time.
+    pub(super) fn burst_urgency(&self) -> Urgency {
+        self.urgency_at(self.interval_for(self.channels))
+    }
+
+    fn urgency_at(&self, interval: Duration) -> Urgency {
         let is_deferrable = interval >= DEFERRABLE_INTERVAL && self.deferrable_interval_max().is_some();
-        (after + wait, if is_deferrable { Urgency::Deferrable } else { Urgency::Immediate })
+        if is_deferrable { Urgency::Deferrable } else { Urgency::Immediate }
     }
 }
 

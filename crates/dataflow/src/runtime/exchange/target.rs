@@ -9,7 +9,7 @@ use weir_types::Result;
 use super::BatchLimits;
 use super::buffer::RowBuffer;
 use crate::element::{Batch, Element, Watermark};
-use crate::runtime::channel::{ChannelSender, Pause, Urgency};
+use crate::runtime::channel::{ChannelSender, Pause, SMALL_BATCH_BYTES, Urgency};
 
 pub(super) struct Target {
     sender: ChannelSender,
@@ -17,11 +17,13 @@ pub(super) struct Target {
     buffer: RowBuffer,
     /// Whether the channel had capacity after the last push.
     has_room: bool,
+    /// The urgency of a small batch that has reached the row limit.
+    burst_urgency: Urgency,
 }
 
 impl Target {
-    pub(super) fn new(sender: ChannelSender) -> Self {
-        Self { pause: Arc::clone(sender.pause()), sender, buffer: RowBuffer::new(), has_room: false }
+    pub(super) fn new(sender: ChannelSender, burst_urgency: Urgency) -> Self {
+        Self { pause: Arc::clone(sender.pause()), sender, buffer: RowBuffer::new(), has_room: false, burst_urgency }
     }
 
     /// Returns the number of rows that the channel may currently hold.
@@ -63,14 +65,18 @@ impl Target {
         // Buffered rows cause no backpressure, so they get the same row limit as the channel.
         let rows_max = limits.rows.min(self.sender.batch_rows());
         if self.buffer.rows + rows > rows_max || self.buffer.bytes + bytes > limits.bytes {
-            self.flush(Urgency::Immediate)?;
+            self.flush_full()?;
         }
         let large = self.buffer.since.is_none() && (rows * 2 >= rows_max || bytes * 2 >= limits.bytes);
         self.buffer.push(piece, bytes, now);
         if large || limits.timeout.is_zero() || self.buffer.rows >= rows_max || self.buffer.bytes >= limits.bytes {
-            self.flush(Urgency::Immediate)?;
+            self.flush_full()?;
         }
         Ok(())
+    }
+
+    fn flush_full(&mut self) -> Result<()> {
+        self.flush(if self.buffer.bytes < SMALL_BATCH_BYTES { self.burst_urgency } else { Urgency::Immediate })
     }
 
     /// Sends the buffered rows.
