@@ -173,7 +173,7 @@ const PURE: [&str; 3] = ["weir-types", "weir-connector-kinds", "weir-coordinatio
 
 /// The paths that may use wire types (`pb` of weir-proto): the process boundaries, where messages are sent and
 /// received. All other code uses domain types. Tests are exempt, because they act as the peer.
-const EDGES: [&str; 19] = [
+const EDGES: [&str; 20] = [
     // Clients of a cluster.
     "benches/src/",
     "cli/src/",
@@ -197,6 +197,8 @@ const EDGES: [&str; 19] = [
     "jobmanager/src/leader/",
     "jobmanager/src/planning.rs",
     "jobmanager/src/planning/updates.rs",
+    // The simulated JobManager encodes its messages to measure their cost.
+    "crates/simulation/src/cluster/cost.rs",
 ];
 
 /// Dependencies that are used although no source file refers to them.
