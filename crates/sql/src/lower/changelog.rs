@@ -426,8 +426,14 @@ fn obsolete_rows_warning(nodes: &[Node], node: &Node, produced: &[Produced]) -> 
         return None;
     };
     let input = merged(&node.inputs, produced, 0);
-    let removes_keys = input.deletes || (input.updates && !has_key(&input, &sink.key_columns()));
-    (removes_keys && combines_rows(nodes, node)).then(|| {
+    let moves_rows = !has_key(&input, &sink.key_columns()) || sink.table.connector.takes() == Takes::All;
+    let filters_updates = any_upstream(nodes, node, |index| {
+        matches!(nodes[index].kind, NodeKind::Calc { predicate: Some(_), .. }) && produced[index].updates
+    });
+    let removes_keys = input.deletes || (input.updates && (moves_rows || filters_updates));
+    // The changes of any other node can depend on the order and the batching of its input.
+    let is_per_row = |index: usize| matches!(nodes[index].kind, NodeKind::Source(_) | NodeKind::Calc { .. });
+    (removes_keys && any_upstream(nodes, node, |index| !is_per_row(index))).then(|| {
         format!(
             "table {}: the query can delete rows, so a restart can leave obsolete rows in the table{remedy}",
             sink.table.name
@@ -435,14 +441,13 @@ fn obsolete_rows_warning(nodes: &[Node], node: &Node, produced: &[Produced]) -> 
     })
 }
 
-/// Returns whether the changes that reach `node` can depend on the order and the batching of the sources' rows.
-fn combines_rows(nodes: &[Node], node: &Node) -> bool {
-    let mut combines: Vec<bool> = Vec::with_capacity(nodes.len());
-    for Node { kind, inputs, .. } in nodes {
-        let is_per_row = matches!(kind, NodeKind::Source(_) | NodeKind::Calc { .. });
-        combines.push(!is_per_row || inputs.iter().any(|input| combines[input.from]));
+/// Returns whether `test` holds for the index of any node upstream of `node`.
+fn any_upstream(nodes: &[Node], node: &Node, test: impl Fn(usize) -> bool) -> bool {
+    let mut found: Vec<bool> = Vec::with_capacity(nodes.len());
+    for (index, Node { inputs, .. }) in nodes.iter().enumerate() {
+        found.push(test(index) || inputs.iter().any(|input| found[input.from]));
     }
-    node.inputs.iter().any(|input| combines[input.from])
+    node.inputs.iter().any(|input| found[input.from])
 }
 
 /// Returns whether the upsert key consists of exactly the columns in `key`.

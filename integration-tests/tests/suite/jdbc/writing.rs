@@ -120,9 +120,13 @@ pub(super) fn a_rounded_key_is_deleted(site: &Site) {
 
 pub(super) fn the_risk_of_obsolete_rows_is_reported(site: &Site) {
     let grouped = "SELECT k, part, MAX(n) FROM changes GROUP BY k, part";
+    let growing = "SELECT k, part, MAX(n) FROM (VALUES ('a', 1, 1), ('b', 2, 2)) v (k, part, n) GROUP BY k, part";
+    let filtered = format!("{growing} HAVING COUNT(*) = 1");
     for (guarantee, query, warns) in [
         ("at-least-once", grouped, true),
         ("exactly-once", grouped, false),
+        ("at-least-once", growing, false),
+        ("at-least-once", filtered.as_str(), true),
         ("at-least-once", "SELECT * FROM changes", false),
     ] {
         let table = site.table("target", KEYED, &format!(", 'sink.delivery-guarantee' = '{guarantee}'"));
