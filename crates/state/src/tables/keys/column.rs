@@ -3,7 +3,6 @@
 use weir_types::{Error, Result};
 
 use super::frozen::{FrozenKeyColumn, FrozenStore};
-use super::index::NO_SLOT;
 use crate::tables::arena::Arena;
 use crate::tables::memory::Memory;
 use crate::tables::pages::{Cell, Pages};
@@ -47,20 +46,6 @@ impl KeyColumn {
             (Store::Wides(pages), Data::Wides(wides)) => *pages.get(slot) == wides[row],
             (Store::Bytes(arena), Data::Bytes(bytes)) => arena.get(slot) == bytes.value(row),
             _ => false,
-        }
-    }
-
-    /// Replaces with [`NO_SLOT`] each candidate whose value differs from that of its row.
-    pub(super) fn reject_unequal(&self, values: &Values, rows: &[u32], candidates: &mut [u32]) {
-        let has_nulls = self.nulls.is_some() || values.nulls.is_some();
-        match (&self.store, &values.data) {
-            (Store::Words(pages), Data::Words(words)) if !has_nulls => {
-                reject_unless(rows, candidates, |slot, row| *pages.get(slot) == words[row]);
-            }
-            (Store::Wides(pages), Data::Wides(wides)) if !has_nulls => {
-                reject_unless(rows, candidates, |slot, row| *pages.get(slot) == wides[row]);
-            }
-            _ => reject_unless(rows, candidates, |slot, row| self.equals(slot, values, row)),
         }
     }
 
@@ -161,15 +146,6 @@ impl KeyColumn {
             Store::Bytes(arena) => arena.bytes(),
         };
         store + self.nulls.as_ref().map_or(0, Pages::bytes)
-    }
-}
-
-#[inline]
-fn reject_unless(rows: &[u32], candidates: &mut [u32], equal: impl Fn(u32, usize) -> bool) {
-    for (slot, &row) in candidates.iter_mut().zip(rows) {
-        if *slot != NO_SLOT && !equal(*slot, row as usize) {
-            *slot = NO_SLOT;
-        }
     }
 }
 

@@ -2,8 +2,8 @@
 //! slot.
 //!
 //! The word alone determines its home position and nearly always rules out a wrong key, so growing the index and
-//! removing a key read only words, sequentially. A batch lookup reads the words of many keys before it reads any
-//! of the keys themselves ([`Index::candidates`]), so that these memory accesses do not wait for each other.
+//! removing a key read only words, sequentially. A batch lookup reads the first words of many keys before it reads any
+//! of the keys themselves ([`Index::first_words`]), so that these memory accesses do not wait for each other.
 //!
 //! Invariant: at least one word is empty, and no empty word is between a key's home position and its actual position.
 
@@ -15,10 +15,6 @@ const EMPTY: u64 = 0;
 const WORDS_MIN: usize = 8;
 /// The maximum number of keys: 2³² words at a load factor of three quarters.
 const KEYS_MAX: usize = 3 << 30;
-/// The number of rows whose keys are looked up together. A position among them fits in a byte.
-pub(super) const STRIDE: usize = 1 << u8::BITS;
-/// The candidate of a row that has none. It is also the slot that an empty word decodes to.
-pub(super) const NO_SLOT: u32 = u32::MAX;
 
 /// An open-addressing hash index from key hashes to slots.
 #[derive(Debug, Default)]
@@ -49,7 +45,7 @@ fn slot(word: u64) -> u32 {
 
 /// Returns the slot stored in `word` if the word's tag matches `hash`.
 #[inline]
-fn slot_of(word: u64, hash: u64) -> Option<u32> {
+pub(super) fn slot_of(word: u64, hash: u64) -> Option<u32> {
     ((word ^ tag(hash)) >> 32 == 0 && word as u32 != 0).then(|| slot(word))
 }
 
@@ -100,39 +96,13 @@ impl Index {
         }
     }
 
-    /// Appends, for each of at most [`STRIDE`] rows, the first slot whose tag matches the row's hash, or [`NO_SLOT`].
-    /// The index must have spare capacity.
-    ///
-    /// Each round reads one more word for every row whose search has not ended. No branch within a round depends on a
-    /// word, because a mispredicted branch would make the following reads wait for that word's cache miss.
-    pub(super) fn candidates(&self, hashes: &[u64], rows: &[u32], slots: &mut Vec<u32>) {
-        let tag_of = |row: u32| tag(hashes[row as usize]);
-        let collides = |word: u64, row: u32| (word != EMPTY) & ((word ^ tag_of(row)) >> 32 != 0);
-        let mut words = [EMPTY; STRIDE];
+    /// Reads the word at the home position of each row's key. The words stay valid as long as keys are only added,
+    /// within the reserved capacity.
+    #[inline]
+    pub(super) fn first_words(&self, hashes: &[u64], rows: &[u32], words: &mut [u64]) {
         for (word, &row) in words.iter_mut().zip(rows) {
-            *word = self.words[self.home(tag_of(row))];
+            *word = self.words[self.home(tag(hashes[row as usize]))];
         }
-        // The first `count` entries are the positions in `rows` whose search continues.
-        let mut pending = [0_u8; STRIDE];
-        let mut count = 0;
-        for (position, (&word, &row)) in words.iter().zip(rows).enumerate() {
-            pending[count] = position as u8;
-            count += usize::from(collides(word, row));
-        }
-        let mask = self.words.len() - 1;
-        let mut distance = 0;
-        while count > 0 {
-            distance += 1;
-            for position in pending[..count].iter().copied().map(usize::from) {
-                words[position] = self.words[(self.home(tag_of(rows[position])) + distance) & mask];
-            }
-            for entry in 0..std::mem::take(&mut count) {
-                let position = usize::from(pending[entry]);
-                pending[count] = pending[entry];
-                count += usize::from(collides(words[position], rows[position]));
-            }
-        }
-        slots.extend(words[..rows.len()].iter().map(|&word| slot(word)));
     }
 
     /// Returns the slot that matches `hash` and the predicate `is`, or else the position at which to insert the key.

@@ -22,8 +22,10 @@ pub use column::KeyValue;
 use column::{KeyColumn, Store, put};
 pub(crate) use frozen::FrozenKeyColumn;
 pub use frozen::FrozenKeys;
-use index::{Index, NO_SLOT, ProbeResult, STRIDE};
+use index::{Index, ProbeResult, slot_of};
 
+/// The number of rows whose keys are looked up together.
+const STRIDE: usize = 256;
 /// The multiplier that spreads consecutive numbers over all 32 hash bits that the index uses (Knuth's multiplicative
 /// hashing).
 const SPREAD: u64 = 0x9e37_79b9;
@@ -145,29 +147,25 @@ impl KeyTable {
             }
             return Ok(());
         }
+        let mut first = [0; STRIDE];
         for rows in rows.chunks(STRIDE) {
             self.index.reserve(rows.len())?;
-            let start = slots.len();
-            self.index.candidates(hashes, rows, slots);
-            let slots = &mut slots[start..];
-            for (column, key) in self.columns.iter().zip(keys) {
-                column.reject_unequal(key, rows, slots);
-            }
+            self.index.first_words(hashes, rows, &mut first);
             let plain = matches!((keys, self.columns.as_slice()), ([Values { nulls: None, .. }], [column]) if column.nulls.is_none());
             match keys {
                 [Values { data: Data::Words(words), .. }] if plain => {
-                    self.resolve((hashes, keys), rows, slots, |columns, slot, row| match &columns[0].store {
+                    self.resolve((hashes, keys), rows, &first, slots, |columns, slot, row| match &columns[0].store {
                         Store::Words(pages) => *pages.get(slot) == words[row],
                         _ => false,
                     })?;
                 }
                 [Values { data: Data::Wides(wides), .. }] if plain => {
-                    self.resolve((hashes, keys), rows, slots, |columns, slot, row| match &columns[0].store {
+                    self.resolve((hashes, keys), rows, &first, slots, |columns, slot, row| match &columns[0].store {
                         Store::Wides(pages) => *pages.get(slot) == wides[row],
                         _ => false,
                     })?;
                 }
-                _ => self.resolve((hashes, keys), rows, slots, |columns, slot, row| {
+                _ => self.resolve((hashes, keys), rows, &first, slots, |columns, slot, row| {
                     columns.iter().zip(keys).all(|(column, key)| column.equals(slot, key, row))
                 })?,
             }
@@ -175,20 +173,23 @@ impl KeyTable {
         Ok(())
     }
 
-    /// Looks up or inserts the keys of the rows whose entry in `slots` is [`NO_SLOT`], in order. Such a key is new, or
-    /// shares its tag with another key.
+    /// Looks up or inserts the keys of `rows`. `first` contains the index words at their home positions.
     #[inline]
     fn resolve(
         &mut self,
         (hashes, keys): (&[u64], &[Values]),
         rows: &[u32],
-        slots: &mut [u32],
+        first: &[u64],
+        slots: &mut Vec<u32>,
         equal: impl Fn(&[KeyColumn], u32, usize) -> bool,
     ) -> Result<()> {
-        for (&row, slot) in rows.iter().zip(slots) {
-            if *slot == NO_SLOT {
-                *slot = self.resolve_one(hashes[row as usize], keys, row as usize, &equal)?;
-            }
+        for (&row, &word) in rows.iter().zip(first) {
+            let (row, hash) = (row as usize, hashes[row as usize]);
+            let slot = match slot_of(word, hash).filter(|&slot| equal(&self.columns, slot, row)) {
+                Some(slot) => slot,
+                None => self.resolve_one(hash, keys, row, &equal)?,
+            };
+            slots.push(slot);
         }
         Ok(())
     }
