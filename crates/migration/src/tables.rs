@@ -214,7 +214,7 @@ pub fn continued_tables(old: &JobGraph, new: &JobGraph) -> BTreeMap<OperatorUid,
     let candidates = UnmatchedTable::all(old, new);
     for table in UnmatchedTable::all(new, old) {
         let free = candidates.iter().filter(|candidate| aliases.values().all(|taken| taken != candidate.uid));
-        // A source with another name and other options is deliberately read anew.
+        // A source with another name and other options counts as new, so it is read from its start.
         let mut same = free.filter(|candidate| !table.is_source || candidate.name == table.name);
         if let Some(candidate) = same.find(|candidate| candidate.has_same_target(&table)) {
             aliases.entry(table.uid.clone()).or_insert_with(|| candidate.uid.clone());
