@@ -9,7 +9,8 @@
 //! - A subtask reads only splits that are in the log, and no attempt is prepared while new splits are being committed.
 //!   Each split is therefore read by one subtask, from its beginning.
 //! - If several subtasks receive new splits at once, none starts reading them until the new splits hold back the
-//!   watermark in all of those subtasks. That is guaranteed after a checkpoint.
+//!   watermark in all of those subtasks. That is guaranteed after a checkpoint. It also applies to splits that are
+//!   resent after a reconnection or a change of leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +37,7 @@ use crate::scheduler::assign_splits;
 pub(super) struct Discovery {
     tables: BTreeMap<OperatorUid, Table>,
     stage: Stage,
+    hold: Option<Hold>,
 }
 
 /// A table that may get new splits.
@@ -59,14 +61,38 @@ enum Stage {
     Looking,
     /// The new splits are being committed to the log.
     Committing,
-    /// The new splits are held until a checkpoint ensures that they hold back the watermark in every subtask.
-    Joining,
+}
+
+/// The progress towards releasing held splits, which hold back the watermark but are not read yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Hold {
+    /// A checkpoint has been due since this time.
+    Begun(Millis),
+    /// The checkpoint has been requested.
+    Checkpointing,
+    /// The splits are released at this time.
+    Ending(Millis),
 }
 
 impl Discovery {
-    /// Returns when [`Core::look_for_splits`] must next be called.
+    /// Returns when [`Core::advance_discovery`] must next be called.
     pub(super) fn next_deadline(&self) -> Option<Millis> {
-        if self.stage != Stage::Waiting { None } else { self.tables.values().map(|table| table.at).min() }
+        if self.stage != Stage::Waiting || self.tables.is_empty() {
+            return None;
+        }
+        match self.hold {
+            Some(Hold::Begun(at) | Hold::Ending(at)) => Some(at),
+            Some(Hold::Checkpointing) => None,
+            None => self.tables.values().map(|table| table.at).min(),
+        }
+    }
+
+    /// Records that held splits are being sent. A checkpoint that is already requested suffices for resent splits,
+    /// because its barrier follows them on every session.
+    fn begin_hold(&mut self, now: Millis) {
+        if self.hold != Some(Hold::Checkpointing) {
+            self.hold = Some(Hold::Begun(now));
+        }
     }
 
     /// Returns whether new splits are being committed. Preparing an attempt must wait for them.
@@ -117,11 +143,44 @@ impl Core {
         };
         if let Some(live) = self.jobs.get_mut(job) {
             live.discovery.tables = tables.into_iter().map(|(uid, ms)| (uid, table(ms))).collect();
+            // Subtasks that outlived the previous attempt may still hold splits.
+            if live.discovery.hold.is_some() {
+                live.discovery.begin_hold(now);
+            }
         }
     }
 
+    /// Takes the next step of a job's split discovery, if one is due.
+    pub(super) fn advance_discovery(&mut self, turn: &mut Turn<'_>, job: &JobId) {
+        let Some(discovery) = self.jobs.get_mut(job).map(|live| &mut live.discovery) else { return };
+        if discovery.next_deadline().is_none_or(|at| at > turn.now.clock) {
+            return;
+        }
+        match discovery.hold {
+            None => self.look_for_splits(turn, job),
+            Some(Hold::Begun(_)) => {
+                let Ok(id) = RequestId::new(format!("splits-{}", self.names.next())) else { return };
+                discovery.hold = Some(Hold::Checkpointing);
+                self.awaited.insert(id.clone(), Awaited::HeldSplits(job.clone()));
+                self.request(turn, job, id, SnapshotKind::Checkpoint, Trigger::Periodic);
+            }
+            Some(Hold::Checkpointing) => {}
+            Some(Hold::Ending(_)) => {
+                discovery.hold = None;
+                let Some(record) = turn.job(job) else { return };
+                self.tell_splits(turn, job, record.attempt, &self.growing_splits(record), false);
+            }
+        }
+    }
+
+    /// Returns all splits of the tables that may get new ones.
+    fn growing_splits(&self, record: &JobRecord) -> Vec<SplitAssignment> {
+        let tables = self.growing_tables(record);
+        record.splits.iter().filter(|split| tables.contains_key(&split.uid)).cloned().collect()
+    }
+
     /// Checks the tables that are due for new splits.
-    pub(super) fn look_for_splits(&mut self, turn: &mut Turn<'_>, job: &JobId) {
+    fn look_for_splits(&mut self, turn: &mut Turn<'_>, job: &JobId) {
         let Some(live) = self.jobs.get_mut(job) else { return };
         let sources = live.discovery.due(turn.now.clock);
         // A TaskManager of another release may not understand `AddSplits`, so discovery pauses while the job runs on
@@ -201,31 +260,35 @@ impl Core {
             return self.start_pending(turn, job);
         }
         turn.reach("splits.committed");
-        let are_held = turn.job(job).is_some_and(|record| must_wait(record, &splits));
+        let are_held = self.hold_if_needed(turn, job, &splits);
         // Send the splits even if the attempt has ended, because some of its subtasks may keep running in the next one.
         self.tell_splits(turn, job, attempt, &splits, are_held);
-        self.coordinate(turn, job, checkpoint::Event::SplitsAdded(attempt, splits.clone()));
-        let (true, Ok(id)) = (are_held, RequestId::new(format!("splits-{}", self.names.next()))) else { return };
-        if let Some(live) = self.jobs.get_mut(job) {
-            live.discovery.stage = Stage::Joining;
+        self.coordinate(turn, job, checkpoint::Event::SplitsAdded(attempt, splits));
+        if are_held {
+            self.advance_discovery(turn, job);
         }
-        self.awaited.insert(id.clone(), Awaited::Join(job.clone(), attempt, splits));
-        self.request(turn, job, id, SnapshotKind::Checkpoint, Trigger::Periodic);
     }
 
-    /// Releases held splits for reading after the checkpoint that makes them hold back the watermark. They are released
-    /// even if that checkpoint failed.
-    pub(super) fn on_splits_joined(
-        &mut self,
-        turn: &mut Turn<'_>,
-        job: &JobId,
-        attempt: Attempt,
-        splits: &[SplitAssignment],
-    ) {
-        if let Some(live) = self.jobs.get_mut(job) {
-            live.discovery.stage = Stage::Waiting;
+    /// Returns whether `splits` must be sent as held splits, and if so, arranges their release.
+    fn hold_if_needed(&mut self, turn: &Turn<'_>, job: &JobId, splits: &[SplitAssignment]) -> bool {
+        let Some(live) = self.jobs.get_mut(job) else { return false };
+        let are_held = live.discovery.hold.is_some() || turn.job(job).is_some_and(|record| must_wait(record, splits));
+        if are_held {
+            live.discovery.begin_hold(turn.now.clock);
         }
-        self.tell_splits(turn, job, attempt, splits, false);
+        are_held
+    }
+
+    /// Handles the end of the checkpoint for held splits.
+    ///
+    /// A job whose checkpoints fail must still read its input, so a failure only delays the release. Within the
+    /// heartbeat timeout, a TaskManager that has missed the splits either registers again or is declared lost.
+    pub(super) fn on_hold_checkpoint(&mut self, turn: &mut Turn<'_>, job: &JobId, is_complete: bool) {
+        let delay_ms = if is_complete { 0 } else { self.config.heartbeat_timeout_ms };
+        if let Some(live) = self.jobs.get_mut(job) {
+            live.discovery.hold = Some(Hold::Ending(turn.now.clock.plus(delay_ms)));
+        }
+        self.advance_discovery(turn, job);
     }
 
     fn tell_splits(
@@ -244,12 +307,16 @@ impl Core {
 
     /// Resends split assignments to a TaskManager that has just registered. It may have been disconnected, or a
     /// previous leader may have failed before sending them.
-    pub(super) fn repeat_splits(&self, turn: &mut Turn<'_>, task_manager: &TaskManagerId, statuses: &[SubtaskStatus]) {
+    pub(super) fn repeat_splits(
+        &mut self,
+        turn: &mut Turn<'_>,
+        task_manager: &TaskManagerId,
+        statuses: &[SubtaskStatus],
+    ) {
         let lives = statuses.iter().filter(|status| !status.state.is_terminal());
         let attempts: BTreeSet<_> = lives.map(|status| (&status.subtask.job, status.subtask.attempt)).collect();
         for (job, attempt) in attempts {
             let Some(record) = turn.job(job).filter(|record| !record.state.is_terminal()) else { continue };
-            let tables = self.growing_tables(record);
             let retained = self.scheduler.retained_by(job);
             // A subtask that is retained for the next attempt reads the splits of that attempt.
             let reads = |split: &SplitAssignment| {
@@ -257,10 +324,10 @@ impl Core {
                 let is_retained = || source.is_some_and(|source| retained.contains(&(source.chain, split.index)));
                 record.attempt == attempt || (record.attempt == attempt.next() && is_retained())
             };
-            let splits = record.splits.iter().filter(|split| tables.contains_key(&split.uid) && reads(split));
-            let splits: Vec<SplitAssignment> = splits.cloned().collect();
+            let splits: Vec<SplitAssignment> = self.growing_splits(record).into_iter().filter(reads).collect();
             if !splits.is_empty() {
-                let added = AddSplits { term: turn.term, job: job.clone(), attempt, splits, are_held: false };
+                let are_held = self.hold_if_needed(turn, job, &splits);
+                let added = AddSplits { term: turn.term, job: job.clone(), attempt, splits, are_held };
                 self.sessions.send(turn, task_manager, ToTaskManager::AddSplits(added));
             }
         }
@@ -283,7 +350,8 @@ fn new_splits(source: &SourceRecord, found: Vec<SplitPosition>) -> (Vec<SplitAss
 fn must_wait(record: &JobRecord, splits: &[SplitAssignment]) -> bool {
     record.graph.operators.iter().any(|operator| {
         let OperatorSpec::Source(SourceSpec { watermark: Some(_), .. }) = &operator.spec else { return false };
-        let own = splits.iter().filter(|split| Some(&split.uid) == operator.uid.as_ref());
+        let own =
+            splits.iter().filter(|split| Some(&split.uid) == operator.uid.as_ref() && split.position.is_joining());
         own.map(|split| split.index).collect::<BTreeSet<_>>().len() > 1
     })
 }

@@ -174,7 +174,7 @@ impl Core {
             Some(Awaited::Grow(job, attempt)) => (job, attempt),
             Some(Awaited::Rescale(rescaling)) => return self.on_rescale_snapshot(turn, rescaling, result),
             Some(Awaited::Update(job, number)) => return self.on_update_snapshot(turn, &job, number, result),
-            Some(Awaited::Join(job, attempt, splits)) => return self.on_splits_joined(turn, &job, attempt, &splits),
+            Some(Awaited::HeldSplits(job)) => return self.on_hold_checkpoint(turn, &job, result.is_ok()),
             None => return turn.act(Effect::Answer(request, result)),
         };
         match result {

@@ -55,7 +55,6 @@ mod verifications;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use weir_types::deployment::SplitAssignment;
 use weir_types::graph::{ConnectorSpec, JobGraph};
 use weir_types::ids::{Attempt, ClusterId, JobId, RequestId, SnapshotId, TaskManagerId, Term};
 use weir_types::retention::Schedule;
@@ -127,7 +126,7 @@ enum Awaited {
     /// Taking the next step of the update with this number.
     Update(JobId, u32),
     /// Releasing new splits for reading.
-    Join(JobId, Attempt, Vec<SplitAssignment>),
+    HeldSplits(JobId),
 }
 
 /// Generates unique names by counting from a random value that the leader's creator supplies.
@@ -335,9 +334,7 @@ impl Core {
             if self.jobs.get(&job).is_some_and(|live| is_due(live.coordinator.next_deadline())) {
                 self.coordinate(turn, &job, checkpoint::Event::Tick);
             }
-            if self.jobs.get(&job).is_some_and(|live| is_due(live.discovery.next_deadline())) {
-                self.look_for_splits(turn, &job);
-            }
+            self.advance_discovery(turn, &job);
         }
         for task in self.retry_queue.due(now) {
             match task {

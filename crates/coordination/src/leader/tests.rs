@@ -69,6 +69,7 @@ impl Cluster {
     }
 
     /// Advances time until the leader produces an effect that `wanted` accepts.
+    #[track_caller]
     fn wait_for<T>(&mut self, mut wanted: impl FnMut(&Effect) -> Option<T>) -> (u64, T) {
         let begun = self.now;
         for _ in 0..100 {
@@ -366,7 +367,7 @@ fn new_splits_are_committed_before_reading_and_resent_on_reregistration() {
     let read: Vec<_> = added.splits.iter().map(|split| (split.position.split.as_str(), split.index.0)).collect();
     assert_eq!((read, added.are_held), (vec![("b", 1), ("c", 0)], true));
 
-    // The new splits are read even though the following checkpoint fails.
+    // If the following checkpoint fails, the new splits are read after the heartbeat timeout.
     let begun = |effect: &Effect| match effect {
         Effect::StartGroups { snapshot, .. } => Some(snapshot.clone()),
         _ => None,
@@ -374,11 +375,24 @@ fn new_splits_are_committed_before_reading_and_resent_on_reregistration() {
     let snapshot = effects.iter().find_map(begun).unwrap();
     let refused = checkpoint::Event::GroupsStarted(snapshot, Err(weir_types::Error::unavailable("away")));
     let effects = cluster.tell(Event::Step(id.clone(), refused));
-    assert!(!effects.iter().find_map(told).unwrap().are_held);
+    assert_eq!(effects.iter().find_map(told), None);
+    cluster.now += 4_999;
+    let message = weir_types::control::FromTaskManager::Heartbeat(Vec::new());
+    cluster.tell(Event::Message { from: TaskManagerId::new("tm").unwrap(), session: SessionId(1), message });
+    let (waited_ms, released) = cluster.wait_for(told);
+    assert_eq!((waited_ms, released.splits.len(), released.are_held), (1, 3, false));
 
-    let effects = cluster.register_with(2, vec![runs(0), runs(1)]);
-    let again = effects.iter().find_map(told).unwrap();
-    assert_eq!((again.splits.len(), again.are_held), (3, false));
+    // Neither this leader nor its successor knows whether a TaskManager that registers has received the splits.
+    let mut successor = Cluster { now: cluster.now, ..Cluster::led(cluster.state.clone()) };
+    // Real leaders start their request ids at random values.
+    successor.core.names = Names(1_000);
+    successor.tell(Event::TakeOver);
+    for mut leader in [cluster, successor] {
+        let effects = leader.register_with(2, vec![runs(0), runs(1)]);
+        let again = effects.iter().find_map(told).unwrap();
+        assert_eq!((again.splits.len(), again.are_held), (3, true));
+        assert_eq!(leader.wait_for(begun).0, 0);
+    }
 }
 
 #[test]
