@@ -9,11 +9,13 @@ pub mod wire;
 
 use std::error::Error as _;
 use std::ops::{Deref, DerefMut};
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::AbortHandle;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config, NoTls};
+use weir_net::outbound::PacedStream;
 use weir_types::{Code, Error, Result};
 
 pub use self::catalog::describe;
@@ -83,7 +85,7 @@ pub async fn connect(settings: &ConnectionSettings) -> Result<Connection> {
         setup += &format!("SELECT set_config('search_path', {}, false)", Dialect::Postgres.literal(path));
     }
     let connecting = async {
-        let (client, driver) = config.connect_raw(open_stream(settings).await?, NoTls).await.map_err(error)?;
+        let (client, driver) = config.connect_raw(open_stream(settings, None).await?, NoTls).await.map_err(error)?;
         let connection = Connection { client, driver: tokio::spawn(driver).abort_handle() };
         connection.batch_execute(&setup).await.map_err(error)?;
         Ok(connection)
@@ -92,13 +94,15 @@ pub async fn connect(settings: &ConnectionSettings) -> Result<Connection> {
 }
 
 /// Opens a socket and negotiates TLS. The caller sends the startup message.
-///
-/// # Errors
-/// As for [`connect`].
-pub async fn open_stream(settings: &ConnectionSettings) -> Result<Stream> {
+/// With a `read_interval`, the socket is a [`PacedStream`].
+async fn open_stream(settings: &ConnectionSettings, read_interval: Option<Duration>) -> Result<Stream> {
     let connecting = async {
         let socket = weir_net::outbound::connect(&settings.policy, &settings.host, settings.port).await?;
         weir_net::outbound::keep_alive(&socket).map_err(connection_lost)?;
+        let socket: Stream = match read_interval {
+            Some(interval) => Box::new(PacedStream::new(socket, interval).map_err(connection_lost)?),
+            None => Box::new(socket),
+        };
         tls::negotiate(socket, settings).await
     };
     settings.in_time(Box::pin(connecting)).await

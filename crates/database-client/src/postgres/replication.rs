@@ -9,18 +9,17 @@ use std::time::Duration;
 use bytes::BufMut;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 use weir_types::{Error, Result};
 
-use super::Stream;
 use super::pgoutput::Message;
 use super::wire::{MessageReader, WireConnection, malformed};
+use super::{Stream, open_stream};
 use crate::{ConnectionSettings, Dialect};
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
-/// The server sends each change separately. After a small read, the next one waits this long, so that batches form.
-const READ_INTERVAL: Duration = Duration::from_millis(2);
-const SMALL_READ_BYTES: usize = 128 << 10;
+/// The server sends each change separately. A reader that has caught up waits this long, so that batches form.
+const READ_INTERVAL: Duration = Duration::from_millis(4);
 
 /// Opens a connection that accepts replication commands.
 ///
@@ -30,7 +29,7 @@ pub async fn connect(settings: &ConnectionSettings) -> Result<WireConnection> {
     // The lock timeout ends a server process that still waits to create a slot after its client has gone.
     let parameters =
         [("replication", "database"), ("lock_timeout", "10min"), ("idle_in_transaction_session_timeout", "0")];
-    WireConnection::connect(settings, &parameters).await
+    WireConnection::log_in(open_stream(settings, Some(READ_INTERVAL)).await?, settings, &parameters).await
 }
 
 /// Formats a log sequence number (LSN) as PostgreSQL does.
@@ -67,7 +66,6 @@ pub struct ReplicationStream {
     reader: MessageReader,
     feedback: Arc<Feedback>,
     status_task: JoinHandle<std::io::Result<()>>,
-    next_read: Option<Instant>,
 }
 
 impl ReplicationStream {
@@ -89,7 +87,7 @@ impl ReplicationStream {
         while reader.next().await?.0 != b'W' {}
         let feedback = Arc::<Feedback>::default();
         let status_task = tokio::spawn(send_status(writer, Arc::clone(&feedback)));
-        Ok(Self { reader, feedback, status_task, next_read: None })
+        Ok(Self { reader, feedback, status_task })
     }
 
     /// Returns the handle through which positions are confirmed.
@@ -102,12 +100,7 @@ impl ReplicationStream {
     /// # Errors
     /// `UNAVAILABLE` if the connection is lost.
     pub async fn receive(&mut self) -> Result<()> {
-        if let Some(time) = self.next_read {
-            sleep_until(time).await;
-        }
-        let is_small = self.reader.fill().await? < SMALL_READ_BYTES;
-        self.next_read = is_small.then(|| Instant::now() + READ_INTERVAL);
-        Ok(())
+        self.reader.fill().await
     }
 
     /// Returns the next message, if it has been received.

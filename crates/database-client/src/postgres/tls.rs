@@ -5,7 +5,6 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use weir_kafka_client::tls::{Store, TlsOptions, accept_any_certificate};
 use weir_types::{Error, Result};
@@ -16,14 +15,14 @@ use crate::settings::{ConnectionSettings, TlsMode, read_pem};
 /// The message `SSLRequest`.
 const REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
-pub(super) async fn negotiate(mut socket: TcpStream, settings: &ConnectionSettings) -> Result<Stream> {
+pub(super) async fn negotiate(mut socket: Stream, settings: &ConnectionSettings) -> Result<Stream> {
     if settings.tls == TlsMode::Disable {
-        return Ok(Box::new(socket));
+        return Ok(socket);
     }
     socket.write_all(&REQUEST).await.map_err(connection_lost)?;
     match socket.read_u8().await.map_err(connection_lost)? {
         b'S' => {}
-        b'N' if settings.tls == TlsMode::Prefer => return Ok(Box::new(socket)),
+        b'N' if settings.tls == TlsMode::Prefer => return Ok(socket),
         b'N' => return Err(settings.tls_error("the server does not offer TLS")),
         b'E' => return Err(connection_lost("the server could not start a session")),
         _ => {

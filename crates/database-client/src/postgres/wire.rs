@@ -29,7 +29,15 @@ impl WireConnection {
     /// # Errors
     /// If the server is unreachable or rejects the user.
     pub async fn connect(settings: &ConnectionSettings, parameters: &[(&str, &str)]) -> Result<Self> {
-        let (stream, writer) = tokio::io::split(open_stream(settings).await?);
+        Self::log_in(open_stream(settings, None).await?, settings, parameters).await
+    }
+
+    pub(super) async fn log_in(
+        stream: Stream,
+        settings: &ConnectionSettings,
+        parameters: &[(&str, &str)],
+    ) -> Result<Self> {
+        let (stream, writer) = tokio::io::split(stream);
         let mut connection = Self { reader: MessageReader { stream, buffer: BytesMut::new() }, writer };
         let mut all = vec![("user", settings.user.as_str()), ("application_name", "weir")];
         all.extend(settings.database.as_deref().map(|database| ("database", database)));
@@ -185,8 +193,8 @@ impl MessageReader {
         if tag == b'E' { Err(error_response(&body)) } else { Ok(Some((tag, body))) }
     }
 
-    /// Waits for input, reads as much as is available and fits, and returns the number of buffered bytes.
-    pub(super) async fn fill(&mut self) -> Result<usize> {
+    /// Waits for input, and reads as much as is available and fits.
+    pub(super) async fn fill(&mut self) -> Result<()> {
         self.buffer.reserve(BUFFER_BYTES);
         if self.stream.read_buf(&mut self.buffer).await.map_err(lost)? == 0 {
             return Err(lost(std::io::ErrorKind::UnexpectedEof.into()));
@@ -195,7 +203,7 @@ impl MessageReader {
         while self.buffer.len() < BUFFER_BYTES
             && matches!(self.stream.read_buf(&mut self.buffer).now_or_never(), Some(Ok(1..)))
         {}
-        Ok(self.buffer.len())
+        Ok(())
     }
 }
 

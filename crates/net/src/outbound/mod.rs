@@ -8,6 +8,7 @@
 //! - The connection carries neither the certificate nor the token of this process.
 
 mod client;
+mod paced;
 mod policy;
 mod url;
 
@@ -21,6 +22,7 @@ use tokio::net::{TcpStream, lookup_host};
 use weir_types::{Code, Error, Result};
 
 pub use self::client::{HttpClient, OUTBOUND_HEADER};
+pub use self::paced::PacedStream;
 pub use self::policy::{HOSTS_OPTION, HostPolicy};
 pub use self::url::HttpUrl;
 use crate::{connect_plain, own_ports};
