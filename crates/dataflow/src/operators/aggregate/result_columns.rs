@@ -10,7 +10,7 @@ use arrow::error::ArrowError;
 use weir_functions::nulls::NullsBuilder;
 use weir_state::keys::KeyValue;
 use weir_state::pages::{Cell, Pages};
-use weir_state::values::{Form, Values};
+use weir_state::values::{Data, Form, Values};
 use weir_types::graph::AggregateFunction;
 use weir_types::{Error, Result};
 
@@ -92,6 +92,20 @@ pub(crate) fn key_column(
                 _ => None,
             }),
         ),
+    }
+}
+
+/// Builds the output column of a key from some rows of the input. `keys` must be in key form.
+pub(crate) fn input_key_column(keys: &Values, rows: &[u32], data_type: &DataType) -> Result<ArrayRef> {
+    let rows = || rows.iter().map(|&row| row as usize);
+    let nulls = || keys.nulls.as_ref().and_then(|nulls| collect(rows().map(|row| nulls.is_valid(row).then_some(()))).1);
+    match &keys.data {
+        Data::Words(words) => Values::words_to_array(data_type, rows().map(|row| words[row]).collect(), nulls()),
+        Data::Wides(wides) => Values::wides_to_array(data_type, rows().map(|row| wides[row]).collect(), nulls()),
+        Data::Bytes(bytes) => {
+            Values::bytes_to_array(data_type, rows().map(|row| (!keys.is_null(row)).then(|| bytes.value(row))))
+        }
+        Data::Floats(_) => Err(Error::internal("a floating-point key was not normalised")),
     }
 }
 

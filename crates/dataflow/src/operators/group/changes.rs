@@ -79,6 +79,8 @@ pub(super) struct Touched {
     pub(super) slots: Vec<u32>,
     /// For each of `slots`, whether the group existed before the batch.
     pub(super) existed: Vec<bool>,
+    /// For each of `slots`, the first input row of the group. Only [`Touched::add_rows`] fills it.
+    pub(super) first_rows: Vec<u32>,
     /// The groups that became empty at some point in the batch.
     pub(super) emptied: Vec<u32>,
     /// The members of `slots`.
@@ -94,12 +96,25 @@ impl Touched {
         self.emptied_set.reset(&self.emptied, slots);
         self.slots.clear();
         self.existed.clear();
+        self.first_rows.clear();
         self.emptied.clear();
     }
 
     pub(super) fn add(&mut self, slots: &[u32], existed: impl Fn(u32) -> bool) {
         let start = self.slots.len();
         self.slots.extend(slots.iter().copied().filter(|&slot| self.slots_set.insert(slot)));
+        self.existed.extend(self.slots[start..].iter().copied().map(existed));
+    }
+
+    /// Like [`Touched::add`], for the groups of input rows.
+    pub(super) fn add_rows(&mut self, rows: &[u32], slots: &[u32], existed: impl Fn(u32) -> bool) {
+        let start = self.slots.len();
+        for (&row, &slot) in rows.iter().zip(slots) {
+            if self.slots_set.insert(slot) {
+                self.slots.push(slot);
+                self.first_rows.push(row);
+            }
+        }
         self.existed.extend(self.slots[start..].iter().copied().map(existed));
     }
 

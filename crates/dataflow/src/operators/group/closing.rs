@@ -105,7 +105,7 @@ impl GroupAggregate {
         self.touched.begin(self.table.keys.slots());
         self.touched.add(&over, |_| false);
         if !over.is_empty() {
-            self.emit(None, out)?;
+            self.emit(None, None, out)?;
             self.drop_groups(&over)?;
         }
         Ok(Progress::More)

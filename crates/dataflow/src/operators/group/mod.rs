@@ -41,7 +41,7 @@ use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::aggregate::accumulator::Accumulator;
 use crate::operators::aggregate::plan::{Call, Plan};
-use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, key_column};
+use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, input_key_column, key_column};
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::portion::{Portion, Room, WIDE_BYTES};
 use aging::Aging;
@@ -167,7 +167,7 @@ impl GroupAggregate {
         }
         self.table.renew_lists(&self.plan, &self.touched.slots)?;
         self.note_widest();
-        self.emit(before.as_deref(), out)?;
+        self.emit(Some(input), before.as_deref(), out)?;
         self.note_written();
         self.sweep()
     }
@@ -190,11 +190,11 @@ impl GroupAggregate {
         let Some(counts) = &mut self.rows else {
             let aging = self.aging.as_ref();
             let existed = |slot| aging.map_or((slot as usize) < before, |aging| aging.expiry.holds(slot));
-            self.touched.add(located, existed);
+            self.touched.add_rows(&changes.rows, located, existed);
             return Ok(());
         };
         counts.grow(slots, &0);
-        self.touched.add(located, |slot| *counts.get(slot) > 0);
+        self.touched.add_rows(&changes.rows, located, |slot| *counts.get(slot) > 0);
         changes.count(located, counts, &mut self.touched);
         Ok(())
     }
@@ -262,12 +262,12 @@ impl GroupAggregate {
         self.touched.begin(self.table.keys.slots());
         self.touched.add(&slots, |_| false);
         self.table.renew_lists(&self.plan, &self.touched.slots)?;
-        self.emit(None, out)
+        self.emit(None, None, out)
     }
 
     /// Emits the changes of the touched groups. `before` has their previous results, or is `None` if there are none or
-    /// they are not needed.
-    fn emit(&self, before: Option<&[ArrayRef]>, out: &mut dyn Collector) -> Result<()> {
+    /// they are not needed. If `input` touched the groups, their keys are copied from it, which avoids cache misses.
+    fn emit(&self, input: Option<&Input>, before: Option<&[ArrayRef]>, out: &mut dyn Collector) -> Result<()> {
         let after = self.results()?;
         let changed = match before {
             Some(before) if !self.always_changes => differing(before, &after)?,
@@ -280,7 +280,11 @@ impl GroupAggregate {
         let parts = [TableSlice { table: &self.table, slots: Slots::List(&self.touched.slots) }];
         let mut columns = Vec::with_capacity(self.output.fields().len());
         for (key, &form) in self.plan.key_forms.iter().enumerate() {
-            let values = key_column(&parts, key, form, self.output.field(key).data_type())?;
+            let data_type = self.output.field(key).data_type();
+            let values = match input {
+                Some(input) => input_key_column(&input.keys[key], &self.touched.first_rows, data_type)?,
+                None => key_column(&parts, key, form, data_type)?,
+            };
             columns.push(emitted.of_keys(&values)?);
         }
         for (index, after) in after.iter().enumerate() {
