@@ -63,12 +63,17 @@ pub(crate) fn test(arguments: &[String]) -> Result<()> {
     command.arg("--").args(filters).env(BIN_DIR_VARIABLE, &binaries).stdout(Stdio::piped());
     let mut child = command.spawn().with_context(|| format!("could not start {command:?}"))?;
     let mut total = Totals::default();
+    let mut panics = PanicSummary::default();
     for line in BufReader::new(child.stdout.take().context("no output to read")?).lines() {
         let line = line?;
         println!("{line}");
         total.add(&line);
+        panics.add(&line);
     }
     let passed = child.wait()?.success();
+    if !passed {
+        println!("\n{}", panics.lines.join("\n"));
+    }
     let Totals { passed: count, failed, ignored, filtered } = total;
     println!(
         "\ntest result: {}. {count} passed; {failed} failed; {ignored} ignored; 0 measured; {filtered} filtered out; \
@@ -285,9 +290,39 @@ impl Totals {
     }
 }
 
+/// The first lines of each panic. They are repeated at the end, because the logs of a failed test's cluster bury them.
+#[derive(Default)]
+struct PanicSummary {
+    lines: Vec<String>,
+    lines_wanted: usize,
+}
+
+impl PanicSummary {
+    const LINES_PER_PANIC: usize = 4;
+    const CHARACTERS_PER_LINE: usize = 400;
+
+    fn add(&mut self, line: &str) {
+        if line.starts_with("thread '") && line.contains(" panicked at ") {
+            self.lines_wanted = Self::LINES_PER_PANIC;
+        }
+        if self.lines_wanted > 0 {
+            self.lines_wanted -= 1;
+            self.lines.push(line.chars().take(Self::CHARACTERS_PER_LINE).collect());
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_summary_has_the_start_of_a_panic() {
+        let output = ["running 1 test", "thread 'a' panicked at a.rs:1:1:", "failed", "left: 1", "right: 2", "a log"];
+        let mut panics = PanicSummary::default();
+        output.iter().for_each(|line| panics.add(line));
+        assert_eq!(panics.lines, output[1..5]);
+    }
 
     #[test]
     fn results_of_several_test_binaries_add_up() {
