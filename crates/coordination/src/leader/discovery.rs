@@ -100,7 +100,8 @@ impl Discovery {
         self.stage == Stage::Committing
     }
 
-    /// Stops discovery when the attempt ends. The next attempt restarts it.
+    /// Stops discovery when the attempt ends. The next attempt restarts it. A hold continues, because subtasks that
+    /// hold splits may keep running in that attempt.
     pub(super) fn end(&mut self) {
         self.tables.clear();
     }
@@ -143,10 +144,6 @@ impl Core {
         };
         if let Some(live) = self.jobs.get_mut(job) {
             live.discovery.tables = tables.into_iter().map(|(uid, ms)| (uid, table(ms))).collect();
-            // Subtasks that outlived the previous attempt may still hold splits.
-            if live.discovery.hold.is_some() {
-                live.discovery.begin_hold(now);
-            }
         }
     }
 
