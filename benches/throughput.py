@@ -110,7 +110,10 @@ class Report:
         for ratios, median in zip(self.ratios.values(), medians[1:], strict=True):
             ratios[query] = median / medians[0]
         counts = [f"{runs[0][1]:,}" for runs in results]
-        if len({rows for runs in results for _, rows in runs}) == 1:
+        # Flink discards the processing-time windows of q12 that are open at the end of the input.
+        if query != "q12" and any(rows == 0 for runs in results for _, rows in runs):
+            self.mismatches.append(query)
+        elif len({rows for runs in results for _, rows in runs}) == 1:
             counts = counts[:1]
         elif query not in VARYING_ROW_COUNT:
             self.mismatches.append(query)
@@ -125,7 +128,7 @@ class Report:
                 mean = statistics.geometric_mean(ratios.values())
                 print(f"\nRatio to {name} over {len(ratios)} Nexmark queries: geometric mean {mean:.2f}, minimum {minimum:.2f} ({query}).")
         if self.mismatches:
-            raise SystemExit(f"the numbers of output rows differ for {', '.join(self.mismatches)}")
+            raise SystemExit(f"the numbers of output rows differ or are zero for {', '.join(self.mismatches)}")
 
 
 def main() -> None:

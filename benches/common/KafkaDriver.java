@@ -111,7 +111,8 @@ public final class KafkaDriver {
 
   /**
    * Returns the microseconds between the time in each result and its arrival. The measured period begins shortly after the
-   * first new result. Results are selected by their own time, so that slow results at the end of the period count too.
+   * first new result. Results are selected by their own time, and the probe continues for two seconds after the period, so
+   * that slow results at its end count too.
    */
   private String probe(String source, String sink, long rate, long seconds) throws InterruptedException {
     var latencies = new StringJoiner(" ");
@@ -123,7 +124,7 @@ public final class KafkaDriver {
       long periodStart = Long.MAX_VALUE;
       long latest = 0;
       sender.start();
-      while (latest - periodStart < seconds * SECOND + SECOND / 2) {
+      while (latest - periodStart < (seconds + 2) * SECOND) {
         var results = consumer.poll(Duration.ofSeconds(1));
         long arrival = now();
         if (arrival - Math.max(started, latest) > TIMEOUT) {
