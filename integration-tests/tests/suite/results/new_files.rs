@@ -65,6 +65,26 @@ async fn discovered_files_are_read_once_across_process_crashes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rejected_checkpoint_for_discovered_files_restarts_an_intolerant_job_only_once() {
+    let mut cluster = Cluster::start(1, 2);
+    let rows = readings(0, 3 * ROWS as u64);
+    put(&cluster, &rows, 0..1);
+    let options = ["-p", "2", "-Dexecution.checkpointing.tolerable-failed-checkpoints=0"];
+    let job = submit(&cluster, &script(&cluster), &options);
+    has_read(&cluster, &job, ROWS as u64).await;
+    cluster.weir_json(&["quota", "set", "cluster", "--in-flight", "0"]);
+
+    // Files that appear while no JobManager runs are discovered together.
+    cluster.terminate("jobmanager");
+    put(&cluster, &rows, 1..3);
+    cluster.restart("jobmanager");
+    has_read(&cluster, &job, 3 * ROWS as u64).await;
+    goes_on(&cluster, &job, 2).await;
+    cluster.weir_json(&["quota", "set", "cluster", "--in-flight", "1"]);
+    ends_exactly(&cluster, &job, &rows).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_warning_of_skipped_records_outlasts_a_rescale_and_is_printed_by_stop() {
     const WARNING: &str = "table ins: malformed records were skipped";
     let cluster = Cluster::start(1, 2);
