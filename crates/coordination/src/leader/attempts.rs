@@ -115,11 +115,6 @@ impl Core {
         }
     }
 
-    /// Returns whether an attempt should still run. It may have been cancelled or have failed in the meantime.
-    pub(super) fn is_wanted(&self, job: &JobId, attempt: Attempt) -> bool {
-        self.scheduler.attempt(job) == Some(attempt) && !self.scheduler.task_managers_of(job).is_empty()
-    }
-
     pub(super) fn on_attempt_committed(
         &mut self,
         turn: &mut Turn<'_>,
@@ -148,7 +143,7 @@ impl Core {
         placements: Vec<Placement>,
         prepared: Prepared,
     ) {
-        let Some(record) = turn.job(&job).filter(|_| self.is_wanted(&job, attempt)) else { return };
+        let Some(record) = turn.job(&job).filter(|_| self.scheduler.wants(&job, attempt)) else { return };
         let task_managers = self.scheduler.task_managers_of(&job);
         let Prepared { splits, restore, handover, .. } = prepared;
         let deployment = Deployment {

@@ -172,7 +172,7 @@ impl Core {
         self.forget_output(turn, &job);
         let is_untouched = turn.job(&job).is_some_and(|record| record.output.is_untouched);
         match prepared {
-            Ok(prepared) if is_untouched && self.is_wanted(&job, attempt) => {
+            Ok(prepared) if is_untouched && self.scheduler.wants(&job, attempt) => {
                 turn.commit(
                     Command::BeginOutput { job: job.clone() },
                     Then::OutputBegun(job, attempt, placements, prepared),

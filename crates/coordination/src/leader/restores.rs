@@ -49,7 +49,7 @@ impl Core {
         placements: Vec<Placement>,
         read: Result<Vec<OperatorSnapshot>, Unprepared>,
     ) {
-        if !self.is_wanted(&job, attempt) {
+        if !self.scheduler.wants(&job, attempt) {
             return;
         }
         match read {
@@ -112,7 +112,7 @@ impl Core {
             // The preparation has re-created the reader groups of a job that has since ended.
             return turn.act(Effect::DeleteGroups(Box::new(ended.clone())));
         }
-        if !self.is_wanted(&job, attempt) {
+        if !self.scheduler.wants(&job, attempt) {
             return;
         }
         match prepared {

@@ -62,6 +62,8 @@ pub(super) struct Execution {
     given_up_at: Option<Millis>,
     /// Whether the attempt has been sent to the TaskManagers.
     deployed: bool,
+    /// Whether the attempt has been cancelled. It keeps its slots until its subtasks have ended.
+    is_cancelled: bool,
     finish_sent: bool,
     /// A stop's savepoint is complete.
     stopped: bool,
@@ -93,6 +95,7 @@ impl Execution {
             ending: BTreeMap::new(),
             given_up_at: None,
             deployed: false,
+            is_cancelled: false,
             finish_sent: false,
             stopped: false,
             suspicion: None,
@@ -166,6 +169,10 @@ impl Execution {
 
     pub(super) fn task_managers(&self) -> BTreeSet<TaskManagerId> {
         self.slots.iter().map(|(task_manager, _)| task_manager.clone()).collect()
+    }
+
+    pub(super) fn wants(&self, attempt: Attempt) -> bool {
+        self.attempt == attempt && !self.slots.is_empty() && !self.is_cancelled
     }
 
     pub(super) fn subtask_state(&self, subtask: &SubtaskId) -> Option<&'static str> {
@@ -267,6 +274,7 @@ impl Execution {
         self.subtasks = keys.map(|key| (key, progress(key).unwrap_or(Progress::Starting))).collect();
         self.take_places(placements.clone());
         self.deployed = false;
+        self.is_cancelled = false;
         self.finish_sent = false;
         self.not_before = Millis(0);
         // Committing the attempt also commits this change.

@@ -317,6 +317,11 @@ impl Scheduler {
         self.jobs.get(job).map(Execution::attempt)
     }
 
+    /// Returns whether an attempt should still run. It may have been cancelled or have failed while it was prepared.
+    pub(crate) fn wants(&self, job: &JobId, attempt: Attempt) -> bool {
+        self.jobs.get(job).is_some_and(|execution| execution.wants(attempt))
+    }
+
     /// The parallelism of a job's newest attempt.
     pub fn parallelism(&self, job: &JobId) -> Option<Parallelism> {
         self.jobs.get(job).map(Execution::parallelism)

@@ -151,6 +151,7 @@ impl Execution {
         out: &mut Vec<Action>,
     ) {
         self.adoption = None;
+        self.is_cancelled = true;
         let taken_over = std::mem::replace(&mut self.retained, retained);
         if self.deployed {
             return self.cancel_others(now, config, out);
