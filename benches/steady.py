@@ -17,12 +17,16 @@ SHAPES = {"narrow": (2, 1), "wide": (16, 4)}
 SCRIPT = """
     SET 'parallelism.default' = '{parallelism}';
     SET 'execution.checkpointing.interval' = '10 s';
-    SET 'execution.buffer-timeout' = '{buffer_timeout}';
     CREATE TABLE events (k BIGINT, v BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '{rate}',
         'fields.k.min' = '1', 'fields.k.max' = '1000000', 'fields.v.min' = '1', 'fields.v.max' = '1000');
-    CREATE TABLE totals (k BIGINT, total BIGINT) WITH ('connector' = 'blackhole');
+    CREATE TABLE totals {sink};
     INSERT INTO totals SELECT k, SUM(v) FROM events GROUP BY k;
 """
+SINKS = {
+    "blackhole": "(k BIGINT, total BIGINT) WITH ('connector' = 'blackhole')",
+    "exactly-once": """(k BIGINT, total BIGINT, PRIMARY KEY (k) NOT ENFORCED) WITH ('connector' = 'stream-store',
+        'stream' = 'totals', 'changelog.mode' = 'upsert', 'sink.delivery-guarantee' = 'exactly-once')""",
+}
 
 
 @dataclass
@@ -52,16 +56,20 @@ def main() -> None:
     parser.add_argument("--seconds", type=positive, default=30, help="the duration of a run; use a multiple of the checkpoint interval, 10")
     parser.add_argument("--warm-up", type=positive, default=5, metavar="SECONDS")
     parser.add_argument("--runs", type=positive, default=1)
-    parser.add_argument("--buffer-timeout", default="100 ms", help="the job's execution.buffer-timeout; the default is Weir's")
+    parser.add_argument("--buffer-timeout", help="the job's execution.buffer-timeout; by default, each build uses its own")
+    parser.add_argument("--sink", choices=SINKS, default="blackhole")
     arguments = parser.parse()
     print_header("Job", "Rows per second", *(f"{name}, {unit}" for name in arguments.builds for unit in ("cores", "achieved rate")))
     for shape in arguments.scenarios:
         task_managers, slots = SHAPES[shape]
         for rate in arguments.rates:
-            script = SCRIPT.format(parallelism=task_managers * slots, rate=rate, buffer_timeout=arguments.buffer_timeout)
+            script = SCRIPT.format(parallelism=task_managers * slots, rate=rate, sink=SINKS[arguments.sink])
+            if arguments.buffer_timeout:
+                script = f"SET 'execution.buffer-timeout' = '{arguments.buffer_timeout}';{script}"
             loads: dict[str, list[Load]] = {name: [] for name in arguments.builds}
             for name in list(loads) * arguments.runs:
                 with cluster(arguments.builds[name], "--slots", str(slots), task_managers=task_managers) as running:
+                    running.weir("stream", "create", "totals")
                     loads[name].append(measure(running, script, arguments.warm_up, arguments.seconds))
             cells = []
             for runs in loads.values():
