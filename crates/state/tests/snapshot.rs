@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, StringArray};
-use arrow::datatypes::{DataType, Field, Int64Type, UInt64Type};
+use arrow::datatypes::{DataType, Field, Int64Type, Schema, UInt64Type};
 use proptest::prelude::*;
 use weir_state::file::{write_tables, write_tables_while};
 use weir_state::frozen::{FrozenTable, HashedRow, RowRef, key_column, word_column};
@@ -22,6 +22,7 @@ use weir_state::manifest::{
 };
 use weir_state::memory::{Memory, SnapshotMemory, uncounted};
 use weir_state::pages::Pages;
+use weir_state::rows::{RowFields, RowTable};
 use weir_state::store::{Created, LocalDirectory, SnapshotStore, open_store};
 use weir_state::values::{Form, Values};
 use weir_state::verify::verify;
@@ -520,4 +521,44 @@ fn verification_reports_all_damage_and_unexpected_files() {
     fs::write(&path, &bytes).unwrap();
     let cut = verify(&store, &mut |_| {}).unwrap();
     assert_eq!(cut.findings(), 3, "the length and the block are wrong: {:?}", cut.damage);
+}
+
+#[test]
+fn packed_rows_keep_their_values_and_nulls_across_chunks_and_blocks() {
+    const ROWS: i64 = 5000;
+    let text = |row: i64| (row % 7 != 0).then(|| row.to_string().repeat(row as usize % 600));
+    let columns: [ArrayRef; 3] = [
+        Arc::new((0..ROWS).map(|row| row % 900).collect::<Int64Array>()),
+        Arc::new((0..ROWS).map(|row| (row % 1000 != 999).then_some(-row)).collect::<Int64Array>()),
+        Arc::new((0..ROWS).map(text).collect::<StringArray>()),
+    ];
+    let [key, values @ ..] = columns.each_ref().map(|column| Values::new(column).unwrap());
+    let key = [key];
+    let mut hashes = Vec::new();
+    hash_values(&key, ROWS as usize, &mut hashes);
+    let mut keys = KeyTable::new(&[Form::Word], 0);
+    let mut rows = RowTable::new(&[Form::Word], &[Form::Word, Form::Bytes]);
+    for (row, hash) in hashes.into_iter().enumerate() {
+        rows.insert(keys.find_or_insert(hash, &key, row).unwrap(), &values, row).unwrap();
+    }
+    let fields: Vec<_> = columns.iter().map(|column| Field::new("c", column.data_type().clone(), true)).collect();
+    let fields = RowFields::new(&[0], &Schema::new(fields), true);
+    let keys = keys.freeze(Since::Start, &uncounted());
+    let table = rows.freeze(Since::Start, &uncounted()).into_table("rows", keys, &fields).unwrap();
+
+    let directory = tempfile::tempdir().unwrap();
+    let store = LocalDirectory::new(directory.path());
+    let files = write_tables(vec![table], &store, "c1-0-a1").unwrap();
+    let subtasks = [OperatorSnapshot { uid: "w".to_owned(), files, ..OperatorSnapshot::default() }];
+    let mut numbers = Vec::new();
+    for state in StateReader::open(&store, &subtasks, KeyRange::FULL, &uncounted()).unwrap() {
+        let batch = state.unwrap().rows;
+        let row_numbers = batch.column(2).as_primitive::<Int64Type>();
+        for (written, index) in columns.iter().zip([1, 3, 4]) {
+            assert_eq!(batch.column(index), &arrow::compute::take(written, row_numbers, None).unwrap());
+        }
+        numbers.extend_from_slice(row_numbers.values());
+    }
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..ROWS));
 }

@@ -6,18 +6,45 @@
 
 use std::sync::Arc;
 
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, Field};
 
 use crate::snapshot::sort::Placed;
-use crate::tables::frozen::RowRef;
+use crate::tables::frozen::{Gather, RowRef};
 use crate::tables::keys::{FrozenKeyColumn, FrozenKeys};
 use crate::tables::pages::{Cell, FrozenPages, place_of};
 use crate::tables::values::Form;
+
+/// The number of packed rows whose columns are read together. That many rows stay in the CPU cache.
+const PACKED_CHUNK_ROWS: usize = 256;
+
+/// Writes the values of `placed` to their positions in `into`, which has one element for each of `columns`.
+pub(crate) fn gather_columns<'t>(columns: &'t [(Field, Gather)], placed: Placed<'_>, into: &mut [Gathered<'t>]) {
+    let mut packed = Vec::new();
+    for ((_, column), values) in columns.iter().zip(into) {
+        values.begin(placed.rows.len());
+        if column.source().is_packed() {
+            packed.push((column.source(), values));
+        } else {
+            column.source().find(placed, values);
+        }
+    }
+    // A pass over all rows for each column would load every packed row from memory once per column.
+    for (rows, places) in placed.rows.chunks(PACKED_CHUNK_ROWS).zip(placed.places.chunks(PACKED_CHUNK_ROWS)) {
+        for (source, values) in &mut packed {
+            source.find(Placed { rows, places }, values);
+        }
+    }
+}
 
 /// A source of the values of one column.
 pub(crate) trait Find: Send {
     /// Writes the value of each row to that row's position in `into`.
     fn find<'t>(&'t self, placed: Placed<'_>, into: &mut Gathered<'t>);
+
+    /// Returns whether each value is stored next to the other values of its row.
+    fn is_packed(&self) -> bool {
+        false
+    }
 }
 
 /// The values of a column, indexed by output position. The buffers are reused for the next rows.
@@ -31,6 +58,8 @@ pub(crate) struct Gathered<'t> {
     pub(crate) bytes: Vec<Option<&'t [u8]>>,
     /// The null bitmap of `words` and `wides`. It is empty if there are no nulls.
     nulls: Vec<u64>,
+    /// The number of rows that are being gathered.
+    rows: usize,
 }
 
 impl Gathered<'_> {
@@ -45,8 +74,9 @@ impl Gathered<'_> {
         width + 1
     }
 
-    /// Clears the null bitmap before the next rows are gathered.
-    pub(crate) fn begin(&mut self) {
+    /// Prepares the buffers for the next `rows` rows.
+    fn begin(&mut self, rows: usize) {
+        self.rows = rows;
         self.nulls.clear();
     }
 
@@ -63,19 +93,19 @@ impl Gathered<'_> {
 
     /// Writes each row's 64-bit value to its position.
     pub(crate) fn put_words(&mut self, placed: Placed<'_>, value: impl FnMut(RowRef) -> Option<i64>) {
-        put(&mut self.words, &mut self.nulls, placed, value);
+        put(room(&mut self.words, self.rows), &mut self.nulls, placed, value);
     }
 
     /// Writes each row's decimal value to its position.
     pub(crate) fn put_wides(&mut self, placed: Placed<'_>, value: impl FnMut(RowRef) -> Option<i128>) {
-        put(&mut self.wides, &mut self.nulls, placed, value);
+        put(room(&mut self.wides, self.rows), &mut self.nulls, placed, value);
     }
 }
 
 impl<'t> Gathered<'t> {
     /// Writes a reference to each row's string or binary value to its position.
     pub(crate) fn put_bytes(&mut self, placed: Placed<'_>, mut value: impl FnMut(RowRef) -> Option<&'t [u8]>) {
-        let values = room(&mut self.bytes, placed.rows.len());
+        let values = room(&mut self.bytes, self.rows);
         for (&row, &place) in placed.rows.iter().zip(placed.places) {
             values[place as usize] = value(row);
         }
@@ -84,17 +114,16 @@ impl<'t> Gathered<'t> {
 
 /// Writes each row's value to its position, and records the nulls.
 fn put<T: Copy + Default>(
-    values: &mut Vec<T>,
+    values: &mut [T],
     nulls: &mut Vec<u64>,
     placed: Placed<'_>,
     mut value: impl FnMut(RowRef) -> Option<T>,
 ) {
-    let values = room(values, placed.rows.len());
     for (&row, &place) in placed.rows.iter().zip(placed.places) {
         let value = value(row);
         values[place as usize] = value.unwrap_or_default();
         if value.is_none() {
-            note_null(nulls, place, placed.rows.len());
+            note_null(nulls, place, values.len());
         }
     }
 }

@@ -14,12 +14,15 @@ use weir_types::{Code, Error, Result};
 use crate::format::block::BlockEncoder;
 use crate::format::file::{BLOCK_BYTES, HASH_COLUMN, check_wanted};
 use crate::format::writer::{TableWriter, segments_of};
-use crate::snapshot::gather::Gathered;
+use crate::snapshot::gather::{Gathered, gather_columns};
 use crate::snapshot::sort::{Placed, SortedBlock, Stretch, Takes, sort};
 use crate::snapshot::store::SnapshotStore;
 use crate::tables::frozen::{Gather, Show};
 use crate::tables::memory::{Memory, MemoryReservation};
 use crate::tables::values::Values;
+
+/// The number of strings that are prefetched together.
+const PREFETCHED_STRINGS: usize = 64;
 
 /// Sorts the rows that `list` yields by key hash and writes them to a file. `all` is their count and hash range.
 pub(crate) fn write_rows(
@@ -40,7 +43,8 @@ pub(crate) fn write_rows(
     let held = || MemoryReservation::new(memory, 0);
     let mut rows = Rows {
         writer: TableWriter::create(store, path, table, fields)?,
-        columns: columns.iter().map(|(_, gather)| Column { gather, values: Gathered::default() }).collect(),
+        columns,
+        values: columns.iter().map(|_| Gathered::default()).collect(),
         wanted,
         memory,
         width,
@@ -53,15 +57,11 @@ pub(crate) fn write_rows(
     rows.writer.finish()
 }
 
-/// A column, with its values in the stretch of rows that is being written.
-struct Column<'t> {
-    gather: &'t Gather,
-    values: Gathered<'t>,
-}
-
 struct Rows<'t> {
     writer: TableWriter,
-    columns: Vec<Column<'t>>,
+    columns: &'t [(Field, Gather)],
+    /// The values of each column in the stretch of rows that is being written.
+    values: Vec<Gathered<'t>>,
     wanted: &'t dyn Fn() -> bool,
     memory: &'t Memory,
     /// The bytes per row that the gathered columns take.
@@ -87,13 +87,13 @@ impl Takes for Rows<'_> {
         check_wanted(self.wanted)?;
         self.places = self.places.max(rows.rows.len());
         self.gathered.set(self.places * self.width)?;
-        self.columns.iter_mut().for_each(|column| column.gather.gather(rows, &mut column.values));
+        gather_columns(self.columns, rows, &mut self.values);
         Ok(())
     }
 
     fn part(&mut self, part: SortedBlock<'_>) -> Result<()> {
         // Split a part that is larger than a block into several blocks of about equal size.
-        let bytes: usize = self.lengths(part).sum();
+        let bytes: usize = self.lengths(part, 0).sum();
         let most = bytes.div_ceil(bytes.div_ceil(BLOCK_BYTES).max(1));
         let mut start = 0;
         while start < part.order.len() {
@@ -106,7 +106,7 @@ impl Takes for Rows<'_> {
                 }
                 has_room
             };
-            let rows = self.lengths(part).skip(start).take_while(fits).count();
+            let rows = self.lengths(part, start).take_while(fits).count();
             // Reserve memory for the actual size, because the last row alone may exceed the block size.
             self.block.set(self.writer.encoder().bytes_for(bytes))?;
             self.write(part, start..start + rows)?;
@@ -118,12 +118,12 @@ impl Takes for Rows<'_> {
 }
 
 impl Rows<'_> {
-    /// Returns the encoded size of each row of a part.
-    fn lengths<'a>(&'a self, part: SortedBlock<'a>) -> impl Iterator<Item = usize> + 'a {
-        let fixed = |column: &Column<'_>| column.gather.data_type().primitive_width().unwrap_or(size_of::<i32>());
+    /// Returns the encoded size of each row of a part, beginning with row `start`.
+    fn lengths<'a>(&'a self, part: SortedBlock<'a>, start: usize) -> impl Iterator<Item = usize> + 'a {
+        let fixed = |(field, _): &(Field, Gather)| field.data_type().primitive_width().unwrap_or(size_of::<i32>());
         let fixed = size_of::<u64>() + self.columns.iter().map(fixed).sum::<usize>();
-        let long: Vec<_> = self.columns.iter().map(|column| &column.values.bytes).filter(|of| !of.is_empty()).collect();
-        part.order.iter().map(move |&place| {
+        let long: Vec<_> = self.values.iter().map(|column| &column.bytes).filter(|of| !of.is_empty()).collect();
+        part.order[start..].iter().map(move |&place| {
             let values = long.iter().filter_map(|values| values[part.from + place as usize]);
             fixed + values.map(<[u8]>::len).sum::<usize>()
         })
@@ -140,13 +140,13 @@ impl Rows<'_> {
         encoder.fill(size_of_val(hashes), |room| {
             room.as_chunks_mut().0.iter_mut().zip(hashes).for_each(|(room, hash)| *room = hash.to_le_bytes());
         })?;
-        for Column { gather, values } in &self.columns {
-            Picked { values, from: part.from, order }.encode(gather.data_type(), encoder)?;
+        for ((field, _), values) in self.columns.iter().zip(&self.values) {
+            Picked { values, from: part.from, order }.encode(field.data_type(), encoder)?;
         }
         // The file's first column is the key hash, which is not in `self.columns`.
-        let segments = self.writer.segment_column().and_then(|column| self.columns.get(column.checked_sub(1)?));
+        let segments = self.writer.segment_column().and_then(|column| self.values.get(column.checked_sub(1)?));
         let segments = segments.and_then(|column| {
-            let values = column.values.words.get(part.from..)?;
+            let values = column.words.get(part.from..)?;
             segments_of(order.iter().map(|&place| values[place as usize]))
         });
         self.writer.write_encoded(hashes.len(), (first, last), segments)
@@ -222,7 +222,8 @@ impl Picked<'_, '_> {
     ) -> Result<()> {
         let values = self.values.bytes.get(self.from..).ok_or_else(missing)?;
         self.nulls(encoder, |place| self.values.bytes[place].is_none())?;
-        let picked = || self.order.iter().map(|&place| values[place as usize].unwrap_or_default());
+        let value_at = |place: &u32| values[*place as usize].unwrap_or_default();
+        let picked = || self.order.iter().map(value_at);
         let bytes = picked().map(<[u8]>::len).sum();
         if end_bytes(bytes).is_none() {
             return Err(Error::new(Code::ResourceExhausted, "a string in state is longer than 2 GiB"));
@@ -238,10 +239,13 @@ impl Picked<'_, '_> {
             }
         })?;
         encoder.fill(bytes, |mut room| {
-            for value in picked() {
-                let (next, rest) = room.split_at_mut(value.len());
-                next.copy_from_slice(value);
-                room = rest;
+            for places in self.order.chunks(PREFETCHED_STRINGS) {
+                prefetch(places.iter().map(value_at));
+                for value in places.iter().map(value_at) {
+                    let (next, rest) = room.split_at_mut(value.len());
+                    next.copy_from_slice(value);
+                    room = rest;
+                }
             }
         })
     }
@@ -257,6 +261,13 @@ impl Picked<'_, '_> {
         let bytes = if nulls > 0 { self.order.len().div_ceil(8) } else { 0 };
         encoder.fill(bytes, |room| bits(room, self.order, |place| !null(self.from + place)))
     }
+}
+
+/// Loads both ends of each string into the CPU cache. These loads overlap, whereas a copy branches on its length and
+/// therefore waits for the cache misses of one string at a time.
+fn prefetch<'a>(strings: impl Iterator<Item = &'a [u8]>) {
+    let ends = strings.map(|string| string.first().unwrap_or(&0) | string.last().unwrap_or(&0));
+    std::hint::black_box(ends.fold(0, |all, byte| all | byte));
 }
 
 /// Packs one bit per entry of `order` into `room`, least significant bit first.

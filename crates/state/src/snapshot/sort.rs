@@ -66,7 +66,7 @@ impl Stretch {
 pub(crate) struct Placed<'a> {
     /// The rows, in memory order.
     pub(crate) rows: &'a [RowRef],
-    /// The target position of each row, as a permutation of `0..rows.len()`.
+    /// The target position of each row. The rows that are gathered together fill the positions from 0 without gaps.
     pub(crate) places: &'a [u32],
 }
 

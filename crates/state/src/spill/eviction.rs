@@ -16,7 +16,7 @@ use super::rows::{Table, restore_order};
 use super::run::{Entry, RunWriter, Stamp};
 use super::timers::Timer;
 use crate::format::columns;
-use crate::snapshot::gather::Gathered;
+use crate::snapshot::gather::{Gathered, gather_columns};
 use crate::snapshot::sort::{Placed, survey};
 use crate::tables::frozen::{FrozenTable, HashedRow, RowRef};
 
@@ -87,8 +87,8 @@ impl EvictedRows<'_> {
         self.gathered = self.written..self.rows.len().min(self.written + CHUNK_ROWS);
         let rows: Vec<RowRef> = self.rows[self.gathered.clone()].iter().map(|row| row.row).collect();
         let places: Vec<u32> = (0..rows.len() as u32).collect();
-        for ((field, gather), values) in self.frozen.columns.iter().zip(&mut self.columns) {
-            gather.gather(Placed { rows: &rows, places: &places }, values);
+        gather_columns(&self.frozen.columns, Placed { rows: &rows, places: &places }, &mut self.columns);
+        for ((field, _), values) in self.frozen.columns.iter().zip(&mut self.columns) {
             if let Some(next) = next_number.as_deref_mut().filter(|_| columns::id(field) == NUMBER) {
                 values.words.iter_mut().zip(*next..).for_each(|(number, new)| *number = new);
                 *next += rows.len() as i64;

@@ -11,8 +11,7 @@ use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use weir_types::Result;
 
 use crate::format::file::HASH_COLUMN;
-use crate::snapshot::gather::{BytesCells, Find, Gathered, KeyColumn, WideCells, WordCells, WordColumn};
-use crate::snapshot::sort::Placed;
+use crate::snapshot::gather::{BytesCells, Find, KeyColumn, WideCells, WordCells, WordColumn};
 use crate::tables::keys::FrozenKeys;
 use crate::tables::memory::{Memory, uncounted};
 use crate::tables::pages::{Cell, FrozenPages, PAGE_SLOTS};
@@ -51,10 +50,8 @@ impl Gather {
         &self.data_type
     }
 
-    /// Writes each row's value to its output position in `into`.
-    pub(crate) fn gather<'t>(&'t self, placed: Placed<'_>, into: &mut Gathered<'t>) {
-        into.begin();
-        self.find.find(placed, into);
+    pub(crate) fn source(&self) -> &dyn Find {
+        self.find.as_ref()
     }
 }
 

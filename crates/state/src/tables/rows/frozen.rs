@@ -15,9 +15,6 @@ use crate::tables::keys::FrozenKeys;
 use crate::tables::pages::{FrozenPages, PAGE_SLOTS};
 use crate::tables::values::Form;
 
-/// The maximum number of rows to prefetch. More rows would evict each other from the CPU cache.
-const PREFETCHED_ROWS_MAX: usize = 1024;
-
 /// Packed rows as of a snapshot.
 #[derive(Clone, Debug)]
 pub struct FrozenPacked {
@@ -52,7 +49,7 @@ struct PackedColumn {
 impl Find for PackedColumn {
     fn find<'t>(&'t self, placed: Placed<'_>, into: &mut Gathered<'t>) {
         let row = |row: RowRef| self.rows.get(row.slot);
-        if self.column == 0 && placed.rows.len() <= PREFETCHED_ROWS_MAX {
+        if self.column == 0 {
             PackedRow::prefetch(placed.rows.iter().copied().map(row));
         }
         match self.form {
@@ -63,6 +60,10 @@ impl Find for PackedColumn {
             Form::Wide => into.put_wides(placed, |of| row(of).wide(self.column)),
             Form::Bytes => into.put_bytes(placed, |of| row(of).bytes(self.column)),
         }
+    }
+
+    fn is_packed(&self) -> bool {
+        true
     }
 }
 
