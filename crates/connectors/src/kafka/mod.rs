@@ -1,9 +1,9 @@
 //! The runtime of the Apache Kafka connector: a source that reads partitions, and a sink that can write in transactions
 //! that are committed with snapshots.
 
+mod compacted_log;
 mod feed;
 mod metadata;
-mod newest;
 mod rows;
 mod silence;
 mod sink;
@@ -11,6 +11,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod upsert_buffer;
 
 use async_trait::async_trait;
 use tracing::warn;

@@ -32,15 +32,15 @@ use weir_types::output::{END_OF_INPUT, EXACTLY_ONCE};
 use weir_types::snapshot::Barrier;
 use weir_types::{Code, Error, Result};
 
-use super::newest::Newest;
 use super::pause;
 use super::transactions::Transactions;
+use super::upsert_buffer::UpsertBuffer;
 use crate::changes::{ChangeEncoding, Upserts};
 use crate::format::{self, Encode, Records, json_lines};
 use crate::writer::{Output, Writer};
 
 /// The number of records that are passed to the producer at once.
-const RUN_RECORDS: usize = 256;
+pub(super) const RUN_RECORDS: usize = 256;
 
 /// Writes rows to topics.
 pub(super) struct KafkaSink {
@@ -106,7 +106,7 @@ impl KafkaSink {
             client: super::client(connector)?,
             to,
             is_flushed: is_flushed(connector),
-            newest: Newest::of(connector)?,
+            buffer: UpsertBuffer::of(connector)?,
             transactions: (guarantee(connector) == EXACTLY_ONCE).then(|| {
                 let family = family(connector, &context.job, &context.uid);
                 Transactions::new(family, context)
@@ -269,7 +269,7 @@ struct Sender {
     /// The transaction state, if delivery is exactly-once.
     transactions: Option<Transactions>,
     /// The upsert buffer, if buffering is enabled.
-    newest: Option<Newest>,
+    buffer: Option<UpsertBuffer>,
     debloat: DebloatTarget,
     producer: Option<Producer>,
 }
@@ -339,7 +339,7 @@ impl Sender {
                 value: (!is_deleted).then_some(value),
                 headers: headers.get(row).map(Vec::as_slice).unwrap_or_default(),
             };
-            let Some(newest) = &mut self.newest else {
+            let Some(buffer) = &mut self.buffer else {
                 run.push(record);
                 if run.len() == RUN_RECORDS {
                     send(producer, &run).await?;
@@ -347,8 +347,8 @@ impl Sender {
                 }
                 continue;
             };
-            if newest.keep(&record) {
-                newest.write(producer).await?;
+            if buffer.push(&record) {
+                buffer.flush(producer).await?;
             }
         }
         send(producer, &run).await
@@ -429,12 +429,12 @@ impl Output for Sender {
     }
 
     fn due(&self) -> Option<Instant> {
-        self.newest.as_ref().and_then(Newest::due)
+        self.buffer.as_ref().and_then(UpsertBuffer::due)
     }
 
     async fn on_due(&mut self) -> Result<()> {
-        match (&mut self.newest, &mut self.producer) {
-            (Some(newest), Some(producer)) => newest.write(producer).await,
+        match (&mut self.buffer, &mut self.producer) {
+            (Some(buffer), Some(producer)) => buffer.flush(producer).await,
             _ => Ok(()),
         }
     }

@@ -179,3 +179,28 @@ async fn null_is_no_key_of_bytes() {
     }
     assert_eq!(keys, [None, Some(b"b".to_vec())]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_upsert_buffer_writes_the_latest_rows_at_its_row_limit_and_at_a_barrier() {
+    let Some(test) = Test::start("buffered-upserts", 1).await else { return };
+    let options = [
+        ("key.format", "json"),
+        ("key.fields", "k_id"),
+        ("sink.buffer-flush.max-rows", "1000"),
+        ("sink.buffer-flush.interval", "1 h"),
+    ];
+    let sink = test.table(UPSERT_KIND, &options, fields());
+    let numbered = |numbers: Vec<i64>| {
+        let keys = Int64Array::from_iter_values(numbers.iter().map(|number| number % 300));
+        let values = StringArray::from_iter_values(numbers.iter().map(i64::to_string));
+        rows(&sink, vec![Arc::new(keys), Arc::new(values)])
+    };
+    let mut writer = sink.sink(1, 0).unwrap();
+    writer.ready().await.unwrap();
+    writer.write(&Batch::inserts(numbered((0..1500).collect()))).unwrap();
+    writer.prepare(&barrier(1)).unwrap().await.unwrap();
+
+    let source = test.table(KIND, &[], fields());
+    let written = source.read(test.splits().await, 100).await.unwrap().rows(&source.schema);
+    assert_eq!(written, numbered((700..1000).chain(1200..1500).collect()));
+}

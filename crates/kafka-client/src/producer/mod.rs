@@ -28,7 +28,7 @@ use lanes::{Identity, Shared};
 pub use partitioner::partition_of;
 
 /// A record to be written.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewRecord<'a> {
     /// The destination topic.
     pub topic: &'a str,
