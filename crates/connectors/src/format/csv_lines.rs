@@ -1,11 +1,12 @@
-//! Writes rows as CSV lines. Integers, strings and timestamps have fast paths that avoid a generic formatter, and
+//! Writes rows as CSV lines. Exact numbers, strings and timestamps have fast paths that avoid a generic formatter, and
 //! consecutive timestamps within the same second reuse the formatted date and time.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
 
 use arrow::array::{
-    Array, ArrayRef, AsArray, BinaryBuilder, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray,
+    Array, ArrayRef, AsArray, BinaryBuilder, Decimal128Array, Int64Array, RecordBatch, StringArray,
+    TimestampMillisecondArray,
 };
 use arrow::compute::cast;
 use arrow::datatypes::{Int64Type, TimestampMillisecondType};
@@ -17,6 +18,7 @@ use weir_types::{Error, Result};
 use super::Records;
 use super::csv::null_literal::NullLiteral;
 use super::csv_fields::Marks;
+use super::digits::{push_decimal, push_integer};
 use super::written::{TIMESTAMP_FORMAT, TIMESTAMP_LTZ_FORMAT};
 
 const DAY_SECONDS: i64 = 86_400;
@@ -24,8 +26,9 @@ const DAY_SECONDS: i64 = 86_400;
 /// The byte order mark, which a reader would strip from an unquoted value at the start of a file.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
-/// The characters of integers and timestamps. If one of them is special in the dialect, these values may need quotes.
+/// The characters of numbers and timestamps. If one of them is special in the dialect, these values may need quotes.
 const INTEGER_CHARACTERS: &[u8] = b"0123456789-";
+const DECIMAL_CHARACTERS: &[u8] = b"0123456789-.";
 const TIMESTAMP_CHARACTERS: &[u8] = b"0123456789-+:. ";
 
 const OPTIONS: FormatOptions<'static> = FormatOptions::new()
@@ -182,6 +185,7 @@ fn widened(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
 /// A type-specific writer for the values of one column.
 enum Cells<'a> {
     Integers(&'a Int64Array),
+    Decimals(&'a Decimal128Array),
     Texts {
         array: &'a StringArray,
         /// Whether no value in the column needs quotes.
@@ -205,6 +209,9 @@ impl<'a> Cells<'a> {
             DataType::Int64 if is_plain(INTEGER_CHARACTERS, marks) => {
                 Self::Integers(column.as_primitive::<Int64Type>())
             }
+            DataType::Decimal128(_, 0..) if is_plain(DECIMAL_CHARACTERS, marks) => {
+                Self::Decimals(column.as_primitive())
+            }
             DataType::Utf8 => {
                 let array = column.as_string::<i32>();
                 let offsets = array.value_offsets();
@@ -224,6 +231,7 @@ impl<'a> Cells<'a> {
     fn is_null(&self, row: usize) -> bool {
         match self {
             Self::Integers(array) => array.is_null(row),
+            Self::Decimals(array) => array.is_null(row),
             Self::Texts { array, .. } => array.is_null(row),
             Self::Times { array, .. } => array.is_null(row),
             Self::Others { array, .. } => array.is_null(row),
@@ -234,6 +242,7 @@ impl<'a> Cells<'a> {
     fn write(&mut self, row: usize, marks: Marks, text: &mut String, out: &mut Vec<u8>) -> Result<()> {
         match self {
             Self::Integers(array) => push_integer(array.value(row), out),
+            Self::Decimals(array) => push_decimal(array.value(row), array.scale().unsigned_abs(), out),
             Self::Texts { array, are_plain: true } => out.extend_from_slice(array.value(row).as_bytes()),
             Self::Texts { array, are_plain: false } => push_text(array.value(row).as_bytes(), marks, out)?,
             Self::Times { array, second, shown } => {
@@ -334,29 +343,9 @@ fn push_marked(text: &[u8], marks: Marks, out: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-fn push_integer(value: i64, out: &mut Vec<u8>) {
-    // 19 digits and a sign.
-    let mut digits = [0_u8; 20];
-    let mut at = digits.len();
-    let mut rest = value.unsigned_abs();
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    if value < 0 {
-        at -= 1;
-        digits[at] = b'-';
-    }
-    out.extend_from_slice(&digits[at..]);
-}
-
 #[cfg(test)]
 mod tests {
-    use arrow::array::{BooleanArray, Decimal128Array, Int16Array};
+    use arrow::array::{BooleanArray, Int16Array};
 
     use super::*;
 

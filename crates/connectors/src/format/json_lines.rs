@@ -3,7 +3,6 @@
 //! Each row becomes one object with all its fields. Timestamps use Flink's SQL format or ISO 8601, and intervals are
 //! numbers of milliseconds or months.
 
-mod digits;
 mod object;
 
 use std::ops::Range;
@@ -22,7 +21,7 @@ use weir_types::{Error, Result, copy};
 
 use self::object::ObjectEncoder;
 use super::written::presentable;
-use super::{Encode, Records, check_types, json, setting};
+use super::{Encode, Records, check_types, digits, json, setting};
 
 /// The maximum number of bytes reserved per row before encoding.
 const ROW_BYTES_EXPECTED: usize = 1024;

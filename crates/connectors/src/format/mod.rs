@@ -12,6 +12,7 @@ pub(crate) mod csv;
 pub(crate) mod csv_fields;
 mod csv_lines;
 mod decimal;
+mod digits;
 pub(crate) mod json;
 pub(crate) mod json_lines;
 mod json_text;

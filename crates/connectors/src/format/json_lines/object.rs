@@ -1,14 +1,14 @@
-//! Writes rows as JSON objects. Names, integers and strings are written inline, and other values by their Arrow encoders.
+//! Writes rows as JSON objects. Names, exact numbers and strings are written inline, and other values by Arrow.
 
 use arrow::array::{Array, AsArray, StructArray};
 use arrow::buffer::NullBuffer;
-use arrow::datatypes::{Int32Type, Int64Type};
+use arrow::datatypes::{Decimal128Type, Int32Type, Int64Type};
 use arrow::json::writer::{Encoder, EncoderOptions, NullableEncoder, make_encoder};
 use arrow_schema::{ArrowError, DataType};
 use weir_types::copy;
 
 use super::Texts;
-use super::digits::push_integer;
+use crate::format::digits::{push_decimal, push_integer};
 
 /// The encoder of the rows of one batch or ROW column.
 pub(super) struct ObjectEncoder<'a> {
@@ -28,6 +28,7 @@ struct MemberEncoder<'a> {
 enum ValueEncoder<'a> {
     Int(&'a [i32]),
     BigInt(&'a [i64]),
+    Decimal { unscaled: &'a [i128], scale: u8 },
     Text(Texts<'a>),
     Row(ObjectEncoder<'a>),
     Other(NullableEncoder<'a>),
@@ -47,6 +48,10 @@ impl<'a> ObjectEncoder<'a> {
             let values = match column.data_type() {
                 DataType::Int32 => ValueEncoder::Int(column.as_primitive::<Int32Type>().values()),
                 DataType::Int64 => ValueEncoder::BigInt(column.as_primitive::<Int64Type>().values()),
+                DataType::Decimal128(_, scale @ 0..) => ValueEncoder::Decimal {
+                    unscaled: column.as_primitive::<Decimal128Type>().values(),
+                    scale: scale.unsigned_abs(),
+                },
                 DataType::Utf8 => ValueEncoder::Text(Texts::new(column.as_string())),
                 DataType::Struct(_) => ValueEncoder::Row(Self::new(column.as_struct(), options)?),
                 _ => ValueEncoder::Other(make_encoder(field, column.as_ref(), options)?),
@@ -70,6 +75,7 @@ impl<'a> ObjectEncoder<'a> {
                 _ if is_null => out.extend_from_slice(b"null"),
                 ValueEncoder::Int(values) => push_integer(values[row].into(), out),
                 ValueEncoder::BigInt(values) => push_integer(values[row], out),
+                ValueEncoder::Decimal { unscaled, scale } => push_decimal(unscaled[row], *scale, out),
                 ValueEncoder::Text(texts) => texts.encode(row, out),
                 ValueEncoder::Row(fields) => fields.encode(row, out),
                 ValueEncoder::Other(values) => values.encode(row, out),

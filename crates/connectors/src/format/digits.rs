@@ -24,6 +24,22 @@ pub(super) fn push_integer(number: i64, out: &mut Vec<u8>) {
     if magnitude < GROUP { push_short(magnitude, out) } else { push_long(magnitude, out) }
 }
 
+/// Appends a decimal with exactly `scale` fractional digits.
+pub(super) fn push_decimal(unscaled: i128, scale: u8, out: &mut Vec<u8>) {
+    let first_digit = out.len() + usize::from(unscaled < 0);
+    match i64::try_from(unscaled) {
+        Ok(small) => push_integer(small, out),
+        Err(_) => out.extend_from_slice(unscaled.to_string().as_bytes()),
+    }
+    let scale = usize::from(scale);
+    while out.len() - first_digit <= scale {
+        out.insert(first_digit, b'0');
+    }
+    if scale > 0 {
+        out.insert(out.len() - scale, b'.');
+    }
+}
+
 #[inline(always)]
 fn push_short(number: u64, out: &mut Vec<u8>) {
     let digits = spread(number);
@@ -55,7 +71,22 @@ pub(super) fn push_fraction(nanos: u32, step: usize, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use arrow::datatypes::{Decimal128Type, DecimalType};
+
     use super::*;
+
+    #[test]
+    fn decimals_match_the_arrow_formatter() {
+        let magnitudes = (0..38).flat_map(|exponent| [10_i128.pow(exponent), 10_i128.pow(exponent + 1) - 1]);
+        for unscaled in magnitudes.chain([0, 1 << 63]).flat_map(|magnitude| [magnitude, -magnitude]) {
+            for scale in 0..=38 {
+                let mut out = b"1,".to_vec();
+                push_decimal(unscaled, scale, &mut out);
+                let expected = Decimal128Type::format_decimal(unscaled, 38, scale.cast_signed());
+                assert_eq!(out, format!("1,{expected}").as_bytes());
+            }
+        }
+    }
 
     #[test]
     fn integers_match_the_standard_formatter() {
