@@ -44,6 +44,9 @@ pub struct Config {
     pub cluster_id: Option<String>,
     /// The number of subtasks of one operator chain that can run here in parallel. Each slot has a compute thread.
     pub slots: u32,
+    /// The number of threads for exchanges, connector I/O and control messages. Defaults to half the number of slots or
+    /// of cores, whichever is lower, and at least one.
+    pub io_threads: Option<u32>,
     /// The memory limit for state and channels. State beyond it spills to disk. A subtask that still needs more fails
     /// with an error that names the operator.
     ///
@@ -78,6 +81,7 @@ impl Default for Config {
             id: None,
             cluster_id: None,
             slots: 2,
+            io_threads: None,
             memory_budget: ByteSize::mib(1024),
             stop_timeout: TimeSpan::secs(5),
             jobmanager: JobManagerConfig::default(),
@@ -90,6 +94,15 @@ impl Default for Config {
             security: Security::default(),
             log: LogConfig::default(),
         }
+    }
+}
+
+impl Config {
+    /// Returns the number of I/O threads on a machine with this many cores.
+    pub(crate) fn io_thread_count(&self, cores: usize) -> usize {
+        // A job that only copies Kafka records spends almost half of its CPU time on these threads.
+        let default = (cores.min(self.slots as usize) / 2).max(1);
+        self.io_threads.map_or(default, |threads| threads as usize)
     }
 }
 
@@ -330,6 +343,9 @@ impl weir_service::config::Config for Config {
         if !(1..=SLOTS_MAX).contains(&self.slots) {
             return Err(Error::invalid(format!("slots must be between 1 and {SLOTS_MAX}")));
         }
+        if self.io_threads.is_some_and(|threads| !(1..=SLOTS_MAX).contains(&threads)) {
+            return Err(Error::invalid(format!("io_threads must be between 1 and {SLOTS_MAX}")));
+        }
         if self.jobmanager.addresses.is_empty() {
             return Err(Error::invalid("jobmanager.addresses is empty")
                 .with_hint("Specify at least one JobManager, for example --jobmanager 127.0.0.1:6123."));
@@ -402,6 +418,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn io_threads_grow_with_the_slots_that_have_cores() {
+        for (slots, cores, io_threads, expected) in
+            [(1, 64, None, 1), (2, 64, None, 1), (16, 16, None, 8), (16, 2, None, 1), (2, 2, Some(5), 5)]
+        {
+            assert_eq!(Config { slots, io_threads, ..Config::default() }.io_thread_count(cores), expected);
+        }
+    }
+
+    #[test]
     fn every_key_is_documented_with_its_default() {
         let mistakes = weir_testkit::configuration::mistakes("weir-taskmanager", &Config::default());
         assert!(mistakes.is_empty(), "docs/operations/configuration.md: {mistakes:#?}");
@@ -420,8 +445,9 @@ mod tests {
 
     #[test]
     fn mistakes_are_refused() {
-        let wrong: [fn(&mut Config); 4] = [
+        let wrong: [fn(&mut Config); 5] = [
             |config| config.slots = 0,
+            |config| config.io_threads = Some(0),
             |config| config.id = Some("../x".to_owned()),
             |config| config.jobmanager.addresses.clear(),
             |config| config.exchange.window = ByteSize(0),

@@ -29,8 +29,6 @@ use crate::writers::SnapshotWriters;
 /// Describes what anyone can do to a TaskManager that runs without certificates.
 const UNSECURED: &str = "inject rows into its jobs";
 
-/// The number of threads for control and networking. It is fixed to leave the cores to the compute threads.
-const CONTROL_WORKERS: usize = 1;
 /// The capacity of each queue of subtask events and reports to the control loop.
 const EVENTS_MAX: usize = 1024;
 /// The number of attempts to find a route to a JobManager before binding the listeners, and the delay between them.
@@ -54,11 +52,12 @@ pub struct Listeners {
 /// If the TaskManager cannot start.
 pub fn start(args: &Args) -> Result<()> {
     weir_service::runtime::allow_huge_pages(false);
-    let control = weir_service::runtime::build("control", CONTROL_WORKERS)?;
-    let shutdown = Shutdown::on_signals(&args.service, &control)?;
     let Some(mut config) = weir_service::config::load::<Config>(PROGRAM, &args.service, &args.overrides())? else {
         return Ok(());
     };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let control = weir_service::runtime::build("control", config.io_thread_count(cores))?;
+    let shutdown = Shutdown::on_signals(&args.service, &control)?;
     let is_reachable = config.exchange.advertised_address.is_some() || find_own_address(&mut config);
     weir_service::log::init(PROGRAM.name, &config.log)?;
     if !is_reachable {

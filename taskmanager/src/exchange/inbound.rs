@@ -138,8 +138,10 @@ impl Lane {
 
     /// Counts `change` bytes towards the memory budget.
     fn hold(&self, change: i64) -> Result<()> {
+        // Lock first, so that concurrent changes reach the account in the order of their totals.
+        let mut account = self.account();
         let held = self.held.fetch_add(change, Ordering::Relaxed) + change;
-        self.account().as_mut().map_or(Ok(()), |account| account.set(u64::try_from(held).unwrap_or(0)))
+        account.as_mut().map_or(Ok(()), |account| account.set(u64::try_from(held).unwrap_or(0)))
     }
 }
 

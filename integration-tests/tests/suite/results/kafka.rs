@@ -35,7 +35,9 @@ async fn kafka_to_kafka_is_exactly_once_across_process_crashes() {
     let Some(topics) = Topics::start(TOPICS).await else { return };
     let mut rows = Vec::new();
     append(&topics, &mut rows).await;
-    let mut cluster = Cluster::start(2, 1);
+    let mut cluster = Cluster::start(1, 1);
+    // Only machines with many cores have several I/O threads by default.
+    cluster.add_task_manager_with("tm-2", 1, &["io_threads=4"]);
     let job = submit(&cluster, &topics.totals_script("1 s"), &["-p", "2"]);
     has_read(&cluster, &job, ROWS).await;
 
