@@ -15,6 +15,8 @@ from common.weir import Cluster, cluster
 
 PARTITIONS = 2
 WARM_UP_RATE = 20_000
+# The number of results is not exact, because the sender's timing varies at both ends of the measured period.
+ARRIVED_SHARE_MIN = 0.995
 # The second column is the time from which a result's latency is measured: that of its input record, or the end of its window.
 QUERIES = {
     "filter": "SELECT k, micros FROM events WHERE MOD(k, 4) < 2",
@@ -67,7 +69,15 @@ class Benchmark:
                 query=QUERIES[query],
             )
             with engine.running.job(engine.settings + script):
-                return self.probe(source, sink, warm_up=isinstance(engine.running, Flink))
+                latencies = self.probe(source, sink, warm_up=isinstance(engine.running, Flink))
+        # Results that arrive after the probe has ended would be the slowest ones.
+        expected = self.seconds * self.results_per_second(query)
+        if len(latencies) < expected * ARRIVED_SHARE_MIN:
+            raise SystemExit(f"only {len(latencies)} of about {expected:.0f} results of {query} arrived in time")
+        return latencies
+
+    def results_per_second(self, query: str) -> float:
+        return {"filter": self.rate / 2, "aggregate": self.rate, "window": min(self.rate, 100)}[query]
 
 
 def report(query: str, engine: str, latencies: list[float]) -> None:

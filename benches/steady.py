@@ -14,6 +14,7 @@ from common.weir import Cluster, cluster
 
 # The number of TaskManagers, and the slots of each. The job uses all slots.
 SHAPES = {"narrow": (2, 1), "wide": (16, 4)}
+ACHIEVED_RATE_MIN = 0.95
 SCRIPT = """
     SET 'parallelism.default' = '{parallelism}';
     SET 'execution.checkpointing.interval' = '10 s';
@@ -41,13 +42,16 @@ def measure(running: Cluster, script: str, warm_up: int, seconds: int) -> Load:
     with running.job(script) as job:
         wait_until(lambda: running.show(job)["rows_in"] > 0, 0.2)
         time.sleep(warm_up)
-        rows = running.show(job)["rows_in"]
+        first = running.show(job)
         started = time.monotonic()
         before = running.cpu_seconds()
         time.sleep(seconds)
         used = running.cpu_seconds() - before
         elapsed = time.monotonic() - started
-        return Load(used / elapsed, (running.show(job)["rows_in"] - rows) / elapsed)
+        last = running.show(job)
+        if last["rows_out"] == first["rows_out"]:
+            raise SystemExit("the job has produced no results")
+        return Load(used / elapsed, (last["rows_in"] - first["rows_in"]) / elapsed)
 
 
 def main() -> None:
@@ -55,7 +59,7 @@ def main() -> None:
     parser.add_argument("--rates", type=positive, nargs="+", default=[2_000_000, 100_000, 1000], help="input rows per second")
     parser.add_argument("--seconds", type=positive, default=30, help="the duration of a run; use a multiple of the checkpoint interval, 10")
     parser.add_argument("--warm-up", type=positive, default=5, metavar="SECONDS")
-    parser.add_argument("--runs", type=positive, default=1)
+    parser.add_argument("--runs", type=positive, default=3)
     parser.add_argument("--buffer-timeout", help="the job's execution.buffer-timeout; by default, each build uses its own")
     parser.add_argument("--sink", choices=SINKS, default="blackhole")
     arguments = parser.parse()
@@ -73,8 +77,9 @@ def main() -> None:
                     loads[name].append(measure(running, script, arguments.warm_up, arguments.seconds))
             cells = []
             for runs in loads.values():
-                cells.append(f"{statistics.median(run.cores for run in runs):.3f}")
-                cells.append(f"{statistics.median(run.rows_per_second for run in runs) / rate:.0%}")
+                cores = statistics.median(run.cores for run in runs)
+                achieved = statistics.median(run.rows_per_second for run in runs) / rate
+                cells += [f"{cores:.3f}" if achieved >= ACHIEVED_RATE_MIN else "overloaded", f"{achieved:.0%}"]
             print_row(f"parallelism {task_managers * slots} on {task_managers} TaskManagers", f"{rate:,}", *cells)
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from common import nexmark
 from common.cli import Parser, positive, print_header, print_row
-from common.flink import add_flink_arguments, flink
+from common.flink import Flink, add_flink_arguments, flink
 from common.kafka import Kafka, kafka
 from common.weir import cluster
 
@@ -31,34 +31,65 @@ KEYS = {
 }
 # The number of updates depends on batching, and q12 uses processing time.
 VARYING_ROW_COUNT = {*KEYS, "q12"}
-# These settings are only for Flink.
 MINI_BATCH = """SET 'table.exec.mini-batch.enabled' = 'true'; SET 'table.exec.mini-batch.allow-latency' = '2 s';
     SET 'table.exec.mini-batch.size' = '50000';"""
+NO_FINAL_CHECKPOINT = "SET 'execution.checkpointing.checkpoints-after-tasks-finish' = 'false';"
 EXACTLY_ONCE = """'sink.delivery-guarantee' = 'exactly-once', 'properties.transaction.timeout.ms' = '900000',
     'properties.batch.size' = '262144', 'properties.linger.ms' = '50'"""
+UPSERT_BUFFER = "'sink.buffer-flush.max-rows' = '50000', 'sink.buffer-flush.interval' = '2 s'"
 BOUNDED = "'scan.bounded.mode' = 'latest-offset'"
 
-# Runs a script, and returns its CPU time and the number of output rows.
-Engine = Callable[[str], tuple[float, int]]
+
+@dataclass
+class Source:
+    """The options of an input table, and its number of records."""
+
+    options: str
+    records: int
 
 
-def run_weir(programs: str, script: str) -> tuple[float, int]:
+@dataclass
+class Job:
+    """The script of a query over a source."""
+
+    query: str
+    source: Source
+    script: str
+
+
+# Runs a job, and returns its CPU time and the number of output rows.
+Engine = Callable[[Job], tuple[float, int]]
+
+
+def run_weir(programs: str, job: Job) -> tuple[float, int]:
     with cluster(programs) as running:
-        seconds = running.run(f"SET 'pipeline.name' = 'measured'; {script.replace(MINI_BATCH, '')}", names=None)
-        return seconds, running.show("measured")["rows_out"]
+        seconds = running.run(f"SET 'pipeline.name' = 'measured'; {job.script}", names=None)
+        details = running.show("measured")
+        if details["rows_in"] != job.source.records:
+            raise SystemExit(f"{job.query} has read {details['rows_in']} of {job.source.records} records")
+        return seconds, details["rows_out"]
 
 
-def query_script(query: str, source: str, output: str) -> str:
+def run_flink(running: Flink, job: Job) -> tuple[float, int]:
+    settings = MINI_BATCH if job.query in KEYS else ""
+    # Flink needs its final checkpoint only to commit output. Weir writes no state at the end of the input.
+    if nexmark.BLACKHOLE in job.script:
+        settings += NO_FINAL_CHECKPOINT
+    return running.run(settings + job.script)
+
+
+def query_script(query: str, source: str, output: str, checkpoint_interval: str) -> str:
     """Returns a script that reads from a table with the options `source`. Only q10 writes to the directory `output`."""
+    checkpoints = f"SET 'execution.checkpointing.interval' = '{checkpoint_interval}';"
     if query == "copy":
-        return f"""SET 'parallelism.default' = '2'; SET 'execution.checkpointing.interval' = '10 s';
+        return f"""SET 'parallelism.default' = '2'; {checkpoints}
             CREATE TABLE bids ({nexmark.BID}) WITH ({source});
             CREATE TABLE copies ({nexmark.BID}) WITH ({nexmark.BLACKHOLE});
             INSERT INTO copies SELECT * FROM bids;"""
     # The function of q14 is built into Weir but not into Flink, so both engines get an equivalent expression.
     text = re.sub(r"CREATE FUNCTION .*;", "", nexmark.script(query, OUTPUT=output))
     text = text.replace("count_char(extra, 'c')", "CHAR_LENGTH(extra) - CHAR_LENGTH(REPLACE(extra, 'c', ''))")
-    return nexmark.tables(source, parallelism=2) + (MINI_BATCH if query in KEYS else "") + text
+    return nexmark.tables(source, parallelism=2) + checkpoints + text
 
 
 @dataclass
@@ -68,32 +99,40 @@ class Benchmark:
     programs: str
     broker: Kafka | None
     stack: ExitStack
-    sources: dict[tuple[str, int], str] = field(default_factory=dict)
+    checkpoint_interval: str
+    sources: dict[tuple[str, int], Source] = field(default_factory=dict)
 
-    def source(self, query: str, events: int) -> str:
-        """Returns the options of the table that a query reads."""
+    def source(self, query: str, events: int) -> Source:
+        """Returns the table that a query reads."""
         rows = "SELECT * FROM bid" if query == "copy" else "SELECT event_type, person, auction, bid FROM nexmark"
         if (rows, events) not in self.sources:
             file = Path(self.stack.enter_context(tempfile.TemporaryDirectory()), "events.json")
             nexmark.write_json(self.programs, events, rows, file)
             options = nexmark.file_options(file)
+            with file.open("rb") as lines:
+                records = sum(1 for _ in lines)
             if self.broker:
                 topic = self.stack.enter_context(self.broker.topic(PARTITIONS))
                 self.broker.load(topic, file)
                 file.unlink()
                 options = f"{self.broker.source_options(topic)}, {BOUNDED}"
-            self.sources[rows, events] = options
+            self.sources[rows, events] = Source(options, records)
         return self.sources[rows, events]
 
     def run(self, engine: Engine, query: str, events: int) -> tuple[float, int]:
         with tempfile.TemporaryDirectory() as output:
-            script = query_script(query, self.source(query, events), output)
-            if not self.broker:
-                return engine(script)
+            source = self.source(query, events)
+            job = Job(query, source, query_script(query, source.options, output, self.checkpoint_interval))
+            if not self.broker or nexmark.BLACKHOLE not in job.script:
+                return engine(job)
             with self.broker.topic(PARTITIONS) as topic:
                 key = f", PRIMARY KEY ({KEYS[query]}) NOT ENFORCED" if query in KEYS else ""
                 sink = f"{self.broker.options(topic, upsert=query in KEYS)}, {EXACTLY_ONCE}, 'sink.transactional-id-prefix' = '{topic}'"
-                return engine(re.sub(rf"\)\s*WITH \({nexmark.BLACKHOLE}\)", f"{key}) WITH ({sink})", script))
+                if query in KEYS:
+                    sink += f", {UPSERT_BUFFER}"
+                job.script = re.sub(rf"\)\s*WITH \({nexmark.BLACKHOLE}\)", f"{key}) WITH ({sink})", job.script)
+                seconds, _ = engine(job)
+                return seconds, self.broker.count(topic)
 
 
 class Report:
@@ -121,14 +160,14 @@ class Report:
         print_row(query, *cells, " / ".join(counts))
 
     def finish(self) -> None:
+        if self.mismatches:
+            raise SystemExit(f"the numbers of output rows differ or are zero for {', '.join(self.mismatches)}")
         for name, ratios in self.ratios.items():
             ratios.pop("copy", None)
             if ratios:
                 minimum, query = min((ratio, query) for query, ratio in ratios.items())
                 mean = statistics.geometric_mean(ratios.values())
                 print(f"\nRatio to {name} over {len(ratios)} Nexmark queries: geometric mean {mean:.2f}, minimum {minimum:.2f} ({query}).")
-        if self.mismatches:
-            raise SystemExit(f"the numbers of output rows differ or are zero for {', '.join(self.mismatches)}")
 
 
 def main() -> None:
@@ -138,13 +177,15 @@ def main() -> None:
     parser.add_argument("--events", type=positive, default=2_000_000)
     parser.add_argument("--warm-up", type=int, default=1_000_000, metavar="EVENTS", help="the size of Flink's unmeasured run of each query")
     parser.add_argument("--runs", type=positive, default=3)
+    parser.add_argument("--checkpoint-interval", default="180 s", help="default: %(default)s, as in the public Nexmark suite")
     arguments = parser.parse()
     os.environ.setdefault("WEIR_TASKMANAGER_MEMORY_BUDGET", "4GiB")
     with ExitStack() as stack:
-        benchmark = Benchmark(arguments.programs, stack.enter_context(kafka()) if arguments.kafka else None, stack)
+        broker = stack.enter_context(kafka()) if arguments.kafka else None
+        benchmark = Benchmark(arguments.programs, broker, stack, arguments.checkpoint_interval)
         engines: dict[str, Engine] = {name: partial(run_weir, programs) for name, programs in arguments.builds.items()}
         if arguments.flink:
-            engines["Flink"] = stack.enter_context(flink(arguments.flink, arguments.flink_heap, "ParallelGC")).run
+            engines["Flink"] = partial(run_flink, stack.enter_context(flink(arguments.flink, arguments.flink_heap, "ParallelGC")))
         report = Report(list(engines))
         for index, query in enumerate(arguments.scenarios):
             if arguments.flink and arguments.warm_up > 0:

@@ -20,6 +20,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.ByteBufferDeserializer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
@@ -49,6 +50,7 @@ public final class KafkaDriver {
         case "create" -> driver.create(words[1], Integer.parseInt(words[2]));
         case "delete" -> driver.admin.deleteTopics(List.of(words[1])).all().get();
         case "load" -> driver.load(words[1], Path.of(line.split(" ", 3)[2]));
+        case "count" -> result = Long.toString(driver.countCommitted(words[1]));
         case "probe" -> result = driver.probe(words[1], words[2], Long.parseLong(words[3]), Long.parseLong(words[4]));
         default -> throw new IllegalArgumentException(line);
       }
@@ -96,6 +98,30 @@ public final class KafkaDriver {
     }
   }
 
+  /** Waits until the open transactions of a topic have ended, and returns the number of its committed records. */
+  private long countCommitted(String topic) {
+    Map<String, Object> settings = Map.of("bootstrap.servers", address, "isolation.level", "read_committed", "fetch.max.wait.ms", 10);
+    var bytes = new ByteBufferDeserializer();
+    try (var uncommitted = consumer(); var committed = new KafkaConsumer<>(settings, bytes, bytes)) {
+      var ends = uncommitted.endOffsets(partitions(uncommitted, topic));
+      committed.assign(ends.keySet());
+      committed.seekToBeginning(ends.keySet());
+      long started = now();
+      long records = 0;
+      while (ends.entrySet().stream().anyMatch(end -> committed.position(end.getKey()) < end.getValue())) {
+        if (now() - started > TIMEOUT) {
+          throw new IllegalStateException("the job has left a transaction open");
+        }
+        records += committed.poll(Duration.ofMillis(100)).count();
+      }
+      return records;
+    }
+  }
+
+  private static List<TopicPartition> partitions(KafkaConsumer<?, ?> consumer, String topic) {
+    return consumer.partitionsFor(topic).stream().map(info -> new TopicPartition(topic, info.partition())).toList();
+  }
+
   /** Sends records that carry the current time, on a schedule that does not depend on the job's progress. */
   private void produce(String topic, long rate, AtomicBoolean stopped) {
     try (var producer = producer(0, 16 << 10)) {
@@ -119,7 +145,7 @@ public final class KafkaDriver {
     var stopped = new AtomicBoolean();
     var sender = new Thread(() -> produce(source, rate, stopped));
     try (var consumer = consumer()) {
-      consumer.assign(consumer.partitionsFor(sink).stream().map(info -> new TopicPartition(sink, info.partition())).toList());
+      consumer.assign(partitions(consumer, sink));
       long started = now();
       long periodStart = Long.MAX_VALUE;
       long latest = 0;

@@ -3,6 +3,7 @@
 import argparse
 import signal
 from collections.abc import Collection
+from pathlib import Path
 
 
 class Parser(argparse.ArgumentParser):
@@ -11,9 +12,9 @@ class Parser(argparse.ArgumentParser):
     def __init__(self, description: str | None, scenarios: Collection[str]) -> None:
         super().__init__(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
         self.scenarios = scenarios
-        self.add_argument("programs", help="the directory of Weir's programs")
+        self.add_argument("programs", type=programs, help="the directory of Weir's programs")
         self.add_argument("scenarios", nargs="*", help=f"some of {', '.join(scenarios)}; default: all")
-        self.add_argument("--against", action="append", default=[], metavar="DIR", help="the programs of another build")
+        self.add_argument("--against", type=programs, action="append", default=[], metavar="DIR", help="the programs of another build")
 
     def parse(self) -> argparse.Namespace:
         """Returns the arguments, in which `builds` maps the label of each build to its directory."""
@@ -25,6 +26,12 @@ class Parser(argparse.ArgumentParser):
         # Unwind on SIGTERM too, so that the servers are stopped.
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         return arguments
+
+
+def programs(directory: str) -> str:
+    if not Path(directory, "weir").is_file():
+        raise argparse.ArgumentTypeError(f"{directory} does not contain the program weir")
+    return directory
 
 
 def positive(text: str) -> int:

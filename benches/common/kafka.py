@@ -51,6 +51,10 @@ class Kafka:
         """Distributes the lines of a file over the partitions, round-robin."""
         self.driver.ask("load", topic, file)
 
+    def count(self, topic: str) -> int:
+        """Returns the number of committed records."""
+        return int(self.driver.ask("count", topic))
+
     def latencies(self, source: str, sink: str, rate: int, seconds: int) -> list[float]:
         """Writes records to `source` at a steady rate, and returns the latencies of the records in `sink` in milliseconds."""
         return [int(micros) / 1000 for micros in self.driver.ask("probe", source, sink, rate, seconds).split()]
