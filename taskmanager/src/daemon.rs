@@ -52,12 +52,14 @@ pub struct Listeners {
 /// If the TaskManager cannot start.
 pub fn start(args: &Args) -> Result<()> {
     weir_service::runtime::allow_huge_pages(false);
+    let spill = weir_service::runtime::build("spill", 1)?;
+    // Signals must be handled before the configuration, which sizes the other runtime, is read.
+    let shutdown = Shutdown::on_signals(&args.service, &spill)?;
     let Some(mut config) = weir_service::config::load::<Config>(PROGRAM, &args.service, &args.overrides())? else {
         return Ok(());
     };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let control = weir_service::runtime::build("control", config.io_thread_count(cores))?;
-    let shutdown = Shutdown::on_signals(&args.service, &control)?;
     let is_reachable = config.exchange.advertised_address.is_some() || find_own_address(&mut config);
     weir_service::log::init(PROGRAM.name, &config.log)?;
     if !is_reachable {
@@ -74,7 +76,6 @@ pub fn start(args: &Args) -> Result<()> {
     }
     weir_service::runtime::allow_many_files();
     weir_storage::configure(&config.object_storage);
-    let spill = weir_service::runtime::build("spill", 1)?;
     let result = control.block_on(async {
         let exchange = Listener::bind("exchange.address", &config.exchange.address, secured.as_ref()).await?;
         let http = Listener::bind("http.address", &config.http.address, secured.as_ref()).await?;
