@@ -47,8 +47,7 @@ pub(crate) trait Output: Send + 'static {
     /// prepared up to it.
     fn committed(&mut self, _at: BarrierId) {}
 
-    /// Returns when buffered data must be flushed if no further command arrives, or `None` if there is no such
-    /// deadline.
+    /// Returns when buffered data must be flushed, or `None` if there is no such deadline.
     fn due(&self) -> Option<Instant> {
         None
     }
@@ -183,7 +182,7 @@ impl<P: Send + 'static> Writer<P> {
         }
     }
 
-    /// Returns the output's error as soon as it has failed, for a sink that flushes while it receives no rows.
+    /// Returns the output's error as soon as it has failed, so that an idle sink reports it too.
     pub(crate) fn poll_broken(&self, cx: &Context<'_>) -> Poll<Error> {
         self.shared.failure_waker.register(cx.waker());
         self.check().err().map_or(Poll::Pending, Poll::Ready)
@@ -250,6 +249,10 @@ async fn drive<P>(
         match command {
             Command::Write { piece, bytes } => {
                 output.write(piece).await?;
+                // The timeout above never expires while commands are queued.
+                if output.due().is_some_and(|due| due <= Instant::now()) {
+                    output.on_due().await?;
+                }
                 shared.debloater.lock().record(bytes, None, Instant::now().into_std());
                 shared.queued_bytes.fetch_sub(bytes, Ordering::AcqRel);
                 shared.room.notify_one();
@@ -340,6 +343,49 @@ mod tests {
 
         async fn prepare(&mut self, _at: BarrierId) -> Result<Option<String>> {
             Ok(None)
+        }
+    }
+
+    /// An output whose pieces are due at once. It reports each flushed piece.
+    struct Overdue {
+        buffered: Option<(usize, Instant)>,
+        flushed: mpsc::UnboundedSender<usize>,
+    }
+
+    #[async_trait]
+    impl Output for Overdue {
+        type Piece = usize;
+
+        async fn start(&mut self) -> Result<()> {
+            Ok(())
+        }
+
+        async fn write(&mut self, piece: usize) -> Result<()> {
+            self.buffered = Some((piece, Instant::now()));
+            Ok(())
+        }
+
+        async fn prepare(&mut self, _at: BarrierId) -> Result<Option<String>> {
+            Ok(None)
+        }
+
+        fn due(&self) -> Option<Instant> {
+            self.buffered.map(|(_, due)| due)
+        }
+
+        async fn on_due(&mut self) -> Result<()> {
+            self.flushed.send(self.buffered.take().unwrap().0).unwrap();
+            Ok(())
+        }
+    }
+
+    #[tokio::test]
+    async fn a_backlog_does_not_postpone_a_due_flush() {
+        let (flushed, mut pieces) = mpsc::unbounded_channel();
+        let writer = Writer::new(&Handle::current(), DebloatTarget::OFF, Overdue { buffered: None, flushed });
+        (0..3).for_each(|piece| writer.write(piece, 1).unwrap());
+        for piece in 0..3 {
+            assert_eq!(pieces.recv().await, Some(piece));
         }
     }
 

@@ -11,16 +11,17 @@
 //! ([`weir_connector_control::filesystem::staged`]).
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 use weir_dataflow::element::{Batch, Watermark};
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
-use weir_types::Result;
 use weir_types::ids::BarrierId;
 use weir_types::output::END_OF_INPUT;
 use weir_types::snapshot::Barrier;
+use weir_types::{Error, Result};
 
 use super::part_files::{PartFiles, Piece};
 use super::partitions::{Partition, Partitions};
@@ -110,6 +111,10 @@ impl Sink for FilesystemSink {
 
     fn advance(&mut self, watermark: Watermark) {
         self.watermark = watermark;
+    }
+
+    fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
+        self.writer.poll_broken(cx)
     }
 
     fn prepare(&mut self, barrier: &Barrier) -> Result<Prepared> {

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use arrow::array::{Array, ArrayRef, AsArray, MapArray, RecordBatch, StringArray};
 use arrow::buffer::BooleanBuffer;
@@ -245,6 +246,10 @@ impl Sink for KafkaSink {
             keys.encoder.ready().await?;
         }
         self.writer.ready().await
+    }
+
+    fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
+        self.writer.poll_broken(cx)
     }
 
     fn prepare(&mut self, barrier: &Barrier) -> Result<Prepared> {

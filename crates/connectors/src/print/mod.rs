@@ -4,6 +4,7 @@
 use std::fmt::{self, Write as _};
 use std::io::Write as _;
 use std::ops::Range;
+use std::task::{Context, Poll};
 
 use arrow::array::{Array, AsArray, BinaryArray, ListArray, MapArray, StringArray, StructArray, make_array};
 use arrow::datatypes::{
@@ -86,6 +87,10 @@ impl Sink for PrintSink {
 
     async fn ready(&mut self) -> Result<()> {
         self.writer.ready().await
+    }
+
+    fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
+        self.writer.poll_broken(cx)
     }
 
     fn prepare(&mut self, barrier: &Barrier) -> Result<Prepared> {

@@ -12,6 +12,7 @@
 //!   complete.
 
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, UInt32Array};
 use arrow::buffer::BooleanBuffer;
@@ -187,6 +188,10 @@ impl Sink for StreamSink {
             encoder.ready().await?;
         }
         self.writer.ready().await
+    }
+
+    fn poll_broken(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
+        self.writer.poll_broken(cx)
     }
 
     fn prepare(&mut self, barrier: &Barrier) -> Result<Prepared> {
