@@ -76,7 +76,7 @@ static RECORDS: Descriptor = Descriptor {
 
 static UPSERTS: Descriptor = Descriptor {
     formats: formats::ALL,
-    metadata_written: &["headers", "timestamp"],
+    metadata_written: &["topic", "headers", "timestamp"],
     is_upsert: true,
     ..descriptor("upsert-kafka", options::UPSERTS)
 };

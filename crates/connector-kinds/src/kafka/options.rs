@@ -175,7 +175,7 @@ pub(super) const UPSERTS: &[OptionSpec] = &[
     OptionSpec::optional(
         super::FLUSH_ROWS,
         OptionKind::Integer,
-        "sink: buffer up to this many rows, and write only the latest of each key; default 0: no buffering",
+        "sink: buffer up to this many keys, and write only the latest row of each; default 0: no buffering",
     ),
     OptionSpec::optional(
         super::FLUSH_INTERVAL,

@@ -1,8 +1,8 @@
 //! The runtime of the Apache Kafka connector: a source that reads partitions, and a sink that can write in transactions
 //! that are committed with snapshots.
 
-mod compacted_log;
 mod feed;
+mod latest_records;
 mod metadata;
 mod rows;
 mod silence;

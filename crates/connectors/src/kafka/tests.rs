@@ -181,17 +181,17 @@ async fn null_is_no_key_of_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_upsert_buffer_writes_the_latest_rows_at_its_row_limit_and_at_a_barrier() {
+async fn the_upsert_buffer_writes_the_latest_rows_at_its_key_limit_and_at_a_barrier() {
     let Some(test) = Test::start("buffered-upserts", 1).await else { return };
     let options = [
         ("key.format", "json"),
         ("key.fields", "k_id"),
-        ("sink.buffer-flush.max-rows", "1000"),
+        ("sink.buffer-flush.max-rows", "300"),
         ("sink.buffer-flush.interval", "1 h"),
     ];
     let sink = test.table(UPSERT_KIND, &options, fields());
     let numbered = |numbers: Vec<i64>| {
-        let keys = Int64Array::from_iter_values(numbers.iter().map(|number| number % 300));
+        let keys = Int64Array::from_iter_values(numbers.iter().map(|number| number / 3));
         let values = StringArray::from_iter_values(numbers.iter().map(i64::to_string));
         rows(&sink, vec![Arc::new(keys), Arc::new(values)])
     };
@@ -202,5 +202,25 @@ async fn the_upsert_buffer_writes_the_latest_rows_at_its_row_limit_and_at_a_barr
 
     let source = test.table(KIND, &[], fields());
     let written = source.read(test.splits().await, 100).await.unwrap().rows(&source.schema);
-    assert_eq!(written, numbered((700..1000).chain(1200..1500).collect()));
+    // The first row of the 300th key fills the buffer.
+    assert_eq!(written, numbered((2..897).step_by(3).chain([897]).chain((899..1500).step_by(3)).collect()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_sink_reports_a_failed_flush() {
+    let Some(test) = Test::start("failed-flush", 1).await else { return };
+    let options = [
+        ("key.format", "json"),
+        ("key.fields", "k_id"),
+        ("sink.buffer-flush.max-rows", "10"),
+        ("sink.buffer-flush.interval", "1 ms"),
+    ];
+    let sink = test.table(UPSERT_KIND, &options, fields());
+    let columns: Vec<ArrayRef> =
+        vec![Arc::new(Int64Array::from(vec![1])), Arc::new(StringArray::from(vec!["x".repeat(2 << 20)]))];
+    let mut writer = sink.sink(1, 0).unwrap();
+    writer.ready().await.unwrap();
+    writer.write(&Batch::inserts(rows(&sink, columns))).unwrap();
+    let error = std::future::poll_fn(|cx| writer.poll_broken(cx)).await;
+    assert!(error.message.ends_with("is too large for topic 'failed-flush'"), "{error}");
 }

@@ -7,7 +7,7 @@ use weir_kafka_client::{NewRecord, Producer};
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
 
-use super::compacted_log::CompactedLog;
+use super::latest_records::LatestRecords;
 use super::sink::{RUN_RECORDS, send};
 
 /// The buffer is flushed at this size, whatever the table's options say.
@@ -15,11 +15,9 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// A buffer of the latest record of each key.
 pub(super) struct UpsertBuffer {
-    rows_max: usize,
+    keys_max: usize,
     interval: Duration,
-    /// The number of rows received since the last flush.
-    rows: usize,
-    records: CompactedLog,
+    records: LatestRecords,
     /// The deadline of the next flush, or `None` if the buffer is empty.
     due: Option<Instant>,
 }
@@ -27,18 +25,17 @@ pub(super) struct UpsertBuffer {
 impl UpsertBuffer {
     /// Creates the buffer of a table, or returns `None` if buffering is disabled.
     pub(super) fn of(table: &ConnectorSpec) -> Result<Option<Self>> {
-        let rows_max = usize::try_from(table.integer("sink.buffer-flush.max-rows", 0)?).unwrap_or(usize::MAX);
+        let keys_max = usize::try_from(table.integer("sink.buffer-flush.max-rows", 0)?).unwrap_or(usize::MAX);
         let interval = Duration::from_millis(table.duration_ms("sink.buffer-flush.interval", 0)?);
-        let waits = rows_max > 0 && !interval.is_zero();
-        Ok(waits.then(|| Self { rows_max, interval, rows: 0, records: CompactedLog::default(), due: None }))
+        let waits = keys_max > 0 && !interval.is_zero();
+        Ok(waits.then(|| Self { keys_max, interval, records: LatestRecords::default(), due: None }))
     }
 
     /// Buffers a record, replacing any earlier one with the same key. Returns whether the buffer must now be flushed.
     pub(super) fn push(&mut self, record: &NewRecord<'_>) -> bool {
         self.records.push(record);
-        self.rows += 1;
         self.due.get_or_insert_with(|| Instant::now() + self.interval);
-        self.rows >= self.rows_max || self.records.live_bytes() >= BYTES_MAX
+        self.records.len() >= self.keys_max || self.records.bytes() >= BYTES_MAX
     }
 
     /// Returns the deadline of the next flush, or `None` if the buffer is empty.
@@ -50,7 +47,6 @@ impl UpsertBuffer {
     pub(super) async fn flush(&mut self, producer: &mut Producer) -> Result<()> {
         send_all(producer, self.records.reader().records()).await?;
         self.records.clear();
-        self.rows = 0;
         self.due = None;
         Ok(())
     }
@@ -81,7 +77,7 @@ mod tests {
             UpsertBuffer::of(&ConnectorSpec { kind: UPSERT_KIND, options }).unwrap()
         };
         assert!(of(&[]).is_none());
-        let mut buffer = of(&[("sink.buffer-flush.max-rows", "3"), ("sink.buffer-flush.interval", "1 s")]).unwrap();
+        let mut buffer = of(&[("sink.buffer-flush.max-rows", "2"), ("sink.buffer-flush.interval", "1 s")]).unwrap();
         let record = |key, value| NewRecord { topic: "t", key: Some(key), value, ..NewRecord::default() };
         assert_eq!(buffer.due(), None);
         let before = Instant::now();

@@ -276,3 +276,23 @@ async fn scan_modes_set_start_and_end_offsets_and_a_missing_offset_fails_unless_
     let lenient = format!("{}, 'properties.auto.offset.reset' = 'earliest'", at("startup", 1));
     assert_eq!(ask(&lenient, latest).await.as_deref(), Ok("345"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn buffered_upserts_reach_the_topic_of_their_metadata_column() {
+    let Some(topics) = Topics::start(&[("out-0", 1), ("out-1", 1)]).await else { return };
+    let connector = topics.connector().replace("'kafka'", "'upsert-kafka'");
+    let script = format!(
+        "CREATE TABLE totals (k INT PRIMARY KEY NOT ENFORCED, total INT, `topic` STRING METADATA)
+         WITH ({connector}, 'topic' = 'out-0;out-1', 'key.format' = 'json', 'value.format' = 'json',
+             'sink.delivery-guarantee' = 'exactly-once',
+             'sink.buffer-flush.max-rows' = '10', 'sink.buffer-flush.interval' = '10 min');
+         SET 'execution.checkpointing.interval' = '10 min';
+         INSERT INTO totals SELECT k, SUM(v), 'out-' || CAST(k AS STRING)
+         FROM (VALUES (0, 1), (1, 2), (0, 4)) AS t (k, v) GROUP BY k;"
+    );
+    let cluster = Cluster::start(1, 1);
+    let job = submit(&cluster, &script, &[]);
+    job_in_state(&cluster, &job, JobState::Finished).await;
+    assert_eq!(topics.read("out-0").await, [json!({"k": 0, "total": 5})]);
+    assert_eq!(topics.read("out-1").await, [json!({"k": 1, "total": 2})]);
+}
