@@ -56,7 +56,7 @@ fn drain(runtime: &Runtime, spec: &SourceSpec) -> usize {
         loop {
             match source.next().await.expect("generating does not fail") {
                 SourceEvent::Rows { rows, .. } => count += black_box(rows).num_rows(),
-                SourceEvent::Backlog { .. } | SourceEvent::SplitFinished { .. } => {}
+                SourceEvent::Backlog { .. } | SourceEvent::Sample { .. } | SourceEvent::SplitFinished { .. } => {}
                 SourceEvent::End => return count,
             }
         }

@@ -141,6 +141,18 @@ struct Halting {
 
 #[async_trait(?Send)]
 impl Source for Halting {
+    fn can_pause(&self) -> bool {
+        self.inner.can_pause()
+    }
+
+    fn prefer(&mut self, split: Option<usize>) {
+        self.inner.prefer(split);
+    }
+
+    fn sample(&mut self, split: usize) {
+        self.inner.sample(split);
+    }
+
     async fn next(&mut self) -> Result<SourceEvent> {
         loop {
             let limit = *self.limit.borrow_and_update();
@@ -158,7 +170,7 @@ impl Source for Halting {
         match &event {
             SourceEvent::Rows { split, next_offset, .. } => self.positions[*split] = Some(*next_offset),
             SourceEvent::SplitFinished { split } => self.positions[*split] = None,
-            SourceEvent::Backlog { .. } | SourceEvent::End => {}
+            SourceEvent::Backlog { .. } | SourceEvent::Sample { .. } | SourceEvent::End => {}
         }
         if self.positions.iter().all(Option::is_none) {
             self.observed.note(&self.name, u64::MAX);

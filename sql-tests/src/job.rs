@@ -339,6 +339,7 @@ impl Job {
         match event {
             SubtaskEvent::SnapshotAcked(acked) => Ok(Some(acked)),
             SubtaskEvent::SnapshotDeclined(declined) => Err(declined.error),
+            SubtaskEvent::SourceReport(_) => Ok(None),
             SubtaskEvent::Drained(subtask) => {
                 self.drained.insert(subtask);
                 Ok(None)

@@ -156,7 +156,7 @@ async fn generate(variables: &Variables) -> Result<RecordBatch> {
     loop {
         match source.next().await? {
             SourceEvent::Rows { rows, .. } => batches.push(rows),
-            SourceEvent::Backlog { .. } | SourceEvent::SplitFinished { .. } => {}
+            SourceEvent::Backlog { .. } | SourceEvent::Sample { .. } | SourceEvent::SplitFinished { .. } => {}
             SourceEvent::End => return concat_batches(&schema, &batches).map_err(failed),
         }
     }

@@ -142,6 +142,8 @@ impl Agent {
                 link.hear();
                 self.say(messages);
             }
+            // The report would be outdated in the next session, and the subtask repeats it.
+            Wake::Report(SubtaskEvent::SourceReport(_)) if matches!(link, Link::Opening { .. }) => {}
             Wake::Report(report) => {
                 let messages = self.tasks.on_report(report);
                 self.say(messages);

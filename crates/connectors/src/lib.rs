@@ -20,6 +20,7 @@ mod lookup;
 mod mysql_cdc;
 pub mod nexmark;
 mod not_null;
+mod pauses;
 mod postgres_cdc;
 mod print;
 mod random;

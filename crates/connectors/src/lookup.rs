@@ -112,7 +112,7 @@ impl Reader {
             }
             match event {
                 SourceEvent::Rows { rows, .. } => self.pending.push(Rest::new(Batch::inserts(rows))),
-                SourceEvent::Backlog { .. } | SourceEvent::SplitFinished { .. } => {}
+                SourceEvent::Backlog { .. } | SourceEvent::Sample { .. } | SourceEvent::SplitFinished { .. } => {}
                 SourceEvent::End => return Ok(None),
             }
         }

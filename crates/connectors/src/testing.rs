@@ -104,7 +104,7 @@ impl Table {
         loop {
             match source.next().await? {
                 SourceEvent::Rows { split, rows, next_offset, .. } => read.batches.push((split, rows, next_offset)),
-                SourceEvent::Backlog { .. } => {}
+                SourceEvent::Backlog { .. } | SourceEvent::Sample { .. } => {}
                 SourceEvent::SplitFinished { split } => read.finished.push(split),
                 SourceEvent::End => return Ok(read),
             }

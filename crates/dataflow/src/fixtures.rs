@@ -84,7 +84,12 @@ pub(crate) fn source(id: u32, table: &str, delay_ms: Option<i64>) -> Operator {
             split_filter: None,
             pushed_filters: Vec::new(),
             calc: None,
-            watermark: delay_ms.map(|delay| WatermarkSpec { column: 1, expr: expr(), constant_delay_ms: Some(delay) }),
+            watermark: delay_ms.map(|delay| WatermarkSpec {
+                column: 1,
+                expr: expr(),
+                constant_delay_ms: Some(delay),
+                limits: Default::default(),
+            }),
         }),
         schema: schema(),
         parallelism_max: None,

@@ -3,6 +3,7 @@
 use arrow::array::RecordBatch;
 use arrow::buffer::ScalarBuffer;
 use async_trait::async_trait;
+use tokio::time::Instant;
 use weir_types::graph::SourceSpec;
 use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::store::StoreAddress;
@@ -56,13 +57,18 @@ pub enum SourceEvent {
     },
     /// Reports whether a split has, or may have, unread records. A split with a backlog does not become idle, however
     /// long it delivers no rows.
-    ///
-    /// If a source never reports this event for a split, only the idle timeout decides whether the split is idle.
     Backlog {
         /// Index into [`SourceContext::splits`].
         split: usize,
         /// Whether all records that are currently available have been delivered.
         is_empty: bool,
+    },
+    /// The first rows of a split, in response to [`Source::sample`]. They are delivered again when the split is read.
+    Sample {
+        /// Index into [`SourceContext::splits`].
+        split: usize,
+        /// The rows, in the spec's `scan_schema`.
+        rows: RecordBatch,
     },
     /// A bounded split has been read to its end.
     SplitFinished {
@@ -123,6 +129,40 @@ pub trait Source {
     /// Returns whether a split's log was deleted and has produced no rows since. Event time does not wait for such a split once
     /// [`SourceEvent::Backlog`] reports it as empty.
     fn is_absent(&self, _split: usize) -> bool {
+        false
+    }
+
+    /// Returns the start of the latest request in which the external system confirmed that a split has no records
+    /// beyond those delivered. A split is idle only while new confirmations arrive, because a connection that hangs
+    /// delivers no rows either. The method is called periodically once the idle timeout has passed.
+    fn confirm_empty(&mut self, _split: usize) -> Option<Instant> {
+        None
+    }
+
+    /// Returns whether a split's rows currently arrive in the order in which they were written. Otherwise, as in a scan
+    /// by key, they do not advance event time and are never late. An event must follow each change of the result.
+    fn is_in_write_order(&self, _split: usize) -> bool {
+        true
+    }
+
+    /// Returns whether watermark alignment may delay the source's splits. The task loop then stops calling
+    /// [`Source::next`] while all of them are paused.
+    fn can_pause(&self) -> bool {
+        true
+    }
+
+    /// Asks the source to deliver no rows of a split that is ahead in event time, or to resume it.
+    fn set_paused(&mut self, _split: usize, _is_paused: bool) {}
+
+    /// Names the split with the oldest backlog, for a source that does not read all splits at once.
+    fn prefer(&mut self, _split: Option<usize>) {}
+
+    /// Requests a [`SourceEvent::Sample`] of an unread split, from a source that does not read all splits at once. Event
+    /// time can then advance to the beginning of the split before the split is read.
+    fn sample(&mut self, _split: usize) {}
+
+    /// Returns whether every split ends even if the table is unbounded, as the files of a monitored directory do.
+    fn has_finite_splits(&self) -> bool {
         false
     }
 

@@ -27,7 +27,7 @@ use crate::runtime::channel::channel;
 use crate::runtime::grants::SnapshotGrants;
 use crate::runtime::memory::MemoryBudget;
 use crate::runtime::metrics::SubtaskMetrics;
-use crate::runtime::plan::plan_subtasks;
+use crate::runtime::plan::{SubtaskPlan, plan_subtasks};
 use crate::runtime::subtask::{Control, Outcome, Subtask, SubtaskContext, SubtaskEvent};
 use crate::sink::{Prepared, Sink, SinkContext};
 use crate::source::{Source, SourceContext, SourceEvent};
@@ -181,6 +181,11 @@ impl ScriptedSource {
 
 #[async_trait(?Send)]
 impl Source for ScriptedSource {
+    fn can_pause(&self) -> bool {
+        // The test decides when each row is read.
+        false
+    }
+
     async fn next(&mut self) -> Result<SourceEvent> {
         let changed = Arc::clone(&self.connectors.changed);
         loop {
@@ -308,7 +313,7 @@ impl LocalJob {
             let outputs = plan.outputs.iter().filter_map(|end| senders.remove_entry(&end.channel)).collect();
             let subtask = Subtask::build(SubtaskContext {
                 functions: None,
-                plan,
+                plan: SubtaskPlan { has_job_manager: false, ..plan },
                 factory,
                 inputs,
                 outputs,

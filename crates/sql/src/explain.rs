@@ -39,6 +39,7 @@ pub(crate) fn result_table(columns: &[Column], location: Location) -> Table {
         connector: weir_connector_kinds::results(None),
         late_rows_table: None,
         idle_timeout_ms: None,
+        watermark_limits: Default::default(),
         time_zone: "UTC".to_owned(),
         unusable: None,
         option_sources: Default::default(),

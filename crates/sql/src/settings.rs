@@ -200,6 +200,10 @@ const TEXTS: &[TextKey] = &[
         settings.functions.trusts_determinism = value.eq_ignore_ascii_case("NON_DETERMINISTIC");
         is_one_of(value, &["ALL", "NON_DETERMINISTIC"])
     }),
+    ("table.exec.source.lateness", "'OPERATOR' or 'PARTITION'", |settings, value| {
+        settings.options.event_time.has_partition_lateness = value.eq_ignore_ascii_case("PARTITION");
+        is_one_of(value, &["OPERATOR", "PARTITION"])
+    }),
     (DML_SYNC, "'true' or 'false'", |settings, value| {
         settings.is_dml_sync = value.to_lowercase().parse().ok()?;
         Some(())
@@ -286,6 +290,10 @@ const SPANS: &[SpanKey] = &[
     }),
     ("table.exec.source.idle-timeout", "a duration such as '5 s', or '0' for never", |settings, ms| {
         settings.options.source_idle_timeout_ms = ms;
+        Some(())
+    }),
+    ("execution.state-recovery.reset-watermarks-ahead", "a duration such as '1 d'", |settings, ms| {
+        settings.options.event_time.reset_ahead_ms = Some(ms);
         Some(())
     }),
     ("table.exec.state.ttl", "a duration such as '1 h', or '0' for never", |settings, ms| {

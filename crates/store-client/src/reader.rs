@@ -11,7 +11,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use bytes::{Buf, Bytes};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -103,8 +103,8 @@ pub enum Step {
     /// A block of records.
     Block(ReadBlock),
     /// The partitions that are caught up: all their records were delivered, and none belongs to an undecided
-    /// transaction. The set is empty while the store is unreachable.
-    CaughtUp(BTreeSet<PartitionId>),
+    /// transaction. Each comes with its end. The map is empty while the store is unreachable.
+    CaughtUp(BTreeMap<PartitionId, Offset>),
 }
 
 /// Reads partitions of one stream. [`Reader::next`] is cancel safe, so it can be used in `select!`.
@@ -124,6 +124,7 @@ pub struct Reader {
     retry: Option<Retry>,
     /// The id of the store that the reader first connected to. The reader accepts no other store afterwards.
     store: Option<StoreId>,
+    paused: watch::Receiver<BTreeSet<PartitionId>>,
 }
 
 enum Ready {
@@ -137,6 +138,31 @@ struct Session {
     replies: Streaming<pb::ReadReply>,
     /// The bytes that were consumed but not yet returned to the store as credit.
     credit: u64,
+    /// The paused partitions of the last request.
+    paused: Vec<u32>,
+}
+
+impl Session {
+    /// Waits for a reply, and meanwhile sends changes of the paused partitions and overdue credit. Cancel safe.
+    async fn reply(
+        &mut self,
+        paused: &mut watch::Receiver<BTreeSet<PartitionId>>,
+        credit_step: u64,
+    ) -> Result<Option<pb::ReadReply>> {
+        loop {
+            let wanted: Vec<u32> = paused.borrow_and_update().iter().map(|partition| partition.0).collect();
+            tokio::select! {
+                biased;
+                Ok(permit) = self.requests.reserve(), if wanted != self.paused || self.credit > credit_step => {
+                    self.paused.clone_from(&wanted);
+                    let credit = std::mem::take(&mut self.credit);
+                    permit.send(pb::ReadRequest { kind: Some(Kind::Credit(credit)), paused: wanted });
+                }
+                reply = self.replies.message() => return reply.map_err(|status| from_status(&status)),
+                Ok(()) = paused.changed() => {}
+            }
+        }
+    }
 }
 
 struct Retry {
@@ -162,7 +188,14 @@ impl Reader {
             session: None,
             retry: None,
             store: None,
+            paused: watch::channel(BTreeSet::new()).1,
         }
+    }
+
+    /// Asks the store not to send the partitions in `paused`. Their blocks that are in flight are still delivered.
+    #[must_use]
+    pub fn pausing(self, paused: watch::Receiver<BTreeSet<PartitionId>>) -> Self {
+        Self { paused, ..self }
     }
 
     /// Returns the offsets from which to resume without duplicates or gaps.
@@ -218,7 +251,7 @@ impl Reader {
         }
         let at_end = |(partition, next): (&PartitionId, &Offset)| {
             let end = self.ends.get(partition)?;
-            (next >= end).then_some(*partition)
+            (next >= end || self.until(*partition).is_some_and(|until| *next >= until)).then_some((*partition, *next))
         };
         Ok(Some(Step::CaughtUp(self.delivered.iter().filter_map(at_end).collect())))
     }
@@ -236,6 +269,7 @@ impl Reader {
         if let Some(retry) = &self.retry {
             tokio::time::sleep_until(retry.at).await;
         }
+        let credit_step = self.credit_step();
         let session = match &mut self.session {
             Some(session) => session,
             None => {
@@ -247,7 +281,7 @@ impl Reader {
                 self.session.insert(session)
             }
         };
-        let message = session.replies.message().await.map_err(|status| from_status(&status))?;
+        let message = session.reply(&mut self.paused, credit_step).await?;
         let Some(pb::ReadReply { partition, end, frames, skipped }) = message else {
             return Err(Error::unavailable("the store ended the read"));
         };
@@ -267,11 +301,11 @@ impl Reader {
         };
         let (requests, outgoing) = mpsc::channel(16);
         // Cannot fail: the channel is empty.
-        let _ = requests.try_send(pb::ReadRequest { kind: Some(Kind::Open(open)) });
+        let _ = requests.try_send(pb::ReadRequest { kind: Some(Kind::Open(open)), paused: Vec::new() });
         let response = self.client.streams().read(ReceiverStream::new(outgoing)).await;
         let replies = response.map_err(|status| from_status(&status))?.into_inner();
         debug!(stream = %self.stream, "reading");
-        Ok(Session { requests, replies, credit: 0 })
+        Ok(Session { requests, replies, credit: 0, paused: Vec::new() })
     }
 
     fn accept(
@@ -329,13 +363,18 @@ impl Reader {
         Ok(())
     }
 
+    fn credit_step(&self) -> u64 {
+        self.options.credit_bytes / 4
+    }
+
     /// Returns credit to the store. Credit is batched to avoid one message per block.
     fn give_back(&mut self, bytes: u64) {
-        let step = self.options.credit_bytes / 4;
+        let step = self.credit_step();
         if let Some(session) = &mut self.session {
             session.credit += bytes;
             if session.credit > step {
-                let request = pb::ReadRequest { kind: Some(Kind::Credit(session.credit)) };
+                let request =
+                    pb::ReadRequest { kind: Some(Kind::Credit(session.credit)), paused: session.paused.clone() };
                 // If the channel is full, the credit is returned with the next block.
                 if session.requests.try_send(request).is_ok() {
                     session.credit = 0;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::deployment::{Deployment, SplitAssignment, SubtaskState};
 use crate::error::Error;
+use crate::event_time::{SourceReport, SourceUpdate};
 use crate::ids::{
     Attempt, BarrierId, ChainId, ClusterId, JobId, SnapshotId, SubtaskId, SubtaskIndex, TaskManagerId, Term,
 };
@@ -21,6 +22,8 @@ pub enum FromTaskManager {
     Register(Registration),
     /// A heartbeat, with the progress of the TaskManager's subtasks.
     Heartbeat(Vec<SubtaskProgress>),
+    /// A source subtask reports its event time.
+    SourceReport(SourceReport),
     /// A subtask has changed its state.
     Status(SubtaskStatus),
     /// A subtask's part of a snapshot is durable.
@@ -49,6 +52,8 @@ pub enum ToTaskManager {
     Trigger(TriggerBarrier),
     /// Assigns newly discovered splits to the attempt's sources.
     AddSplits(AddSplits),
+    /// Gives a source subtask the event time of its peers.
+    SourceUpdate(SourceUpdate),
     /// Tells a source which input is no longer needed.
     ReleaseInput(ReleaseInput),
     /// Ends an attempt whose source subtasks are all drained.
@@ -132,7 +137,7 @@ pub struct SubtaskProgress {
     pub spill: SpillProgress,
     /// For a source, the number of records that are available but not yet read. `None` if unknown.
     pub lag: Option<u64>,
-    /// For a source, the lagging or silent splits. If there are many, only the worst are listed.
+    /// For a source, the splits that lag, are silent or are ahead of the clock. Only the worst are listed.
     pub splits: Vec<SplitProgress>,
     /// For a source, the problems that it reports while it keeps running.
     pub warnings: Vec<Error>,

@@ -16,6 +16,7 @@ pub mod declared;
 pub mod deployment;
 pub mod error;
 pub mod event;
+pub mod event_time;
 pub mod function;
 pub mod graph;
 pub mod group;

@@ -521,6 +521,7 @@ impl From<&FromTaskManager> for pb::TaskManagerMessage {
             FromTaskManager::Heartbeat(progress) => {
                 Message::Heartbeat(pb::Heartbeat { term: 0, progress: progress.iter().map(Into::into).collect() })
             }
+            FromTaskManager::SourceReport(report) => Message::SourceReport(report.into()),
             FromTaskManager::Status(status) => Message::Status(status.into()),
             FromTaskManager::SnapshotAcked(snapshot) => Message::SnapshotAck(snapshot.into()),
             FromTaskManager::SnapshotDeclined(declined) => Message::SnapshotDeclined(declined.into()),
@@ -539,6 +540,7 @@ impl TryFrom<pb::TaskManagerMessage> for FromTaskManager {
         Ok(match required("message", message.message)? {
             Message::Register(register) => Self::Register(register.try_into()?),
             Message::Heartbeat(pb::Heartbeat { term: _, progress }) => Self::Heartbeat(all(progress)?),
+            Message::SourceReport(report) => Self::SourceReport(report.try_into()?),
             Message::Status(status) => Self::Status(status.try_into()?),
             Message::SnapshotAck(snapshot) => Self::SnapshotAcked(snapshot.try_into()?),
             Message::SnapshotDeclined(declined) => Self::SnapshotDeclined(declined.try_into()?),

@@ -12,6 +12,7 @@ pub mod deployment;
 mod diagnosis;
 pub mod diagnostics;
 pub mod error;
+mod event_time;
 mod failure;
 pub mod grants;
 pub mod graph;

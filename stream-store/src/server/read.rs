@@ -3,6 +3,7 @@
 //! Flow control is credit-based. The client's credit is exceeded only by a single frame that is larger than the
 //! remaining credit. Partitions are served round-robin, so a long backlog does not starve the others.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -39,6 +40,8 @@ struct Source {
     cursor: Option<Cursor>,
     /// The partition end that was last reported to the client.
     told_end: Offset,
+    /// Whether the client has asked for no records of the partition for now.
+    is_paused: bool,
 }
 
 impl Source {
@@ -66,7 +69,7 @@ pub(crate) async fn serve(
     call_context: CallContext,
     mut requests: Streaming<pb::ReadRequest>,
 ) -> Result<Replies, Status> {
-    let Some(pb::ReadRequest { kind: Some(Kind::Open(open)) }) = requests.message().await? else {
+    let Some(pb::ReadRequest { kind: Some(Kind::Open(open)), paused }) = requests.message().await? else {
         return Err(status(Error::invalid("the first message of a read must be an open request")));
     };
     context.check(&call_context, &open).await.map_err(status)?;
@@ -78,8 +81,15 @@ pub(crate) async fn serve(
         .inspect_err(|error| warn!(stream = %stream.name, %from, code = %error.code, %error, "read refused"))
         .map_err(status)?;
     let until = cut_from_pb(until);
-    let source =
-        |(id, next): (PartitionId, Offset)| Source { id, next, until: until.get(id), cursor: None, told_end: next };
+    let paused = BTreeSet::from_iter(paused);
+    let source = |(id, next): (PartitionId, Offset)| Source {
+        id,
+        next,
+        until: until.get(id),
+        cursor: None,
+        told_end: next,
+        is_paused: paused.contains(&id.0),
+    };
     let (replies, outgoing) = mpsc::channel(UNSENT_MAX);
     let session = Session {
         tail: stream.tail.subscribe(),
@@ -147,7 +157,9 @@ impl Session {
                     changed.map_err(|_| Error::unavailable("the stream has been closed"))?;
                 }
                 request = self.requests.message() => match request {
-                    Ok(Some(pb::ReadRequest { kind: Some(Kind::Credit(bytes)) })) => {
+                    Ok(Some(pb::ReadRequest { kind: Some(Kind::Credit(bytes)), paused })) => {
+                        let paused = BTreeSet::from_iter(paused);
+                        self.sources.iter_mut().for_each(|source| source.is_paused = paused.contains(&source.id.0));
                         self.credit = self.credit.saturating_add(bounded(bytes));
                     }
                     Ok(Some(_)) => return Err(Error::invalid("an open read accepts only credit messages")),
@@ -166,7 +178,10 @@ impl Session {
         for step in 0..self.sources.len() {
             let index = (self.turn + step) % self.sources.len();
             let source = &self.sources[index];
-            if !source.is_done() && source.next < self.stream.partition(source.id)?.readable_end(self.isolation) {
+            if !source.is_done()
+                && !source.is_paused
+                && source.next < self.stream.partition(source.id)?.readable_end(self.isolation)
+            {
                 self.turn = index + 1;
                 return Ok(Some(index));
             }
@@ -255,7 +270,7 @@ mod tests {
             let credits = credits.iter().map(|bytes| Kind::Credit(*bytes));
             let requests: Vec<_> = std::iter::once(Kind::Open(open)).chain(credits).collect();
             // The read ends when all requests have been dealt with.
-            let requests = requests.into_iter().map(|kind| pb::ReadRequest { kind: Some(kind) });
+            let requests = requests.into_iter().map(|kind| pb::ReadRequest { kind: Some(kind), paused: Vec::new() });
             let mut replies = client.read(tokio_stream::iter(requests)).await.unwrap().into_inner();
             let mut lengths = Vec::new();
             while let Some(reply) = replies.message().await.unwrap() {

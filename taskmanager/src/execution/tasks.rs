@@ -24,6 +24,7 @@ use weir_types::control::{
     SnapshotDeclined, SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager, TriggerBarrier,
 };
 use weir_types::deployment::{Deployment, SubtaskState};
+use weir_types::event_time::{SourceReport, SourceUpdate};
 use weir_types::ids::{Attempt, BarrierId, ChainId, JobId, OperatorUid, SubtaskId, SubtaskIndex, Term};
 use weir_types::snapshot::{Barrier, SubtaskSnapshot};
 use weir_types::transaction::SinkTransaction;
@@ -86,6 +87,11 @@ pub(crate) struct Task {
 impl Task {
     fn status(&self, id: &SubtaskId) -> SubtaskStatus {
         SubtaskStatus { subtask: id.clone(), state: self.state.clone(), transactions: self.transactions.clone() }
+    }
+
+    /// Returns the control queue if it is empty. A command that is repeated must not fill the queue of a busy subtask.
+    fn empty_inbox(&self) -> Option<&mpsc::Sender<Control>> {
+        self.control.as_ref().filter(|inbox| inbox.capacity() == inbox.max_capacity())
     }
 
     fn cancel(&mut self) {
@@ -177,14 +183,19 @@ impl Tasks {
                 }
                 Vec::new()
             }
+            ToTaskManager::SourceUpdate(SourceUpdate { term, subtask, peers }) => {
+                if self.commands(term, "source update", &subtask.job)
+                    && let Some(running) = self.attempts.get(&subtask.job)
+                    && let Some(inbox) = running.subtasks.get(&subtask).and_then(Task::empty_inbox)
+                {
+                    let _has_ended = inbox.try_send(Control::PeerTime(peers));
+                }
+                Vec::new()
+            }
             ToTaskManager::ReleaseInput(ReleaseInput { term, job, attempt, source, offset }) => {
                 if self.commands(term, "release input", &job) {
-                    // The command is repeated, so it must not fill the queue of a subtask that is busy.
-                    let is_ready = |task: &Task| {
-                        task.control.as_ref().is_some_and(|inbox| inbox.capacity() == inbox.max_capacity())
-                    };
                     self.tell(&job, attempt, &Control::ReleaseInput(offset), |task| {
-                        task.source.as_ref() == Some(&source) && is_ready(task)
+                        task.source.as_ref() == Some(&source) && task.empty_inbox().is_some()
                     });
                 }
                 Vec::new()
@@ -518,6 +529,9 @@ impl Tasks {
     pub(crate) fn on_report(&mut self, report: SubtaskEvent) -> Vec<FromTaskManager> {
         match report {
             SubtaskEvent::Drained(id) => self.change(&self.named(id), SubtaskState::Drained),
+            SubtaskEvent::SourceReport(SourceReport { subtask, time }) => {
+                vec![FromTaskManager::SourceReport(SourceReport { subtask: self.named(subtask), time })]
+            }
             SubtaskEvent::SnapshotAcked(snapshot) => {
                 let snapshot = SubtaskSnapshot { subtask: self.named(snapshot.subtask), ..snapshot };
                 self.host.copies.acknowledged(&snapshot);

@@ -81,7 +81,7 @@ impl Source for CdcSource {
             if self.reported_backlog.replace(self.has_backlog) != Some(self.has_backlog) {
                 return Ok(SourceEvent::Backlog { split: 0, is_empty: !self.has_backlog });
             }
-            let had_lag = self.lag(0) != Some(0);
+            let had_lag = self.lag(0) != Some(0) || !self.is_in_write_order(0);
             let delivery =
                 self.deliveries.recv().await.ok_or_else(|| Error::internal("the CDC reader has ended"))??;
             self.context = self.encode(&delivery.position)?;
@@ -98,7 +98,7 @@ impl Source for CdcSource {
                 });
             }
             if had_lag {
-                // The task loop reads the lag only after an event.
+                // The task loop reads the lag and the order only after an event.
                 self.reported_backlog = None;
             }
         }
@@ -106,6 +106,15 @@ impl Source for CdcSource {
 
     fn lag(&self, _split: usize) -> Option<u64> {
         self.feed.lag(self.rows_emitted)
+    }
+
+    fn is_in_write_order(&self, _split: usize) -> bool {
+        self.position.copy == CopyProgress::Complete
+    }
+
+    /// A paused table would block the other tables that share its log connection.
+    fn can_pause(&self) -> bool {
+        false
     }
 
     fn resume_point(&self, _split: usize) -> Option<(u64, OffsetContext)> {

@@ -1,5 +1,8 @@
-//! The filesystem source, which reads files one at a time. A split is a file or a byte range of one. Its position is a
-//! record count, or a byte offset in an Avro container.
+//! The filesystem source. A split is a file or a byte range of one. Its position is a record count, or a byte offset in
+//! an Avro container.
+//!
+//! Files are read one at a time, unless watermark alignment is on. The source then samples the beginning of each file,
+//! and alternates between the files whose event times overlap.
 //!
 //! A dedicated thread per file reads, decompresses and splits the input, at most [`CHUNKS_AHEAD`] chunks ahead. That
 //! thread also decodes text formats and Parquet. The compute thread decodes the other formats, which may have to wait
@@ -7,12 +10,13 @@
 //!
 //! To resume from a record count, the source rereads the split from the start and skips the earlier records.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 use tokio::runtime::Handle;
@@ -44,6 +48,16 @@ use crate::thread;
 
 /// The maximum number of chunks queued between the reader thread and the compute thread.
 const CHUNKS_AHEAD: usize = 2;
+/// The number of records in a sample.
+const SAMPLE_ROWS: usize = 256;
+/// The number of files that are sampled concurrently.
+const SAMPLES_AHEAD: usize = 8;
+/// The maximum number of open local text files, whose buffers are small.
+const OPEN_TEXTS_MAX: usize = 128;
+/// The maximum number of other open files.
+const OPEN_FILES_MAX: usize = 16;
+/// A file that is opened in addition to this many is read in batches of [`SAMPLE_ROWS`], to limit the memory of all.
+const FULL_SIZE_FILES_MAX: usize = 4;
 
 /// Reads the files of its splits.
 pub(super) struct FilesystemSource {
@@ -51,8 +65,8 @@ pub(super) struct FilesystemSource {
     table_files: Arc<TableFiles>,
     row_group_filter: RowGroupFilter,
     reading: Reading,
-    /// One decoder serves all files, because the checks of change events remember earlier rows. The thread of a text file borrows it.
-    /// Parquet needs none.
+    /// Consecutive files share a decoder, because the checks of change events remember earlier rows. An open file borrows
+    /// it. Parquet needs none.
     decoder: Option<Decoder>,
     connector: ConnectorSpec,
     io: Handle,
@@ -63,9 +77,14 @@ pub(super) struct FilesystemSource {
     is_monitored: bool,
     files: Vec<SplitFile>,
     /// The lookup of the next file, which may need a request.
-    locating: Option<JoinHandle<Result<LocatedFile>>>,
-    /// The file that is being read.
-    current: Option<Open>,
+    locating: Option<(usize, JoinHandle<Result<LocatedFile>>)>,
+    /// The files that are being read, by split.
+    open: BTreeMap<usize, Open>,
+    /// The split that watermark alignment wants next.
+    preferred: Option<usize>,
+    /// The splits whose samples were requested and have not been started.
+    unsampled: VecDeque<usize>,
+    sampling: VecDeque<Open>,
     /// The events to emit before the next rows.
     news: VecDeque<SourceEvent>,
     skipped: u64,
@@ -110,6 +129,45 @@ struct Open {
     chunks: mpsc::Receiver<Result<Read>>,
     /// A chunk that has been received but not decoded yet.
     chunk: Option<Read>,
+    /// The file's decoder, unless its thread has it.
+    decoder: Option<Decoder>,
+}
+
+impl Open {
+    /// Returns the rows at `position` and the position after them, or `None` at the end of the file. Cancel safe.
+    async fn next(&mut self, reading: Reading, position: u64) -> Result<Option<(Decoded, u64)>> {
+        loop {
+            if self.chunk.is_none() {
+                self.chunk = self.chunks.recv().await.transpose()?;
+            }
+            if let (Some(Read::Records(chunk)), Some(decoder)) = (&self.chunk, &mut self.decoder) {
+                decoder.prepare(&chunk.records().collect::<Vec<_>>()).await?;
+            }
+            match self.chunk.take() {
+                Some(Read::Decoder(decoder)) => self.decoder = Some(*decoder),
+                Some(Read::Rows(decoded, records)) => return Ok(Some((decoded, position + records as u64))),
+                Some(Read::Records(chunk)) => {
+                    return Ok(Some((
+                        self.decode(reading, &chunk)?,
+                        chunk.next.unwrap_or(position + chunk.len() as u64),
+                    )));
+                }
+                None => return Ok(None),
+            }
+        }
+    }
+
+    fn decode(&mut self, reading: Reading, chunk: &Chunk) -> Result<Decoded> {
+        let Some(decoder) = &mut self.decoder else { return Err(Error::internal("Parquet has no record decoder")) };
+        let path = &self.file.location;
+        let place = |index: usize| match (reading, chunk.line(index)) {
+            (Reading::Blocks, 0) => format!("the schema of {path}"),
+            (Reading::Blocks, at) => format!("the block at byte {at} of {path}"),
+            (_, number) => format!("record {number} of {path}"),
+        };
+        decoder.append(chunk.records(), place)?;
+        decoder.finish()
+    }
 }
 
 /// A message from a file's reader thread.
@@ -146,7 +204,10 @@ impl FilesystemSource {
             layout,
             batch_size,
             locating: None,
-            current: None,
+            open: BTreeMap::new(),
+            preferred: None,
+            unsampled: VecDeque::new(),
+            sampling: VecDeque::new(),
             skipped: 0,
             warnings: SourceWarnings::default(),
         })
@@ -154,15 +215,17 @@ impl FilesystemSource {
 
     /// Looks up the file of the next split. If the future is dropped, the next call continues the same lookup.
     async fn locate(&mut self, split: usize) -> Result<LocatedFile> {
-        let lookup = self.locating.get_or_insert_with(|| {
+        self.locating.take_if(|(located, _)| *located != split);
+        let (_, lookup) = self.locating.get_or_insert_with(|| {
             let files = Arc::clone(&self.table_files);
             let relative = self.files[split].relative.clone();
             let needs_info = self.metadata.needs_info();
-            self.io.spawn_blocking(move || {
+            let lookup = self.io.spawn_blocking(move || {
                 let location = files.location(&relative)?;
                 let info = if needs_info { files.storage.stat(&location)? } else { None };
                 Ok(LocatedFile { location, relative, info })
-            })
+            });
+            (split, lookup)
         });
         let located = lookup.await;
         self.locating = None;
@@ -170,24 +233,27 @@ impl FilesystemSource {
     }
 
     /// Starts to read a file.
-    async fn open(&mut self, split: usize) -> Result<Open> {
+    async fn open(&mut self, split: usize, batch_size: BatchSize) -> Result<Open> {
         let located = Arc::new(self.locate(split).await?);
         let file = &self.files[split];
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         if !self.metadata.is_wanted(&located) {
             // Dropping the sender makes the pruned file end immediately.
-            return Ok(Open { split, file: located, chunks, chunk: None });
+            return Ok(Open { split, file: located, chunks, chunk: None, decoder: None });
         }
         let path = located.location.clone();
         let range = file.range.clone();
         let filter = self.row_group_filter.clone();
         let SplitFile { position, end, .. } = *file;
-        let batch_size = self.batch_size.clone();
         let reading = self.reading;
         let columns = Arc::clone(&self.layout.physical);
         let connector = self.connector.clone();
         let io = self.io.clone();
-        let lent = self.decoder.take_if(|_| matches!(reading, Reading::Texts(..)));
+        let mut decoder = self.decoder.take();
+        if decoder.is_none() && matches!(reading, Reading::Blocks | Reading::Delimited) {
+            decoder = Some(format::file_decoder(&connector, Arc::clone(&columns), &io)?);
+        }
+        let lent = decoder.take_if(|_| matches!(reading, Reading::Texts(..)));
         let is_replay = self.connector.options.contains_key(REPLAY_OPTION);
         let listed = file.version.clone();
         // A file in a monitored directory may be deleted before it is read. Tolerate that only for whole files, because
@@ -202,7 +268,7 @@ impl FilesystemSource {
                 thread::guarded(|| match reading {
                     Reading::Texts(framing, header) => {
                         let names = columns.fields().iter().map(|field| field.name().clone()).collect();
-                        // Create a new decoder if the previous one was lost with the thread of a deleted file.
+                        // Create a new decoder if another file has borrowed the shared one.
                         let decoder = lent.map_or_else(|| format::file_decoder(&connector, columns, &io), Ok)?;
                         let is_multi_line = connector.boolean(JSON_MULTI_LINE, false)?;
                         let mut texts = Texts { framing, is_multi_line, header, columns: names, decoder };
@@ -234,17 +300,43 @@ impl FilesystemSource {
                 let _ = sender.blocking_send(Err(error));
             }
         })?;
-        Ok(Open { split, file: located, chunks, chunk: None })
+        Ok(Open { split, file: located, chunks, chunk: None, decoder })
     }
 
-    fn rows(&mut self, split: usize, file: &LocatedFile, read: Read) -> Result<SourceEvent> {
+    /// Selects the split to read next.
+    fn select(&self) -> Option<usize> {
+        let is_light = matches!(self.reading, Reading::Texts(..)) && self.table_files.root.is_local();
+        let may_open = self.open.len() < if is_light { OPEN_TEXTS_MAX } else { OPEN_FILES_MAX };
+        let is_readable = |split: &usize| !self.files[*split].finished && (may_open || self.open.contains_key(split));
+        self.preferred
+            .filter(is_readable)
+            .or_else(|| self.open.keys().next().copied())
+            .or_else(|| self.files.iter().position(|file| !file.finished))
+    }
+
+    /// Returns the next sample that was requested. A file without rows has none.
+    async fn next_sample(&mut self) -> Result<Option<SourceEvent>> {
+        loop {
+            while self.sampling.len() < SAMPLES_AHEAD
+                && let Some(&split) = self.unsampled.front()
+            {
+                let open = self.open(split, BatchSize::fixed(SAMPLE_ROWS)).await?;
+                self.sampling.push_back(open);
+                self.unsampled.pop_front();
+            }
+            let Some(open) = self.sampling.front_mut() else { return Ok(None) };
+            let rows = open.next(self.reading, 0).await?.map(|(decoded, _)| decoded.rows);
+            if rows.as_ref().is_some_and(|rows| rows.num_rows() == 0) {
+                continue;
+            }
+            if let Some((Open { split, file, .. }, rows)) = self.sampling.pop_front().zip(rows) {
+                return Ok(Some(SourceEvent::Sample { split, rows: self.assemble(&file, &rows)? }));
+            }
+        }
+    }
+
+    fn rows(&mut self, split: usize, file: &LocatedFile, decoded: Decoded, next_offset: u64) -> Result<SourceEvent> {
         let path = &file.location;
-        let position = self.files[split].position;
-        let (next_offset, decoded) = match read {
-            Read::Decoder(_) => return Err(Error::internal("expected rows, but received a decoder")),
-            Read::Rows(decoded, records) => (position + records as u64, decoded),
-            Read::Records(chunk) => (chunk.next.unwrap_or(position + chunk.len() as u64), self.decode(path, &chunk)?),
-        };
         decoded.count_losses(&self.table, &self.warnings);
         if decoded.skipped > 0 {
             self.skipped += decoded.skipped as u64;
@@ -253,25 +345,18 @@ impl FilesystemSource {
             warn!(table = %self.table, file = %path, skipped, total, "malformed records skipped");
         }
         let Decoded { rows, ops, .. } = decoded;
-        let count = rows.num_rows();
-        let rows = self.layout.assemble(&rows, |key, data_type| {
-            let column = self.metadata.column(key, file, count)?;
-            folders::check_partition_type(key, &column, data_type).map_err(|error| in_file(path, error))?;
-            Ok(column)
-        })?;
+        let rows = self.assemble(file, &rows)?;
         self.files[split].position = next_offset;
         Ok(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms: None })
     }
 
-    fn decode(&mut self, path: &Location, chunk: &Chunk) -> Result<Decoded> {
-        let Some(decoder) = &mut self.decoder else { return Err(Error::internal("Parquet has no record decoder")) };
-        let place = |index: usize| match (self.reading, chunk.line(index)) {
-            (Reading::Blocks, 0) => format!("the schema of {path}"),
-            (Reading::Blocks, at) => format!("the block at byte {at} of {path}"),
-            (_, number) => format!("record {number} of {path}"),
-        };
-        decoder.append(chunk.records(), place)?;
-        decoder.finish()
+    /// Adds the metadata and partition columns to decoded rows.
+    fn assemble(&mut self, file: &LocatedFile, rows: &RecordBatch) -> Result<RecordBatch> {
+        self.layout.assemble(rows, |key, data_type| {
+            let column = self.metadata.column(key, file, rows.num_rows())?;
+            folders::check_partition_type(key, &column, data_type).map_err(|error| in_file(&file.location, error))?;
+            Ok(column)
+        })
     }
 }
 
@@ -286,34 +371,45 @@ impl Source for FilesystemSource {
             if let Some(event) = self.news.pop_front() {
                 return Ok(event);
             }
-            let open = match self.current.take() {
-                Some(open) => open,
-                None => match self.files.iter().position(|file| !file.finished) {
-                    Some(split) => self.open(split).await?,
-                    None => return Ok(SourceEvent::End),
-                },
+            if let Some(sample) = self.next_sample().await? {
+                return Ok(sample);
+            }
+            let Some(split) = self.select() else { return Ok(SourceEvent::End) };
+            let Some(open) = self.open.get_mut(&split) else {
+                let is_full_size = self.open.len() < FULL_SIZE_FILES_MAX;
+                let batch_size = if is_full_size { self.batch_size.clone() } else { BatchSize::fixed(SAMPLE_ROWS) };
+                let open = self.open(split, batch_size).await?;
+                self.open.insert(split, open);
+                continue;
             };
-            let split = open.split;
             let file = Arc::clone(&open.file);
-            // Kept in `self` while waiting, so that dropping this future loses nothing.
-            let open = self.current.insert(open);
-            if open.chunk.is_none() {
-                open.chunk = open.chunks.recv().await.transpose()?;
+            if let Some((decoded, next_offset)) = open.next(self.reading, self.files[split].position).await? {
+                return self.rows(split, &file, decoded, next_offset);
             }
-            if let (Some(Read::Records(chunk)), Some(decoder)) = (&open.chunk, &mut self.decoder) {
-                decoder.prepare(&chunk.records().collect::<Vec<_>>()).await?;
-            }
-            match open.chunk.take() {
-                Some(Read::Decoder(decoder)) => self.decoder = Some(*decoder),
-                Some(chunk) => return self.rows(split, &file, chunk),
-                None => {
-                    info!(table = %self.table, file = %file.location, records = self.files[split].position, "file read");
-                    self.current = None;
-                    self.files[split].finished = true;
-                    self.news.push_back(SourceEvent::SplitFinished { split });
-                }
-            }
+            info!(table = %self.table, file = %file.location, records = self.files[split].position, "file read");
+            self.decoder = self.open.remove(&split).and_then(|open| open.decoder).or(self.decoder.take());
+            self.files[split].finished = true;
+            return Ok(SourceEvent::SplitFinished { split });
         }
+    }
+
+    /// The files of a changelog must be read in their order, whatever their event times are.
+    fn can_pause(&self) -> bool {
+        !self.connector.kind.is_read_in_order(&self.connector)
+    }
+
+    fn prefer(&mut self, split: Option<usize>) {
+        self.preferred = split;
+    }
+
+    fn sample(&mut self, split: usize) {
+        if self.can_pause() && !self.files[split].finished {
+            self.unsampled.push_back(split);
+        }
+    }
+
+    fn has_finite_splits(&self) -> bool {
+        true
     }
 
     fn awaits_splits(&self) -> bool {

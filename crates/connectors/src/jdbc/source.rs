@@ -94,6 +94,10 @@ impl Source for JdbcSource {
         })
     }
 
+    fn is_in_write_order(&self, _split: usize) -> bool {
+        false
+    }
+
     fn lag(&self, split: usize) -> Option<u64> {
         let position = self.splits.get(split)?;
         if position.finished { Some(0) } else { self.split_rows.get()?.checked_sub(position.offset) }

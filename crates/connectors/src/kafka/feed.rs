@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use weir_connector_kinds::kafka::discovery_interval;
 use weir_connector_kinds::kafka::positions::{is_pattern, reads_recreated_topics};
@@ -41,9 +41,20 @@ pub(super) struct Assignment {
     pub(super) until: Option<i64>,
 }
 
+/// The channels on which the source directs the task.
+pub(super) struct Requests {
+    pub(super) assignments: mpsc::UnboundedReceiver<Assignment>,
+    /// The partitions that must not be fetched.
+    pub(super) withheld: watch::Receiver<BTreeSet<TopicPartition>>,
+    /// Changes when the source needs to know which partitions are caught up.
+    pub(super) confirmations: watch::Receiver<()>,
+}
+
 /// A message from the task to the source.
 pub(super) enum Delivery {
     Batch(Box<Batch>),
+    /// The partition had no further records at this time.
+    CaughtUp(TopicPartition, Instant),
     /// The partition cannot be fetched, so it may have unread records.
     Stalled(TopicPartition),
     /// The partition was deleted, and the job continues without it.
@@ -91,7 +102,7 @@ impl Feed {
     /// Reads the assigned partitions until the source is dropped.
     pub(super) async fn run(
         mut self,
-        mut assignments: mpsc::UnboundedReceiver<Assignment>,
+        Requests { mut assignments, mut withheld, mut confirmations }: Requests,
         deliveries: &mpsc::Sender<Result<Delivery>>,
     ) -> Result<()> {
         let mut stall_checks = interval(STALL_CHECK_INTERVAL);
@@ -108,6 +119,10 @@ impl Feed {
                     self.silence.ends(&partition, Instant::now());
                     self.ends.insert(partition, until);
                 }
+                Ok(()) = withheld.changed() => self.withhold(&withheld.borrow_and_update()),
+                Ok(()) = confirmations.changed() => {
+                    outbox.extend(self.reader.caught_up().map(|(partition, at)| Delivery::CaughtUp(partition.clone(), at)));
+                }
                 _ = stall_checks.tick() => outbox.extend(self.check_stalls()?.into_iter().map(Delivery::Stalled)),
                 batch = self.reader.next(), if !self.ends.is_empty() => match batch {
                     Ok(batch) => outbox.push(self.on_batch(batch)),
@@ -121,6 +136,17 @@ impl Feed {
                 if deliveries.send(Ok(delivery)).await.is_err() {
                     return Ok(());
                 }
+            }
+        }
+    }
+
+    fn withhold(&mut self, withheld: &BTreeSet<TopicPartition>) {
+        for partition in self.ends.keys() {
+            if withheld.contains(partition) {
+                self.reader.pause(partition);
+                self.silence.forget(partition);
+            } else {
+                self.reader.resume(partition);
             }
         }
     }

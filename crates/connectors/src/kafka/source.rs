@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 
 use async_trait::async_trait;
 use metrics::{Gauge, gauge};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tracing::warn;
 use weir_connector_kinds::kafka as kind;
 use weir_connector_kinds::kafka::positions::parse_split;
@@ -19,8 +20,9 @@ use weir_kafka_client::{Batch, Position, TopicPartition};
 use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::{Error, Result};
 
-use super::feed::{Assignment, Delivery, Feed};
+use super::feed::{Assignment, Delivery, Feed, Requests};
 use super::rows::{Item, Read, Rows};
+use crate::pauses::PartitionPauses;
 
 /// The capacity of the channel to the compute thread, in batches.
 const BATCHES_AHEAD: usize = 16;
@@ -35,6 +37,8 @@ pub(super) struct KafkaSource {
     splits: Vec<Split>,
     awaits_splits: bool,
     assignments: mpsc::UnboundedSender<Assignment>,
+    pauses: PartitionPauses<TopicPartition>,
+    confirmations: watch::Sender<()>,
     deliveries: mpsc::Receiver<Result<Delivery>>,
     warnings: SourceWarnings,
     queued_bytes: usize,
@@ -53,8 +57,10 @@ struct Split {
     is_absent: bool,
     /// Whether the broker has no records beyond those received. False until the first response.
     caught_up: bool,
-    /// The last reported value of `caught_up`. Until the first report, the runtime assumes that the split is caught up.
-    told_caught_up: bool,
+    /// The last reported value of `caught_up`.
+    reported_caught_up: Option<bool>,
+    /// The start of the latest fetch that found no records beyond those received.
+    confirmed_at: Option<Instant>,
     /// The offset after the last readable record, as of the latest batch.
     readable: i64,
     lag: Gauge,
@@ -81,7 +87,8 @@ impl Split {
             reported: false,
             is_absent: false,
             caught_up: false,
-            told_caught_up: true,
+            reported_caught_up: None,
+            confirmed_at: None,
             readable: at,
             lag: gauge!("weir_source_lag_records", "table" => table.to_owned(), "split" => position.split.clone()),
             queue: VecDeque::new(),
@@ -129,7 +136,7 @@ impl Split {
         self.is_absent = true;
         self.caught_up = true;
         // The next backlog event makes the split idle, even if it was caught up before.
-        self.told_caught_up = false;
+        self.reported_caught_up = None;
     }
 
     fn resume_point(&self) -> (u64, OffsetContext) {
@@ -158,8 +165,11 @@ impl KafkaSource {
         let (assignments, assigned) = mpsc::unbounded_channel();
         splits.iter().filter_map(Split::assignment).for_each(|split| drop(assignments.send(split)));
         let (sender, deliveries) = mpsc::channel(BATCHES_AHEAD);
+        let (pauses, withheld) = PartitionPauses::new();
+        let confirmations = watch::Sender::new(());
+        let requests = Requests { assignments: assigned, withheld, confirmations: confirmations.subscribe() };
         io.spawn(async move {
-            if let Err(error) = feed.run(assigned, &sender).await {
+            if let Err(error) = feed.run(requests, &sender).await {
                 // The receiver is gone if the subtask has been cancelled.
                 let _ = sender.send(Err(error)).await;
             }
@@ -171,6 +181,8 @@ impl KafkaSource {
             awaits_splits: kind::discovery_interval(&spec.connector)?.is_some(),
             table: spec.table,
             assignments,
+            pauses,
+            confirmations,
             deliveries,
             warnings,
             queued_bytes: 0,
@@ -182,9 +194,10 @@ impl KafkaSource {
     fn accept(&mut self, delivery: Delivery) -> Result<()> {
         let partition = match &delivery {
             Delivery::Batch(batch) => &batch.partition,
-            Delivery::Stalled(partition) | Delivery::Deleted(partition) => partition,
+            Delivery::CaughtUp(partition, _) | Delivery::Stalled(partition) | Delivery::Deleted(partition) => partition,
         };
-        let Some(split) = self.splits.iter_mut().find(|split| split.partition == *partition) else {
+        let Some((index, split)) = self.splits.iter_mut().enumerate().find(|(_, split)| split.partition == *partition)
+        else {
             return Err(Error::internal(format!("partition {partition} was not requested")));
         };
         match delivery {
@@ -193,24 +206,29 @@ impl KafkaSource {
             // The split must not turn idle: event time would pass the records that wait at the broker.
             Delivery::Stalled(_) => split.caught_up = false,
             Delivery::Deleted(_) => split.on_deleted(),
+            Delivery::CaughtUp(_, at) => split.confirmed_at = Some(at),
         }
+        self.pauses.on_queue_changed(index, &split.partition, split.queue.is_empty());
         Ok(())
     }
 
     /// Returns a backlog event for a split with an empty queue whose `caught_up` has changed since the last report.
     fn backlog(&mut self) -> Option<SourceEvent> {
-        let is_news =
-            |split: &Split| split.queue.is_empty() && !split.finished && split.caught_up != split.told_caught_up;
+        let is_news = |split: &Split| {
+            split.queue.is_empty() && !split.finished && Some(split.caught_up) != split.reported_caught_up
+        };
         let index = self.splits.iter().position(is_news)?;
         let split = &mut self.splits[index];
-        split.told_caught_up = split.caught_up;
+        split.reported_caught_up = Some(split.caught_up);
         Some(SourceEvent::Backlog { split: index, is_empty: split.caught_up })
     }
 
     /// Returns the next split that has records, in round-robin order.
     fn next_split(&self) -> Option<usize> {
         let count = self.splits.len();
-        (1..=count).map(|step| (self.turn + step) % count).find(|index| !self.splits[*index].queue.is_empty())
+        let is_ready =
+            |index: &usize| !self.splits[*index].queue.is_empty() && self.pauses.may_read(*index, self.queued_bytes);
+        (1..=count).map(|step| (self.turn + step) % count).find(is_ready)
     }
 
     /// Decodes the next records of a split. Cancel-safe, because records are dequeued only after they are decoded.
@@ -230,6 +248,7 @@ impl KafkaSource {
             let left: usize = split.queue.drain(..).map(|queued| queued.batch.memory_size()).sum();
             self.queued_bytes -= left;
         }
+        self.pauses.on_queue_changed(index, &split.partition, split.queue.is_empty());
         self.turn = index;
         let next_offset = u64::try_from(split.position.offset).unwrap_or(0);
         Ok(SourceEvent::Rows { split: index, rows, ops, next_offset, event_time_max_ms: None })
@@ -271,6 +290,15 @@ impl Source for KafkaSource {
 
     fn resume_point(&self, split: usize) -> Option<(u64, OffsetContext)> {
         self.splits.get(split).map(Split::resume_point)
+    }
+
+    fn confirm_empty(&mut self, split: usize) -> Option<Instant> {
+        self.confirmations.send_replace(());
+        self.splits.get(split).filter(|split| split.caught_up && split.queue.is_empty())?.confirmed_at
+    }
+
+    fn set_paused(&mut self, split: usize, is_paused: bool) {
+        self.pauses.set_paused(split, is_paused);
     }
 
     fn is_absent(&self, split: usize) -> bool {

@@ -67,7 +67,7 @@ async fn drain(source: &mut NexmarkSource) -> (Vec<RecordBatch>, Vec<(usize, u64
                 batches.push(rows);
                 positions.push((split, next_offset));
             }
-            SourceEvent::Backlog { .. } | SourceEvent::SplitFinished { .. } => {}
+            SourceEvent::Backlog { .. } | SourceEvent::Sample { .. } | SourceEvent::SplitFinished { .. } => {}
             SourceEvent::End => return (batches, positions),
         }
     }

@@ -2,6 +2,7 @@
 
 mod deletes;
 mod lookup;
+mod probe;
 mod sink;
 mod source;
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! have records are read round-robin, one batch at a time, so that a partition with a large backlog does not starve the
 //! others.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use arrow::array::{ArrayRef, Int32Array, Int64Array, RecordBatch, StringArray, T
 use arrow::compute::concat_batches;
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use weir_connector_kinds::stream_store::stream;
@@ -28,9 +28,11 @@ use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Code, Error, Result, splits};
 
 use super::deletes::Deletes;
+use super::probe::EndProbe;
 use super::{arrow_schema, check_format, isolation, places, stored};
 use crate::format::layout::Layout;
 use crate::format::{self, rows};
+use crate::pauses::PartitionPauses;
 
 /// The capacity of the channel to the compute thread, in groups of blocks.
 const GROUPS_AHEAD: usize = 4;
@@ -51,6 +53,8 @@ pub(super) struct StreamSource {
     batch_size: BatchSize,
     partitions: Vec<Partition>,
     blocks: mpsc::Receiver<Result<Arrived>>,
+    pauses: PartitionPauses<PartitionId>,
+    probe: EndProbe,
     queued_bytes: usize,
     /// The partition that was read last.
     turn: usize,
@@ -76,9 +80,10 @@ struct Partition {
     /// Whether the store has no records beyond those received. False until the first response, and while the store is
     /// unavailable.
     caught_up: bool,
-    /// The last reported value of `caught_up`. Until the first report, the runtime assumes that the partition is caught
-    /// up.
-    told_caught_up: bool,
+    /// The last reported value of `caught_up`.
+    reported_caught_up: Option<bool>,
+    /// The offset up to which the reader has skipped aborted records at the end of the partition.
+    skipped_to: u64,
     queue: VecDeque<Queued>,
 }
 
@@ -143,7 +148,8 @@ impl StreamSource {
                 reported: false,
                 complete: false,
                 caught_up: false,
-                told_caught_up: true,
+                reported_caught_up: None,
+                skipped_to: 0,
                 queue: VecDeque::new(),
             })
         };
@@ -153,11 +159,11 @@ impl StreamSource {
         let until = unfinished().filter_map(|partition| Some((partition.id, Offset(partition.end?)))).collect();
         let (sender, blocks) = mpsc::channel(GROUPS_AHEAD);
         let theirs = stream.clone();
-        let cut = StreamCut(from);
-        let until = StreamCut(until);
+        let (pauses, withheld) = PartitionPauses::new();
+        let range = ReadRange { from: StreamCut(from), until: StreamCut(until), withheld };
+        let probe = EndProbe::start(&io, store_address.clone(), stream.clone());
         io.spawn(async move {
-            if let Err(error) = read(&store_address, &theirs, (format, isolation), cut, until, schedule, &sender).await
-            {
+            if let Err(error) = read(&store_address, &theirs, (format, isolation), range, schedule, &sender).await {
                 // The receiver is gone if the subtask has been cancelled.
                 let _ = sender.send(Err(with_hint(error, &theirs))).await;
             }
@@ -174,6 +180,8 @@ impl StreamSource {
             batch_size,
             partitions,
             blocks,
+            pauses,
+            probe,
             queued_bytes: 0,
             turn: 0,
             skipped: 0,
@@ -198,19 +206,24 @@ impl StreamSource {
     fn accept_step(&mut self, step: Step) -> Result<()> {
         match step {
             Step::Block(block) => {
-                let partition = self.partitions.iter_mut().find(|partition| partition.id == block.partition);
-                let Some(partition) = partition else {
+                let partition =
+                    self.partitions.iter_mut().enumerate().find(|(_, partition)| partition.id == block.partition);
+                let Some((split, partition)) = partition else {
                     return Err(Error::internal(format!("partition {} was not requested", block.partition)));
                 };
                 self.queued_bytes += block.block.payload().len();
                 partition.caught_up = block.next_offset() >= block.end;
                 partition.store_end = Some(block.end.0);
                 partition.queue.push_back(Queued { block, taken: 0, rows: None });
+                self.pauses.on_queue_changed(split, &partition.id, false);
             }
             Step::CaughtUp(caught_up) => {
                 for partition in &mut self.partitions {
-                    partition.caught_up = caught_up.contains(&partition.id);
-                    if partition.caught_up {
+                    partition.caught_up = caught_up.contains_key(&partition.id);
+                    if let Some(end) = caught_up.get(&partition.id) {
+                        partition.skipped_to = end.0;
+                        partition.complete |= partition.end.is_some_and(|until| end.0 >= until);
+                        partition.finish_if_empty();
                         // Any offsets after the last received record belong to aborted records.
                         let received = partition.queue.back().map(|queued| queued.block.next_offset().0);
                         partition.store_end = Some(received.unwrap_or(partition.position));
@@ -224,19 +237,23 @@ impl StreamSource {
     /// Returns a backlog event for a partition with an empty queue whose `caught_up` has changed since the last report.
     fn backlog(&mut self) -> Option<SourceEvent> {
         let is_news = |partition: &Partition| {
-            partition.queue.is_empty() && !partition.finished && partition.caught_up != partition.told_caught_up
+            partition.queue.is_empty()
+                && !partition.finished
+                && Some(partition.caught_up) != partition.reported_caught_up
         };
         let split = self.partitions.iter().position(is_news)?;
         let partition = &mut self.partitions[split];
-        partition.told_caught_up = partition.caught_up;
+        partition.reported_caught_up = Some(partition.caught_up);
         Some(SourceEvent::Backlog { split, is_empty: partition.caught_up })
     }
 
     /// Selects the next partition that has records, in round-robin order.
     fn next_partition(&mut self) -> Option<usize> {
         let count = self.partitions.len();
-        let next =
-            (1..=count).map(|step| (self.turn + step) % count).find(|i| !self.partitions[*i].queue.is_empty())?;
+        let is_ready = |index: &usize| {
+            !self.partitions[*index].queue.is_empty() && self.pauses.may_read(*index, self.queued_bytes)
+        };
+        let next = (1..=count).map(|step| (self.turn + step) % count).find(is_ready)?;
         self.turn = next;
         Some(next)
     }
@@ -282,6 +299,7 @@ impl StreamSource {
         };
         partition.position = first + count as u64;
         self.queued_bytes -= take(&mut partition.queue, count);
+        self.pauses.on_queue_changed(split, &partition.id, partition.queue.is_empty());
         partition.finished = partition.end.is_some_and(|end| partition.position >= end);
         partition.finish_if_empty();
         Ok(SourceEvent::Rows { split, rows, ops, next_offset: partition.position, event_time_max_ms: None })
@@ -297,6 +315,15 @@ impl Source for StreamSource {
     fn lag(&self, split: usize) -> Option<u64> {
         let partition = self.partitions.get(split)?;
         Some(partition.end.or(partition.store_end)?.saturating_sub(partition.position))
+    }
+
+    fn confirm_empty(&mut self, split: usize) -> Option<Instant> {
+        let partition = self.partitions.get(split).filter(|partition| partition.queue.is_empty())?;
+        self.probe.confirm(partition.id, partition.position.max(partition.skipped_to))
+    }
+
+    fn set_paused(&mut self, split: usize, is_paused: bool) {
+        self.pauses.set_paused(split, is_paused);
     }
 
     async fn next(&mut self) -> Result<SourceEvent> {
@@ -421,13 +448,20 @@ fn metadata(
     })
 }
 
+/// The records to read.
+struct ReadRange {
+    from: StreamCut,
+    until: StreamCut,
+    /// The partitions that must not be fetched for now.
+    withheld: watch::Receiver<BTreeSet<PartitionId>>,
+}
+
 /// Reads blocks until the end offsets are reached or the receiver is dropped.
 async fn read(
     address: &StoreAddress,
     stream: &StreamName,
     (format, isolation): (RecordFormat, Isolation),
-    from: StreamCut,
-    until: StreamCut,
+    ReadRange { from, until, withheld }: ReadRange,
     schedule: ReadSchedule,
     blocks: &mpsc::Sender<Result<Arrived>>,
 ) -> Result<()> {
@@ -445,7 +479,8 @@ async fn read(
     }
     let until = (!until.0.is_empty()).then_some(until);
     let mut reader =
-        Reader::open(&client, stream, from, ReaderOptions { until, isolation, ..ReaderOptions::default() });
+        Reader::open(&client, stream, from, ReaderOptions { until, isolation, ..ReaderOptions::default() })
+            .pausing(withheld);
     let mut group = StepGroup { steps: Vec::new(), bytes: 0, due: Instant::now(), schedule };
     loop {
         let mut next = pin!(reader.step());

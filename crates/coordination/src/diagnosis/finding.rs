@@ -37,6 +37,8 @@ pub enum FindingKind {
     Restarting,
     /// A source cannot reach its input.
     SourceUnavailable,
+    /// The watermark of a partition is ahead of the clock.
+    FutureWatermark,
     /// A partition without records holds back event time.
     SilentPartition,
     /// A sink does not accept rows fast enough.
@@ -92,6 +94,7 @@ impl FindingKind {
             Self::Waiting => "WAITING",
             Self::Restarting => "RESTARTING",
             Self::SourceUnavailable => "SOURCE_UNAVAILABLE",
+            Self::FutureWatermark => "FUTURE_WATERMARK",
             Self::SilentPartition => "SILENT_PARTITION",
             Self::SlowSink => "SLOW_SINK",
             Self::SlowState => "SLOW_STATE",

@@ -117,7 +117,9 @@ impl Measurements {
 
     fn set_watermark(&mut self, watermark_ms: Option<i64>, now: Millis) {
         self.watermark_ms = watermark_ms.filter(|ms| !matches!(*ms, i64::MIN | i64::MAX));
-        self.watermark_delay_ms = self.watermark_ms.map(|ms| now.0.saturating_add_signed(-ms));
+        // A watermark in the future has no delay. A delay of zero would suggest a healthy job.
+        let current = self.watermark_ms.filter(|ms| super::lead_ms(*ms, now).is_none());
+        self.watermark_delay_ms = current.map(|ms| now.0.saturating_add_signed(-ms));
     }
 }
 

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use weir_types::Code;
 use weir_types::control::SubtaskProgress;
 use weir_types::deployment::Placement;
+use weir_types::event_time::CLOCK_SKEW_MS;
 use weir_types::ids::{Attempt, ChainId, OperatorId, SubtaskIndex};
 use weir_types::time::Millis;
 
@@ -112,7 +113,7 @@ pub fn diagnose(
     let is_measured = evidence.subtasks.len() == status.placements.len()
         && evidence.subtasks.values().all(|subtask| subtask.rates.is_representative);
     if status.running.is_some() && is_measured {
-        findings.extend(output::findings(&evidence));
+        findings.extend(output::findings(&evidence, status.now));
         findings.extend(speed::findings(&evidence, &slot, &measurements));
     }
     findings.sort_by_key(|finding| (finding.severity, finding.kind));
@@ -136,6 +137,12 @@ impl<'a> Evidence<'a> {
     fn operator(&self, id: OperatorId) -> Option<&OperatorDiagnosis> {
         self.operators.iter().find(|operator| operator.node.id == id)
     }
+}
+
+/// Returns how far a watermark is ahead of the clock, if clock skew does not explain it.
+fn lead_ms(watermark_ms: i64, now: Millis) -> Option<u64> {
+    let lead_ms = watermark_ms.saturating_sub_unsigned(now.0);
+    (lead_ms > CLOCK_SKEW_MS).then_some(lead_ms.unsigned_abs())
 }
 
 fn status_findings(status: &JobStatus<'_>) -> Vec<Finding> {

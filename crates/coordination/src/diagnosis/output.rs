@@ -2,16 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use weir_types::event_time::IMPLAUSIBLE_LEAD_MS;
 use weir_types::ids::OperatorId;
+use weir_types::time::Millis;
 
 use super::finding::{duration, percent};
 use super::speed::BLOCKED;
-use super::{Evidence, Finding, FindingKind, OperatorDiagnosis, OperatorKind};
+use super::{Evidence, Finding, FindingKind, OperatorDiagnosis, OperatorKind, lead_ms};
 
 /// The fraction of late rows from which they are reported.
 const LATE: f64 = 0.05;
 
-pub(super) fn findings(evidence: &Evidence<'_>) -> Vec<Finding> {
+pub(super) fn findings(evidence: &Evidence<'_>, now: Millis) -> Vec<Finding> {
     let feeds_event_time = upstream_of(evidence, |operator| operator.node.uses_event_time);
     let feeds_idle_sink = upstream_of(evidence, |operator| {
         operator.node.kind == OperatorKind::Sink && operator.measurements.rows_in_per_second == 0.0
@@ -21,6 +23,7 @@ pub(super) fn findings(evidence: &Evidence<'_>) -> Vec<Finding> {
         let id = operator.node.id;
         let mut finding = unavailable(evidence, operator).or_else(|| late_rows(operator));
         if operator.node.kind == OperatorKind::Source && feeds_event_time.contains(&id) {
+            findings.extend(future_watermark(evidence, operator, now));
             finding = finding.or_else(|| silent_partition(evidence, operator));
         }
         let has_ended =
@@ -57,6 +60,27 @@ fn unavailable(evidence: &Evidence<'_>, OperatorDiagnosis { node, .. }: &Operato
                 .at(node.id, Some(subtask.progress.subtask.index)),
         )
     })
+}
+
+fn future_watermark(evidence: &Evidence<'_>, source: &OperatorDiagnosis, now: Millis) -> Option<Finding> {
+    let reports = evidence.subtasks_of(source.node.chain).map(|subtask| subtask.progress);
+    let splits = reports.flat_map(|report| report.splits.iter().map(move |split| (report.subtask.index, split)));
+    let (index, split) = splits.max_by_key(|(_, split)| split.watermark_ms)?;
+    let lead_ms = lead_ms(split.watermark_ms, now)?;
+    // A smaller lead is normal for timestamps in a local time zone.
+    let drops_rows = evidence.operators.iter().any(|operator| late_rows(operator).is_some());
+    if lead_ms < IMPLAUSIBLE_LEAD_MS.unsigned_abs() && !drops_rows {
+        return None;
+    }
+    let message = format!(
+        "The watermark of {} of {} is {} ahead of the clock, so rows with correct timestamps can be late.",
+        split.split,
+        source.node.name,
+        duration(lead_ms)
+    );
+    let advice = "Stop the job, and add the table option 'scan.watermark.max-ahead' = '1 h'. Then restore its \
+        savepoint after `SET 'execution.state-recovery.reset-watermarks-ahead' = '1 h'`.";
+    Some(Finding::new(FindingKind::FutureWatermark, message, advice).at(source.node.id, Some(index)))
 }
 
 fn silent_partition(evidence: &Evidence<'_>, source: &OperatorDiagnosis) -> Option<Finding> {
@@ -105,6 +129,9 @@ fn no_output(OperatorDiagnosis { node, measurements, totals }: &OperatorDiagnosi
         let message = match measurements.watermark_delay_ms {
             Some(ms) => {
                 format!("{name} has no result up to its watermark, which is {} behind the clock.", duration(ms))
+            }
+            None if measurements.watermark_ms.is_some() => {
+                format!("{name} has no result up to its watermark, which is ahead of the clock.")
             }
             None => format!("{name} has received rows, but no watermark yet."),
         };

@@ -1,6 +1,6 @@
 //! Reduces a job graph to the properties that a diagnosis needs.
 
-use weir_types::graph::{JobGraph, Operator, OperatorSpec, Output, OverMode};
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, Output};
 use weir_types::ids::{ChainId, OperatorId};
 
 /// An operator and its position in the job.
@@ -60,7 +60,7 @@ impl OperatorNode {
                     kind: OperatorKind::of(spec),
                     parallelism: chain.parallelism.get(),
                     can_scale,
-                    uses_event_time: uses_event_time(spec),
+                    uses_event_time: spec.uses_event_time(),
                     inputs: edges.map(|edge| edge.from).collect(),
                 });
             }
@@ -106,23 +106,5 @@ impl OperatorKind {
             Self::Call => "Call",
             Self::Sink => "Sink",
         }
-    }
-}
-
-fn uses_event_time(spec: &OperatorSpec) -> bool {
-    match spec {
-        OperatorSpec::WindowAggregate(window) => window.time_column.is_some(),
-        OperatorSpec::GroupAggregate(group) => group.window_end.is_some(),
-        OperatorSpec::Rank(rank) => rank.window_end.is_some(),
-        OperatorSpec::Over(over) => over.mode == OverMode::EventTime,
-        OperatorSpec::Pattern(pattern) => !pattern.order.is_empty(),
-        OperatorSpec::Join(join) => join.bounds.is_some(),
-        OperatorSpec::Source(_)
-        | OperatorSpec::Calc(_)
-        | OperatorSpec::LocalAggregate(_)
-        | OperatorSpec::LookupJoin(_)
-        | OperatorSpec::Unnest(_)
-        | OperatorSpec::Call(_)
-        | OperatorSpec::Sink(_) => false,
     }
 }

@@ -46,6 +46,10 @@ struct Table {
     interval_ms: u64,
     /// The time of the next check.
     at: Millis,
+    /// The start of the check that is in progress or was skipped.
+    checking_since: Option<Millis>,
+    /// The start of the last check, if it found no new splits.
+    found_nothing_at: Option<Millis>,
     backoff: Backoff,
     /// A message for users that explains why new splits of the table are not being read.
     unread: Option<String>,
@@ -95,6 +99,11 @@ impl Discovery {
         }
     }
 
+    /// Returns the start of a source's last check, if that check has confirmed that no splits are waiting.
+    pub(super) fn found_nothing_at(&self, source: &OperatorUid) -> Option<Millis> {
+        self.tables.get(source)?.found_nothing_at
+    }
+
     /// Returns whether new splits are being committed. Preparing an attempt must wait for them.
     pub(super) fn is_committing(&self) -> bool {
         self.stage == Stage::Committing
@@ -110,6 +119,9 @@ impl Discovery {
         let due = self.tables.iter_mut().filter(|(_, table)| table.at <= now);
         let due = due.map(|(uid, table)| {
             table.at = now.plus(table.interval_ms);
+            if table.checking_since.replace(now).is_some() {
+                table.found_nothing_at = None;
+            }
             uid.clone()
         });
         due.collect()
@@ -140,7 +152,14 @@ impl Core {
         let now = turn.now.clock;
         let table = |interval_ms: u64| {
             let at = now.plus(interval_ms);
-            Table { interval_ms, at, backoff: Backoff::default(), unread: None }
+            Table {
+                interval_ms,
+                at,
+                checking_since: None,
+                found_nothing_at: None,
+                backoff: Backoff::default(),
+                unread: None,
+            }
         };
         if let Some(live) = self.jobs.get_mut(job) {
             live.discovery.tables = tables.into_iter().map(|(uid, ms)| (uid, table(ms))).collect();
@@ -209,10 +228,15 @@ impl Core {
             let table = live.discovery.tables.get_mut(&uid);
             let source = record.sources.iter().find(|source| source.uid == uid);
             let (Some(table), Some(source)) = (table, source) else { continue };
+            let checked_at = table.checking_since.take();
+            table.found_nothing_at = None;
             match found {
                 Ok(found) => {
                     table.backoff = Backoff::default();
                     let (new, left) = new_splits(source, found);
+                    if new.is_empty() && left == 0 {
+                        table.found_nothing_at = checked_at;
+                    }
                     splits.extend(new);
                     if left > 0 && table.unread.is_none() {
                         tracing::error!(%job, table = source.table, left,

@@ -12,6 +12,7 @@ use weir_types::{Error, Result};
 
 use super::discovery::Discovery;
 use super::event::Effect;
+use super::event_time::SourceTimes;
 use super::fallback::Start;
 use super::idleness::Activity;
 use super::output::FinalTransactions;
@@ -34,6 +35,8 @@ pub(super) struct LiveJob {
     pub(super) start: Start,
     /// The split discovery state.
     pub(super) discovery: Discovery,
+    /// The event times that the sources have reported.
+    pub(super) source_times: SourceTimes,
     /// The job's last reported activity.
     pub(super) activity: Activity,
     /// The transactions that finished subtasks have reported.
@@ -53,6 +56,7 @@ impl LiveJob {
             pending_finish: None,
             start: Start::default(),
             discovery: Discovery::default(),
+            source_times: SourceTimes::default(),
             activity: Activity::default(),
             final_transactions: FinalTransactions::default(),
             is_alone: false,

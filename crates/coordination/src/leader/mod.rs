@@ -29,6 +29,7 @@ mod counters;
 mod deployments;
 mod discovery;
 mod event;
+mod event_time;
 mod fallback;
 mod grants;
 mod idleness;

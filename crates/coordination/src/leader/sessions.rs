@@ -184,6 +184,7 @@ impl Core {
                     self.on_progress(turn, &job, has_moved);
                 }
             }
+            FromTaskManager::SourceReport(report) => self.on_source_report(turn, from, report),
             FromTaskManager::Status(mut status) => {
                 self.clean_up_after(turn, std::slice::from_ref(&status));
                 self.suspect(turn, &mut status);

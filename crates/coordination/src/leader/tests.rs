@@ -266,7 +266,7 @@ fn reading(state: &mut State) -> JobId {
         split_filter: None,
         pushed_filters: Vec::new(),
         calc: None,
-        watermark: Some(WatermarkSpec { column: 0, expr, constant_delay_ms: None }),
+        watermark: Some(WatermarkSpec { column: 0, expr, constant_delay_ms: None, limits: Default::default() }),
     };
     let operator = Operator {
         id: OperatorId(0),

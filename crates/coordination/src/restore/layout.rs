@@ -68,5 +68,9 @@ pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>, is_own: boo
         let uids: BTreeSet<_> = uids.filter_map(|uid| stored_uid(&restore.migrations, uid)).collect();
         restore.operators.retain(|part| uids.contains(&part.uid) || part.is_in_flight());
     }
-    Ok(Prepared { splits, restore, transactions, handover: None })
+    let mut prepared = Prepared { splits, restore, transactions, handover: None };
+    if !is_own {
+        super::watermarks::reset_future(job, &mut prepared);
+    }
+    Ok(prepared)
 }

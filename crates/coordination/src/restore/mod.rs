@@ -10,6 +10,7 @@ mod sources;
 mod tables;
 mod wanted;
 mod warnings;
+mod watermarks;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,6 +10,8 @@ use arrow::datatypes::{
     TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType,
 };
 use arrow_schema::{DataType, SchemaRef, TimeUnit};
+use chrono::{DateTime, Utc};
+use chrono_tz::Tz;
 use weir_functions::codec::decode_logical;
 use weir_types::graph::{CalcSpec, WatermarkSpec};
 use weir_types::{Error, Result};
@@ -17,13 +19,18 @@ use weir_types::{Error, Result};
 use crate::operators::calc::Expr;
 use crate::runtime::late::{Borders, Piece};
 
+/// The number of rows at the end of a batch from which the current time of their split is estimated.
+const RECENT_ROWS: usize = 15;
+
 /// Derives watermarks from batches.
 #[derive(Debug)]
 pub struct WatermarkGenerator {
     /// The index of the event-time column.
     column: usize,
     rule: Rule,
-    borders: Borders,
+    max_ahead_ms: Option<u64>,
+    /// The time zone in which event times are compared with the clock.
+    time_zone: Tz,
 }
 
 #[derive(Debug)]
@@ -34,80 +41,120 @@ enum Rule {
     Expression(Expr),
 }
 
-/// The event-time information derived from a batch.
-#[derive(Debug, Default)]
-pub struct Reading {
-    /// The watermark that the rows allow, in milliseconds.
-    pub watermark_ms: Option<i64>,
-    /// The pieces into which the batch is divided because some rows are late. Empty if no row is late.
-    pub pieces: Vec<Piece>,
+/// The event times of a batch, and the watermark that each of its rows allows.
+#[derive(Debug)]
+pub(crate) struct RowTimes {
+    times: TimestampMillisecondArray,
+    /// The watermarks plus `delay_ms`, with nulls for the rows that do not advance the watermark.
+    candidates: TimestampMillisecondArray,
+    delay_ms: i64,
+    /// The number of rows that do not advance the watermark because they are too far ahead of the clock.
+    pub(crate) future_rows: usize,
 }
 
 impl WatermarkGenerator {
-    /// Creates a generator for rows of `schema`. `borders` are the times at which event time affects the job's results.
+    /// Creates a generator for rows of `schema`. `time_zone` is the zone of timestamps that have none.
     ///
     /// # Errors
     /// If the watermark expression does not decode.
-    pub fn from_spec(spec: &WatermarkSpec, schema: &SchemaRef, borders: Borders) -> Result<Self> {
-        Ok(match spec.constant_delay_ms {
-            Some(delay_ms) => Self { borders, ..Self::with_delay(spec.column, delay_ms) },
-            None => Self { column: spec.column, rule: Rule::Expression(Expr::decode(&spec.expr, schema)?), borders },
-        })
+    pub fn from_spec(spec: &WatermarkSpec, schema: &SchemaRef, time_zone: &str) -> Result<Self> {
+        let rule = match spec.constant_delay_ms {
+            Some(delay_ms) => Self::with_delay(spec.column, delay_ms).rule,
+            None => Rule::Expression(Expr::decode(&spec.expr, schema)?),
+        };
+        let time_zone = match schema.fields().get(spec.column).map(|field| field.data_type()) {
+            Some(DataType::Timestamp(_, None)) => time_zone.parse().unwrap_or(Tz::UTC),
+            _ => Tz::UTC,
+        };
+        Ok(Self { column: spec.column, rule, max_ahead_ms: spec.limits.max_ahead_ms, time_zone })
     }
 
     /// Creates a generator whose watermark lags the greatest event time by a constant delay.
     pub fn with_delay(column: usize, delay_ms: i64) -> Self {
         let delay_ms = if delay_ms == 0 { 1 } else { delay_ms };
-        Self { column, rule: Rule::Delay(delay_ms), borders: Borders::ALL }
+        Self { column, rule: Rule::Delay(delay_ms), max_ahead_ms: None, time_zone: Tz::UTC }
     }
 
-    /// Derives the watermark from `rows` of a partition whose previous watermark was `since_ms`. `event_time_max_ms` is
-    /// the greatest event time that the connector saw, including in rows that it filtered out.
-    ///
-    /// # Errors
-    /// If the expression cannot be evaluated.
-    pub fn read(&self, rows: Option<&RecordBatch>, event_time_max_ms: Option<i64>, since_ms: i64) -> Result<Reading> {
-        let Some(rows) = rows else {
-            let watermark_ms = match self.rule {
-                Rule::Delay(delay_ms) => event_time_max_ms.map(|greatest| greatest.saturating_sub(delay_ms)),
-                Rule::Expression(_) => None,
-            };
-            return Ok(Reading { watermark_ms, pieces: Vec::new() });
-        };
+    /// Returns the latest event time that may advance the watermark.
+    fn limit_ms(&self, now_ms: i64) -> Option<i64> {
+        let ahead_ms = self.max_ahead_ms?;
+        let local = DateTime::<Utc>::from_timestamp_millis(now_ms)?.with_timezone(&self.time_zone).naive_local();
+        Some(local.and_utc().timestamp_millis().saturating_add_unsigned(ahead_ms))
+    }
+
+    /// Returns the watermark for the greatest event time that a connector saw, including in rows that it filtered out.
+    pub(crate) fn watermark_at(&self, event_time_ms: i64, now_ms: i64) -> Option<i64> {
+        let Rule::Delay(delay_ms) = self.rule else { return None };
+        let is_allowed = self.limit_ms(now_ms).is_none_or(|limit_ms| event_time_ms <= limit_ms);
+        is_allowed.then_some(event_time_ms.saturating_sub(delay_ms))
+    }
+
+    /// Evaluates the watermark expression.
+    pub(crate) fn read(&self, rows: &RecordBatch, now_ms: i64) -> Result<RowTimes> {
         let column = rows.columns().get(self.column);
         let times = in_ms(column.ok_or_else(|| Error::internal("the rowtime column does not exist"))?)?;
-        let least = min(&times);
-        let in_order = |watermark_ms: Option<i64>| {
-            least.is_none_or(|least| least > watermark_ms.unwrap_or(i64::MIN).max(since_ms))
+        let (mut candidates, delay_ms) = match &self.rule {
+            Rule::Delay(delay_ms) => (times.clone(), *delay_ms),
+            Rule::Expression(expr) => (in_ms(&expr.evaluate_array(rows)?)?, 0),
         };
-        match &self.rule {
-            Rule::Delay(delay_ms) => {
-                let watermark_ms = max(&times).map(|greatest| greatest.saturating_sub(*delay_ms));
-                let of_all = event_time_max_ms.map(|greatest| greatest.saturating_sub(*delay_ms));
-                let pieces = if in_order(watermark_ms) {
-                    Vec::new()
-                } else if times.null_count() == 0 {
-                    let times = times.values();
-                    self.borders.divide(times, |row| times[row].saturating_sub(*delay_ms), since_ms)
-                } else {
-                    let watermarks = known(&times, i64::MIN);
-                    let delayed = |row: usize| watermarks[row].saturating_sub(*delay_ms);
-                    self.borders.divide(&known(&times, i64::MAX), delayed, since_ms)
-                };
-                Ok(Reading { watermark_ms: of_all.or(watermark_ms), pieces })
-            }
-            Rule::Expression(expr) => {
-                let watermarks = in_ms(&expr.evaluate_array(rows)?)?;
-                let watermark_ms = max(&watermarks);
-                let pieces = if in_order(watermark_ms) {
-                    Vec::new()
-                } else {
-                    let watermarks = known(&watermarks, i64::MIN);
-                    self.borders.divide(&known(&times, i64::MAX), |row| watermarks[row], since_ms)
-                };
-                Ok(Reading { watermark_ms, pieces })
-            }
+        let nulls = candidates.null_count();
+        if let Some(limit_ms) = self.limit_ms(now_ms)
+            && max(&times) > Some(limit_ms)
+        {
+            let pairs = times.iter().zip(&candidates);
+            candidates = pairs.map(|(time, candidate)| if time > Some(limit_ms) { None } else { candidate }).collect();
         }
+        Ok(RowTimes { future_rows: candidates.null_count() - nulls, times, candidates, delay_ms })
+    }
+}
+
+impl RowTimes {
+    /// Returns the watermark after all rows.
+    pub(crate) fn watermark_ms(&self) -> i64 {
+        self.delayed(max(&self.candidates))
+    }
+
+    /// Returns a watermark that may precede all rows.
+    pub(crate) fn start_ms(&self) -> i64 {
+        self.delayed(min(&self.candidates)).min(min(&self.times).map_or(i64::MIN, |least| least.saturating_sub(1)))
+    }
+
+    /// Returns the median watermark of the last rows, which a few wrong timestamps do not affect.
+    pub(crate) fn recent_ms(&self) -> Option<i64> {
+        let mut recent: Vec<i64> = self.candidates.iter().rev().flatten().take(RECENT_ROWS).collect();
+        let middle = recent.len().checked_sub(1)? / 2;
+        Some(self.delayed(Some(*recent.select_nth_unstable(middle).1)))
+    }
+
+    /// Returns whether the watermark, which was `since_ms` before the batch, had passed one of the last rows.
+    pub(crate) fn ends_late(&self, since_ms: i64) -> bool {
+        let first = self.times.len().saturating_sub(RECENT_ROWS);
+        let mut watermark_ms = since_ms.max(self.delayed(max(&self.candidates.slice(0, first))));
+        (first..self.times.len()).any(|row| {
+            let is_late = self.times.is_valid(row) && self.times.value(row) <= watermark_ms;
+            watermark_ms = watermark_ms.max(self.watermark_of(row));
+            is_late
+        })
+    }
+
+    /// Divides the batch where late rows need different watermarks. Returns no pieces if no row is late.
+    pub(crate) fn divide(&self, borders: Borders, since_ms: i64) -> Vec<Piece> {
+        if min(&self.times).is_none_or(|least| least > self.watermark_ms().max(since_ms)) {
+            Vec::new()
+        } else if self.times.null_count() + self.candidates.null_count() == 0 {
+            let candidates = self.candidates.values();
+            borders.divide(self.times.values(), |row| candidates[row].saturating_sub(self.delay_ms), since_ms)
+        } else {
+            borders.divide(&known(&self.times, i64::MAX), |row| self.watermark_of(row), since_ms)
+        }
+    }
+
+    fn watermark_of(&self, row: usize) -> i64 {
+        self.delayed(self.candidates.is_valid(row).then(|| self.candidates.value(row)))
+    }
+
+    fn delayed(&self, candidate: Option<i64>) -> i64 {
+        candidate.map_or(i64::MIN, |candidate| candidate.saturating_sub(self.delay_ms))
     }
 }
 

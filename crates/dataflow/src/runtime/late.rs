@@ -1,5 +1,5 @@
 //! Assigns to each row the watermark that decides whether it is late, independently of how its partition is divided
-//! into batches.
+//! into batches. This applies if a single partition feeds the operators, or if the job asks for lateness per partition.
 //!
 //! That watermark is the one produced by the preceding rows of the same partition. Rows that arrive in order are never
 //! late and need only a quick check. At an out-of-order row, the batch is split if the watermark has crossed a relevant

@@ -58,6 +58,10 @@ pub struct SubtaskPlan {
     pub key_range: KeyRange,
     /// Splits of its source operator, if it has one.
     pub splits: Vec<SplitPosition>,
+    /// The number of splits of each source of the job, over all subtasks.
+    pub split_counts: Arc<BTreeMap<OperatorUid, usize>>,
+    /// Whether a JobManager answers the reports of sources. Otherwise each subtask aligns only its own splits.
+    pub has_job_manager: bool,
     /// State to start from.
     pub restore: Option<Arc<Restore>>,
     /// The input channels.
@@ -105,6 +109,7 @@ struct Planner<'a> {
     restore: Option<Arc<Restore>>,
     handover: Option<Arc<Handover>>,
     source_marks: SourceMarks,
+    split_counts: Arc<BTreeMap<OperatorUid, usize>>,
     chains: Vec<Chain>,
     placements: BTreeMap<(ChainId, SubtaskIndex), &'a Placement>,
 }
@@ -119,7 +124,9 @@ impl<'a> Planner<'a> {
             }
         }
         let chains = deployment.graph.chains();
+        let mut split_counts = BTreeMap::new();
         for assignment in &deployment.splits {
+            *split_counts.entry(assignment.uid.clone()).or_default() += 1;
             let source = deployment.graph.operators.iter().find(|operator| {
                 operator.uid.as_ref() == Some(&assignment.uid)
                     && chains
@@ -140,6 +147,7 @@ impl<'a> Planner<'a> {
             restore: deployment.restore.clone().map(Arc::new),
             handover: deployment.handover.clone().map(Arc::from),
             source_marks: SourceMarks::default(),
+            split_counts: Arc::new(split_counts),
             chains,
             placements,
         })
@@ -165,6 +173,8 @@ impl<'a> Planner<'a> {
             chain: chain.clone(),
             key_range: KeyRange::of_subtask(index, chain.parallelism)?,
             splits: mine.map(|split| split.position.clone()).collect(),
+            split_counts: Arc::clone(&self.split_counts),
+            has_job_manager: true,
             restore: self.restore.clone(),
             handover: self.handover.clone(),
             source_marks: self.source_marks.clone(),

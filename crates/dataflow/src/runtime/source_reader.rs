@@ -6,79 +6,43 @@
 //! - A split's position covers exactly the rows that have been emitted or are buffered here. [`SourceReader::flush`]
 //!   emits the buffered rows.
 //! - A watermark follows the rows from which it was derived. After a restore, the splits' watermarks precede all rows.
-//! - The subtask's watermark is the minimum over the splits that are neither finished nor idle, and it never decreases.
-//!   When the last split becomes idle, it advances to the greatest split watermark, as in the input gate. Results
-//!   therefore do not depend on how splits are assigned to subtasks.
-//! - A split with a backlog is never idle, and time with a backlog does not count toward its idle timeout.
-//! - Late rows carry the watermark that their split had reached before them ([`crate::runtime::late`]). The subtask's
-//!   watermark is advanced as far as possible before they are emitted.
+//! - If its own split decides whether a row is late, the row carries the watermark that the split had reached before it
+//!   ([`crate::runtime::late`]). The subtask's watermark is advanced as far as possible before such rows are emitted.
 //!
-//! Splits can be added at run time ([`SourceReader::add`]). A new split holds back the watermark unless it is still
-//! empty. While more splits can be added, a reader that has finished all of its splits becomes idle instead of ending.
+//! Splits can be added at run time ([`SourceReader::add`]). While that is possible, the reader does not end.
 
+mod alignment;
+mod event_time;
 mod following;
+mod idleness;
+mod peers;
+mod rules;
+mod split;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use arrow::array::RecordBatch;
 use futures::FutureExt;
 use tokio::time::Instant;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Error, Result};
 
-use crate::batch_size::BatchSizer;
+use crate::clock::Clock;
 use crate::element::{Batch, Watermark};
-use crate::operators::calc::{Calc, Rest};
-use crate::operators::watermark::{Reading, WatermarkGenerator};
-use crate::runtime::exchange::BatchLimits;
+use crate::operators::calc::Rest;
+use crate::operators::watermark::RowTimes;
 use crate::runtime::metrics::SubtaskMetrics;
-use crate::runtime::split_metrics::SplitMetrics;
 use crate::runtime::subtask::Work;
 use crate::source::{Source, SourceEvent};
+use alignment::Aligner;
+use event_time::TimeSummary;
 pub(crate) use following::Pairing;
 pub use following::SourceMarks;
-
-/// The settings for turning a source's rows into the rows of its table.
-pub struct ReaderRules {
-    /// Computed columns and projection.
-    pub calc: Option<Calc>,
-    /// The watermark generator, which reads the output columns of `calc`.
-    pub watermark: Option<WatermarkGenerator>,
-    /// The time without rows after which a split becomes idle, unless the source reports a backlog for it.
-    pub idle_timeout: Option<Duration>,
-    /// The size limits of batches.
-    pub limits: BatchLimits,
-    /// Adjusts the source's [batch size](crate::source::SourceContext::batch_size) to the subtask's throughput.
-    pub sizer: BatchSizer,
-}
-
-struct Split {
-    position: SplitPosition,
-    active_at: Instant,
-    /// The time since which the split has had, or may have had, a backlog.
-    backlog_since: Option<Instant>,
-    idle: bool,
-    metrics: Option<Arc<SplitMetrics>>,
-}
-
-impl Split {
-    fn new(position: SplitPosition, now: Instant) -> Self {
-        Self { position, active_at: now, backlog_since: None, idle: false, metrics: None }
-    }
-
-    /// Returns the time since which the split has been silent, or `None` if it has a backlog or does not hold back the
-    /// watermark.
-    fn awaited_since(&self) -> Option<Instant> {
-        (!self.idle && self.backlog_since.is_none() && !self.position.finished).then_some(self.active_at)
-    }
-
-    /// Returns the time at which the split becomes idle if no rows arrive.
-    fn idle_at(&self, timeout: Duration) -> Option<Instant> {
-        self.awaited_since().map(|since| since + timeout)
-    }
-}
+use rules::Lateness;
+pub use rules::ReaderRules;
+use split::{Split, Supply, plausible_until_ms};
 
 /// Reads a source.
 pub struct SourceReader {
@@ -105,6 +69,14 @@ pub struct SourceReader {
     rows_read: u64,
     total_load: Duration,
     pairing: Pairing,
+    summary: TimeSummary,
+    aligner: Aligner,
+    /// Whether a barrier waits for the reader to read more.
+    delays_barrier: bool,
+    /// When the idle timers were last checked.
+    checked_at: Instant,
+    /// The number of rows that were too far ahead of the clock to advance the watermark.
+    future_rows: u64,
 }
 
 /// A batch from one split, with the offset that follows it.
@@ -134,6 +106,11 @@ impl SourceReader {
             is_open: source.awaits_splits(),
             is_exhausted: false,
             held: Vec::new(),
+            summary: TimeSummary::default(),
+            aligner: Aligner::new(rules.alignment),
+            delays_barrier: false,
+            checked_at: now,
+            future_rows: 0,
             source,
             rules,
             splits: splits.into_iter().map(|position| Split::new(position, now)).collect(),
@@ -154,7 +131,8 @@ impl SourceReader {
 
     /// Emits the initial watermark, which is derived from the splits' positions.
     pub fn start(&mut self, work: &mut VecDeque<Work>) {
-        self.advance_event_time(work);
+        self.request_samples(0);
+        self.advance_event_time(Instant::now(), work);
         self.end_if_finished(work);
     }
 
@@ -179,9 +157,11 @@ impl SourceReader {
         for (index, split) in self.splits.iter_mut().enumerate() {
             let lag = self.source.lag(index);
             total = lag.map(|lag| lag + total.unwrap_or(0)).or(total);
-            let awaited_since = split.awaited_since().filter(|_| self.rules.watermark.is_some());
-            let Split { position, active_at, metrics: own, .. } = split;
-            let own = own.get_or_insert_with(|| metrics.splits.add(&position.split, *active_at));
+            let is_awaited = split.is_awaited() && self.rules.watermark.is_some();
+            let awaited_since = if is_awaited { split.timer.silent_since() } else { None };
+            let Split { position, metrics: own, .. } = split;
+            let own = own
+                .get_or_insert_with(|| metrics.splits.add(&position.split, awaited_since.unwrap_or_else(Instant::now)));
             own.set(lag, position.event_time_ms(), awaited_since);
         }
         metrics.lag.store(total.unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -222,14 +202,20 @@ impl SourceReader {
         let new = splits.into_iter().filter(|split| !known.contains(split.split.as_str()));
         let new: Vec<SplitPosition> = new.collect();
         self.held.retain(|held| new.iter().all(|split| split.split != held.split));
+        if !new.is_empty() {
+            self.rules.lateness.on_several_splits();
+            self.rules.peers.iter_mut().for_each(|peers| peers.on_new_splits());
+        }
         if are_held {
             self.held.extend(new);
         } else if !new.is_empty() {
             self.source.add_splits(new.clone())?;
+            let first = self.splits.len();
             self.splits.extend(new.into_iter().map(|position| Split::new(position, now)));
+            self.request_samples(first);
             self.is_exhausted = false;
         }
-        self.advance_event_time(work);
+        self.advance_event_time(now, work);
         Ok(())
     }
 
@@ -244,7 +230,7 @@ impl SourceReader {
         if self.pairing.awaits_mark() {
             return Ok(if self.waiting.is_empty() { self.pairing.next_mark().await } else { ReaderEvent::Pause });
         }
-        if self.is_exhausted {
+        if self.is_exhausted || self.summary.are_all_paused() {
             return if self.waiting.is_empty() { std::future::pending().await } else { Ok(ReaderEvent::Pause) };
         }
         if self.waiting.is_empty() {
@@ -259,12 +245,12 @@ impl SourceReader {
     /// If a row cannot be computed, or the source refers to a split that it was not given.
     pub fn on_found(&mut self, found: ReaderEvent, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
         if let ReaderEvent::Event(event) = &found
-            && self.on_round_event(event, work)
+            && self.on_round_event(event, now, work)
         {
             return Ok(());
         }
         match found {
-            ReaderEvent::Mark => self.begin_round(work)?,
+            ReaderEvent::Mark => self.begin_round(now, work)?,
             ReaderEvent::Pause => self.flush(work),
             ReaderEvent::Event(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms }) => {
                 self.rows_read += rows.num_rows() as u64;
@@ -275,22 +261,23 @@ impl SourceReader {
             }
             ReaderEvent::Rest => self.compute(now, work)?,
             ReaderEvent::Event(SourceEvent::Backlog { split, is_empty }) => {
-                let is_absent = self.source.is_absent(split);
-                let split = self.split(split)?;
-                // Event time does not wait for an empty split that is new to the job, or whose log was deleted.
-                split.idle = is_empty && (is_absent || split.position.is_joining());
-                if !is_empty {
-                    split.backlog_since.get_or_insert(now);
-                } else if let Some(since) = split.backlog_since.take() {
-                    // Keep the silent time from before the backlog. Otherwise, frequent reconnects could keep the split
-                    // from ever becoming idle.
-                    split.active_at += now - since.max(split.active_at);
-                }
-                self.advance_event_time(work);
+                let supply = match is_empty {
+                    false => Supply::Backlog,
+                    true if self.source.is_absent(split) => Supply::Deleted,
+                    true => Supply::Empty,
+                };
+                self.split(split)?.set_supply(supply, now);
+                self.advance_event_time(now, work);
+            }
+            ReaderEvent::Event(SourceEvent::Sample { split, rows }) => {
+                let start_ms = self.start_of(rows)?;
+                self.split(split)?.on_sample(start_ms);
+                self.aligner.expect(None, now);
+                self.advance_event_time(now, work);
             }
             ReaderEvent::Event(SourceEvent::SplitFinished { split }) => {
                 self.split(split)?.position.finished = true;
-                self.advance_event_time(work);
+                self.advance_event_time(now, work);
                 self.end_if_finished(work);
             }
             ReaderEvent::Event(SourceEvent::End) => {
@@ -298,7 +285,7 @@ impl SourceReader {
                 for split in &mut self.splits {
                     split.position.finished = true;
                 }
-                self.advance_event_time(work);
+                self.advance_event_time(now, work);
                 self.end_if_finished(work);
             }
         }
@@ -328,7 +315,7 @@ impl SourceReader {
             self.on_rows(read.split, batch, None, now, work)?;
             self.read = Some(read);
         }
-        self.advance_event_time(work);
+        self.advance_event_time(now, work);
         Ok(())
     }
 
@@ -340,41 +327,82 @@ impl SourceReader {
         now: Instant,
         work: &mut VecDeque<Work>,
     ) -> Result<()> {
-        let since_ms = self.split(split)?.position.watermark_ms;
-        let rows = batch.as_ref().map(|batch| &batch.rows);
-        let generator = self.rules.watermark.as_ref();
-        let reading = generator.map(|generator| generator.read(rows, event_time_max_ms, since_ms)).transpose()?;
-        let Reading { watermark_ms, pieces } = reading.unwrap_or_default();
-        let from = self.split(split)?;
-        (from.active_at, from.idle) = (now, false);
+        self.split(split)?.on_rows(now);
+        self.aligner.on_delivery(split);
+        let Some(generator) = &self.rules.watermark else {
+            batch.into_iter().for_each(|batch| self.wait(batch, Watermark::MIN, i64::MIN, now, work));
+            return Ok(());
+        };
+        let now_ms = Clock::Machine.now_ms();
+        let reported_ms = event_time_max_ms.and_then(|time_ms| generator.watermark_at(time_ms, now_ms));
         if let Some(batch) = batch {
-            let ends = pieces.iter().skip(1).map(|piece| piece.start).chain([batch.len()]);
-            for (piece, end) in pieces.iter().zip(ends) {
-                let rows = batch.slice(piece.start, end - piece.start);
-                self.raise(split, piece.passed_ms)?;
-                let passed = if piece.is_late { Watermark(piece.passed_ms) } else { Watermark::MIN };
-                self.wait(rows, passed, piece.passed_ms, work);
-            }
-            if pieces.is_empty() {
-                self.wait(batch, Watermark::MIN, since_ms, work);
-            }
+            let times = generator.read(&batch.rows, now_ms)?;
+            self.on_timed_rows(split, batch, &times, now, work);
         }
-        self.raise(split, watermark_ms.unwrap_or(i64::MIN))
+        self.splits[split].raise_watermark(reported_ms.unwrap_or(i64::MIN));
+        Ok(())
     }
 
-    /// Advances a split's watermark to at least `watermark_ms`.
-    fn raise(&mut self, split: usize, watermark_ms: i64) -> Result<()> {
-        let position = &mut self.split(split)?.position;
-        position.watermark_ms = position.watermark_ms.max(watermark_ms);
-        Ok(())
+    fn on_timed_rows(&mut self, split: usize, batch: Batch, times: &RowTimes, now: Instant, work: &mut VecDeque<Work>) {
+        let since_ms = self.splits[split].position.watermark_ms;
+        let watermark_ms = times.watermark_ms().max(since_ms);
+        let mut pieces = Vec::new();
+        let mut is_suspect = false;
+        match self.rules.lateness {
+            _ if !self.source.is_in_write_order(split) => {}
+            Lateness::SingleSplit(borders) | Lateness::Partition(borders) => pieces = times.divide(borders, since_ms),
+            // Changes of old rows are no sign of a wrong watermark.
+            Lateness::Operator => {
+                is_suspect = watermark_ms > plausible_until_ms() || (batch.ops.is_none() && times.ends_late(since_ms));
+            }
+        }
+        let rows = batch.len();
+        let ends = pieces.iter().skip(1).map(|piece| piece.start).chain([rows]);
+        for (piece, end) in pieces.iter().zip(ends) {
+            self.splits[split].raise_watermark(piece.passed_ms);
+            let passed = if piece.is_late { Watermark(piece.passed_ms) } else { Watermark::MIN };
+            self.wait(batch.slice(piece.start, end - piece.start), passed, piece.passed_ms, now, work);
+        }
+        if pieces.is_empty() {
+            self.wait(batch, Watermark::MIN, since_ms, now, work);
+        }
+        self.splits[split].raise_watermark(watermark_ms);
+        if let Some(recent_ms) = times.recent_ms() {
+            self.splits[split].set_recent(recent_ms, is_suspect);
+            self.aligner.add_rows(self.splits[split].progress_ms(), rows);
+        }
+        if times.future_rows > 0 {
+            self.warn_of_future_rows(split, times.future_rows);
+        }
+    }
+
+    fn warn_of_future_rows(&mut self, split: usize, rows: usize) {
+        self.future_rows += rows as u64;
+        let warning = Error::invalid("rows beyond 'scan.watermark.max-ahead' have not advanced the watermark")
+            .with_detail(format!("{} so far, most recently in {}", self.future_rows, self.splits[split].position.split))
+            .with_hint("Check the producer's clock, and 'table.local-time-zone' if the timestamps have no time zone.");
+        if let Some(warnings) = self.source.warnings() {
+            warnings.raise("max-ahead", warning);
+        }
+    }
+
+    /// Returns a watermark that may precede a sample of scanned rows.
+    fn start_of(&self, sample: RecordBatch) -> Result<i64> {
+        let mut rest = Rest::new(Batch::inserts(sample));
+        let batch = match &self.rules.calc {
+            Some(calc) => calc.apply_next(&mut rest)?,
+            None => Some(rest.take()),
+        };
+        let Some((batch, generator)) = batch.zip(self.rules.watermark.as_ref()) else { return Ok(i64::MIN) };
+        Ok(generator.read(&batch.rows, Clock::Machine.now_ms())?.start_ms())
     }
 
     /// Appends rows to the buffer, after flushing it if its lateness watermark does not apply to them. Rows that are
     /// not late can share any lateness watermark up to `since_ms`, their split's watermark before them.
-    fn wait(&mut self, rows: Batch, passed: Watermark, since_ms: i64, work: &mut VecDeque<Work>) {
+    fn wait(&mut self, rows: Batch, passed: Watermark, since_ms: i64, now: Instant, work: &mut VecDeque<Work>) {
         let alike = self.passed == passed || (passed == Watermark::MIN && self.passed.0 <= since_ms);
         if !alike {
-            self.advance_event_time(work);
+            self.advance_event_time(now, work);
             self.flush(work);
             self.passed = passed;
         }
@@ -412,67 +440,6 @@ impl SourceReader {
             if !self.pairing.is_shadow {
                 work.push_back(Work::Drained);
             }
-        }
-    }
-
-    fn advance_event_time(&mut self, work: &mut VecDeque<Work>) {
-        if self.rules.watermark.is_none() || self.ended {
-            return;
-        }
-        let watermark = |split: &Split| Watermark(split.position.event_time_ms());
-        let awaited = self.splits.iter().filter(|split| !split.position.finished && !split.idle);
-        let held = self.held.iter().map(|_| Watermark::MIN);
-        let Some(minimum) = awaited.map(watermark).chain(held).min() else {
-            // While more splits can be added, finished splits count as idle.
-            let counted = self.splits.iter().filter(|split| self.is_open || !split.position.finished);
-            let greatest = counted.map(watermark).max().or(self.is_open.then_some(Watermark::MIN));
-            if let Some(greatest) = greatest
-                && !std::mem::replace(&mut self.idle, true)
-            {
-                self.watermark_due |= greatest > self.watermark;
-                self.watermark = self.watermark.max(greatest);
-                self.flush(work);
-                work.push_back(Work::Idle);
-            }
-            return;
-        };
-        // As in the input gate, emit even an unchanged or initial watermark to signal that this subtask is active
-        // again.
-        let was_idle = std::mem::take(&mut self.idle);
-        if minimum > self.watermark || was_idle {
-            self.watermark = self.watermark.max(minimum);
-            self.watermark_due = true;
-        }
-        if self.waiting.is_empty() {
-            self.flush(work);
-        }
-    }
-
-    /// Returns the earliest time at which a split becomes idle if no rows arrive.
-    pub fn deadline(&self) -> Option<Instant> {
-        let timeout = self.rules.idle_timeout?;
-        self.rules.watermark.as_ref()?;
-        self.splits.iter().filter_map(|split| split.idle_at(timeout)).min()
-    }
-
-    /// Marks the splits whose idle timeout has passed as idle.
-    pub fn on_timer(&mut self, now: Instant, work: &mut VecDeque<Work>) {
-        let Some(timeout) = self.rules.idle_timeout else { return };
-        for split in &mut self.splits {
-            split.idle |= split.idle_at(timeout).is_some_and(|at| now >= at);
-        }
-        self.advance_event_time(work);
-    }
-
-    /// Starts the idle timeouts anew, after a time in which the source was not read.
-    pub(crate) fn restart_idle_timeouts(&mut self, now: Instant) {
-        self.splits.iter_mut().for_each(|split| split.active_at = now);
-    }
-
-    /// Excludes `waited`, the time for which the reader was blocked, from the splits' idle timeouts.
-    pub fn resume_after(&mut self, waited: Duration) {
-        for split in &mut self.splits {
-            split.active_at += waited;
         }
     }
 }

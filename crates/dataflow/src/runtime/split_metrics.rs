@@ -10,6 +10,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::control::SplitProgress;
+use weir_types::event_time::CLOCK_SKEW_MS;
+
+use crate::clock::Clock;
 
 /// The time without records after which a split is reported as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(10);
@@ -48,12 +51,20 @@ impl SplitsMetrics {
         added
     }
 
-    /// Returns the silent splits, lowest watermark first, followed by the lagging splits, greatest lag first.
+    /// Returns the silent splits, lowest watermark first, followed by the lagging splits, greatest lag first. The
+    /// split that is furthest ahead of the clock is always included.
     pub fn noteworthy(&self, now: Instant) -> Vec<SplitProgress> {
         let splits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut found: Vec<SplitProgress> = splits.iter().filter_map(|split| split.if_noteworthy(now)).collect();
+        let noteworthy = splits.iter().map(|split| split.progress(now));
+        let mut found: Vec<_> = noteworthy.filter(|split| split.lag > Some(0) || split.silent_ms.is_some()).collect();
         found.sort_by_key(|split| (split.silent_ms.is_none(), Reverse(split.lag.unwrap_or(0)), split.watermark_ms));
         found.truncate(NAMED_MAX);
+        if let Some(latest) = splits.iter().max_by_key(|split| split.watermark_ms.load(Relaxed))
+            && latest.watermark_ms.load(Relaxed) > Clock::Machine.now_ms() + CLOCK_SKEW_MS
+            && found.iter().all(|split| split.split != latest.split)
+        {
+            found.push(latest.progress(now));
+        }
         found
     }
 }
@@ -66,7 +77,7 @@ impl SplitMetrics {
         self.awaited_since_ms.store(since_ms.unwrap_or(NONE), Relaxed);
     }
 
-    fn if_noteworthy(&self, now: Instant) -> Option<SplitProgress> {
+    fn progress(&self, now: Instant) -> SplitProgress {
         let known = |value: &AtomicU64| Some(value.load(Relaxed)).filter(|value| *value != NONE);
         let lag = known(&self.lag);
         let is_behind = lag.is_some_and(|lag| lag > 0);
@@ -74,12 +85,7 @@ impl SplitMetrics {
         let silent_ms = known(&self.awaited_since_ms).map(|since_ms| now_ms.saturating_sub(since_ms));
         let silent_ms = silent_ms.filter(|ms| !is_behind && *ms >= millis(SILENT_AFTER));
         let watermark_ms = self.watermark_ms.load(Relaxed);
-        (is_behind || silent_ms.is_some()).then(|| SplitProgress {
-            split: self.split.clone(),
-            lag,
-            watermark_ms,
-            silent_ms,
-        })
+        SplitProgress { split: self.split.clone(), lag, watermark_ms, silent_ms }
     }
 }
 

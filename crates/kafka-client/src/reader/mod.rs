@@ -159,14 +159,34 @@ impl Reader {
         }
     }
 
-    /// Pauses a partition until [`Reader::resume`] is called, and discards its prefetched records.
+    /// Pauses a partition until [`Reader::resume`] is called. Its prefetched records are kept unless the buffer is full.
     pub fn pause(&mut self, partition: &TopicPartition) {
-        if let Some(state) = self.partitions.get_mut(partition).filter(|state| !state.is_paused) {
+        if let Some(state) = self.partitions.get_mut(partition) {
+            state.is_paused = true;
+        }
+    }
+
+    /// Discards prefetched records of paused partitions until the other partitions can be fetched.
+    fn evict_paused(&mut self) {
+        let max_bytes = self.client.config().fetch.max_bytes as usize;
+        let mut paused = self.partitions.values_mut().filter(|state| state.is_paused && !state.chunks.is_empty());
+        while self.buffered_bytes >= max_bytes
+            && let Some(state) = paused.next()
+        {
             self.buffered_bytes -= state.buffered_bytes();
             self.generation += 1;
             state.rewind(self.generation);
-            state.is_paused = true;
+            self.may_fetch = true;
         }
+    }
+
+    /// Returns the partitions that have no records beyond those returned, not even in an open transaction. Each comes
+    /// with the start of the latest fetch that has shown this.
+    pub fn caught_up(&self) -> impl Iterator<Item = (&TopicPartition, Instant)> {
+        self.partitions.iter().filter_map(|(partition, state)| {
+            let (offset, ends) = state.told?;
+            (state.chunks.is_empty() && offset >= ends.high_watermark).then_some((partition, state.caught_up_at?))
+        })
     }
 
     /// Resumes a paused partition from its previous position.
@@ -231,6 +251,7 @@ impl Reader {
     pub async fn next(&mut self) -> Result<Batch> {
         self.lost = None;
         loop {
+            self.evict_paused();
             self.start_requests();
             if let Some(batch) = self.take()? {
                 return Ok(batch);

@@ -104,6 +104,7 @@ impl PartitionState {
         self.validated_in = None;
         self.generation = generation;
         self.is_requested = false;
+        self.caught_up_at = None;
         self.outage = None;
     }
 
@@ -187,6 +188,9 @@ impl PartitionState {
 
     /// Returns why the partition cannot be fetched, if that has lasted long enough to tell the user.
     pub(super) fn stall(&mut self, now: Instant, config: &Config) -> Option<Error> {
+        if self.is_paused {
+            return None;
+        }
         let outage = self.outage.as_ref()?;
         let elapsed = now.saturating_duration_since(outage.since);
         let reason = match &outage.last_error {

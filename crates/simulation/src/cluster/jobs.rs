@@ -114,6 +114,7 @@ impl JobSpec {
                 column: 0,
                 expr: ScalarExpr { bytes: Vec::new(), text: String::new() },
                 constant_delay_ms: None,
+                limits: Default::default(),
             }),
         };
         let guarantee = if self.transactional { EXACTLY_ONCE } else { AT_LEAST_ONCE };

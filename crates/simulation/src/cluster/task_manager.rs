@@ -12,6 +12,7 @@ use weir_types::control::{
     SnapshotDeclined, SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager, TriggerBarrier, WritersStopped,
 };
 use weir_types::deployment::{Deployment, SubtaskState};
+use weir_types::event_time::SourceUpdate;
 use weir_types::ids::{Attempt, ChainId, JobId, SnapshotId, SubtaskId, SubtaskIndex, TaskManagerId, Term};
 use weir_types::release::RELEASE;
 use weir_types::snapshot::Barrier;
@@ -149,6 +150,7 @@ impl TaskManager {
             | ToTaskManager::Retain(RetainSubtasks { term, .. })
             | ToTaskManager::Trigger(TriggerBarrier { term, .. })
             | ToTaskManager::AddSplits(AddSplits { term, .. })
+            | ToTaskManager::SourceUpdate(SourceUpdate { term, .. })
             | ToTaskManager::ReleaseInput(ReleaseInput { term, .. })
             | ToTaskManager::Finish(FinishAttempt { term, .. })
             | ToTaskManager::SnapshotOutcome(SnapshotOutcome { term, .. })
@@ -166,7 +168,7 @@ impl TaskManager {
             ToTaskManager::Cancel(cancel) => self.cancel(world, &cancel.job, cancel.attempt),
             ToTaskManager::Trigger(trigger) => self.trigger(&trigger.job, trigger.attempt, trigger.barrier),
             ToTaskManager::AddSplits(added) => self.add_splits(world, &added),
-            ToTaskManager::ReleaseInput(_) => {}
+            ToTaskManager::ReleaseInput(_) | ToTaskManager::SourceUpdate(_) => {}
             ToTaskManager::Finish(finish) => self.finish(world, &finish.job, finish.attempt),
             ToTaskManager::SnapshotOutcome(outcome) => self.outcome(world, outcome),
             ToTaskManager::Grant(grant) => {

@@ -84,9 +84,12 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
     let split_filter = scan.split_filter.map(|filter| encode(&filter, &scan_schema)).transpose()?;
     let calc = scan.exprs.map(|exprs| calc_spec(None, &exprs, &scan_schema)).transpose()?;
     let watermark = match scan.watermark {
-        Some((column, expr, constant_delay_ms)) => {
-            Some(WatermarkSpec { column, expr: encode(&expr, output)?, constant_delay_ms })
-        }
+        Some((column, expr, constant_delay_ms)) => Some(WatermarkSpec {
+            column,
+            expr: encode(&expr, output)?,
+            constant_delay_ms,
+            limits: table.watermark_limits.clone(),
+        }),
         None => None,
     };
     Ok(OperatorSpec::Source(SourceSpec {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
 use weir_types::connector::{ConnectorKind, KEY_FIELDS};
+use weir_types::event_time::WatermarkLimits;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result, partition};
 
@@ -52,6 +53,7 @@ pub(crate) struct Table {
     pub(crate) late_rows_table: Option<String>,
     /// The idle timeout of the table's partitions, if the table sets its own.
     pub(crate) idle_timeout_ms: Option<u64>,
+    pub(crate) watermark_limits: WatermarkLimits,
     /// The session time zone at the table's declaration, used to convert metadata instants to TIMESTAMP.
     pub(crate) time_zone: String,
     /// The reason why no job can read or write the table, if any. As in Flink, declaring such a table is not an error.

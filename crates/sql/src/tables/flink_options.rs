@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use weir_types::access::Secret;
+use weir_types::event_time::WatermarkLimits;
 use weir_types::options::refused;
 use weir_types::{Result, units};
 
@@ -11,13 +12,14 @@ use crate::relations::Table;
 use crate::syntax::TableOption;
 
 const IDLE_TIMEOUT: &str = "scan.watermark.idle-timeout";
+const MAX_AHEAD: &str = "scan.watermark.max-ahead";
+const ALIGNMENT_GROUP: &str = "scan.watermark.alignment.group";
+const MAX_DRIFT: &str = "scan.watermark.alignment.max-drift";
+const UPDATE_INTERVAL: &str = "scan.watermark.alignment.update-interval";
 
 /// Options that only tune Flink's implementation and do not affect results.
-const IGNORED: [&str; 18] = [
+const IGNORED: [&str; 15] = [
     "scan.watermark.emit.strategy",
-    "scan.watermark.alignment.group",
-    "scan.watermark.alignment.max-drift",
-    "scan.watermark.alignment.update-interval",
     "scan.parallelism",
     "source.report-statistics",
     "sink.shuffle-by-partition.enable",
@@ -55,14 +57,32 @@ pub(crate) fn is_ignored(key: &str) -> bool {
 
 /// Returns whether this module accepts an option.
 pub(super) fn is_known(key: &str) -> bool {
-    key == IDLE_TIMEOUT || is_ignored(key)
+    [IDLE_TIMEOUT, MAX_AHEAD, ALIGNMENT_GROUP, MAX_DRIFT, UPDATE_INTERVAL].contains(&key) || is_ignored(key)
 }
 
 /// Returns the idle timeout that the options set, if any.
 pub(super) fn idle_timeout_ms(options: &[(TableOption, Secret)]) -> Result<Option<u64>> {
-    let Some((option, value)) = options.iter().find(|(option, _)| option.key == IDLE_TIMEOUT) else { return Ok(None) };
+    duration_ms(options, IDLE_TIMEOUT)
+}
+
+/// Returns the watermark limits that the options set, with `defaults` for the others.
+pub(super) fn watermark_limits(
+    options: &[(TableOption, Secret)],
+    defaults: WatermarkLimits,
+) -> Result<WatermarkLimits> {
+    let group = options.iter().find(|(option, _)| option.key == ALIGNMENT_GROUP);
+    Ok(WatermarkLimits {
+        max_ahead_ms: duration_ms(options, MAX_AHEAD)?.or(defaults.max_ahead_ms),
+        alignment_group: group.map(|(_, name)| name.reveal().to_owned()).or(defaults.alignment_group),
+        max_drift_ms: duration_ms(options, MAX_DRIFT)?.or(defaults.max_drift_ms),
+        update_interval_ms: duration_ms(options, UPDATE_INTERVAL)?.or(defaults.update_interval_ms),
+    })
+}
+
+fn duration_ms(options: &[(TableOption, Secret)], key: &str) -> Result<Option<u64>> {
+    let Some((option, value)) = options.iter().find(|(option, _)| option.key == key) else { return Ok(None) };
     let value = value.reveal();
-    let refuse = |why| placed(option.value_location, refused(IDLE_TIMEOUT, value, why));
+    let refuse = |why| placed(option.value_location, refused(key, value, why));
     units::option_duration_ms(value).map(Some).map_err(refuse)
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::event_time::EventTimeOptions;
 use crate::function::JobFunctions;
 use crate::ids::{OperatorUid, Parallelism};
 use crate::job::JobState;
@@ -78,6 +79,9 @@ pub struct JobOptions {
     pub local_time_zone: String,
     /// `table.exec.source.idle-timeout` in ms. Zero means that splits never become idle.
     pub source_idle_timeout_ms: u64,
+    /// The other options for event time.
+    #[serde(default, skip_serializing_if = "EventTimeOptions::is_default")]
+    pub event_time: EventTimeOptions,
     /// `table.exec.state.ttl` in ms: state expires this long after its last write. Zero disables expiry.
     pub state_ttl_ms: u64,
     /// Per-operator TTLs from hints, keyed by uid, or by [`join_side`] for a join input.
@@ -153,6 +157,7 @@ impl Default for JobOptions {
             restart: RestartStrategy::default(),
             local_time_zone: "UTC".to_owned(),
             source_idle_timeout_ms: 0,
+            event_time: EventTimeOptions::default(),
             state_ttl_ms: 0,
             state_ttls: BTreeMap::new(),
             state_migrations: StateMigrations::new(),

@@ -11,6 +11,7 @@ use super::validate::Columns;
 use super::{CalcSpec, ScalarExpr};
 use crate::connector::{ConnectorKind, MASK, SECRET, has_url_credentials, is_secret_key};
 use crate::error::Result;
+use crate::event_time::WatermarkLimits;
 
 /// A connector with its options, as validated against its descriptor.
 #[derive(Clone, PartialEq, Eq)]
@@ -96,6 +97,9 @@ pub struct WatermarkSpec {
     /// The constant in ms, if the expression is `rowtime - constant`. A connector that knows the event time of the rows
     /// that it skips (nexmark with a pushed filter) uses this to advance the watermark.
     pub constant_delay_ms: Option<i64>,
+    /// The limits that the table's options set.
+    #[serde(default, skip_serializing_if = "WatermarkLimits::is_default")]
+    pub limits: WatermarkLimits,
 }
 
 impl SourceSpec {

@@ -1,5 +1,6 @@
 //! Converts job options.
 
+use weir_types::event_time::EventTimeOptions;
 use weir_types::function::FunctionId;
 use weir_types::graph::{CheckpointRetention, JobOptions};
 use weir_types::ids::Parallelism;
@@ -25,6 +26,7 @@ impl From<&JobOptions> for pb::JobOptions {
             restart,
             local_time_zone,
             source_idle_timeout_ms,
+            event_time: EventTimeOptions { has_partition_lateness, reset_ahead_ms },
             state_ttl_ms,
             state_ttls,
             state_migrations,
@@ -46,6 +48,8 @@ impl From<&JobOptions> for pb::JobOptions {
             restart: Some(restart.into()),
             local_time_zone: local_time_zone.clone(),
             source_idle_timeout_ms: *source_idle_timeout_ms,
+            partition_lateness: *has_partition_lateness,
+            reset_watermarks_ahead_ms: *reset_ahead_ms,
             other: other.clone().into_iter().collect(),
             full_checkpoints: !checkpoints_incremental,
             state_ttl_ms: *state_ttl_ms,
@@ -74,6 +78,8 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             restart_delay_ms,
             local_time_zone,
             source_idle_timeout_ms,
+            partition_lateness,
+            reset_watermarks_ahead_ms,
             other,
             full_checkpoints,
             restart,
@@ -98,6 +104,10 @@ impl TryFrom<pb::JobOptions> for JobOptions {
                 .map_or_else(|| restart::of_older_build(restart_attempts_max, restart_delay_ms), Into::into),
             local_time_zone,
             source_idle_timeout_ms,
+            event_time: EventTimeOptions {
+                has_partition_lateness: partition_lateness,
+                reset_ahead_ms: reset_watermarks_ahead_ms,
+            },
             other: other.into_iter().collect(),
             checkpoints_incremental: !full_checkpoints,
             state_ttl_ms,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use weir_types::event_time::WatermarkLimits;
 use weir_types::graph::{ConnectorSpec, PushedFilter, SinkSpec, SourceSpec, WatermarkSpec};
 use weir_types::{Error, Result};
 
@@ -51,9 +52,22 @@ impl From<&SourceSpec> for pb::Source {
                 .collect(),
             split_filter: split_filter.as_ref().map(Into::into),
             calc: calc.as_ref().map(Into::into),
-            watermark: watermark.as_ref().map(|WatermarkSpec { column: index, expr, constant_delay_ms }| {
-                pb::Watermark { column: column(*index), expr: Some(expr.into()), constant_delay_ms: *constant_delay_ms }
-            }),
+            watermark: watermark.as_ref().map(Into::into),
+        }
+    }
+}
+
+impl From<&WatermarkSpec> for pb::Watermark {
+    fn from(WatermarkSpec { column: index, expr, constant_delay_ms, limits }: &WatermarkSpec) -> Self {
+        let WatermarkLimits { max_ahead_ms, alignment_group, max_drift_ms, update_interval_ms } = limits.clone();
+        Self {
+            column: column(*index),
+            expr: Some(expr.into()),
+            constant_delay_ms: *constant_delay_ms,
+            max_ahead_ms,
+            alignment_group,
+            max_drift_ms,
+            update_interval_ms,
         }
     }
 }
@@ -66,10 +80,19 @@ impl TryFrom<pb::Source> for SourceSpec {
             source;
         let watermark = match watermark {
             None => None,
-            Some(pb::Watermark { column, expr, constant_delay_ms }) => Some(WatermarkSpec {
+            Some(pb::Watermark {
+                column,
+                expr,
+                constant_delay_ms,
+                max_ahead_ms,
+                alignment_group,
+                max_drift_ms,
+                update_interval_ms,
+            }) => Some(WatermarkSpec {
                 column: column as usize,
                 expr: required(expr, "watermark expression")?.into(),
                 constant_delay_ms,
+                limits: WatermarkLimits { max_ahead_ms, alignment_group, max_drift_ms, update_interval_ms },
             }),
         };
         Ok(Self {

@@ -55,7 +55,17 @@ fn source() -> OperatorSpec {
             predicate: Some(expr("event_type = 2")),
             projection: vec![expr("event_type"), expr("bid"), expr("ts")],
         }),
-        watermark: Some(WatermarkSpec { column: 2, expr: expr("ts - 4 s"), constant_delay_ms: Some(4000) }),
+        watermark: Some(WatermarkSpec {
+            column: 2,
+            expr: expr("ts - 4 s"),
+            constant_delay_ms: Some(4000),
+            limits: weir_types::event_time::WatermarkLimits {
+                max_ahead_ms: Some(1),
+                alignment_group: Some("g".to_owned()),
+                max_drift_ms: Some(2),
+                update_interval_ms: Some(3),
+            },
+        }),
     })
 }
 

@@ -10,12 +10,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 use weir_types::graph::{OperatorSpec, SourceSpec};
 use weir_types::ids::{BarrierId, OperatorUid, SubtaskIndex};
 use weir_types::snapshot::{Barrier, SplitPosition, StopMode};
 use weir_types::update::ShadowRole;
 use weir_types::{Error, Result};
 
+use super::split::Supply;
 use super::{ReaderEvent, SourceReader};
 use crate::ConnectorFactory;
 use crate::element::Watermark;
@@ -190,7 +192,7 @@ impl SourceReader {
     }
 
     /// Starts a round that ends at the newest mark.
-    pub(super) fn begin_round(&mut self, work: &mut VecDeque<Work>) -> Result<()> {
+    pub(super) fn begin_round(&mut self, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
         let Some(follower) = &mut self.pairing.follower else { return Ok(()) };
         let Some(mark) = follower.marks.borrow_and_update().clone() else { return Ok(()) };
         let mut context = follower.context.clone();
@@ -212,34 +214,39 @@ impl SourceReader {
             if !round.finished {
                 follower.behind.insert(index);
             }
+            // The new connector instance starts without paused splits.
+            split.set_paused(false, now);
+            split.set_supply(if round.finished { Supply::Empty } else { Supply::Backlog }, now);
         }
         follower.target = Some(mark);
         if !follower.behind.is_empty() {
             let connectors =
                 follower.connectors.as_ref().ok_or_else(|| Error::internal("a shadow source has no connectors"))?;
             self.source = connectors.source(context)?;
+            self.request_samples(0);
         }
-        self.advance_event_time(work);
+        self.advance_event_time(now, work);
         self.end_if_finished(work);
         Ok(())
     }
 
     /// Handles the events that concern a follower's round instead of its table. Returns `false` for any other event.
-    pub(super) fn on_round_event(&mut self, event: &SourceEvent, work: &mut VecDeque<Work>) -> bool {
+    pub(super) fn on_round_event(&mut self, event: &SourceEvent, now: Instant, work: &mut VecDeque<Work>) -> bool {
         let Some(follower) = &mut self.pairing.follower else { return false };
         let reached = match event {
-            SourceEvent::Rows { .. } => return false,
+            SourceEvent::Rows { .. } | SourceEvent::Sample { .. } => return false,
             SourceEvent::Backlog { .. } => return true,
             SourceEvent::SplitFinished { split } => follower.behind.take(split).into_iter().collect(),
             SourceEvent::End => std::mem::take(&mut follower.behind),
         };
         for index in reached {
+            self.splits[index].set_supply(Supply::Empty, now);
             let own = &mut self.splits[index].position;
             if let Some(target) = follower.target.as_ref().and_then(|target| target.positions.get(&own.split)) {
                 *own = SplitPosition { watermark_ms: own.watermark_ms, ..target.clone() };
             }
         }
-        self.advance_event_time(work);
+        self.advance_event_time(now, work);
         self.end_if_finished(work);
         true
     }

@@ -6,11 +6,18 @@ use weir_types::snapshot::OffsetContext;
 
 use weir_types::debloat::DebloatTarget;
 
+use weir_types::event_time::{Alignment, PeerTime};
+
+use super::peers::PeerLink;
 use super::*;
+use crate::batch_size::BatchSizer;
 use crate::fixtures::{at_start, rows, values};
+use crate::operators::watermark::WatermarkGenerator;
+use crate::runtime::exchange::BatchLimits;
+use crate::runtime::late::Borders;
 use crate::warnings::SourceWarnings;
 
-/// A source that never produces events.
+/// A source that never produces events, and always confirms that its splits are empty.
 struct Silent {
     awaits_splits: bool,
 }
@@ -19,6 +26,11 @@ struct Silent {
 impl Source for Silent {
     async fn next(&mut self) -> Result<SourceEvent> {
         std::future::pending().await
+    }
+
+    fn confirm_empty(&mut self, _split: usize) -> Option<Instant> {
+        // The tests' clock is ahead of the real one.
+        Some(Instant::now() + Duration::from_secs(3600))
     }
 
     fn awaits_splits(&self) -> bool {
@@ -105,6 +117,9 @@ impl Scenario {
     fn of(source: impl Source + 'static, splits: Vec<SplitPosition>, idle_timeout_ms: Option<u64>) -> Self {
         let rules = ReaderRules {
             calc: None,
+            lateness: Lateness::Partition(Borders::ALL),
+            alignment: Alignment::Off,
+            peers: None,
             watermark: Some(WatermarkGenerator::with_delay(1, 10)),
             idle_timeout: idle_timeout_ms.map(Duration::from_millis),
             limits: BatchLimits { rows: 8, ..BatchLimits::default() },
@@ -175,6 +190,11 @@ impl Scenario {
         let position = at_start(split).joining();
         self.offsets.extend((!are_held).then_some(0));
         self.reader.add(vec![position], are_held, now, &mut self.work).unwrap();
+        self.seen()
+    }
+
+    fn answer(&mut self, answer: PeerTime) -> Vec<String> {
+        self.reader.on_peer_time(answer, self.start, &mut self.work);
         self.seen()
     }
 
@@ -276,7 +296,7 @@ fn a_split_without_rows_turns_idle_and_back() {
     assert_eq!(reader.timer(100), ["watermark 60"], "the silent split is left out");
     assert_eq!(reader.reader.deadline(), Some(reader.at(150)));
     assert_eq!(reader.timer(150), ["idle"]);
-    assert_eq!(reader.reader.deadline(), None);
+    assert_eq!(reader.reader.deadline(), Some(reader.at(400)), "idleness is confirmed periodically");
     assert_eq!(reader.rows(1, &[20], 160), ["rows [20]", "watermark 60"], "active again, event time stands");
     assert_eq!(reader.rows(1, &[200], 170), ["rows [200]", "watermark 190"]);
 }
@@ -309,10 +329,10 @@ fn a_split_with_a_backlog_never_becomes_idle() {
     assert_eq!(reader.rows(1, &[1100], 0), ["rows [1100]", "watermark 1090"]);
     assert_eq!(reader.found(backlog(1, false), 0), NOTHING);
     assert_eq!(reader.timer(100), NOTHING, "only the other one is idle");
-    assert_eq!(reader.reader.deadline(), None);
     assert_eq!(reader.timer(4000), NOTHING);
     assert_eq!(reader.rows(1, &[1150], 5000), ["rows [1150]", "watermark 1140"], "nothing of it is late");
     assert_eq!(reader.found(backlog(1, true), 5020), NOTHING);
+    assert_eq!(reader.timer(5119), NOTHING);
     assert_eq!(reader.reader.deadline(), Some(reader.at(5120)), "it has to stay at its end for the timeout");
     assert_eq!(reader.timer(5120), ["watermark 1190", "idle"]);
     assert_eq!(reader.found(backlog(0, false), 6000), ["watermark 1190"], "active again before its rows come");
@@ -363,33 +383,90 @@ fn an_event_for_an_unassigned_split_is_an_error() {
 fn a_table_with_split_discovery_never_ends_and_new_splits_hold_back_the_watermark() {
     let finished = |split| ReaderEvent::Event(SourceEvent::SplitFinished { split });
     let mut reader = Scenario::open(Vec::new());
-    assert_eq!(reader.start(), ["idle"]);
-    assert_eq!(reader.add("a", false), ["watermark min"], "it reads again");
+    assert_eq!(reader.start(), NOTHING);
+    assert_eq!(reader.add("a", false), NOTHING);
     assert_eq!(reader.rows(0, &[100], 0), ["rows [100]", "watermark 90"]);
-    assert_eq!(reader.found(finished(0), 0), ["idle"]);
+    assert_eq!(reader.found(finished(0), 0), NOTHING, "the table is not idle between its splits");
     assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::End), 0), NOTHING);
     assert!(!reader.reader.is_ended());
     // Held splits hold back the watermark and are part of every snapshot, but are not read.
-    assert_eq!(reader.add("b", true), ["watermark 90"]);
+    assert_eq!(reader.add("b", true), NOTHING);
     assert_eq!(reader.reader.positions().len(), 2);
     assert_eq!(reader.add("b", false), NOTHING);
     assert_eq!(reader.add("b", false), NOTHING, "it is no news");
     reader.offsets.truncate(2);
     assert_eq!(reader.add("c", false), NOTHING);
     assert_eq!(reader.rows(1, &[500], 0), ["rows [500]"], "there may be something in the other one");
-    // An empty new split does not hold back the watermark until it has a backlog.
-    assert_eq!(reader.found(backlog(2, true), 0), ["watermark 490"]);
+    assert_eq!(reader.found(backlog(2, true), 0), NOTHING, "without an idle timeout, an empty split is awaited");
     assert_eq!(reader.found(backlog(2, false), 0), NOTHING);
     assert_eq!(reader.rows(1, &[900], 0), ["rows [900]"]);
     assert_eq!(reader.rows(2, &[700], 0), ["rows [700]", "watermark 690"]);
 }
 
 #[test]
-fn an_empty_discovered_split_does_not_hold_back_the_watermark_after_a_restart() {
-    let mut reader = Scenario::open(vec![at_start("a"), at_start("b").joining()]);
+fn a_subtask_without_splits_follows_its_table_and_is_idle_only_with_permission() {
+    let mut reader = Scenario::open(Vec::new());
+    reader.reader.rules.peers = Some(PeerLink::new(Alignment::Off, 2, None, reader.start));
     assert_eq!(reader.start(), NOTHING);
-    assert_eq!(reader.found(backlog(1, true), 0), NOTHING);
+    assert_eq!(reader.answer(PeerTime { table_ms: Some(50), ..PeerTime::default() }), ["watermark 50"]);
+    let idle = PeerTime { table_ms: Some(60), may_idle: true, ..PeerTime::default() };
+    assert_eq!(reader.answer(idle), ["watermark 60", "idle"]);
+    assert_eq!(reader.add("a", false), ["watermark 60"]);
+    assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::SplitFinished { split: 0 }), 0), NOTHING);
+}
+
+#[test]
+fn a_wrong_timestamp_neither_makes_rows_late_nor_releases_the_backlog_after_it() {
+    // One timestamp is in the past, and one is in the future.
+    for wrong in [9_000, i64::MAX / 2] {
+        let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], None);
+        reader.reader.rules.lateness = Lateness::Operator;
+        reader.found(backlog(0, false), 0);
+        reader.rows(1, &[500], 0);
+        assert_eq!(reader.rows(0, &[100, wrong, 110], 0)[1..], ["watermark 100"]);
+        assert_eq!(reader.rows(0, &[200], 0), ["rows [200]", "watermark 190"]);
+        assert_eq!(reader.found(backlog(0, true), 0), ["watermark 490"]);
+    }
+}
+
+#[test]
+fn a_sample_lets_event_time_advance_to_the_start_of_an_unread_split() {
+    let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], None);
+    reader.found(ReaderEvent::Event(SourceEvent::Sample { split: 1, rows: rows(&[(0, 9_000), (0, 300)]) }), 0);
     assert_eq!(reader.rows(0, &[100], 0), ["rows [100]", "watermark 90"]);
+    assert_eq!(reader.rows(0, &[400], 0), ["rows [400]", "watermark 290"]);
+    assert_eq!(reader.reader.positions()[1], at_start("b"));
+}
+
+#[test]
+fn a_paused_split_resumes_for_a_barrier_and_when_the_slowest_split_is_idle() {
+    let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], Some(100));
+    reader.reader.aligner = Aligner::new(Alignment::MaxDrift(50));
+    let paused = |reader: &Scenario| reader.reader.splits.iter().map(Split::is_paused).collect::<Vec<_>>();
+    reader.rows(0, &[100], 0);
+    reader.rows(1, &[151], 0);
+    assert_eq!(paused(&reader), [false, true]);
+    assert_eq!(reader.timer(100), ["watermark 141"], "the paused split has not become idle");
+    assert_eq!(paused(&reader), [false, false]);
+    reader.rows(0, &[300], 100);
+    assert_eq!(paused(&reader), [true, false]);
+    reader.reader.set_delays_barrier(true);
+    assert_eq!(paused(&reader), [false, false]);
+}
+
+#[test]
+fn a_subtask_waits_for_its_peers_only_while_the_job_manager_answers() {
+    let mut reader = Scenario::new(vec![at_start("a")], None);
+    let rule = Alignment::MaxDrift(50);
+    reader.reader.aligner = Aligner::new(rule);
+    reader.reader.rules.peers = Some(PeerLink::new(rule, 2, None, reader.start));
+    reader.rows(0, &[100], 0);
+    for (slowest_ms, is_paused) in [(40, false), (39, true)] {
+        reader.answer(PeerTime { slowest_ms: Some(slowest_ms), ..PeerTime::default() });
+        assert_eq!(reader.reader.summary.are_all_paused(), is_paused);
+    }
+    reader.timer(60_000);
+    assert!(!reader.reader.summary.are_all_paused());
 }
 
 #[test]

@@ -33,7 +33,6 @@ use crate::operators::local_aggregate::LocalAggregate;
 use crate::operators::lookup::{LookupContext, LookupJoin, remote};
 use crate::operators::unnest::Unnest;
 use crate::operators::user_function::UserFunctions;
-use crate::operators::watermark::WatermarkGenerator;
 use crate::read_schedule::ReadSchedule;
 use crate::runtime::chain::{Link, Node, OperatorChain, Stage, named};
 use crate::runtime::channel::ChannelSender;
@@ -87,7 +86,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     let root = builder.node(head).await?;
     let input_edges = InputEdges::of(&plan)?;
     let input = match &head.spec {
-        OperatorSpec::Source(spec) => Input::Source(builder.reader(head, spec, limits)?),
+        OperatorSpec::Source(spec) => Input::Source(Box::new(builder.reader(head, spec, limits)?)),
         _ => {
             let receivers = in_order("input", &plan.inputs, inputs)?;
             let edge = |channel: &ChannelId| plan.graph.edges.get(channel.edge as usize);
@@ -95,7 +94,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
             let receivers = receivers.into_iter().map(|(_, receiver)| receiver).collect();
             let edges = plan.inputs.iter().map(|endpoint| endpoint.channel.edge).collect();
             let aligned = InputGate::new(receivers).of(plan.id.clone(), inputs).coalescing(edges, debloat);
-            Input::Gate(builder.gate(head, aligned, &input_edges).await?)
+            Input::Gate(Box::new(builder.gate(head, aligned, &input_edges).await?))
         }
     };
     let chain = OperatorChain::new(root, builder.outputs);
@@ -433,19 +432,7 @@ impl<'a> Builder<'a> {
         };
         let pairing = Pairing::new(plan, &uid(operator)?, &mut context);
         let source = self.factory.source(context)?;
-        let calc = spec.calc.as_ref().map(|calc| Calc::from_spec(calc, &spec.scan_schema, &operator.schema));
-        let watermark = spec
-            .watermark
-            .as_ref()
-            .map(|spec| WatermarkGenerator::from_spec(spec, &operator.schema, Borders::of(&plan.graph)));
-        let idle_timeout_ms = plan.graph.options.source_idle_timeout_ms;
-        let rules = ReaderRules {
-            calc: calc.transpose()?,
-            watermark: watermark.transpose()?,
-            idle_timeout: (idle_timeout_ms > 0).then(|| Duration::from_millis(idle_timeout_ms)),
-            limits,
-            sizer,
-        };
+        let rules = ReaderRules::new(plan, operator, spec, source.awaits_splits(), limits, sizer)?;
         Ok(SourceReader::new(source, plan.splits.clone(), rules, Instant::now()).paired(pairing))
     }
 }

@@ -112,6 +112,8 @@ fn job(judge: &Operator, splits: usize, parallelism: u32, positions: Option<&[Sp
     }
     let mut graph = graph(operators, edges, parallelism);
     graph.options.buffer_timeout_ms = 0;
+    // A single split needs no option.
+    graph.options.event_time.has_partition_lateness = splits > 1;
     let of_table = |table: usize| {
         let names = (0..splits).filter(|split| !joins || split % 2 == table).map(|split| format!("p-{split}"));
         let at = |name: String| {
@@ -206,7 +208,7 @@ async fn acks(job: &mut LocalJob, barrier: Barrier) -> Vec<SubtaskSnapshot> {
                 acks.push(ack);
             }
             SubtaskEvent::SnapshotDeclined(declined) => panic!("{declined:?}"),
-            SubtaskEvent::Drained(_) => {}
+            SubtaskEvent::Drained(_) | SubtaskEvent::SourceReport(_) => {}
         }
     }
     acks

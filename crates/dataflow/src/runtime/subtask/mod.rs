@@ -36,6 +36,7 @@ use weir_state::LocalCopies;
 use weir_types::control::SnapshotDeclined;
 use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
+use weir_types::event_time::{PeerTime, SourceReport};
 use weir_types::ids::{BarrierId, SubtaskId};
 use weir_types::snapshot::{Barrier, SplitPosition, SubtaskSnapshot};
 use weir_types::transaction::SinkTransaction;
@@ -81,6 +82,8 @@ pub enum Control {
     },
     /// No job or retained snapshot needs the source's log before this offset.
     ReleaseInput(u64),
+    /// The answer to a [`SubtaskEvent::SourceReport`].
+    PeerTime(PeerTime),
     /// Ends the subtask, because every source subtask of the attempt is drained.
     Finish,
     /// Stops the subtask immediately.
@@ -93,6 +96,8 @@ pub enum SubtaskEvent {
     /// A source subtask has read all of its splits. It keeps acknowledging barriers until it receives
     /// `Control::Finish`.
     Drained(SubtaskId),
+    /// A source subtask reports its event time.
+    SourceReport(SourceReport),
     /// The subtask's part of a snapshot is durable.
     SnapshotAcked(SubtaskSnapshot),
     /// The subtask has declined a snapshot.
@@ -165,8 +170,8 @@ pub struct Subtask {
 
 /// The input of a chain.
 enum Input {
-    Gate(OvertakingGate),
-    Source(SourceReader),
+    Gate(Box<OvertakingGate>),
+    Source(Box<SourceReader>),
 }
 
 /// An item in the ordered queue of work for a chain.

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
+use weir_types::event_time::SourceReport;
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::{Barrier, SnapshotKind, StopMode};
 use weir_types::{Code, Error, Result};
@@ -146,9 +147,13 @@ impl Subtask {
         self.initial_rows.is_some() || self.is_held
     }
 
+    /// Returns whether a source may emit watermarks.
+    fn is_source_active(&self) -> bool {
+        !self.awaits_handover() && matches!(self.phase, Phase::Reading)
+    }
+
     fn start_source(&mut self) {
-        if !self.awaits_handover()
-            && matches!(self.phase, Phase::Reading)
+        if self.is_source_active()
             && let Input::Source(reader) = &mut self.input
         {
             reader.restart_idle_timeouts(Instant::now());
@@ -234,29 +239,32 @@ impl Subtask {
 
     fn deadline(&mut self, room: bool) -> Option<Instant> {
         let outputs = self.chain.outputs().deadline();
-        let idle = match &self.input {
-            Input::Source(reader) if room && matches!(self.phase, Phase::Reading) && !self.awaits_handover() => {
-                reader.deadline()
+        let (reading, report) = match &self.input {
+            Input::Source(reader) if self.is_source_active() => {
+                (if room { reader.deadline() } else { None }, reader.report_due_at())
             }
-            _ => None,
+            _ => (None, None),
         };
         let clock = if room { self.chain.timer_ms() } else { None };
         let clock = clock.map(|timer_ms| {
             let left_ms = timer_ms.saturating_sub(Clock::Machine.now_ms()).clamp(0, TIMER_MS_MAX);
             Instant::now() + Duration::from_millis(left_ms.unsigned_abs())
         });
-        [outputs, idle, clock].into_iter().flatten().min()
+        [outputs, reading, report, clock].into_iter().flatten().min()
     }
 
     fn on_timer(&mut self, room: bool) -> Result<()> {
         let now = Instant::now();
         self.chain.outputs().flush_due(now)?;
-        if !self.awaits_handover()
+        if self.is_source_active()
             && let Input::Source(reader) = &mut self.input
-            && room
-            && matches!(self.phase, Phase::Reading)
         {
-            reader.on_timer(now, &mut self.work);
+            if room {
+                reader.on_timer(now, &mut self.work);
+            }
+            if let Some(time) = reader.take_report(now) {
+                self.snapshots.try_report(SubtaskEvent::SourceReport(SourceReport { subtask: self.id.clone(), time }));
+            }
         }
         if room && self.chain.timer_ms().is_some_and(|timer_ms| timer_ms <= Clock::Machine.now_ms()) {
             self.work.push_back(Work::Clock);
@@ -401,7 +409,9 @@ impl Subtask {
             Input::Source(reader) => reader,
             Input::Gate(gate) => return self.work.extend(gate.take_barrier().map(Work::Barrier)),
         };
-        if reader.is_between() || self.triggers.front().is_some_and(|barrier| reader.delays(barrier)) {
+        let is_delayed = self.triggers.front().is_some_and(|barrier| reader.delays(barrier));
+        reader.set_delays_barrier(is_delayed);
+        if reader.is_between() || is_delayed {
             return;
         }
         let Some(barrier) = self.triggers.pop_front() else { return };
@@ -443,6 +453,13 @@ impl Subtask {
                 if let Input::Source(reader) = &mut self.input {
                     info!(subtask = %self.id, splits = splits.len(), are_held, "splits assigned");
                     reader.add(splits, are_held, Instant::now(), &mut self.work)?;
+                }
+            }
+            Some(Control::PeerTime(answer)) => {
+                if self.is_source_active()
+                    && let Input::Source(reader) = &mut self.input
+                {
+                    reader.on_peer_time(answer, Instant::now(), &mut self.work);
                 }
             }
             Some(Control::ReleaseInput(offset)) => {

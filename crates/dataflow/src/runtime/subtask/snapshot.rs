@@ -230,6 +230,11 @@ impl Snapshots {
         }));
     }
 
+    /// Reports an event that will be repeated, unless the TaskManager's queue is full.
+    pub(super) fn try_report(&self, event: SubtaskEvent) {
+        let _is_full = self.events.try_send(event);
+    }
+
     /// Logs a message if the asynchronous part of this snapshot is still in flight.
     pub(super) fn log_writing(&self, barrier: BarrierId) {
         for running in self.aborts.iter().filter(|running| running.barrier == barrier) {

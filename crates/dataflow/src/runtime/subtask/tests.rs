@@ -66,7 +66,7 @@ async fn start(connectors: &TestConnectors, deployment: &Deployment) -> LocalJob
 fn acked(events: VecDeque<SubtaskEvent>) -> Vec<SubtaskSnapshot> {
     let ack = |event| match event {
         SubtaskEvent::SnapshotAcked(snapshot) => Some(snapshot),
-        SubtaskEvent::Drained(_) => None,
+        SubtaskEvent::Drained(_) | SubtaskEvent::SourceReport(_) => None,
         SubtaskEvent::SnapshotDeclined(declined) => panic!("{declined:?}"),
     };
     events.into_iter().filter_map(ack).collect()

@@ -132,7 +132,7 @@ async fn acks(job: &mut LocalJob, barrier: Barrier, count: usize) -> Vec<Subtask
         match job.event().await.expect("the job runs") {
             SubtaskEvent::SnapshotAcked(ack) => acks.push(ack),
             SubtaskEvent::SnapshotDeclined(declined) => panic!("{declined:?}"),
-            SubtaskEvent::Drained(_) => {}
+            SubtaskEvent::Drained(_) | SubtaskEvent::SourceReport(_) => {}
         }
     }
     acks
@@ -421,7 +421,7 @@ fn a_snapshot_that_cannot_be_written_is_declined_and_the_job_goes_on() {
         let declined = loop {
             match job.event().await.unwrap() {
                 SubtaskEvent::SnapshotDeclined(declined) => break declined,
-                SubtaskEvent::SnapshotAcked(_) | SubtaskEvent::Drained(_) => {}
+                SubtaskEvent::SnapshotAcked(_) | SubtaskEvent::Drained(_) | SubtaskEvent::SourceReport(_) => {}
             }
         };
         assert_eq!((declined.subtask.chain.0, declined.barrier), (1, BarrierId(1)));

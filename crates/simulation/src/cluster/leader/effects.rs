@@ -457,6 +457,7 @@ pub(super) fn step_of(effect: &Effect) -> Option<&'static str> {
             ToTaskManager::Trigger(_) => "send barriers",
             ToTaskManager::AddSplits(_) => "tell of splits",
             ToTaskManager::Finish(_) => "finish attempt",
+            ToTaskManager::SourceUpdate(_) => "source update",
             ToTaskManager::ReleaseInput(_) => "release input",
             ToTaskManager::SnapshotOutcome(outcome) if outcome.failure.is_none() => "notify complete",
             ToTaskManager::SnapshotOutcome(_) => "notify aborted",

@@ -1,0 +1,193 @@
+//! Combines the event times that a job's source subtasks report, and answers each report.
+//!
+//! Invariants:
+//!
+//! - The watermark of a table never passes a split that has been assigned and is not finished. It is unknown until the
+//!   reports account for every assigned split.
+//! - A subtask that has stopped reporting does not pause the others.
+//!
+//! Nothing here is replicated, because subtasks repeat their reports.
+
+use std::collections::BTreeMap;
+
+use weir_types::control::ToTaskManager;
+use weir_types::event_time::{Alignment, PeerTime, SourcePeers, SourceReport, SourceTime, SourceUpdate};
+use weir_types::ids::{Attempt, OperatorId, SubtaskId, TaskManagerId};
+use weir_types::time::Millis;
+
+use super::Core;
+use super::discovery::Discovery;
+use super::turn::Turn;
+use crate::metadata::JobRecord;
+
+/// Alignment ignores a subtask whose last report is older than this.
+const REPORT_LIFETIME_MS: u64 = 10_000;
+
+/// The latest reports of the source subtasks of one attempt.
+#[derive(Debug, Default)]
+pub(super) struct SourceTimes {
+    attempt: Option<Attempt>,
+    tables: BTreeMap<OperatorId, TableReports>,
+    peers: BTreeMap<OperatorId, SourcePeers>,
+}
+
+/// The latest reports of the subtasks of one source.
+#[derive(Debug)]
+struct TableReports {
+    /// The report of each subtask, and when it arrived.
+    subtasks: Vec<(SourceTime, Millis)>,
+    /// When a subtask last reported that it had received or finished a split.
+    active_at: Millis,
+}
+
+impl Core {
+    pub(super) fn on_source_report(&mut self, turn: &mut Turn<'_>, from: &TaskManagerId, report: SourceReport) {
+        let SourceReport { subtask, time } = report;
+        let Some(record) = turn.job(&subtask.job).filter(|record| record.attempt == subtask.attempt) else { return };
+        let Some(live) = self.jobs.get_mut(&subtask.job) else { return };
+        if let Some(peers) = live.source_times.answer(record, &live.discovery, &subtask, time, turn.now.clock) {
+            let update = SourceUpdate { term: turn.term, subtask, peers };
+            self.sessions.send(turn, from, ToTaskManager::SourceUpdate(update));
+        }
+    }
+}
+
+impl SourceTimes {
+    fn of(job: &JobRecord, now: Millis) -> Self {
+        let tables = job
+            .sources
+            .iter()
+            .map(|source| (OperatorId(source.chain.0), TableReports::new(source.parallelism.get() as usize, now)));
+        Self { attempt: Some(job.attempt), tables: tables.collect(), peers: BTreeMap::new() }
+    }
+
+    /// Records a report. Returns `None` if the job has no such source subtask.
+    fn answer(
+        &mut self,
+        job: &JobRecord,
+        discovery: &Discovery,
+        subtask: &SubtaskId,
+        time: SourceTime,
+        now: Millis,
+    ) -> Option<PeerTime> {
+        if self.attempt != Some(job.attempt) {
+            *self = Self::of(job, now);
+        }
+        let source = job.graph.operator(OperatorId(subtask.chain.0))?;
+        let uid = source.uid.as_ref()?;
+        let index = subtask.index.0 as usize;
+        let table = self.tables.get_mut(&source.id)?;
+        table.record(index, time, now)?;
+        let mut answer = PeerTime::default();
+        if time.unfinished_ms.is_none() {
+            let assigned = job.splits.iter().filter(|split| split.uid == *uid).count() as u64;
+            let timeout_ms = job.graph.options.source_idle_timeout_ms;
+            answer.table_ms = table.watermark_ms(assigned);
+            // A split that never ends holds back the watermark on behalf of the whole table.
+            answer.may_idle = table.times().any(|time| time.has_endless_split)
+                || table.is_idle(assigned, timeout_ms, discovery.found_nothing_at(uid));
+        }
+        let peers = self.peers.entry(source.id).or_insert_with(|| SourcePeers::of(&job.graph, source));
+        let slowest = |id: &OperatorId| {
+            self.tables.get(id)?.slowest_ms(peers.alignment, (*id == source.id).then_some(index), now)
+        };
+        answer.slowest_ms = peers.aligned_with.iter().filter_map(slowest).min();
+        let mut merged = job.sources.iter().filter(|other| peers.merged_with.contains(&OperatorId(other.chain.0)));
+        answer.has_several_splits = merged.any(|other| other.splits.len() > 1);
+        Some(answer)
+    }
+}
+
+impl TableReports {
+    fn new(subtasks: usize, now: Millis) -> Self {
+        let unknown = Some(i64::MIN);
+        let time =
+            SourceTime { emitted_ms: unknown, backlog_ms: unknown, unfinished_ms: unknown, ..SourceTime::default() };
+        Self { subtasks: vec![(time, now); subtasks], active_at: now }
+    }
+
+    fn record(&mut self, index: usize, time: SourceTime, now: Millis) -> Option<()> {
+        let (previous, _) = std::mem::replace(self.subtasks.get_mut(index)?, (time, now));
+        if previous.unfinished_ms.is_some() || previous.splits != time.splits {
+            self.active_at = now;
+        }
+        Some(())
+    }
+
+    fn times(&self) -> impl Iterator<Item = &SourceTime> {
+        self.subtasks.iter().map(|(time, _)| time)
+    }
+
+    fn covers(&self, assigned: u64) -> bool {
+        self.times().map(|time| time.splits).fold(0, u64::saturating_add) >= assigned
+    }
+
+    /// Returns the lowest watermark of the unfinished splits, or else the greatest of the finished ones.
+    fn watermark_ms(&self, assigned: u64) -> Option<i64> {
+        if !self.covers(assigned) {
+            return None;
+        }
+        let unfinished = self.times().filter_map(|time| time.unfinished_ms).min();
+        unfinished.or_else(|| self.times().filter_map(|time| time.finished_ms).max())
+    }
+
+    /// Returns whether all splits are finished, and a search that began after the idle timeout has found no new ones.
+    fn is_idle(&self, assigned: u64, timeout_ms: u64, found_nothing_at: Option<Millis>) -> bool {
+        timeout_ms > 0
+            && self.covers(assigned)
+            && self.times().all(|time| time.unfinished_ms.is_none())
+            && found_nothing_at.is_some_and(|at| at.since(self.active_at) >= timeout_ms)
+    }
+
+    fn slowest_ms(&self, alignment: Alignment, except: Option<usize>, now: Millis) -> Option<i64> {
+        let others = self.subtasks.iter().enumerate().filter(|(index, _)| Some(*index) != except);
+        let recent = others.map(|(_, report)| report).filter(|(_, at)| now.since(*at) < REPORT_LIFETIME_MS);
+        let times = recent.filter_map(|(time, _)| match alignment {
+            Alignment::Off => None,
+            Alignment::Backlog => time.backlog_ms,
+            Alignment::MaxDrift(_) => time.emitted_ms,
+        });
+        times.min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn finished(splits: u64, ms: i64) -> SourceTime {
+        SourceTime { splits, finished_ms: Some(ms), ..SourceTime::default() }
+    }
+
+    #[test]
+    fn the_watermark_of_a_table_waits_for_every_assigned_split() {
+        let mut table = TableReports::new(2, Millis(0));
+        table.record(0, finished(1, 90), Millis(0));
+        assert_eq!(table.watermark_ms(2), None);
+        table.record(1, SourceTime { splits: 1, unfinished_ms: Some(20), ..SourceTime::default() }, Millis(0));
+        assert_eq!(table.watermark_ms(2), Some(20));
+        table.record(1, finished(1, 50), Millis(0));
+        assert_eq!([2, 3].map(|assigned| table.watermark_ms(assigned)), [Some(90), None]);
+    }
+
+    #[test]
+    fn a_table_is_idle_only_after_a_search_that_began_after_the_timeout() {
+        let mut table = TableReports::new(1, Millis(0));
+        table.record(0, finished(1, 90), Millis(50));
+        table.record(0, finished(1, 90), Millis(140));
+        let searches = [None, Some(Millis(149)), Some(Millis(150))];
+        assert_eq!(searches.map(|at| table.is_idle(1, 100, at)), [false, false, true]);
+        assert!(!table.is_idle(1, 0, Some(Millis(150))), "the job has no idle timeout");
+        assert!(!table.is_idle(2, 100, Some(Millis(150))), "a split is on its way");
+    }
+
+    #[test]
+    fn alignment_waits_for_other_subtasks_while_they_report() {
+        let mut table = TableReports::new(2, Millis(0));
+        assert_eq!(table.slowest_ms(Alignment::Backlog, Some(0), Millis(1)), Some(i64::MIN));
+        table.record(1, SourceTime { emitted_ms: Some(7), ..SourceTime::default() }, Millis(0));
+        assert_eq!(table.slowest_ms(Alignment::Backlog, Some(0), Millis(1)), None);
+        assert_eq!(table.slowest_ms(Alignment::MaxDrift(1), Some(0), Millis(1)), Some(7));
+        assert_eq!(table.slowest_ms(Alignment::MaxDrift(1), Some(0), Millis(REPORT_LIFETIME_MS)), None);
+    }
+}

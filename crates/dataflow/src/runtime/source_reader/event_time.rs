@@ -1,0 +1,234 @@
+//! Derives a source subtask's watermark from its splits and its peers, and pauses the splits that are ahead.
+//!
+//! Invariants:
+//!
+//! - The watermark is the minimum over the splits that are neither finished nor idle, and it never decreases. When the
+//!   last split becomes idle, it advances to the greatest split watermark, as in the input gate. Results therefore do
+//!   not depend on how splits are assigned to subtasks.
+//! - A subtask that waits for new splits emits the watermark of its whole table. It becomes idle only with the
+//!   JobManager's permission, because its table must keep holding back the other inputs of a join or a union.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_types::event_time::{Alignment, PeerTime, SourceTime};
+
+use super::SourceReader;
+use super::idleness::CHECK_INTERVAL;
+use super::split::{Split, plausible_until_ms};
+use crate::element::Watermark;
+use crate::runtime::subtask::Work;
+
+/// The event time of a subtask's splits, taken together.
+#[derive(Debug, Default)]
+pub(super) struct TimeSummary {
+    /// The lowest watermark of the splits that hold back event time.
+    awaited_ms: Option<i64>,
+    /// The greatest watermark of the idle splits.
+    idle_ms: Option<i64>,
+    /// The greatest watermark of the finished splits.
+    finished_ms: Option<i64>,
+    /// The time and the index of the split with the oldest backlog.
+    oldest: Option<(i64, usize)>,
+    unfinished: usize,
+    paused: usize,
+}
+
+impl TimeSummary {
+    fn add(&mut self, index: usize, split: &Split) {
+        let watermark_ms = split.watermark_ms();
+        if split.position.finished {
+            self.finished_ms = self.finished_ms.max(Some(watermark_ms));
+            return;
+        }
+        self.unfinished += 1;
+        if split.is_awaited() {
+            self.awaited_ms = least(self.awaited_ms, Some(watermark_ms));
+        } else {
+            self.idle_ms = self.idle_ms.max(Some(watermark_ms));
+        }
+        if split.has_backlog() {
+            self.oldest = least(self.oldest, Some((split.progress_ms(), index)));
+        }
+    }
+
+    pub(super) fn are_all_paused(&self) -> bool {
+        self.paused > 0 && self.paused == self.unfinished
+    }
+}
+
+fn least<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
+    one.into_iter().chain(other).min()
+}
+
+impl SourceReader {
+    /// Updates the watermark and the paused splits. To be called after every change of a split.
+    pub(super) fn advance_event_time(&mut self, now: Instant, work: &mut VecDeque<Work>) {
+        if self.rules.watermark.is_none() || self.ended {
+            return;
+        }
+        self.summary = TimeSummary { awaited_ms: self.held.first().map(|_| i64::MIN), ..TimeSummary::default() };
+        for (index, split) in self.splits.iter_mut().enumerate() {
+            if !split.position.finished {
+                split.has_lag = self.pairing.is_reading(index) && self.source.lag(index).is_some_and(|lag| lag > 0);
+                split.is_in_write_order = self.source.is_in_write_order(index);
+            }
+            self.summary.add(index, split);
+        }
+        let TimeSummary { awaited_ms, idle_ms, finished_ms, .. } = self.summary;
+        match (awaited_ms, idle_ms, &self.rules.peers) {
+            (Some(minimum_ms), ..) => self.emit_watermark(minimum_ms, work),
+            (None, Some(greatest_ms), _) => self.emit_idle(greatest_ms, work),
+            (None, None, _) if !self.is_open => {}
+            (None, None, None) => self.emit_watermark(finished_ms.unwrap_or(i64::MIN), work),
+            (None, None, Some(peers)) => match peers.answer(now) {
+                PeerTime { table_ms, may_idle: true, .. } => self.emit_idle(table_ms.unwrap_or(i64::MIN), work),
+                PeerTime { table_ms, .. } => self.emit_watermark(table_ms.unwrap_or(i64::MIN), work),
+            },
+        }
+        self.align(now);
+    }
+
+    fn emit_watermark(&mut self, watermark_ms: i64, work: &mut VecDeque<Work>) {
+        // As in the input gate, even an unchanged or initial watermark signals that this subtask is active again.
+        self.watermark_due |= std::mem::take(&mut self.idle) || watermark_ms > self.watermark.0;
+        self.watermark = self.watermark.max(Watermark(watermark_ms));
+        if self.waiting.is_empty() {
+            self.flush(work);
+        }
+    }
+
+    fn emit_idle(&mut self, watermark_ms: i64, work: &mut VecDeque<Work>) {
+        if !self.idle {
+            self.emit_watermark(watermark_ms, work);
+            self.flush(work);
+            self.idle = true;
+            work.push_back(Work::Idle);
+        }
+    }
+
+    /// Pauses the splits that are too far ahead, and resumes the others.
+    fn align(&mut self, now: Instant) {
+        let own_ms = match self.aligner.rule() {
+            Alignment::Off => return,
+            Alignment::Backlog => self.source_time().backlog_ms,
+            Alignment::MaxDrift(_) => self.source_time().emitted_ms,
+        };
+        let slowest_ms = least(own_ms, self.rules.peers.as_ref().and_then(|peers| peers.answer(now).slowest_ms));
+        let is_enabled = self.source.can_pause() && !self.delays_barrier;
+        let limit_ms = self.aligner.limit_ms(if is_enabled { slowest_ms } else { None });
+        let plausible_ms = plausible_until_ms();
+        self.summary.paused = 0;
+        for (index, split) in self.splits.iter_mut().enumerate() {
+            // Correct rows may follow a wrong timestamp, and a pause would make them late.
+            let is_wrong = split.progress_ms() > plausible_ms && limit_ms <= plausible_ms;
+            let is_paused = split.is_awaited() && split.progress_ms() > limit_ms && !is_wrong;
+            self.summary.paused += usize::from(is_paused);
+            if is_paused != split.is_paused() {
+                split.set_paused(is_paused, now);
+                self.source.set_paused(index, is_paused);
+            }
+        }
+        let oldest = self.summary.oldest.map(|(_, index)| index);
+        self.source.prefer(if is_enabled { oldest } else { None });
+        self.aligner.expect(oldest.filter(|index| !self.splits[*index].is_paused()), now);
+    }
+
+    /// Suspends alignment while a barrier waits for more rows, because the peers may be blocked by that barrier.
+    pub(crate) fn set_delays_barrier(&mut self, delays_barrier: bool) {
+        if std::mem::replace(&mut self.delays_barrier, delays_barrier) != delays_barrier {
+            self.align(Instant::now());
+        }
+    }
+
+    /// Requests samples of the unread splits from the index `first`, if the source has to choose among several.
+    pub(super) fn request_samples(&mut self, first: usize) {
+        let unfinished = self.splits.iter().enumerate().filter(|(_, split)| !split.position.finished);
+        if self.aligner.rule() != Alignment::Off && unfinished.clone().count() > 1 {
+            let unread =
+                unfinished.filter(|(index, split)| *index >= first && split.position.event_time_ms() == i64::MIN);
+            unread.for_each(|(index, _)| self.source.sample(index));
+        }
+    }
+
+    fn source_time(&self) -> SourceTime {
+        let TimeSummary { awaited_ms, idle_ms, finished_ms, oldest, unfinished, .. } = self.summary;
+        SourceTime {
+            emitted_ms: (!self.idle && !self.ended).then_some(self.watermark.0),
+            backlog_ms: if self.aligner.is_stalled() { None } else { oldest.map(|(time_ms, _)| time_ms) },
+            unfinished_ms: awaited_ms.or(idle_ms),
+            finished_ms,
+            splits: (self.splits.len() + self.held.len()) as u64,
+            has_endless_split: unfinished > 0 && !self.source.has_finite_splits(),
+        }
+    }
+
+    /// Returns when the next report to the JobManager is due.
+    pub(crate) fn report_due_at(&self) -> Option<Instant> {
+        let follows_table = self.is_open && self.summary.unfinished == 0 && !self.idle;
+        Some(self.rules.peers.as_ref()?.due_at(&self.source_time(), follows_table || self.summary.paused > 0))
+    }
+
+    /// Returns the report to the JobManager if it is due.
+    pub(crate) fn take_report(&mut self, now: Instant) -> Option<SourceTime> {
+        if now < self.report_due_at()? {
+            return None;
+        }
+        let time = self.source_time();
+        self.rules.peers.as_mut()?.on_sent(time, now);
+        Some(time)
+    }
+
+    /// Applies the JobManager's answer to a report.
+    pub(crate) fn on_peer_time(&mut self, answer: PeerTime, now: Instant, work: &mut VecDeque<Work>) {
+        if let Some(peers) = &mut self.rules.peers {
+            peers.on_answer(answer, now);
+        }
+        if answer.has_several_splits {
+            self.rules.lateness.on_several_splits();
+        }
+        // Under backpressure, each answer would otherwise add a watermark to the queue.
+        if work.is_empty() {
+            self.advance_event_time(now, work);
+        }
+    }
+
+    /// Returns when [`SourceReader::on_timer`] must next be called.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.rules.watermark.as_ref()?;
+        let unfinished = self.splits.iter().filter(|split| !split.position.finished);
+        let due_at = self.rules.idle_timeout.and_then(|timeout| {
+            let due = unfinished.filter_map(|split| split.timer.due_at(timeout));
+            due.map(|at| if at <= self.checked_at { self.checked_at + CHECK_INTERVAL } else { at }).min()
+        });
+        least(due_at, self.aligner.deadline())
+    }
+
+    /// Updates the idleness of the splits whose timeout has passed, and detects a stalled backlog.
+    pub fn on_timer(&mut self, now: Instant, work: &mut VecDeque<Work>) {
+        self.checked_at = now;
+        self.aligner.on_timer(now);
+        if let Some(timeout) = self.rules.idle_timeout
+            && self.rules.watermark.is_some()
+        {
+            for (index, split) in self.splits.iter_mut().enumerate() {
+                if let Some(due_at) = split.timer.due_at(timeout).filter(|at| *at <= now) {
+                    split.timer.check(self.source.confirm_empty(index), due_at, now);
+                }
+            }
+        }
+        self.advance_event_time(now, work);
+    }
+
+    /// Restarts the idle timeouts, after a time in which the source was not read.
+    pub(crate) fn restart_idle_timeouts(&mut self, now: Instant) {
+        self.splits.iter_mut().for_each(|split| split.timer.restart(now));
+    }
+
+    /// Excludes `waited`, the time for which the reader was blocked, from its timeouts.
+    pub fn resume_after(&mut self, waited: Duration) {
+        self.aligner.exclude(waited);
+        self.splits.iter_mut().for_each(|split| split.timer.exclude(waited));
+    }
+}

@@ -1,0 +1,104 @@
+//! Schedules the reports of a subtask's event time, and keeps the JobManager's latest answer.
+//!
+//! The JobManager only answers reports, so a subtask that waits for its peers polls. It polls less often the longer the
+//! answer stays the same.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_types::event_time::{Alignment, PeerTime, SourceTime};
+
+use super::alignment::TOLERATED_DRIFT_MS;
+
+const INTERVAL_MIN: Duration = Duration::from_millis(4);
+/// The minimum interval grows with the number of subtasks, to limit the load of the JobManager.
+const INTERVAL_PER_SUBTASK: Duration = Duration::from_micros(500);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// A job keeps running without a JobManager, so an answer pauses splits for at most this long.
+const ANSWER_LIFETIME: Duration = Duration::from_secs(5);
+
+/// A source subtask's link to its peers.
+#[derive(Debug)]
+pub(super) struct PeerLink {
+    interval_min: Duration,
+    interval_max: Duration,
+    /// The progress in event time that the peers must learn promptly.
+    step_ms: u64,
+    sent: Option<(SourceTime, Instant)>,
+    answer: PeerTime,
+    answered_at: Instant,
+    /// When the report or the answer last changed.
+    changed_at: Instant,
+}
+
+impl PeerLink {
+    /// Creates the link of one of `subtasks` subtasks that are aligned with each other.
+    pub(super) fn new(alignment: Alignment, subtasks: u32, update_interval: Option<Duration>, now: Instant) -> Self {
+        let interval_min = (INTERVAL_PER_SUBTASK * subtasks).clamp(INTERVAL_MIN, POLL_INTERVAL_MAX);
+        let step_ms = match alignment {
+            Alignment::Backlog if subtasks > 1 => TOLERATED_DRIFT_MS / 2,
+            Alignment::MaxDrift(drift_ms) if subtasks > 1 => drift_ms / 2,
+            _ => u64::MAX,
+        };
+        Self {
+            interval_min,
+            interval_max: update_interval.unwrap_or(INTERVAL_MAX).clamp(interval_min, INTERVAL_MAX),
+            step_ms,
+            sent: None,
+            answer: PeerTime { slowest_ms: (subtasks > 1).then_some(i64::MIN), ..PeerTime::default() },
+            answered_at: now,
+            changed_at: now,
+        }
+    }
+
+    pub(super) fn answer(&self, now: Instant) -> PeerTime {
+        if now < self.answered_at + ANSWER_LIFETIME {
+            self.answer
+        } else {
+            PeerTime { slowest_ms: None, ..self.answer }
+        }
+    }
+
+    pub(super) fn on_answer(&mut self, answer: PeerTime, now: Instant) {
+        if std::mem::replace(&mut self.answer, answer) != answer {
+            self.changed_at = now;
+        }
+        self.answered_at = now;
+    }
+
+    /// Revokes the permission to become idle, because the table has new splits.
+    pub(super) fn on_new_splits(&mut self) {
+        self.answer.may_idle = false;
+    }
+
+    /// Returns when the next report is due. `is_waiting` is set if the subtask needs an answer to make progress.
+    pub(super) fn due_at(&self, time: &SourceTime, is_waiting: bool) -> Instant {
+        let Some((sent, sent_at)) = &self.sent else { return self.changed_at };
+        let interval = if self.is_urgent(sent, time) {
+            self.interval_min
+        } else if is_waiting {
+            (sent_at.saturating_duration_since(self.changed_at) / 4).clamp(self.interval_min, POLL_INTERVAL_MAX)
+        } else {
+            self.interval_max
+        };
+        *sent_at + interval.min(self.interval_max)
+    }
+
+    pub(super) fn on_sent(&mut self, time: SourceTime, now: Instant) {
+        if self.sent.replace((time, now)).is_none_or(|(sent, _)| sent != time) {
+            self.changed_at = now;
+        }
+    }
+
+    fn is_urgent(&self, sent: &SourceTime, time: &SourceTime) -> bool {
+        let has_moved = |before: Option<i64>, after: Option<i64>| match before.zip(after) {
+            Some((before, after)) => before.abs_diff(after) > self.step_ms,
+            None => before.is_some(),
+        };
+        sent.splits != time.splits
+            || has_moved(sent.backlog_ms, time.backlog_ms)
+            || has_moved(sent.emitted_ms, time.emitted_ms)
+            || has_moved(sent.unfinished_ms, time.unfinished_ms)
+    }
+}

@@ -1,0 +1,107 @@
+//! Derives the settings of a source reader from the plan of its subtask.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_types::Result;
+use weir_types::event_time::{Alignment, SourcePeers};
+use weir_types::graph::{Operator, OperatorSpec, SourceSpec};
+
+use super::peers::PeerLink;
+use crate::batch_size::BatchSizer;
+use crate::operators::calc::Calc;
+use crate::operators::watermark::WatermarkGenerator;
+use crate::runtime::exchange::BatchLimits;
+use crate::runtime::late::Borders;
+use crate::runtime::plan::SubtaskPlan;
+
+/// The settings for turning a source's rows into the rows of its table.
+pub struct ReaderRules {
+    /// Computed columns and projection.
+    pub(super) calc: Option<Calc>,
+    /// The watermark generator, which reads the output columns of `calc`.
+    pub(super) watermark: Option<WatermarkGenerator>,
+    pub(super) idle_timeout: Option<Duration>,
+    pub(super) lateness: Lateness,
+    pub(super) alignment: Alignment,
+    /// Set if the subtask's event time depends on other subtasks or on the discovery of splits.
+    pub(super) peers: Option<PeerLink>,
+    pub(super) limits: BatchLimits,
+    /// Adjusts the source's [batch size](crate::source::SourceContext::batch_size) to the subtask's throughput.
+    pub(super) sizer: BatchSizer,
+}
+
+/// The watermark that decides whether a row is late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lateness {
+    /// The watermark of the operator that receives the row.
+    Operator,
+    /// The watermark of the preceding rows, which is the operator's watermark while no other split feeds it.
+    SingleSplit(Borders),
+    /// The watermark of the preceding rows of the same split, however many splits there are.
+    Partition(Borders),
+}
+
+impl ReaderRules {
+    /// Returns the rules of `source`. `is_open` is set if its table may get more splits.
+    pub(crate) fn new(
+        plan: &SubtaskPlan,
+        source: &Operator,
+        spec: &SourceSpec,
+        is_open: bool,
+        limits: BatchLimits,
+        sizer: BatchSizer,
+    ) -> Result<Self> {
+        let options = &plan.graph.options;
+        let calc = spec.calc.as_ref().map(|calc| Calc::from_spec(calc, &spec.scan_schema, &source.schema));
+        let generator = |watermark| WatermarkGenerator::from_spec(watermark, &source.schema, &options.local_time_zone);
+        let peers = SourcePeers::of(&plan.graph, source);
+        let chains = plan.graph.chain_of_each();
+        let subtasks = peers.aligned_with.iter().filter_map(|id| chains.get(id)).map(|(_, count)| count.get()).sum();
+        let has_peers = peers.merged_with.len() > 1 || (peers.alignment != Alignment::Off && subtasks > 1);
+        let link = match &spec.watermark {
+            Some(watermark) if plan.has_job_manager && (is_open || has_peers) => {
+                let interval = watermark.limits.update_interval_ms.map(Duration::from_millis);
+                Some(PeerLink::new(peers.alignment, subtasks, interval, Instant::now()))
+            }
+            _ => None,
+        };
+        let idle_timeout_ms = options.source_idle_timeout_ms;
+        Ok(Self {
+            calc: calc.transpose()?,
+            watermark: spec.watermark.as_ref().map(generator).transpose()?,
+            idle_timeout: (idle_timeout_ms > 0).then(|| Duration::from_millis(idle_timeout_ms)),
+            lateness: Lateness::of(plan, &peers),
+            alignment: peers.alignment,
+            peers: link,
+            limits,
+            sizer,
+        })
+    }
+}
+
+impl Lateness {
+    fn of(plan: &SubtaskPlan, peers: &SourcePeers) -> Self {
+        if plan.graph.options.event_time.has_partition_lateness {
+            return Self::Partition(Borders::of(&plan.graph));
+        }
+        // Two scans of one table read the same split.
+        let mut tables = BTreeSet::new();
+        for source in peers.merged_with.iter().filter_map(|id| plan.graph.operator(*id)) {
+            if source.uid.as_ref().and_then(|uid| plan.split_counts.get(uid)) != Some(&1) {
+                return Self::Operator;
+            }
+            if let OperatorSpec::Source(spec) = &source.spec {
+                tables.insert(&spec.table);
+            }
+        }
+        if tables.len() == 1 { Self::SingleSplit(Borders::of(&plan.graph)) } else { Self::Operator }
+    }
+
+    pub(super) fn on_several_splits(&mut self) {
+        if matches!(self, Self::SingleSplit(_)) {
+            *self = Self::Operator;
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The position and the event time of one split.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use weir_types::event_time::IMPLAUSIBLE_LEAD_MS;
+use weir_types::snapshot::SplitPosition;
+
+use super::idleness::IdleTimer;
+use crate::clock::Clock;
+use crate::runtime::split_metrics::SplitMetrics;
+
+/// Returns the time after which a timestamp must be wrong.
+pub(super) fn plausible_until_ms() -> i64 {
+    Clock::Machine.now_ms().saturating_add(IMPLAUSIBLE_LEAD_MS)
+}
+
+/// A source's latest report of a split's unread records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Supply {
+    /// The source has not reported on the split yet.
+    Unknown,
+    /// Records are waiting, or may be.
+    Backlog,
+    /// All available records have been delivered.
+    Empty,
+    /// The split's log was deleted.
+    Deleted,
+}
+
+/// A split that a subtask reads.
+pub(super) struct Split {
+    pub(super) position: SplitPosition,
+    pub(super) timer: IdleTimer,
+    pub(super) metrics: Option<Arc<SplitMetrics>>,
+    /// Whether the source counts unread records.
+    pub(super) has_lag: bool,
+    /// See [`Source::is_in_write_order`](crate::source::Source::is_in_write_order).
+    pub(super) is_in_write_order: bool,
+    supply: Supply,
+    is_paused: bool,
+    /// The watermark that precedes a sample of the first rows.
+    start_ms: i64,
+    /// The watermark of a typical recent row.
+    recent_ms: i64,
+    /// Whether the watermark may stem from a wrong timestamp.
+    is_suspect: bool,
+}
+
+impl Split {
+    pub(super) fn new(position: SplitPosition, now: Instant) -> Self {
+        Self {
+            is_suspect: position.watermark_ms > plausible_until_ms(),
+            position,
+            timer: IdleTimer::new(now),
+            metrics: None,
+            has_lag: false,
+            is_in_write_order: true,
+            supply: Supply::Unknown,
+            is_paused: false,
+            start_ms: i64::MIN,
+            recent_ms: i64::MIN,
+        }
+    }
+
+    /// Returns whether the split holds back the watermark.
+    pub(super) fn is_awaited(&self) -> bool {
+        !self.position.finished && (self.has_lag || !self.timer.is_idle()) && self.supply != Supply::Deleted
+    }
+
+    pub(super) fn has_backlog(&self) -> bool {
+        self.is_awaited() && (self.has_lag || matches!(self.supply, Supply::Backlog | Supply::Unknown))
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+
+    /// Returns the watermark that the split contributes to its subtask.
+    ///
+    /// A suspect watermark takes effect only after the backlog. Until then, the other splits would otherwise close the
+    /// windows of this split's correct rows.
+    pub(super) fn watermark_ms(&self) -> i64 {
+        if !self.is_in_write_order {
+            i64::MIN
+        } else if self.is_suspect && self.has_backlog() {
+            self.recent_ms
+        } else {
+            self.position.event_time_ms().max(self.start_ms)
+        }
+    }
+
+    /// Returns the time by which the split is aligned. It never exceeds [`Split::watermark_ms`].
+    pub(super) fn progress_ms(&self) -> i64 {
+        if self.is_in_write_order { self.recent_ms } else { i64::MIN }
+    }
+
+    pub(super) fn raise_watermark(&mut self, watermark_ms: i64) {
+        self.position.watermark_ms = self.position.watermark_ms.max(watermark_ms);
+    }
+
+    pub(super) fn on_sample(&mut self, start_ms: i64) {
+        if start_ms <= plausible_until_ms() {
+            self.start_ms = start_ms;
+            self.recent_ms = start_ms;
+        }
+    }
+
+    pub(super) fn on_rows(&mut self, now: Instant) {
+        self.timer.restart(now);
+        if self.supply != Supply::Backlog {
+            self.supply = Supply::Empty;
+        }
+    }
+
+    pub(super) fn set_recent(&mut self, recent_ms: i64, is_suspect: bool) {
+        self.recent_ms = recent_ms;
+        self.is_suspect = is_suspect;
+    }
+
+    pub(super) fn set_supply(&mut self, supply: Supply, now: Instant) {
+        self.supply = supply;
+        self.set_paused(self.is_paused, now);
+    }
+
+    pub(super) fn set_paused(&mut self, is_paused: bool, now: Instant) {
+        self.is_paused = is_paused;
+        self.timer.set_stopped(is_paused || self.supply == Supply::Backlog, now);
+    }
+}
