@@ -166,7 +166,7 @@ async fn caught_up_requires_no_undecided_transactions_and_a_reachable_store() {
     writer.send(0, &["a", "b"]).await;
     let mut reader = Reader::open(&client, &name(), cut(&[(0, 0), (1, 0)]), ReaderOptions::default());
     let mut caught_up = async || match reader.step().await.unwrap() {
-        Some(Step::CaughtUp(partitions)) => partitions.into_keys().collect(),
+        Some(Step::CaughtUp(partitions)) => partitions.into_keys().collect::<BTreeSet<_>>(),
         other => panic!("there are no records: {other:?}"),
     };
     let partitions = |ids: &[u32]| ids.iter().map(|id| PartitionId(*id)).collect::<BTreeSet<_>>();

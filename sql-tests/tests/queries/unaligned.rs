@@ -3,8 +3,9 @@
 use weir_sql_tests::job::{Leg, Output, run, run_at_random};
 use weir_sql_tests::rows::{counted, difference};
 
-/// One row in 13 is late by more than a window.
+/// One row in 13 is late by more than a window. Lateness per partition drops the same rows in every run.
 const EVENTS: &str = "
+    SET 'table.exec.source.lateness' = 'PARTITION';
     CREATE TABLE events (n BIGINT, k AS MOD(n * n, 37),
         ts AS TO_TIMESTAMP_LTZ(100000 + n * 100 - CASE WHEN MOD(n, 13) = 12 THEN 9001 ELSE 0 END, 3),
         WATERMARK FOR ts AS ts - INTERVAL '1' SECOND)

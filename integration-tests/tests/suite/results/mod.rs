@@ -2,6 +2,7 @@
 
 mod buckets;
 mod commits;
+mod event_time;
 mod exactly_once;
 mod kafka;
 mod kafka_sources;
