@@ -12,6 +12,7 @@ use async_trait::async_trait;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_coordination::restore::Extent;
 use weir_coordination::update::Compaction;
+use weir_types::connector::TableIdentity;
 use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
 use weir_types::ids::{Attempt, OperatorUid, SnapshotId};
 use weir_types::input::{InputStatus, ReplicationSlotId, SlotOwnership};
@@ -43,6 +44,15 @@ pub struct Capabilities {
     pub output: Option<Arc<dyn OutputCommitter>>,
     /// For a connector whose system defines the columns of its tables.
     pub tables: Option<Arc<dyn TableChecker>>,
+    /// For a connector whose options can name the same data in several ways.
+    pub identity: Option<Arc<dyn TableIdentifier>>,
+}
+
+/// Asks an external system which data a table refers to.
+#[async_trait]
+pub trait TableIdentifier: Send + Sync {
+    /// Returns the table's datasets with the ids that the system has for them. It creates nothing.
+    async fn identify(&self, table: &ConnectorSpec) -> Result<TableIdentity>;
 }
 
 /// Compares a declared table with the external one when a job is submitted. An error that is not retryable rejects the job.

@@ -37,7 +37,7 @@ use weir_types::{Code, Error, Result};
 
 pub use self::capabilities::{
     Capabilities, InputPinner, OutputCommitter, PositionCommitter, RetentionInspector, SlotManager, SlotState,
-    SlotStatus, SplitEnumerator, TableChecker, input_lost,
+    SlotStatus, SplitEnumerator, TableChecker, TableIdentifier, input_lost,
 };
 pub use self::handle::Handle;
 
@@ -256,14 +256,9 @@ fn reads<'a>(graph: &'a JobGraph, records: &'a [SourceRecord]) -> Vec<Reads<'a>>
 }
 
 /// Returns the name of an unbounded source table of the job, if there is one.
-fn endless_table(job: &JobRecord) -> Option<&str> {
-    let is_endless = |Reads { source, table }: &Reads<'_>| {
-        // The split of a file or a database scan is bounded even though its end is unknown.
-        let has_open_split = ![kinds::filesystem::KIND, kinds::jdbc::KIND].contains(&table.kind)
-            && source.splits.iter().any(|split| split.end.is_none());
-        has_open_split || discovery_interval(table).is_some()
-    };
-    reads(&job.graph, &job.sources).into_iter().find(is_endless).map(|reads| reads.source.table.as_str())
+pub fn endless_table(job: &JobRecord) -> Option<&str> {
+    let mut sources = reads(&job.graph, &job.sources).into_iter();
+    sources.find(|reads| !reads.table.kind.is_bounded(reads.table)).map(|reads| reads.source.table.as_str())
 }
 
 /// The maximum number of lost transactions listed in an error.

@@ -1,7 +1,7 @@
 //! The planning-time description of the sink that delivers query results to a waiting client.
 
 use weir_types::changelog::Takes;
-use weir_types::connector::{Connector, ConnectorKind, Descriptor, OptionKind, OptionSpec, Partitions};
+use weir_types::connector::{Connector, ConnectorKind, Descriptor, OptionKind, OptionSpec, Partitions, SinkStorage};
 use weir_types::graph::ConnectorSpec;
 
 /// The sink that delivers rows to a client.
@@ -14,6 +14,7 @@ pub const QUERY: &str = "query";
 
 static CLIENT: Descriptor = Descriptor {
     sink: true,
+    storage: SinkStorage::Displayed,
     is_internal: true,
     partitions: Partitions::Ignored,
     ..Descriptor::new(

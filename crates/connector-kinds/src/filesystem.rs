@@ -4,8 +4,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use weir_types::changelog::Takes;
+use weir_types::connector::OptionEffect::{self, Operation};
 use weir_types::connector::{
-    Connector, ConnectorKind, DEBEZIUM_JSON, Declared, Descriptor, OptionKind, OptionSpec, Partitions, Refusal,
+    Connector, ConnectorKind, DEBEZIUM_JSON, Dataset, Declared, Descriptor, OptionKind, OptionSpec, Partitions,
+    Refusal, Replay, TableIdentity,
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::location::{Location, is_object_url};
@@ -40,6 +42,7 @@ struct Files;
 
 static FILES: Descriptor = Descriptor {
     source: true,
+    replay: Replay::WholeSplits,
     sink: true,
     lookup: true,
     projection_push_down: true,
@@ -73,81 +76,98 @@ const OPTIONS: &[OptionSpec] = &[
         "path",
         OptionKind::Text,
         "a path or URL; source: a file, directory or pattern; sink: a directory",
-    ),
+    )
+    .affects(OptionEffect::Location),
     OptionSpec::required("format", OptionKind::Choice(NAMES), "the record format: see docs/connectors/formats.md"),
     OptionSpec::optional(
         MONITOR_INTERVAL,
         OptionKind::Duration,
         "source: how often to check for new files, which makes the source unbounded; default never",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         "lookup.cache",
         OptionKind::Choice(&["FULL"]),
         "lookup joins: the whole table is kept in memory; the default and only mode",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         LOOKUP_RELOAD_INTERVAL,
         OptionKind::Duration,
         "lookup joins: how often the files are reloaded; default 0: load once, when the job starts",
-    ),
+    )
+    .affects(Operation),
     UPSERTS,
     OptionSpec::optional(
         "sink.rolling-policy.file-size",
         OptionKind::Size,
         "sink: the size at which a file is rolled; default 128 mb",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         "sink.rolling-policy.rollover-interval",
         OptionKind::Duration,
         "sink: the maximum time a file stays open; files are also rolled at each checkpoint; default 30 min",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         INACTIVITY_INTERVAL,
         OptionKind::Duration,
         "sink: a file is rolled after this long without writes; default 30 min",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         SINK_PARALLELISM,
         OptionKind::Integer,
         "sink: the maximum number of writing subtasks; default the job's parallelism",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         "sink.rolling-policy.check-interval",
         OptionKind::Duration,
         "accepted for Flink compatibility: a file's age is checked on every write",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         "sink.partition-commit.policy.kind",
         OptionKind::Choice(&["success-file"]),
         "sink: mark each complete partition with an empty success file; default none",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         "sink.partition-commit.success-file.name",
         OptionKind::Text,
         "the name of the success file; default _SUCCESS",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         "sink.partition-commit.trigger",
         OptionKind::Choice(&["process-time", "partition-time"]),
         "sink: a partition is complete when this clock passes its start time plus the delay; default process-time",
-    ),
-    OptionSpec::optional("sink.partition-commit.delay", OptionKind::Duration, "see the trigger; default 0"),
+    )
+    .affects(Operation),
+    OptionSpec::optional("sink.partition-commit.delay", OptionKind::Duration, "see the trigger; default 0")
+        .affects(Operation),
     OptionSpec::optional(
         "sink.partition-commit.watermark-time-zone",
         OptionKind::Text,
         "the time zone of the times in partitions' names; default UTC",
-    ),
-    OptionSpec::optional("partition.time-extractor.kind", OptionKind::Choice(&["default"]), "default default"),
+    )
+    .affects(Operation),
+    OptionSpec::optional("partition.time-extractor.kind", OptionKind::Choice(&["default"]), "default default")
+        .affects(Operation),
     OptionSpec::optional(
         "partition.time-extractor.timestamp-pattern",
         OptionKind::Text,
         "the template of a partition's time: '$dt $hm:00' for the columns dt and hm; default the first column",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         "partition.time-extractor.timestamp-formatter",
         OptionKind::Text,
         "the Java pattern of that time; default yyyy-MM-dd HH:mm:ss, or a date alone",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         "partition.default-name",
         OptionKind::Text,
@@ -158,27 +178,40 @@ const OPTIONS: &[OptionSpec] = &[
         OptionKind::Size,
         "source: larger CSV and JSON files are read in parallel; 0: never; default 128 mb",
     ),
-    OptionSpec::optional("s3.endpoint", OptionKind::Text, "the URL of an S3-compatible server; default Amazon S3"),
-    OptionSpec::optional("s3.region", OptionKind::Text, "the bucket's region; default us-east-1"),
+    OptionSpec::optional("s3.endpoint", OptionKind::Text, "the URL of an S3-compatible server; default Amazon S3")
+        .affects(OptionEffect::Location),
+    OptionSpec::optional("s3.region", OptionKind::Text, "the bucket's region; default us-east-1").affects(Operation),
     OptionSpec::optional(
         "s3.path-style-access",
         OptionKind::Boolean,
         "whether the bucket is in the path instead of the host name; default true with an endpoint",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::secret("s3.access-key", "the access key id; default none: requests are unsigned"),
     OptionSpec::secret("s3.secret-key", "the secret access key"),
     OptionSpec::secret("s3.session-token", "the session token of temporary credentials"),
-    OptionSpec::optional("azure.endpoint", OptionKind::Text, "the URL of the blob service; default the public cloud"),
-    OptionSpec::optional("azure.account", OptionKind::Text, "the storage account, if the path does not name it"),
+    OptionSpec::optional("azure.endpoint", OptionKind::Text, "the URL of the blob service; default the public cloud")
+        .affects(OptionEffect::Location),
+    OptionSpec::optional("azure.account", OptionKind::Text, "the storage account, if the path does not name it")
+        .affects(OptionEffect::Location),
     OptionSpec::secret("azure.account-key", "the key of the storage account"),
     OptionSpec::secret("azure.sas-token", "a shared access signature, instead of the key"),
-    OptionSpec::optional("gcs.endpoint", OptionKind::Text, "the URL of the service; default Google Cloud Storage"),
+    OptionSpec::optional("gcs.endpoint", OptionKind::Text, "the URL of the service; default Google Cloud Storage")
+        .affects(OptionEffect::Location),
     OptionSpec::secret("gcs.service-account-key", "the JSON key of a service account"),
 ];
 
 impl Connector for Files {
     fn descriptor(&self) -> &'static Descriptor {
         &FILES
+    }
+
+    fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
+        let Ok(location) = path(table).and_then(location) else { return TableIdentity::default() };
+        let mut service = table.shown();
+        service.retain(|key, _| *key != "path" && table.effect(key) == OptionEffect::Location);
+        let address = service.into_values().collect::<Vec<_>>().join(" ");
+        Dataset::new(format!("path {}", location.to_string().trim_end_matches('/')), [address]).into()
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {

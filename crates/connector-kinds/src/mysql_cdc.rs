@@ -2,6 +2,7 @@
 
 use regex::{Regex, RegexBuilder};
 use weir_types::changelog::Changelog;
+use weir_types::connector::OptionEffect::{Location, Operation, Range};
 use weir_types::connector::OptionKind::{Boolean, Choice, Duration, Integer, Text};
 use weir_types::connector::{Connector, ConnectorKind, Declared, Descriptor, OptionKind, OptionSpec, Refusal};
 use weir_types::graph::ConnectorSpec;
@@ -31,41 +32,48 @@ const APPEND_ONLY: &str = "scan.read-changelog-as-append-only.enabled";
 const NEW_TABLES: &str = "scan.newly-added-table.enabled";
 
 const fn ignored(key: &'static str, kind: OptionKind) -> OptionSpec {
-    OptionSpec::optional(key, kind, "accepted for compatibility with Flink CDC; it has no effect")
+    OptionSpec::optional(key, kind, "accepted for compatibility with Flink CDC; it has no effect").affects(Operation)
 }
 
 static OPTIONS: &[OptionSpec] = &[
-    OptionSpec::required("hostname", Text, "the host of the MySQL server"),
-    OptionSpec::optional("port", Integer, "the port of the server; 3306 by default"),
-    OptionSpec::required("username", Text, "a user who may read the tables and the binlog"),
+    OptionSpec::required("hostname", Text, "the host of the MySQL server").affects(Location),
+    OptionSpec::optional("port", Integer, "the port of the server; 3306 by default").affects(Location),
+    OptionSpec::required("username", Text, "a user who may read the tables and the binlog").affects(Operation),
     OptionSpec::secret("password", "the user's password"),
-    OptionSpec::required("database-name", Text, "the database, or a regular expression"),
-    OptionSpec::required("table-name", Text, "the table, or a regular expression"),
+    OptionSpec::required("database-name", Text, "the database, or a regular expression").affects(Location),
+    OptionSpec::required("table-name", Text, "the table, or a regular expression").affects(Location),
     OptionSpec::optional(TIME_ZONE, Text, "the time zone of TIMESTAMP values; UTC by default"),
     OptionSpec::optional(
         STARTUP_MODE,
         Choice(&["initial", "earliest-offset", "latest-offset", "specific-offset", "timestamp", "snapshot"]),
         "where a new job starts",
-    ),
-    OptionSpec::optional(START_FILE, Text, "the binlog file in which a new job starts"),
-    OptionSpec::optional(START_POSITION, Integer, "the position of a transaction in that file"),
-    OptionSpec::optional(START_GTIDS, Text, "the transactions after which a new job starts"),
-    OptionSpec::optional("scan.startup.specific-offset.skip-events", Choice(&["0"]), "only 0 is supported"),
-    OptionSpec::optional("scan.startup.specific-offset.skip-rows", Choice(&["0"]), "only 0 is supported"),
-    OptionSpec::optional(START_TIME, Integer, "the commit time at which a new job starts"),
+    )
+    .affects(Range),
+    OptionSpec::optional(START_FILE, Text, "the binlog file in which a new job starts").affects(Range),
+    OptionSpec::optional(START_POSITION, Integer, "the position of a transaction in that file").affects(Range),
+    OptionSpec::optional(START_GTIDS, Text, "the transactions after which a new job starts").affects(Range),
+    OptionSpec::optional("scan.startup.specific-offset.skip-events", Choice(&["0"]), "only 0 is supported")
+        .affects(Range),
+    OptionSpec::optional("scan.startup.specific-offset.skip-rows", Choice(&["0"]), "only 0 is supported")
+        .affects(Range),
+    OptionSpec::optional(START_TIME, Integer, "the commit time at which a new job starts").affects(Range),
     OptionSpec::optional(APPEND_ONLY, Boolean, "whether every change is read as an insert"),
-    OptionSpec::optional(CHUNK_SIZE, Integer, "the number of rows that one query of the initial snapshot reads"),
-    OptionSpec::optional(SNAPSHOT_CONNECTIONS, Integer, "the number of connections that read the initial snapshot"),
+    OptionSpec::optional(CHUNK_SIZE, Integer, "the number of rows that one query of the initial snapshot reads")
+        .affects(Operation),
+    OptionSpec::optional(SNAPSHOT_CONNECTIONS, Integer, "the number of connections that read the initial snapshot")
+        .affects(Operation),
     OptionSpec::optional(ONLINE_SCHEMA_CHANGES, Boolean, "whether gh-ost and pt-osc may replace the table"),
-    OptionSpec::optional("connect.timeout", Duration, "the time limit for connecting"),
+    OptionSpec::optional("connect.timeout", Duration, "the time limit for connecting").affects(Operation),
     OptionSpec::optional(
         SNAPSHOT_MODE,
         Choice(&["initial", "when_needed", "never", "schema_only", "no_data", "initial_only"]),
         "an alternative to scan.startup.mode",
-    ),
+    )
+    .affects(Range),
     OptionSpec::optional(SKIPPED_OPERATIONS, Choice(&["none", "t"]), "with t, TRUNCATE and DROP are ignored"),
-    OptionSpec::optional("jdbc.properties.#", Text, "a property of the connection, such as sslMode"),
-    OptionSpec::optional("debezium.database.#", Text, "a property of the connection, such as ssl.mode"),
+    OptionSpec::optional("jdbc.properties.#", Text, "a property of the connection, such as sslMode").affects(Operation),
+    OptionSpec::optional("debezium.database.#", Text, "a property of the connection, such as ssl.mode")
+        .affects(Operation),
     crate::unlogged::OPTION,
     ignored("debezium.#", Text),
     ignored("server-id", Text),
@@ -87,6 +95,7 @@ static OPTIONS: &[OptionSpec] = &[
 
 static DESCRIPTOR: Descriptor = Descriptor {
     source: true,
+    captures_changes: true,
     projection_push_down: true,
     metadata: &[
         ("table_name", "STRING NOT NULL"),

@@ -1,6 +1,7 @@
 //! Planning support for the `nexmark` connector, and the assignment of its events to splits.
 
-use weir_types::connector::{Connector, ConnectorKind, Descriptor, Generator, OptionKind, OptionSpec, Subset};
+use weir_types::connector::OptionEffect::{Operation, Range};
+use weir_types::connector::{Connector, ConnectorKind, Descriptor, Generator, OptionKind, OptionSpec, Replay, Subset};
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::Parallelism;
 use weir_types::snapshot::SplitPosition;
@@ -22,13 +23,14 @@ struct Nexmark;
 
 static NEXMARK: Descriptor = Descriptor {
     source: true,
+    replay: Replay::ToOffset,
     projection_push_down: true,
     filter_push_down: &["event_type"],
     ..Descriptor::new("nexmark", OPTIONS, &[])
 };
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::optional("events.num", OptionKind::Integer, "number of events; default 0: unbounded"),
+    OptionSpec::optional("events.num", OptionKind::Integer, "number of events; default 0: unbounded").affects(Range),
     OptionSpec::optional("first-event.rate", OptionKind::Integer, "events per second of event time; default 10000"),
     OptionSpec::optional(
         "next-event.rate",
@@ -39,7 +41,8 @@ const OPTIONS: &[OptionSpec] = &[
         "emit.rate",
         OptionKind::Integer,
         "events per second of wall-clock time across all splits; default 0: as fast as possible",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional("seed", OptionKind::Integer, "event i is a pure function of (seed, i); default 0"),
     OptionSpec::optional(
         "base-time",

@@ -1,6 +1,7 @@
 //! The planning code of `postgres-cdc`, which reads a PostgreSQL table and then its changes. The options are Flink CDC's.
 
 use weir_types::changelog::Changelog;
+use weir_types::connector::OptionEffect::{Location, Operation, Range};
 use weir_types::connector::OptionKind::{Boolean, Choice, Duration, Integer, Text};
 use weir_types::connector::{Connector, ConnectorKind, Declared, Descriptor, OptionKind, OptionSpec, Refusal};
 use weir_types::graph::ConnectorSpec;
@@ -30,17 +31,18 @@ const APPEND_ONLY: &str = "scan.read-changelog-as-append-only.enabled";
 const NAME_BYTES_MAX: usize = 63;
 
 const fn ignored(key: &'static str, kind: OptionKind) -> OptionSpec {
-    OptionSpec::optional(key, kind, "accepted for compatibility with Flink CDC; it has no effect")
+    OptionSpec::optional(key, kind, "accepted for compatibility with Flink CDC; it has no effect").affects(Operation)
 }
 
 static OPTIONS: &[OptionSpec] = &[
-    OptionSpec::required("hostname", Text, "the host of the PostgreSQL server"),
-    OptionSpec::optional("port", Integer, "the port of the server; 5432 by default"),
-    OptionSpec::required("username", Text, "a user with the REPLICATION attribute"),
+    OptionSpec::required("hostname", Text, "the host of the PostgreSQL server").affects(Location),
+    OptionSpec::optional("port", Integer, "the port of the server; 5432 by default").affects(Location),
+    OptionSpec::required("username", Text, "a user with the REPLICATION attribute").affects(Operation),
     OptionSpec::secret("password", "the user's password"),
-    OptionSpec::required("database-name", Text, "the database"),
-    OptionSpec::optional("schema-name", Text, "the schema, or a regular expression; public by default"),
-    OptionSpec::required("table-name", Text, "the table, or a regular expression"),
+    OptionSpec::required("database-name", Text, "the database").affects(Location),
+    OptionSpec::optional("schema-name", Text, "the schema, or a regular expression; public by default")
+        .affects(Location),
+    OptionSpec::required("table-name", Text, "the table, or a regular expression").affects(Location),
     OptionSpec::optional(SLOT_NAME, Text, "the replication slot, which the tables of a job can share"),
     OptionSpec::optional(
         "changelog-mode",
@@ -51,11 +53,15 @@ static OPTIONS: &[OptionSpec] = &[
         STARTUP_MODE,
         Choice(&["initial", "latest-offset", "committed-offset", "snapshot"]),
         "where a new job starts",
-    ),
+    )
+    .affects(Range),
     OptionSpec::optional(APPEND_ONLY, Boolean, "whether every change is read as an insert"),
-    OptionSpec::optional(CHUNK_SIZE, Integer, "the number of rows that one query of the initial snapshot reads"),
-    OptionSpec::optional(SNAPSHOT_CONNECTIONS, Integer, "the number of connections that read the initial snapshot"),
-    OptionSpec::optional("connect.timeout", Duration, "the time limit for connecting and for creating the slot"),
+    OptionSpec::optional(CHUNK_SIZE, Integer, "the number of rows that one query of the initial snapshot reads")
+        .affects(Operation),
+    OptionSpec::optional(SNAPSHOT_CONNECTIONS, Integer, "the number of connections that read the initial snapshot")
+        .affects(Operation),
+    OptionSpec::optional("connect.timeout", Duration, "the time limit for connecting and for creating the slot")
+        .affects(Operation),
     OptionSpec::optional(PUBLICATION, Text, "the publication"),
     OptionSpec::optional(
         AUTOCREATE_MODE,
@@ -68,9 +74,11 @@ static OPTIONS: &[OptionSpec] = &[
         SNAPSHOT_MODE,
         Choice(&["initial", "always", "exported", "never", "no_data", "initial_only"]),
         "an alternative to scan.startup.mode",
-    ),
+    )
+    .affects(Range),
     OptionSpec::optional(SKIPPED_OPERATIONS, Choice(&["none", "t"]), "with t, TRUNCATE is ignored"),
-    OptionSpec::optional("debezium.database.#", Text, "a property of the connection, such as sslmode"),
+    OptionSpec::optional("debezium.database.#", Text, "a property of the connection, such as sslmode")
+        .affects(Operation),
     crate::unlogged::OPTION,
     ignored("debezium.#", Text),
     ignored("decoding.plugin.name", Text),
@@ -95,6 +103,7 @@ static OPTIONS: &[OptionSpec] = &[
 
 static DESCRIPTOR: Descriptor = Descriptor {
     source: true,
+    captures_changes: true,
     projection_push_down: true,
     metadata: &[
         ("table_name", "STRING NOT NULL"),

@@ -1,7 +1,8 @@
 //! Planning support for the `print` connector.
 
 use weir_types::changelog::Takes;
-use weir_types::connector::{Connector, ConnectorKind, Descriptor, OptionKind, OptionSpec, Partitions};
+use weir_types::connector::OptionEffect::Operation;
+use weir_types::connector::{Connector, ConnectorKind, Descriptor, OptionKind, OptionSpec, Partitions, SinkStorage};
 use weir_types::graph::ConnectorSpec;
 
 /// The `print` connector.
@@ -14,10 +15,11 @@ pub const IDENTIFIER: &str = "print-identifier";
 
 static PRINT: Descriptor = Descriptor {
     sink: true,
+    storage: SinkStorage::Displayed,
     partitions: Partitions::Ignored,
     ..Descriptor::new(
         "print",
-        &[OptionSpec::optional(IDENTIFIER, OptionKind::Text, "a prefix printed before every row")],
+        &[OptionSpec::optional(IDENTIFIER, OptionKind::Text, "a prefix printed before every row").affects(Operation)],
         &[],
     )
 };

@@ -2,8 +2,11 @@
 
 use arrow_schema::{DataType, Field};
 use weir_types::changelog::Takes;
+use weir_types::connector::OptionEffect::{Address, Key, Location, Operation};
 use weir_types::connector::OptionKind::{Boolean, Choice, Duration, Integer, Size, Text};
-use weir_types::connector::{Connector, ConnectorKind, Declared, Descriptor, OptionSpec, Refusal};
+use weir_types::connector::{
+    Connector, ConnectorKind, Dataset, Declared, Descriptor, OptionSpec, Refusal, TableIdentity,
+};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
@@ -29,48 +32,62 @@ pub const TIME_ZONE: &str = "$time-zone";
 const NO_EFFECT: &str = "accepted for compatibility with Flink; it has no effect";
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::required("hosts", Text, "the URLs of the servers, separated by semicolons"),
-    OptionSpec::required("index", Text, "the index, which may contain {column} and {column|time pattern}"),
-    OptionSpec::optional("document-type", Text, "the mapping type, which only elasticsearch-6 uses"),
-    OptionSpec::optional("document-id.key-delimiter", Text, "the separator between the key columns in a document id"),
-    OptionSpec::optional("username", Text, "the user for HTTP basic authentication"),
+    OptionSpec::required("hosts", Text, "the URLs of the servers, separated by semicolons").affects(Address),
+    OptionSpec::required("index", Text, "the index, which may contain {column} and {column|time pattern}")
+        .affects(Location),
+    OptionSpec::optional("document-type", Text, "the mapping type, which only elasticsearch-6 uses").affects(Location),
+    OptionSpec::optional("document-id.key-delimiter", Text, "the separator between the key columns in a document id")
+        .affects(Key),
+    OptionSpec::optional("username", Text, "the user for HTTP basic authentication").affects(Operation),
     OptionSpec::secret("password", "the user's password"),
     OptionSpec::optional("format", Choice(&["json"]), "the format of the documents"),
     OptionSpec::optional(
         "failure-handler",
         Choice(&["fail", "ignore", "retry-rejected", "retry_rejected"]),
         "with ignore, documents that the server rejects as invalid are dropped",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         "sink.delivery-guarantee",
         Choice(&["at-least-once", "none"]),
         "with none, checkpoints do not flush",
-    ),
-    OptionSpec::optional("sink.flush-on-checkpoint", Boolean, "whether checkpoints wait for buffered actions"),
-    OptionSpec::optional("sink.bulk-flush.max-actions", Integer, "the number of actions in a request; 1000 by default"),
-    OptionSpec::optional("sink.bulk-flush.max-size", Size, "the size of a request; 2 mb by default"),
-    OptionSpec::optional("sink.bulk-flush.interval", Duration, "how long an action is buffered; 1 s by default"),
+    )
+    .affects(Operation),
+    OptionSpec::optional("sink.flush-on-checkpoint", Boolean, "whether checkpoints wait for buffered actions")
+        .affects(Operation),
+    OptionSpec::optional("sink.bulk-flush.max-actions", Integer, "the number of actions in a request; 1000 by default")
+        .affects(Operation),
+    OptionSpec::optional("sink.bulk-flush.max-size", Size, "the size of a request; 2 mb by default").affects(Operation),
+    OptionSpec::optional("sink.bulk-flush.interval", Duration, "how long an action is buffered; 1 s by default")
+        .affects(Operation),
     OptionSpec::optional(
         "sink.bulk-flush.backoff.strategy",
         Choice(&["exponential", "constant", "disabled", "none"]),
         "how the delay between retries develops",
-    ),
-    OptionSpec::optional("sink.bulk-flush.backoff.max-retries", Integer, "the number of retries; unlimited by default"),
-    OptionSpec::optional("sink.bulk-flush.backoff.delay", Duration, "the delay before the first retry"),
-    OptionSpec::optional("sink.retry-on-conflicts", Integer, "how often the server repeats an update after a conflict"),
-    OptionSpec::optional("sink.parallelism", Integer, "the maximum number of subtasks"),
-    OptionSpec::optional("connection.path-prefix", Text, "a prefix for the path of every request"),
-    OptionSpec::optional("connection.timeout", Duration, "added to socket.timeout, it limits the time of a request"),
-    OptionSpec::optional("socket.timeout", Duration, "added to connection.timeout, it limits the time of a request"),
-    OptionSpec::optional("allow-insecure", Boolean, "whether any server certificate is accepted"),
-    OptionSpec::optional("ssl.truststore.location", Text, "a file with the certificates to trust"),
+    )
+    .affects(Operation),
+    OptionSpec::optional("sink.bulk-flush.backoff.max-retries", Integer, "the number of retries; unlimited by default")
+        .affects(Operation),
+    OptionSpec::optional("sink.bulk-flush.backoff.delay", Duration, "the delay before the first retry")
+        .affects(Operation),
+    OptionSpec::optional("sink.retry-on-conflicts", Integer, "how often the server repeats an update after a conflict")
+        .affects(Operation),
+    OptionSpec::optional("sink.parallelism", Integer, "the maximum number of subtasks").affects(Operation),
+    OptionSpec::optional("connection.path-prefix", Text, "a prefix for the path of every request").affects(Address),
+    OptionSpec::optional("connection.timeout", Duration, "added to socket.timeout, it limits the time of a request")
+        .affects(Operation),
+    OptionSpec::optional("socket.timeout", Duration, "added to connection.timeout, it limits the time of a request")
+        .affects(Operation),
+    OptionSpec::optional("allow-insecure", Boolean, "whether any server certificate is accepted").affects(Operation),
+    OptionSpec::optional("ssl.truststore.location", Text, "a file with the certificates to trust").affects(Operation),
     OptionSpec::secret("ssl.truststore.password", "the password of the trust store"),
-    OptionSpec::optional("ssl.keystore.location", Text, "a file with the client's key and certificate"),
+    OptionSpec::optional("ssl.keystore.location", Text, "a file with the client's key and certificate")
+        .affects(Operation),
     OptionSpec::secret("ssl.keystore.password", "the password of the key store"),
-    OptionSpec::optional("connection.request-timeout", Duration, NO_EFFECT),
-    OptionSpec::optional("connection.max-retry-timeout", Duration, NO_EFFECT),
-    OptionSpec::optional("sink.bulk-flush.max-buffered-actions", Integer, NO_EFFECT),
-    OptionSpec::optional("sink.bulk-flush.max-in-flight-actions", Integer, NO_EFFECT),
+    OptionSpec::optional("connection.request-timeout", Duration, NO_EFFECT).affects(Operation),
+    OptionSpec::optional("connection.max-retry-timeout", Duration, NO_EFFECT).affects(Operation),
+    OptionSpec::optional("sink.bulk-flush.max-buffered-actions", Integer, NO_EFFECT).affects(Operation),
+    OptionSpec::optional("sink.bulk-flush.max-in-flight-actions", Integer, NO_EFFECT).affects(Operation),
 ];
 
 const fn descriptor(name: &'static str) -> Descriptor {
@@ -82,6 +99,12 @@ struct SearchConnector(&'static Descriptor);
 impl Connector for SearchConnector {
     fn descriptor(&self) -> &'static Descriptor {
         self.0
+    }
+
+    fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
+        let prefix = table.text("connection.path-prefix").unwrap_or_default();
+        let name = format!("index {}", table.text("index").unwrap_or_default());
+        Dataset::new(name, hosts(table).map(|host| format!("{host}{prefix}"))).into()
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {

@@ -1,7 +1,7 @@
 //! Planning support for the internal single-row table.
 
 use weir_types::Result;
-use weir_types::connector::{Connector, ConnectorKind, Descriptor, Generator};
+use weir_types::connector::{Connector, ConnectorKind, Descriptor, Generator, Replay};
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::Parallelism;
 use weir_types::snapshot::SplitPosition;
@@ -15,7 +15,7 @@ pub const KIND: ConnectorKind = ConnectorKind::new(&SingleRow);
 struct SingleRow;
 
 static SINGLE_ROW: Descriptor =
-    Descriptor { source: true, is_internal: true, ..Descriptor::new("single-row", &[], &[]) };
+    Descriptor { source: true, replay: Replay::ToOffset, is_internal: true, ..Descriptor::new("single-row", &[], &[]) };
 
 impl Connector for SingleRow {
     fn descriptor(&self) -> &'static Descriptor {

@@ -5,6 +5,9 @@
 //! implementation, so code that has a job graph needs no connector registry. Names are resolved to kinds when scripts
 //! are planned and graphs are decoded.
 
+mod identity;
+mod properties;
+
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
@@ -19,6 +22,8 @@ use crate::ids::Parallelism;
 use crate::output::OutputTarget;
 use crate::snapshot::SplitPosition;
 use crate::time::Millis;
+pub use identity::{Dataset, TableIdentities, TableIdentity, TableRelation};
+pub use properties::{OptionEffect, Replay, SinkStorage};
 
 /// Describes a connector and its tables for planning. All methods are pure: they use no files, sockets or clocks.
 pub trait Connector: Send + Sync {
@@ -86,6 +91,17 @@ pub trait Connector: Send + Sync {
     /// `INVALID_ARGUMENT` if the table does not specify the destination.
     fn output(&self, _table: &ConnectorSpec) -> Result<Option<OutputTarget>> {
         Ok(None)
+    }
+
+    /// Returns the table's data as its options name it. By default, that is one dataset for each combination of the
+    /// [identity options](Descriptor::identity).
+    fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
+        let Descriptor { name, identity, .. } = self.descriptor();
+        if identity.is_empty() {
+            return TableIdentity::default();
+        }
+        let values: Vec<&str> = identity.iter().filter_map(|key| table.text(key)).collect();
+        Dataset::new(format!("{name} table {}", values.join(".")), []).into()
     }
 
     /// Returns the split generator if the source's splits depend only on its options. Other sources must discover their
@@ -217,6 +233,12 @@ pub struct Descriptor {
     pub source: bool,
     /// Whether tables can be written.
     pub sink: bool,
+    /// Whether a source can read its past rows again.
+    pub replay: Replay,
+    /// Whether a source reads the log of a database, in which its job holds a position from its submission on.
+    pub captures_changes: bool,
+    /// What a sink does with its rows.
+    pub storage: SinkStorage,
     /// Whether tables can be used in lookup joins.
     pub lookup: bool,
     /// Whether the source produces only the columns and nested fields that the query reads.
@@ -265,6 +287,9 @@ impl Descriptor {
             identity,
             source: false,
             sink: false,
+            replay: Replay::Unsupported,
+            captures_changes: false,
+            storage: SinkStorage::Stored,
             lookup: false,
             projection_push_down: false,
             filter_push_down: &[],
@@ -367,22 +392,30 @@ pub struct OptionSpec {
     /// Whether the value is a credential, which is never displayed. It can also be given by reference, as
     /// `'secret:env:NAME'` or `'secret:file:PATH'`.
     pub secret: bool,
+    /// The consequence of changing the value.
+    pub effect: OptionEffect,
 }
 
 impl OptionSpec {
     /// Defines an option that may be omitted.
     pub const fn optional(key: &'static str, kind: OptionKind, doc: &'static str) -> Self {
-        Self { key, kind, required: false, doc, secret: false }
+        Self { key, kind, required: false, doc, secret: false, effect: OptionEffect::Rows }
     }
 
     /// Defines a mandatory option.
     pub const fn required(key: &'static str, kind: OptionKind, doc: &'static str) -> Self {
-        Self { key, kind, required: true, doc, secret: false }
+        Self { key, kind, required: true, doc, secret: false, effect: OptionEffect::Rows }
     }
 
     /// Defines an optional string option whose value is a secret.
     pub const fn secret(key: &'static str, doc: &'static str) -> Self {
-        Self { key, kind: OptionKind::Text, required: false, doc, secret: true }
+        Self { key, kind: OptionKind::Text, required: false, doc, secret: true, effect: OptionEffect::Operation }
+    }
+
+    /// States the option's effect. Without this, every option but a secret is assumed to affect the rows.
+    #[must_use]
+    pub const fn affects(self, effect: OptionEffect) -> Self {
+        Self { effect, ..self }
     }
 
     /// Returns whether `key` matches this option.

@@ -276,14 +276,7 @@ fn started(planned: &Planned) -> pb::StatementJob {
 
 /// Returns whether the job has an unbounded source.
 fn is_endless(job: &JobRecord) -> bool {
-    let grows = |operator: &Operator| match &operator.spec {
-        OperatorSpec::Source(source) => weir_connector_control::discovery_interval(&source.connector).is_some(),
-        _ => false,
-    };
-    let mut splits = job.sources.iter().flat_map(|source| &source.splits);
-    // A file split is bounded even without an end position.
-    job.graph.operators.iter().any(grows)
-        || splits.any(|split| split.end.is_none() && !split.finished && !split.split.starts_with("file-"))
+    weir_connector_control::endless_table(job).is_some()
 }
 
 /// A running query.

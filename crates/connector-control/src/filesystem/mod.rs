@@ -6,6 +6,7 @@
 
 pub mod commit;
 pub mod directory;
+mod identity;
 pub mod input;
 pub mod listing;
 mod looks;
@@ -60,6 +61,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
     capabilities: |_| Capabilities {
         splits: Some(Arc::new(Files)),
         output: Some(Arc::new(Files)),
+        identity: Some(Arc::new(identity::PathResolver)),
         ..Capabilities::default()
     },
     discovery_interval: monitor_interval,

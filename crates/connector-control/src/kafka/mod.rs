@@ -4,6 +4,7 @@
 mod bounds;
 mod clients;
 mod expiry;
+mod identity;
 mod offsets;
 mod output;
 
@@ -35,6 +36,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
         retention: Some(Arc::new(Kafka)),
         positions: Some(Arc::new(Kafka)),
         output: Some(Arc::new(Kafka)),
+        identity: Some(Arc::new(Kafka)),
         ..Capabilities::default()
     },
     discovery_interval: |table| discovery_interval(table).ok().flatten(),

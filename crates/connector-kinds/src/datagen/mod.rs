@@ -4,6 +4,7 @@ pub mod values;
 
 use std::collections::BTreeMap;
 
+use weir_types::connector::OptionEffect::{Operation, Range};
 use weir_types::connector::{
     Connector, ConnectorKind, Declared, DeclaredColumn, Descriptor, Generator, OptionKind, OptionSpec, Refusal,
 };
@@ -25,8 +26,10 @@ static DATAGEN: Descriptor =
     Descriptor { source: true, projection_push_down: true, ..Descriptor::new("datagen", OPTIONS, &[]) };
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::optional("rows-per-second", OptionKind::Integer, "rows per second across all splits; default 10000"),
-    OptionSpec::optional("number-of-rows", OptionKind::Integer, "default unbounded, unless a column is a sequence"),
+    OptionSpec::optional("rows-per-second", OptionKind::Integer, "rows per second across all splits; default 10000")
+        .affects(Operation),
+    OptionSpec::optional("number-of-rows", OptionKind::Integer, "default unbounded, unless a column is a sequence")
+        .affects(Range),
     OptionSpec::optional(
         "splits",
         OptionKind::Integer,

@@ -6,6 +6,7 @@ mod times;
 mod values;
 mod words;
 
+use weir_types::connector::OptionEffect::{Operation, Range};
 use weir_types::connector::{
     Connector, ConnectorKind, Declared, DeclaredColumn, Descriptor, Generator, OptionKind, OptionSpec, Refusal,
 };
@@ -39,8 +40,9 @@ const OPTIONS: &[OptionSpec] = &[
         OptionKind::Integer,
         "number of elements in an ARRAY, MAP or MULTISET; default 1",
     ),
-    OptionSpec::optional("rows-per-second", OptionKind::Integer, "rows per second across all splits; default 10000"),
-    OptionSpec::optional("number-of-rows", OptionKind::Integer, "default unbounded"),
+    OptionSpec::optional("rows-per-second", OptionKind::Integer, "rows per second across all splits; default 10000")
+        .affects(Operation),
+    OptionSpec::optional("number-of-rows", OptionKind::Integer, "default unbounded").affects(Range),
 ];
 
 impl Connector for Faker {

@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use arrow_schema::DataType;
 use weir_types::changelog::Takes;
-use weir_types::connector::{Connector, ConnectorKind, Declared, Descriptor, OptionKind, OptionSpec, Refusal, SECRET};
+use weir_types::connector::OptionEffect::{Location, Operation};
+use weir_types::connector::{
+    Connector, ConnectorKind, Dataset, Declared, Descriptor, OptionKind, OptionSpec, Refusal, SECRET, TableIdentity,
+};
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
 use weir_types::{Error, Result};
@@ -63,46 +66,60 @@ const SINK_PARALLELISM: &str = "sink.parallelism";
 const PARTITIONS_MAX: u64 = 10_000;
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::required(URL, OptionKind::Text, "the database, such as jdbc:postgresql://host:5432/shop"),
-    OptionSpec::required(TABLE_NAME, OptionKind::Text, "the table in the database"),
-    OptionSpec::optional("username", OptionKind::Text, "the database user"),
+    OptionSpec::required(URL, OptionKind::Text, "the database, such as jdbc:postgresql://host:5432/shop")
+        .affects(Location),
+    OptionSpec::required(TABLE_NAME, OptionKind::Text, "the table in the database").affects(Location),
+    OptionSpec::optional("username", OptionKind::Text, "the database user").affects(Operation),
     OptionSpec::secret("password", "the user's password"),
-    OptionSpec::optional("driver", OptionKind::Text, "ignored, because the URL determines the protocol"),
-    OptionSpec::optional(RETRY_TIMEOUT, OptionKind::Duration, "how long to try to reconnect"),
-    OptionSpec::optional(STATEMENT_TIMEOUT, OptionKind::Duration, "how long a write or a lookup may take"),
+    OptionSpec::optional("driver", OptionKind::Text, "ignored, because the URL determines the protocol")
+        .affects(Operation),
+    OptionSpec::optional(RETRY_TIMEOUT, OptionKind::Duration, "how long to try to reconnect").affects(Operation),
+    OptionSpec::optional(STATEMENT_TIMEOUT, OptionKind::Duration, "how long a write or a lookup may take")
+        .affects(Operation),
     OptionSpec::optional(PARTITION_COLUMN, OptionKind::Text, "the column by which a scan is partitioned"),
     OptionSpec::optional(PARTITION_COUNT, OptionKind::Integer, "the number of partitions"),
     OptionSpec::optional(LOWER_BOUND, OptionKind::Text, "the smallest value of the first partition"),
     OptionSpec::optional(UPPER_BOUND, OptionKind::Text, "the largest value of the last partition"),
-    OptionSpec::optional(FETCH_SIZE, OptionKind::Text, "the maximum number of rows in a batch"),
-    OptionSpec::optional("scan.auto-commit", OptionKind::Boolean, "ignored, because results are always streamed"),
+    OptionSpec::optional(FETCH_SIZE, OptionKind::Text, "the maximum number of rows in a batch").affects(Operation),
+    OptionSpec::optional("scan.auto-commit", OptionKind::Boolean, "ignored, because results are always streamed")
+        .affects(Operation),
     OptionSpec::optional(FILTER_POLICY, OptionKind::Choice(&["always", "never"]), "whether filters are pushed down"),
-    OptionSpec::optional(CACHE, OptionKind::Choice(&["NONE", "PARTIAL"]), "whether lookups are cached"),
-    OptionSpec::optional(CACHE_ROWS, OptionKind::Integer, "the maximum number of cached rows"),
-    OptionSpec::optional(AFTER_WRITE, OptionKind::Duration, "how long a key stays cached after it was fetched"),
-    OptionSpec::optional(AFTER_ACCESS, OptionKind::Duration, "how long a key stays cached after it was used"),
-    OptionSpec::optional(CACHE_MISSES, OptionKind::Boolean, "whether keys without rows are cached"),
-    OptionSpec::optional(OLD_CACHE_ROWS, OptionKind::Text, "the former name of lookup.partial-cache.max-rows"),
+    OptionSpec::optional(CACHE, OptionKind::Choice(&["NONE", "PARTIAL"]), "whether lookups are cached")
+        .affects(Operation),
+    OptionSpec::optional(CACHE_ROWS, OptionKind::Integer, "the maximum number of cached rows").affects(Operation),
+    OptionSpec::optional(AFTER_WRITE, OptionKind::Duration, "how long a key stays cached after it was fetched")
+        .affects(Operation),
+    OptionSpec::optional(AFTER_ACCESS, OptionKind::Duration, "how long a key stays cached after it was used")
+        .affects(Operation),
+    OptionSpec::optional(CACHE_MISSES, OptionKind::Boolean, "whether keys without rows are cached").affects(Operation),
+    OptionSpec::optional(OLD_CACHE_ROWS, OptionKind::Text, "the former name of lookup.partial-cache.max-rows")
+        .affects(Operation),
     OptionSpec::optional(
         OLD_CACHE_TTL,
         OptionKind::Duration,
         "the former name of lookup.partial-cache.expire-after-write",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         OLD_CACHE_MISSES,
         OptionKind::Boolean,
         "the former name of lookup.partial-cache.cache-missing-key",
-    ),
-    OptionSpec::optional(LOOKUP_RETRIES, OptionKind::Integer, "how often a failed lookup is repeated"),
-    OptionSpec::optional(FLUSH_ROWS, OptionKind::Integer, "the number of buffered rows that starts a write"),
-    OptionSpec::optional(FLUSH_INTERVAL, OptionKind::Duration, "how long a row may stay buffered"),
-    OptionSpec::optional(SINK_RETRIES, OptionKind::Integer, "how often a failed write is repeated"),
-    OptionSpec::optional(SINK_PARALLELISM, OptionKind::Integer, "the maximum number of writing subtasks"),
+    )
+    .affects(Operation),
+    OptionSpec::optional(LOOKUP_RETRIES, OptionKind::Integer, "how often a failed lookup is repeated")
+        .affects(Operation),
+    OptionSpec::optional(FLUSH_ROWS, OptionKind::Integer, "the number of buffered rows that starts a write")
+        .affects(Operation),
+    OptionSpec::optional(FLUSH_INTERVAL, OptionKind::Duration, "how long a row may stay buffered").affects(Operation),
+    OptionSpec::optional(SINK_RETRIES, OptionKind::Integer, "how often a failed write is repeated").affects(Operation),
+    OptionSpec::optional(SINK_PARALLELISM, OptionKind::Integer, "the maximum number of writing subtasks")
+        .affects(Operation),
     OptionSpec::optional(
         DELIVERY_GUARANTEE,
         OptionKind::Choice(&[AT_LEAST_ONCE, EXACTLY_ONCE]),
         "whether rows are committed with snapshots",
-    ),
+    )
+    .affects(Operation),
 ];
 
 // The URL is not part of the identity, because its host, password and TLS settings change while the data stays.
@@ -119,6 +136,16 @@ struct Jdbc;
 impl Connector for Jdbc {
     fn descriptor(&self) -> &'static Descriptor {
         &DESCRIPTOR
+    }
+
+    fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
+        let Ok(url) = table.required(URL).and_then(JdbcUrl::parse) else { return TableIdentity::default() };
+        let written = table.text(TABLE_NAME).unwrap_or_default();
+        // Only the server knows the default schema, so a qualified name may or may not be another table.
+        let name = url.dialect.parse_table(written).map_or_else(|_| written.to_owned(), |table| table.name);
+        let schema = driver_property(table, &["currentSchema"]).unwrap_or_default();
+        let address = format!("{}:{}/{}/{schema}/{written}", url.host, url.port, url.database);
+        Dataset::new(format!("database table {}", name.to_lowercase()), [address]).into()
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use weir_types::changelog::Takes;
 use weir_types::connector::{
-    Connector, ConnectorKind, DEBEZIUM_JSON, Declared, Descriptor, KEY_FIELDS, OptionSpec, Refusal,
+    Connector, ConnectorKind, DEBEZIUM_JSON, Dataset, Declared, Descriptor, KEY_FIELDS, OptionSpec, Refusal, Replay,
+    TableIdentity,
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
@@ -84,6 +85,7 @@ static UPSERTS: Descriptor = Descriptor {
 const fn descriptor(name: &'static str, options: &'static [OptionSpec]) -> Descriptor {
     Descriptor {
         source: true,
+        replay: Replay::ToOffset,
         sink: true,
         projection_push_down: true,
         format_prefixes: &["", KEY, VALUE],
@@ -103,6 +105,11 @@ const fn descriptor(name: &'static str, options: &'static [OptionSpec]) -> Descr
 impl Connector for Kafka {
     fn descriptor(&self) -> &'static Descriptor {
         self.0
+    }
+
+    fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
+        let topics = table.text(PATTERN).map_or_else(|| names(table.text(TOPIC)), |pattern| vec![pattern.to_owned()]);
+        TableIdentity(topics.iter().map(|topic| dataset(table, topic)).collect())
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {
@@ -140,6 +147,12 @@ impl Connector for Kafka {
     fn warnings(&self, table: &ConnectorSpec) -> Vec<String> {
         client_properties::warnings(table)
     }
+}
+
+/// Returns one topic of a table's cluster.
+pub fn dataset(table: &ConnectorSpec, topic: &str) -> Dataset {
+    let brokers = table.text(BROKERS).unwrap_or_default().split(',');
+    Dataset::new(format!("topic {topic}"), brokers.map(|broker| broker.trim().to_owned()))
 }
 
 /// Converts the keywords of free-text options to lowercase. The planner does the same for options with a fixed list of values.

@@ -4,8 +4,10 @@ pub mod producers;
 
 use weir_types::Result;
 use weir_types::changelog::Takes;
+use weir_types::connector::OptionEffect::{Key, Location, Operation, Range};
 use weir_types::connector::{
-    Connector, ConnectorKind, DEBEZIUM_JSON, Descriptor, Format, KEY_FIELDS, OptionKind, OptionSpec,
+    Connector, ConnectorKind, DEBEZIUM_JSON, Dataset, Descriptor, Format, KEY_FIELDS, OptionKind, OptionSpec, Replay,
+    TableIdentity,
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
@@ -22,6 +24,7 @@ struct Streams;
 
 static STREAMS: Descriptor = Descriptor {
     source: true,
+    replay: Replay::ToOffset,
     sink: true,
     lookup: true,
     projection_push_down: true,
@@ -55,7 +58,7 @@ static STREAMS: Descriptor = Descriptor {
 static ARROW: Format = Format::new("arrow", &[]);
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::required("stream", OptionKind::Text, "`scope/stream`"),
+    OptionSpec::required("stream", OptionKind::Text, "`scope/stream`").affects(Location),
     OptionSpec::optional(
         "format",
         OptionKind::Choice(&[
@@ -78,41 +81,51 @@ const OPTIONS: &[OptionSpec] = &[
         "scan.startup.mode",
         OptionKind::Choice(&["earliest", "latest", "group"]),
         "where a new job starts; default earliest",
-    ),
+    )
+    .affects(Range),
     OptionSpec::optional(
         "scan.bounded.mode",
         OptionKind::Choice(&["unbounded", "latest"]),
         "`latest`: end at the end of the stream as of the job's start; default unbounded",
-    ),
+    )
+    .affects(Range),
     OptionSpec::optional(
         "scan.isolation",
         OptionKind::Choice(&["committed", "uncommitted"]),
         "the isolation level: `uncommitted` does not wait for open transactions and also reads aborted records; \
          default committed",
     ),
-    OptionSpec::optional("group", OptionKind::Text, "reader group; by default each job gets its own"),
+    OptionSpec::optional("group", OptionKind::Text, "reader group; by default each job gets its own")
+        .affects(Operation),
     UPSERTS,
     OptionSpec::optional(
         KEY_FIELDS,
         OptionKind::Text,
         "sink: the columns of the record key, separated by ';'; the key determines the partition",
-    ),
+    )
+    .affects(Key),
     OptionSpec::optional(
         "sink.partitions",
         OptionKind::Integer,
         "sink: create the stream with this many partitions if it does not exist; default 1",
-    ),
+    )
+    .affects(Operation),
     OptionSpec::optional(
         DELIVERY_GUARANTEE,
         OptionKind::Choice(&[EXACTLY_ONCE, AT_LEAST_ONCE]),
         "sink: `exactly-once` commits rows with checkpoints; `at-least-once` makes them visible immediately, \
          and may duplicate them after a failure; default at-least-once",
-    ),
+    )
+    .affects(Operation),
 ];
 
 impl Connector for Streams {
     fn descriptor(&self) -> &'static Descriptor {
         &STREAMS
+    }
+
+    fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
+        stream(table).map(|stream| Dataset::new(format!("stream {stream}"), []).into()).unwrap_or_default()
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {

@@ -1,0 +1,74 @@
+//! The properties of connectors and options from which updates and restores decide which edits are safe.
+
+use std::collections::BTreeMap;
+
+use crate::graph::ConnectorSpec;
+
+/// The options that the planner and the JobManager add only to restrict access or to speed up a scan.
+const INTERNAL_HINTS: [&str; 7] =
+    ["$declared-fields", "$hosts", "$namespace", "$roots", "$row-filter", "$row-groups", "$secrets"];
+
+/// The ability of a source to give a second reader the rows that the first one has read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replay {
+    /// A second reader may see other rows.
+    Unsupported,
+    /// A second reader can stop at any offset.
+    ToOffset,
+    /// A second reader can stop only at the end of a split.
+    WholeSplits,
+}
+
+/// The fate of the rows that a sink receives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SinkStorage {
+    /// An external system stores them.
+    Stored,
+    /// They are only shown to a user.
+    Displayed,
+    /// They are dropped.
+    Discarded,
+}
+
+/// The aspect of a table that an option determines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OptionEffect {
+    /// The external data that the table refers to. Two values can name the same data; see [`super::TableIdentity`].
+    Location,
+    /// The route to the servers. The positions of a source show whether it leads to the same data.
+    Address,
+    /// The positions at which a source starts and ends.
+    Range,
+    /// The encoding of the key under which a row is stored.
+    Key,
+    /// The rows that are read, or the encoding of those that are written.
+    Rows,
+    /// Only logins, speed or the handling of failures.
+    Operation,
+}
+
+impl ConnectorSpec {
+    /// Returns the effect of an option. An unknown option is assumed to affect the rows.
+    pub fn effect(&self, key: &str) -> OptionEffect {
+        let descriptor = self.kind.descriptor();
+        let is_of_key_format = descriptor.of_format(key).is_some_and(|(prefix, _)| prefix == "key.");
+        match descriptor.option(key).map(|option| option.effect) {
+            Some(OptionEffect::Rows) if is_of_key_format => OptionEffect::Key,
+            Some(effect) => effect,
+            None if INTERNAL_HINTS.contains(&key) => OptionEffect::Operation,
+            None => OptionEffect::Rows,
+        }
+    }
+
+    /// Returns the options that have one of these effects. Their values can contain credentials.
+    pub fn options_affecting(&self, effects: &[OptionEffect]) -> BTreeMap<&str, &str> {
+        let options = self.options.iter().filter(|(key, _)| effects.contains(&self.effect(key)));
+        options.map(|(key, value)| (key.as_str(), value.as_str())).collect()
+    }
+
+    /// Returns the first option with this effect in which two tables differ.
+    pub fn changed_option<'a>(&'a self, other: &'a Self, effect: OptionEffect) -> Option<&'a str> {
+        let [own, other] = [self, other].map(|table| table.options_affecting(&[effect]));
+        own.keys().chain(other.keys()).copied().find(|key| own.get(key) != other.get(key))
+    }
+}
