@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
+use weir_service::units::TimeSpan;
 
 use crate::identity::NamespaceArgs;
 
@@ -16,6 +17,12 @@ pub(crate) struct UpdateArgs {
     /// Show what would be kept, migrated and rebuilt, and change nothing
     #[arg(long)]
     pub plan: bool,
+    /// Keep all compatible state, and apply the edit to new rows only
+    #[arg(long, conflicts_with_all = ["status", "cancel"])]
+    pub from_now: bool,
+    /// Delete the savepoint of the old version after this time, instead of after one hour
+    #[arg(long, value_name = "DURATION", conflicts_with_all = ["status", "cancel"])]
+    pub keep_savepoint: Option<TimeSpan>,
     /// Return as soon as the update has started
     #[arg(short, long)]
     pub detached: bool,

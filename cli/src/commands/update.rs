@@ -13,6 +13,7 @@ use crate::commands::run::{add_working_directory, read_script, settings};
 use crate::connect::{self, JobManager, Once};
 use crate::identity::Identity;
 use crate::output;
+use crate::time::moment;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -42,6 +43,8 @@ pub(crate) async fn run(global: &Global, args: UpdateArgs) -> Result<()> {
         sql,
         options,
         plan_only: args.plan,
+        from_now: args.from_now,
+        keep_savepoint_ms: args.keep_savepoint.map(|span| u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX)),
         owner: String::new(),
     };
     let start = |mut jobmanager: JobManager, request| async move { jobmanager.update_job(request).await };
@@ -111,5 +114,11 @@ fn print_state(global: &Global, update: &pb::JobUpdate) -> Result<()> {
     let mut text = state_text(update) + "\n";
     text.extend(update.failure.clone().map(|failure| format!("Failure: {}\n", Error::from(failure))));
     text.extend(update.savepoint.as_ref().map(|savepoint| format!("Savepoint of the old version: {savepoint}\n")));
+    if let Some(at) = update.savepoint_expires_at_ms {
+        text += &format!(
+            "It expires at {}, unless you pin it. `weir snapshots show` reports the input that it retains.\n",
+            moment(at)
+        );
+    }
     output::print(&text)
 }

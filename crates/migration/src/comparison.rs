@@ -6,22 +6,25 @@ use std::mem::discriminant;
 use weir_types::Result;
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, Output, SinkSpec, SourceSpec};
 use weir_types::ids::OperatorId;
-use weir_types::migration::{OperatorComparison, PlanComparison, StateMigration, StateMigrations, StateVerdict};
+use weir_types::migration::{
+    OperatorComparison, PlanComparison, StateMigration, StateMigrations, StateVerdict, Tolerance,
+};
 
 use crate::definition::Definition;
+use crate::layout::Substitutes;
 use crate::matching::{MatchOutcome, StateMatch, match_state};
 use crate::rows::{Branch, aligned, other_input};
 use crate::stateless;
 use crate::tables::{changed_option, changed_scan};
-use crate::terms::{TermId, Terms, Value, internal};
+use crate::terms::{TermId, Terms, Value};
 
 /// Compares two valid graphs. Sources and sinks correspond by uid; see [`crate::renamed_tables`]. The calling thread
 /// needs the planner's stack size.
 ///
 /// # Errors
 /// If an expression cannot be decoded.
-pub fn compare(old: &JobGraph, new: &JobGraph) -> Result<PlanComparison> {
-    Comparer::run(old, new, false)
+pub fn compare(old: &JobGraph, new: &JobGraph, tolerance: Tolerance) -> Result<PlanComparison> {
+    Comparer::run(old, new, false, tolerance)
 }
 
 /// Compares two graphs for a restore, which cannot rebuild state, and returns the migrations that it applies. An
@@ -36,7 +39,7 @@ pub fn compare_for_restore(
     new: &JobGraph,
     may_discard: bool,
 ) -> Result<(PlanComparison, StateMigrations)> {
-    let comparison = Comparer::run(old, new, may_discard)?;
+    let comparison = Comparer::run(old, new, may_discard, Tolerance::Exact)?;
     let mut migrations = StateMigrations::new();
     for (compared, operator) in
         comparison.operators.iter().zip(new.operators.iter().filter(|operator| operator.uid.is_some()))
@@ -53,7 +56,7 @@ pub fn compare_for_restore(
 }
 
 /// The rows on the outputs of a graph's operators.
-type Outputs = BTreeMap<(OperatorId, Output), Vec<Branch>>;
+pub(crate) type Outputs = BTreeMap<(OperatorId, Output), Vec<Branch>>;
 
 struct Comparer<'a> {
     terms: Terms,
@@ -61,6 +64,7 @@ struct Comparer<'a> {
     old_outputs: Outputs,
     old_definitions: Vec<Definition<'a>>,
     may_discard: bool,
+    tolerance: Tolerance,
     /// The new operators that are, or are downstream of, an operator whose uid the old version lacks.
     after_new_uid: BTreeSet<OperatorId>,
 }
@@ -75,8 +79,13 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn cost(&self) -> (bool, bool, usize) {
-        (self.found.difference.is_some(), self.changed_results.is_some(), self.found.changes().len())
+    fn cost(&self) -> (bool, usize, bool, usize) {
+        (
+            self.found.difference.is_some(),
+            self.found.partial().len(),
+            self.changed_results.is_some(),
+            self.found.changes().len(),
+        )
     }
 }
 
@@ -89,7 +98,7 @@ enum MismatchLevel {
     Rows,
 }
 
-fn inputs_of(graph: &JobGraph, outputs: &Outputs, operator: &Operator) -> Vec<Vec<Branch>> {
+pub(crate) fn inputs_of(graph: &JobGraph, outputs: &Outputs, operator: &Operator) -> Vec<Vec<Branch>> {
     let input = |number: usize| {
         let edges = graph.inputs(operator.id).filter(|edge| edge.input == number);
         edges.filter_map(|edge| outputs.get(&(edge.from, edge.output))).flatten().cloned().collect()
@@ -97,17 +106,53 @@ fn inputs_of(graph: &JobGraph, outputs: &Outputs, operator: &Operator) -> Vec<Ve
     (0..operator.spec.inputs()).map(input).collect()
 }
 
+/// Returns the sinks that an operator feeds.
+fn sinks_of<'a>(definition: &Definition<'a>) -> Vec<&'a Operator> {
+    let graph = definition.graph;
+    let mut reached = BTreeSet::from([definition.operator.id]);
+    let mut sinks = Vec::new();
+    for operator in &graph.operators {
+        if graph.inputs(operator.id).any(|edge| reached.contains(&edge.from)) {
+            reached.insert(operator.id);
+            sinks.extend(matches!(operator.spec, OperatorSpec::Sink(_)).then_some(operator));
+        }
+    }
+    sinks
+}
+
+/// Returns how far the state of `old` may be from the state that `new` needs. Only the edited form of an operator may
+/// take inexact state: a new statement must not start with the totals of a similar one.
+fn allowances(tolerance: Tolerance, old: &Definition<'_>, new: &Definition<'_>) -> (Tolerance, Substitutes) {
+    if tolerance != Tolerance::FromNow {
+        return (tolerance, Substitutes::None);
+    }
+    let old_sinks = sinks_of(old);
+    let new_sinks = sinks_of(new);
+    let successor = |old: &Operator| new_sinks.iter().find(|new| new.uid == old.uid);
+    let remains = |old: &&Operator| new.graph.operators.iter().any(|new| new.uid == old.uid);
+    let names = |sink: &Operator| sink.schema.fields().iter().map(|field| field.name().clone()).collect::<Vec<_>>();
+    if old_sinks.iter().any(remains) && old_sinks.iter().all(|old| successor(old).is_none()) {
+        (Tolerance::Settings, Substitutes::None)
+    } else if old_sinks.iter().all(|old| successor(old).is_some_and(|new| names(old) == names(new))) {
+        (tolerance, Substitutes::ReplacedOrEmpty)
+    } else {
+        (tolerance, Substitutes::Empty)
+    }
+}
+
 impl<'a> Comparer<'a> {
-    fn run(old: &'a JobGraph, new: &'a JobGraph, may_discard: bool) -> Result<PlanComparison> {
+    fn run(old: &'a JobGraph, new: &'a JobGraph, may_discard: bool, tolerance: Tolerance) -> Result<PlanComparison> {
         let mut comparer = Self {
             terms: Terms::default(),
             old,
             old_outputs: Outputs::new(),
             old_definitions: Vec::new(),
             may_discard,
+            tolerance,
             after_new_uid: BTreeSet::new(),
         };
         comparer.describe_old()?;
+        comparer.terms.begin_new_version();
         let mut outputs = Outputs::new();
         let mut comparison = PlanComparison::default();
         for operator in &new.operators {
@@ -120,7 +165,7 @@ impl<'a> Comparer<'a> {
         let mut outputs = Outputs::new();
         for operator in &self.old.operators {
             let inputs = inputs_of(self.old, &outputs, operator);
-            if let Some(rows) = self.without_state(self.old, operator, &inputs)? {
+            if let Some(rows) = stateless::rows_of(&mut self.terms, self.old, None, operator, &inputs)? {
                 outputs.insert((operator.id, Output::Main), rows);
                 continue;
             }
@@ -142,45 +187,6 @@ impl<'a> Comparer<'a> {
         let late = Branch { origin: self.terms.named("late rows", [results.origin]), columns, ..results.clone() };
         outputs.insert((operator.id, Output::Late), vec![late]);
         outputs.insert((operator.id, Output::Main), vec![results]);
-    }
-
-    /// Returns the rows that an operator emits or a sink writes, or `None` if the operator has keyed state.
-    fn without_state(
-        &mut self,
-        graph: &JobGraph,
-        operator: &Operator,
-        inputs: &[Vec<Branch>],
-    ) -> Result<Option<Vec<Branch>>> {
-        let terms = &mut self.terms;
-        let mut rows = inputs.first().cloned().unwrap_or_default();
-        match &operator.spec {
-            OperatorSpec::Source(spec) => {
-                let origin = terms.named(format!("source {:?}", operator.uid), []);
-                rows.push(stateless::scan(terms, origin, spec)?);
-            }
-            OperatorSpec::Calc(spec) => {
-                let input = graph.input_schema(operator.id, 0).ok_or_else(|| internal("an operator has no input"))?;
-                rows.iter_mut().try_for_each(|rows| stateless::calc(terms, rows, spec, input))?;
-            }
-            OperatorSpec::LookupJoin(spec) => {
-                rows.iter_mut().try_for_each(|rows| stateless::lookup(terms, rows, spec))?
-            }
-            OperatorSpec::Unnest(spec) => {
-                rows.iter_mut().try_for_each(|rows| stateless::unnest(terms, rows, spec, &operator.schema))?
-            }
-            OperatorSpec::Call(spec) => rows
-                .iter_mut()
-                .try_for_each(|rows| stateless::call(terms, rows, spec, &operator.schema, graph, self.old))?,
-            // The second phase of an aggregation is described together with its first.
-            OperatorSpec::LocalAggregate(_) | OperatorSpec::Sink(_) => {}
-            OperatorSpec::WindowAggregate(_)
-            | OperatorSpec::GroupAggregate(_)
-            | OperatorSpec::Rank(_)
-            | OperatorSpec::Over(_)
-            | OperatorSpec::Pattern(_)
-            | OperatorSpec::Join(_) => return Ok(None),
-        }
-        Ok(Some(rows))
     }
 
     fn same_uid(&self, operator: &Operator) -> Option<&'a Operator> {
@@ -213,7 +219,7 @@ impl<'a> Comparer<'a> {
         if has_new_uid || follows_new_uid {
             self.after_new_uid.insert(operator.id);
         }
-        if let Some(mut rows) = self.without_state(graph, operator, &inputs)? {
+        if let Some(mut rows) = stateless::rows_of(&mut self.terms, graph, Some(self.old), operator, &inputs)? {
             match (&operator.spec, rows.as_mut_slice()) {
                 (OperatorSpec::Source(spec), [rows]) => {
                     self.compare_source(graph, operator, spec, rows)?;
@@ -241,6 +247,9 @@ impl<'a> Comparer<'a> {
             Ok(Candidate { old, found, changed_results, input_columns }) => {
                 compared.state = match found.difference.clone() {
                     Some(reason) => StateVerdict::Rebuilt { reason },
+                    None if !found.partial().is_empty() => {
+                        StateVerdict::Partial { changes: [found.partial(), found.changes()].concat() }
+                    }
                     None if found.changes().is_empty() => StateVerdict::Kept,
                     None => StateVerdict::Migrated { changes: found.changes().to_vec() },
                 };
@@ -250,11 +259,17 @@ impl<'a> Comparer<'a> {
                 self.emit(outputs, operator, found.output, input_columns);
             }
             Err(reason) => {
-                compared.state = StateVerdict::Rebuilt { reason: reason.clone() };
                 compared.changed_results = Some(reason.clone());
                 compared.migration = Some(StateMigration::default());
                 let node = self.node("new", operator);
                 let definition = Definition::new(&mut self.terms, graph, operator, node, inputs, false)?;
+                compared.state = if self.tolerance == Tolerance::FromNow
+                    && (0..definition.inputs.len()).all(|input| definition.is_append_only(input))
+                {
+                    StateVerdict::Partial { changes: vec![format!("the state starts empty, because {reason}")] }
+                } else {
+                    StateVerdict::Rebuilt { reason: reason.clone() }
+                };
                 let results = Branch { difference: Some(reason), ..definition.output() };
                 self.emit(outputs, operator, results, definition.inputs[0].columns.clone());
             }
@@ -286,7 +301,8 @@ impl<'a> Comparer<'a> {
             let old_results = old.output();
             let new = Definition::new(&mut self.terms, graph, operator, old_results.origin, ordered, swap == 1)?;
             let has_same_uid = old.operator.uid == operator.uid && swap == 0;
-            let mismatch = match match_state(&mut self.terms, old, &new)? {
+            let (tolerance, substitutes) = allowances(self.tolerance, old, &new);
+            let mismatch = match match_state(&mut self.terms, old, &new, tolerance, substitutes)? {
                 MatchOutcome::OtherClause(reason) => (MismatchLevel::Clause, reason),
                 MatchOutcome::Incomplete(missing) => {
                     if has_same_uid {
@@ -294,11 +310,13 @@ impl<'a> Comparer<'a> {
                     }
                     (MismatchLevel::Columns, missing.reason)
                 }
-                MatchOutcome::Usable(found) if has_same_uid || found.difference.is_none() => {
+                MatchOutcome::Usable(found)
+                    if (has_same_uid && tolerance == self.tolerance) || found.difference.is_none() =>
+                {
                     let changed_results = found.output.other_rows(&old_results);
                     let candidate =
                         Candidate { old: index, found, changed_results, input_columns: new.inputs[0].columns.clone() };
-                    if candidate.cost() == (false, false, 0) {
+                    if candidate.cost() == (false, 0, false, 0) {
                         return Ok(Ok(candidate));
                     }
                     best = best.into_iter().chain([candidate]).min_by_key(Candidate::cost);

@@ -10,7 +10,7 @@ use weir_types::Result;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, GroupAggregateSpec, JobGraph, JoinKind, JoinSpec, Operator, OperatorSpec,
     OverMode, OverSpec, PatternSpec, PatternValue, PatternVariable, RankSpec, RowChanges, SortColumn, TimeBounds,
-    ValueOf, WindowAggregateSpec,
+    ValueOf, WindowAggregateSpec, WindowColumn,
 };
 
 use crate::conditions::Condition;
@@ -122,6 +122,13 @@ impl<'a> Definition<'a> {
     /// Returns the number of the old operator's input that corresponds to an input of this one.
     pub(crate) fn old_input(&self, number: usize) -> usize {
         number ^ usize::from(self.is_swapped)
+    }
+
+    /// Returns whether no row of an input is ever retracted.
+    pub(crate) fn is_append_only(&self, input: usize) -> bool {
+        let changelogs = self.graph.changelog_of_each();
+        let mut edges = self.graph.inputs(self.operator.id).filter(|edge| edge.input == input);
+        !self.is_retracting && edges.all(|edge| changelogs.get(&edge.from).is_some_and(|changes| changes.is_inserts()))
     }
 
     pub(crate) fn time_difference(&self) -> Option<String> {
@@ -237,7 +244,7 @@ impl<'a> Definition<'a> {
         self.outputs = self.columns(keys);
         self.aggregates(terms, aggregates);
         for column in window_columns {
-            self.result(terms.named(format!("window {column:?}"), [self.node]), None);
+            self.result(window_column(terms, self.node, *column), None);
         }
     }
 
@@ -371,8 +378,13 @@ impl<'a> Definition<'a> {
     }
 }
 
+/// Returns the term of a column that the window aggregation `node` adds.
+pub(crate) fn window_column(terms: &mut Terms, node: TermId, column: WindowColumn) -> TermId {
+    terms.named(format!("window {column:?}"), [node])
+}
+
 /// Returns, for each input of a join, how much later than one of its rows a matching row can be.
-fn waits_ms(bounds: &TimeBounds) -> [Option<i64>; 2] {
+pub(crate) fn waits_ms(bounds: &TimeBounds) -> [Option<i64>; 2] {
     match *bounds {
         TimeBounds::Interval { lower_ms, upper_ms, .. } => [Some(upper_ms), lower_ms.checked_neg()],
         TimeBounds::Until { waits_ms, .. } => waits_ms,

@@ -8,7 +8,7 @@ use datafusion::prelude::Expr;
 use weir_functions::{encode_expr, types};
 use weir_state::columns::{self, Role};
 use weir_state::schema::{GROUPS, LATE, NUMBER, operator_tables, value_sets};
-use weir_types::graph::AggregateSpec;
+use weir_types::graph::{AggregateFunction, AggregateSpec, OperatorSpec};
 use weir_types::migration::TableMigration;
 
 use crate::definition::Definition;
@@ -16,6 +16,23 @@ use crate::terms::{TermId, named_column, widens};
 
 /// The tables of a join, by input.
 const JOIN_TABLES: [&str; 2] = ["left", "right"];
+
+/// The values with which a call or a column may start if the old state does not have it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Substitutes {
+    None,
+    /// An empty accumulator, or NULL.
+    Empty,
+    /// The values of the call or column that it replaces, if there is one. The sinks must have the same columns as before.
+    ReplacedOrEmpty,
+}
+
+impl Substitutes {
+    /// Returns the substitutes for one input. A retraction would not match a substitute.
+    fn for_input(self, definition: &Definition<'_>, input: usize) -> Self {
+        if self != Self::None && definition.is_append_only(input) { self } else { Self::None }
+    }
+}
 
 /// The correspondence between the state of two operators.
 #[derive(Default)]
@@ -26,6 +43,8 @@ pub(crate) struct StateLayout {
     pub(crate) needs_conversion: bool,
     /// Descriptions of the differences that matter to the user.
     pub(crate) changes: Vec<String>,
+    /// Descriptions of the edits that do not apply to past rows.
+    pub(crate) partial: Vec<String>,
 }
 
 /// The reason why an old operator's state lacks something that a new operator needs.
@@ -70,9 +89,13 @@ fn find(preferred: usize, count: usize, fits: impl Fn(usize) -> bool) -> Option<
 
 impl StateLayout {
     /// Maps the state of two operators whose clauses are equal.
-    pub(crate) fn new(old: &Definition<'_>, new: &Definition<'_>) -> Result<Self, MissingState> {
+    pub(crate) fn new(
+        old: &Definition<'_>,
+        new: &Definition<'_>,
+        substitutes: Substitutes,
+    ) -> Result<Self, MissingState> {
         let mut layout = Self::default();
-        let calls = layout.map_calls(old, new)?;
+        let calls = layout.map_calls(old, new, substitutes.for_input(new, 0))?;
         let mut stored = tables_of(old);
         for (name, schema) in tables_of(new) {
             let mut table = TableMigration { from: name.clone(), to: name.clone(), ..TableMigration::default() };
@@ -80,17 +103,26 @@ impl StateLayout {
             let kind = name.trim_end_matches(|character: char| character.is_ascii_digit());
             let number: usize = name[kind.len()..].parse().unwrap_or(0);
             match kind {
-                "rows" => layout.map_rows(old, new, input, &mut table)?,
+                "rows" => layout.map_rows(old, new, input, substitutes, &mut table)?,
                 "left" | "right" => {
                     table.from = JOIN_TABLES[new.old_input(input)].to_owned();
-                    layout.map_rows(old, new, input, &mut table)?;
+                    layout.map_rows(old, new, input, substitutes, &mut table)?;
                 }
                 GROUPS | LATE => table.columns.extend(schema.fields().iter().filter_map(|field| {
                     let id = columns::id(field);
                     let (call, part) = id.strip_prefix("agg")?.split_once('.')?;
-                    Some((id.to_owned(), format!("agg{}.{part}", calls.get(call.parse::<usize>().ok()?)?)))
+                    let from = match calls.get(call.parse::<usize>().ok()?)? {
+                        Some(old) => format!("agg{old}.{part}"),
+                        None if part == "value" => TableMigration::NULLS.to_owned(),
+                        None => TableMigration::ZEROS.to_owned(),
+                    };
+                    Some((id.to_owned(), from))
                 })),
-                "list" => table.from = format!("list{}", calls[number]),
+                "list" => table.from = format!("list{}", calls[number].ok_or_else(other_tables)?),
+                // Only calls that start empty use the table.
+                "distinct" | "late_distinct" if !has_set(old, sets_of(new)[number].0) && calls.contains(&None) => {
+                    continue;
+                }
                 "distinct" | "late_distinct" | "values" => {
                     let from = map_value_set(old, new, number, &mut table).ok_or_else(other_tables)?;
                     table.from = format!("{kind}{from}");
@@ -116,21 +148,35 @@ impl StateLayout {
         }
     }
 
-    /// Returns the index of the old call for each new one.
-    fn map_calls(&mut self, old: &Definition<'_>, new: &Definition<'_>) -> Result<Vec<usize>, MissingState> {
+    /// Returns the index of the old call for each new one, or `None` for a call that starts empty.
+    fn map_calls(
+        &mut self,
+        old: &Definition<'_>,
+        new: &Definition<'_>,
+        substitutes: Substitutes,
+    ) -> Result<Vec<Option<usize>>, MissingState> {
         let mut indexes = Vec::new();
         for (index, call) in new.calls.iter().enumerate() {
-            let found = find(index, old.calls.len(), |index| old.calls[index].id == call.id);
-            let found = found.ok_or_else(|| unknown(&call.sql, old.calls.iter().map(|call| &call.sql)))?;
-            if old.calls[found].sql != call.sql {
-                self.note(format!("{} continues from {}", call.sql, old.calls[found].sql));
+            let mut found = find(index, old.calls.len(), |index| old.calls[index].id == call.id);
+            let continues = |from: usize| format!("{} continues from {}", call.sql, old.calls[from].sql);
+            match found {
+                Some(found) if old.calls[found].sql == call.sql => {}
+                Some(found) => self.note(continues(found)),
+                None if substitutes == Substitutes::ReplacedOrEmpty && is_edited_call(old, new, index) => {
+                    self.partial.push(continues(index));
+                    found = Some(index);
+                }
+                None if substitutes != Substitutes::None && can_start_empty(old, new, index) => {
+                    self.partial.push(format!("{} covers new rows only", call.sql));
+                }
+                None => return Err(unknown(&call.sql, old.calls.iter().map(|call| &call.sql))),
             }
             indexes.push(found);
         }
-        for (_, call) in old.calls.iter().enumerate().filter(|(index, _)| !indexes.contains(index)) {
+        for (_, call) in old.calls.iter().enumerate().filter(|(index, _)| !indexes.contains(&Some(*index))) {
             self.note(format!("{} is removed", call.sql));
         }
-        if !indexes.is_sorted() {
+        if !indexes.iter().flatten().is_sorted() {
             self.note("the aggregate calls are reordered".to_owned());
         }
         Ok(indexes)
@@ -141,11 +187,18 @@ impl StateLayout {
         old: &Definition<'_>,
         new: &Definition<'_>,
         number: usize,
+        substitutes: Substitutes,
         table: &mut TableMigration,
     ) -> Result<(), MissingState> {
         let input = &new.inputs[number];
         let stored = &old.inputs[new.old_input(number)].columns;
         let old_ids = stored_ids(old, new.old_input(number));
+        let used: BTreeSet<TermId> = input.columns.iter().map(|value| value.id).collect();
+        let substitutes = substitutes.for_input(new, number);
+        let schema = new.graph.input_schema(new.operator.id, number).ok_or_else(other_tables)?;
+        let mut unused: Vec<usize> = (0..stored.len()).filter(|index| !used.contains(&stored[*index].id)).collect();
+        let is_replacement =
+            substitutes == Substitutes::ReplacedOrEmpty && unused.len() == 1 && stored.len() == input.columns.len();
         let mut missing: Option<MissingState> = None;
         for (index, (value, id)) in input.columns.iter().zip(stored_ids(new, number)).enumerate() {
             if input.keys.contains(&index) {
@@ -160,15 +213,23 @@ impl StateLayout {
                 Some(from) => {
                     table.columns.insert(id, from);
                 }
+                None if is_replacement => {
+                    let replaced = unused.pop().ok_or_else(other_tables)?;
+                    table.columns.insert(id, old_ids[replaced].clone().ok_or_else(other_tables)?);
+                    self.partial.push(format!("stored rows have {} instead of {}", stored[replaced].sql, value.sql));
+                }
+                None if substitutes != Substitutes::None && schema.field(index).is_nullable() => {
+                    table.columns.insert(id, TableMigration::NULLS.to_owned());
+                    self.partial.push(format!("{} is NULL in stored rows", value.sql));
+                }
                 None => missing
                     .get_or_insert_with(|| unknown(&value.sql, stored.iter().map(|value| &value.sql)))
                     .columns
                     .push(id),
             }
         }
-        let used: BTreeSet<TermId> = input.columns.iter().map(|value| value.id).collect();
-        for value in stored.iter().filter(|value| !used.contains(&value.id)) {
-            self.note(format!("column {} is removed", value.sql));
+        for index in unused {
+            self.note(format!("column {} is removed", stored[index].sql));
         }
         missing.map_or(Ok(()), Err)
     }
@@ -177,6 +238,9 @@ impl StateLayout {
         for field in new.fields().iter().filter(|field| columns::id(field) != NUMBER) {
             let id = columns::id(field);
             let from = table.columns.get(id).map_or(id, String::as_str);
+            if [TableMigration::NULLS, TableMigration::ZEROS].contains(&from) {
+                continue;
+            }
             let stored = old.fields().iter().find(|field| columns::id(field) == from).ok_or_else(other_tables)?;
             if stored.data_type() != field.data_type() {
                 let name = if field.name().is_empty() {
@@ -193,6 +257,34 @@ impl StateLayout {
         }
         Ok(())
     }
+}
+
+/// Returns whether a call is the old call in its position with another argument or `FILTER`.
+fn is_edited_call(old: &Definition<'_>, new: &Definition<'_>, index: usize) -> bool {
+    if old.calls.len() != new.calls.len() || new.calls.iter().any(|call| call.id == old.calls[index].id) {
+        return false;
+    }
+    let [old, new] = [old, new].map(|definition| &definition.calls[index].spec);
+    old.function == new.function && !old.distinct && !new.distinct
+}
+
+/// Returns whether a call can be added to existing groups, as if all of their rows had been NULL.
+fn can_start_empty(old: &Definition<'_>, new: &Definition<'_>, index: usize) -> bool {
+    let call = &new.calls[index].spec;
+    let input = &new.inputs[0];
+    let first = if matches!(new.operator.spec, OperatorSpec::Over(_)) { input.columns.len() } else { input.keys.len() };
+    let has_empty_result = match call.function {
+        AggregateFunction::ArrayAgg | AggregateFunction::Positional(_) | AggregateFunction::User(_) => false,
+        AggregateFunction::Count => true,
+        _ => new.operator.schema.field(first + index).is_nullable(),
+    };
+    // The call would skip the values that other calls have seen.
+    has_empty_result
+        && !(call.distinct && call.argument.is_some_and(|argument| has_set(old, input.columns[argument].id)))
+}
+
+fn has_set(definition: &Definition<'_>, argument: TermId) -> bool {
+    sets_of(definition).iter().any(|(stored, _)| *stored == argument)
 }
 
 /// Reports a value that is not among the `stored` ones, although one of them may be spelt the same.

@@ -7,10 +7,12 @@
 //! downstream of it can match in turn.
 //!
 //! Invariant: state is kept or migrated only if the result is a state that the new version could have reached by
-//! running from the start. Every difference that is not known to be harmless causes a rebuild.
+//! running from the start. Every difference that is not known to be harmless causes a rebuild, unless the caller
+//! tolerates it. The state is then reported as partial.
 
 mod comparison;
 mod conditions;
+mod continuity;
 mod definition;
 mod layout;
 mod matching;
@@ -18,9 +20,12 @@ mod rows;
 mod stateless;
 mod tables;
 mod terms;
+mod timing;
 
 pub use comparison::{compare, compare_for_restore};
-pub use tables::{continued_tables, renamed_tables, without_secrets};
+pub use continuity::{continued_tables, relocated};
+pub use tables::{renamed_tables, without_secrets};
+pub use timing::sink_timings;
 
 #[cfg(test)]
 mod tests;

@@ -5,11 +5,11 @@ use datafusion::prelude::Expr;
 use weir_functions::encode_expr;
 use weir_types::Result;
 use weir_types::graph::{AggregateFunction, OperatorSpec, RowChanges};
-use weir_types::migration::StateMigration;
+use weir_types::migration::{StateMigration, Tolerance};
 
 use crate::conditions::Condition;
 use crate::definition::{Definition, StateFiltering};
-use crate::layout::{MissingState, StateLayout, stored_ids};
+use crate::layout::{MissingState, StateLayout, Substitutes, stored_ids};
 use crate::rows::{Branch, added};
 use crate::stateless::changed_function;
 use crate::terms::{Terms, VolatileCalls, column_index, internal, named_column};
@@ -25,13 +25,20 @@ pub(crate) enum MatchOutcome {
 /// Old state that has all the columns that a new operator needs.
 pub(crate) struct StateMatch {
     layout: StateLayout,
+    tolerance: Tolerance,
     /// Why the migrated state would not have the right rows.
     pub(crate) difference: Option<String>,
     /// The new operator's results, in terms of the old operator's.
     pub(crate) output: Branch,
 }
 
-pub(crate) fn match_state(terms: &mut Terms, old: &Definition<'_>, new: &Definition<'_>) -> Result<MatchOutcome> {
+pub(crate) fn match_state(
+    terms: &mut Terms,
+    old: &Definition<'_>,
+    new: &Definition<'_>,
+    tolerance: Tolerance,
+    substitutes: Substitutes,
+) -> Result<MatchOutcome> {
     if let Some((old, new)) = old.clauses.iter().zip(&new.clauses).find(|(old, new)| old.id != new.id) {
         return Ok(MatchOutcome::OtherClause(if old.sql == new.sql {
             format!("{} has changed", new.name)
@@ -39,11 +46,11 @@ pub(crate) fn match_state(terms: &mut Terms, old: &Definition<'_>, new: &Definit
             format!("{} changed from ({}) to ({})", new.name, old.sql, new.sql)
         }));
     }
-    let layout = match StateLayout::new(old, new) {
+    let layout = match StateLayout::new(old, new, substitutes) {
         Ok(layout) => layout,
         Err(missing) => return Ok(MatchOutcome::Incomplete(missing)),
     };
-    let mut found = StateMatch { layout, difference: None, output: new.output() };
+    let mut found = StateMatch { layout, tolerance, difference: None, output: new.output() };
     if new.is_swapped {
         found.layout.changes.push("the inputs are swapped".to_owned());
     }
@@ -52,11 +59,14 @@ pub(crate) fn match_state(terms: &mut Terms, old: &Definition<'_>, new: &Definit
     }
     found.compare_ranks(old, new);
     if new.uses_event_time {
-        found.differs(new.time_difference());
+        found.differs(new.time_difference(), Some(Tolerance::Settings));
     }
     for call in &new.calls {
         if let AggregateFunction::User(id) = call.spec.function {
-            found.differs(changed_function(old.graph, new.graph, id));
+            found.differs(
+                changed_function(old.graph, new.graph, id),
+                (!new.is_retracting).then_some(Tolerance::FromNow),
+            );
         }
     }
     found.output.difference = found.difference.clone().or(found.output.difference.take());
@@ -68,6 +78,11 @@ impl StateMatch {
         &self.layout.changes
     }
 
+    /// Returns the tolerated differences.
+    pub(crate) fn partial(&self) -> &[String] {
+        &self.layout.partial
+    }
+
     pub(crate) fn migration(&self, old: &Definition<'_>) -> StateMigration {
         let mut migration = StateMigration { from: old.operator.uid.clone(), tables: Vec::new() };
         if self.layout.needs_conversion || !self.layout.changes.is_empty() {
@@ -76,9 +91,17 @@ impl StateMatch {
         migration
     }
 
-    /// Records a difference, unless an earlier one is known.
-    fn differs(&mut self, reason: Option<String>) {
-        self.difference = self.difference.take().or(reason);
+    /// Records a difference. `needed` is the lowest tolerance that accepts it, if any does.
+    fn differs(&mut self, reason: Option<String>, needed: Option<Tolerance>) {
+        let Some(reason) = reason else { return };
+        if needed.is_none_or(|needed| needed > self.tolerance) {
+            self.difference.get_or_insert(reason);
+            return;
+        }
+        let note = format!("{reason}, which applies to new rows only");
+        if !self.layout.partial.contains(&note) {
+            self.layout.partial.push(note);
+        }
     }
 
     fn compare_input(
@@ -90,15 +113,20 @@ impl StateMatch {
     ) -> Result<()> {
         let before = &old.inputs[new.old_input(number)];
         let after = &new.inputs[number];
-        self.differs((before.ttl_ms != after.ttl_ms).then(|| "the state TTL has changed".to_owned()));
+        self.differs(
+            (before.ttl_ms != after.ttl_ms).then(|| "the state TTL has changed".to_owned()),
+            Some(Tolerance::Settings),
+        );
+        // With other input rows, the operator would receive retractions of rows that it has never added.
+        let needed = (self.tolerance == Tolerance::FromNow && new.is_append_only(number)).then_some(Tolerance::FromNow);
         // A stored row does not reveal which operand of a union it came from.
         let mut can_filter = after.branches.len() == 1 && after.filtering != StateFiltering::Impossible;
         for (before, after) in before.branches.iter().zip(&after.branches) {
-            self.differs(after.additional_rows(before));
+            self.differs(after.additional_rows(before), needed);
             for condition in after.conditions_beyond(before) {
                 // A condition can fail on the rows that an earlier one rejects, so none is applied after a skipped one.
                 can_filter = can_filter && self.filter(terms, old, new, number, &condition)?;
-                self.differs((!can_filter).then(|| added(&condition)));
+                self.differs((!can_filter).then(|| added(&condition)), needed);
             }
         }
         Ok(())
@@ -165,7 +193,8 @@ impl StateMatch {
         let change = format!("the limit changed from {from} to {to}");
         // With retractions, a rank stores all of its input.
         if new.input == RowChanges::Inserts && new.to.unwrap_or(u64::MAX) > old.to.unwrap_or(u64::MAX) {
-            self.differs(Some(change));
+            self.output.difference = Some(change.clone());
+            self.differs(Some(change), Some(Tolerance::FromNow));
         } else {
             self.output.difference = Some(change.clone());
             self.layout.changes.push(change);

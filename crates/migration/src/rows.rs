@@ -76,7 +76,7 @@ pub(crate) fn united(terms: &mut Terms, input: TermId, branches: &[Branch]) -> V
     let first = branches.first().map_or(&[][..], |branch| &branch.columns);
     let column = |(index, first): (usize, &Value)| {
         let all = || branches.iter().filter_map(|branch| branch.columns.get(index));
-        let id = terms.named("input column", all().map(|value| value.id).chain([input]));
+        let id = terms.input_column(input, all().map(|value| value.id));
         Value { id, is_constant: all().all(|value| value.is_constant), ..first.clone() }
     };
     first.iter().enumerate().map(column).collect()

@@ -4,15 +4,54 @@ use arrow_schema::Schema;
 use weir_functions::reads_watermark;
 use weir_types::Result;
 use weir_types::function::FunctionId;
-use weir_types::graph::{CalcSpec, CallSpec, JobGraph, LookupJoinSpec, ScalarExpr, SourceSpec, UnnestSpec};
+use weir_types::graph::{
+    CalcSpec, CallSpec, JobGraph, LookupJoinSpec, Operator, OperatorSpec, ScalarExpr, SourceSpec, UnnestSpec,
+};
 
 use crate::conditions::Condition;
 use crate::rows::Branch;
-use crate::tables::{required_columns, scanned_columns, significant_options};
-use crate::terms::{TermId, Terms, Value, VolatileCalls, decode};
+use crate::tables::{has_other_parameters, required_columns, scanned_columns, significant_options};
+use crate::terms::{TermId, Terms, Value, VolatileCalls, decode, internal};
+
+/// Returns the rows that an operator emits or a sink writes, or `None` if the operator has keyed state.
+pub(crate) fn rows_of(
+    terms: &mut Terms,
+    graph: &JobGraph,
+    old: Option<&JobGraph>,
+    operator: &Operator,
+    inputs: &[Vec<Branch>],
+) -> Result<Option<Vec<Branch>>> {
+    let mut rows = inputs.first().cloned().unwrap_or_default();
+    match &operator.spec {
+        OperatorSpec::Source(spec) => {
+            let origin = terms.named(format!("source {:?}", operator.uid), []);
+            rows.push(scan(terms, origin, spec)?);
+        }
+        OperatorSpec::Calc(spec) => {
+            let input = graph.input_schema(operator.id, 0).ok_or_else(|| internal("an operator has no input"))?;
+            rows.iter_mut().try_for_each(|rows| calc(terms, rows, spec, input))?;
+        }
+        OperatorSpec::LookupJoin(spec) => rows.iter_mut().try_for_each(|rows| lookup(terms, rows, spec))?,
+        OperatorSpec::Unnest(spec) => {
+            rows.iter_mut().try_for_each(|rows| unnest(terms, rows, spec, &operator.schema))?
+        }
+        OperatorSpec::Call(spec) => {
+            rows.iter_mut().try_for_each(|rows| call(terms, rows, spec, &operator.schema, graph, old))?
+        }
+        // The second phase of an aggregation is described together with its first.
+        OperatorSpec::LocalAggregate(_) | OperatorSpec::Sink(_) => {}
+        OperatorSpec::WindowAggregate(_)
+        | OperatorSpec::GroupAggregate(_)
+        | OperatorSpec::Rank(_)
+        | OperatorSpec::Over(_)
+        | OperatorSpec::Pattern(_)
+        | OperatorSpec::Join(_) => return Ok(None),
+    }
+    Ok(Some(rows))
+}
 
 /// Returns the rows that a scan emits. `origin` identifies its table.
-pub(crate) fn scan(terms: &mut Terms, origin: TermId, spec: &SourceSpec) -> Result<Branch> {
+fn scan(terms: &mut Terms, origin: TermId, spec: &SourceSpec) -> Result<Branch> {
     let columns = scanned_columns(spec).into_iter();
     let columns =
         columns.map(|(label, field)| Value::new(terms.named(label, [origin]), field.data_type(), field.name()));
@@ -28,7 +67,7 @@ pub(crate) fn term_of(terms: &mut Terms, expr: &ScalarExpr, input: &Schema, colu
     Ok(terms.value(&decode(expr, input)?, columns, &mut VolatileCalls::new())?.id)
 }
 
-pub(crate) fn calc(terms: &mut Terms, rows: &mut Branch, spec: &CalcSpec, input: &Schema) -> Result<()> {
+fn calc(terms: &mut Terms, rows: &mut Branch, spec: &CalcSpec, input: &Schema) -> Result<()> {
     let predicate = spec.predicate.as_ref().map(|predicate| decode(predicate, input)).transpose()?;
     let exprs = spec.projection.iter().map(|expr| decode(expr, input)).collect::<Result<Vec<_>>>()?;
     if rows.difference.is_none() && exprs.iter().chain(&predicate).any(reads_watermark) {
@@ -46,7 +85,7 @@ pub(crate) fn selected(columns: &[Value], indexes: &[usize]) -> Vec<Value> {
     indexes.iter().map(|index| columns[*index].clone()).collect()
 }
 
-pub(crate) fn lookup(terms: &mut Terms, rows: &mut Branch, spec: &LookupJoinSpec) -> Result<()> {
+fn lookup(terms: &mut Terms, rows: &mut Branch, spec: &LookupJoinSpec) -> Result<()> {
     let LookupJoinSpec { table, scanned, calc: kept, keys, primary_key, outer, input_columns, table_columns, .. } =
         spec;
     let connector = &table.connector;
@@ -75,7 +114,7 @@ pub(crate) fn lookup(terms: &mut Terms, rows: &mut Branch, spec: &LookupJoinSpec
     Ok(())
 }
 
-pub(crate) fn unnest(terms: &mut Terms, rows: &mut Branch, spec: &UnnestSpec, output: &Schema) -> Result<()> {
+fn unnest(terms: &mut Terms, rows: &mut Branch, spec: &UnnestSpec, output: &Schema) -> Result<()> {
     let UnnestSpec { column, outer, input_columns, element_columns, condition } = spec;
     let array = &rows.columns[*column];
     let elements = terms.named(format!("unnest {outer} {}", array.data_type), [rows.origin, array.id]);
@@ -92,14 +131,14 @@ pub(crate) fn unnest(terms: &mut Terms, rows: &mut Branch, spec: &UnnestSpec, ou
     Ok(())
 }
 
-/// Applies calls of user-defined functions. `old` is the old version of `graph`.
-pub(crate) fn call(
+/// Applies calls of user-defined functions. `old` is the old version of `graph`, if it has one.
+fn call(
     terms: &mut Terms,
     rows: &mut Branch,
     spec: &CallSpec,
     output: &Schema,
     graph: &JobGraph,
-    old: &JobGraph,
+    old: Option<&JobGraph>,
 ) -> Result<()> {
     let mut columns = selected(&rows.columns, &spec.input_columns);
     for (call, field) in spec.calls.iter().zip(output.fields().iter().skip(spec.input_columns.len())) {
@@ -115,14 +154,17 @@ pub(crate) fn call(
             field.data_type(),
             &format!("{}({})", function.definition.name, arguments.join(", ")),
         ));
-        rows.difference = rows.difference.take().or_else(|| changed_function(old, graph, call.function));
+        rows.difference = rows.difference.take().or_else(|| changed_function(old?, graph, call.function));
     }
     rows.columns = columns;
     Ok(())
 }
 
-/// Returns a reason if both versions have a function, with different code or signatures.
+/// Returns a reason if both versions have a function, with different code, signatures or parameters.
 pub(crate) fn changed_function(old: &JobGraph, new: &JobGraph, id: FunctionId) -> Option<String> {
+    if has_other_parameters(old, new) {
+        return Some("the job parameters have changed".to_owned());
+    }
     let old = old.options.functions.get(&id)?;
     let new = new.options.functions.get(&id)?;
     (old.version != new.version || old.signature != new.signature)

@@ -5,49 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use arrow_schema::{DataType, Field};
 use weir_functions::types;
 use weir_sql::UID_ALIAS;
+use weir_types::connector::OptionEffect;
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::OperatorUid;
-use weir_types::output::{DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
+use weir_types::migration::JOB_PARAMETERS;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::terms::widens;
 
-/// Options that affect how a table is reached or how fast it is read, but not its rows. An entry that ends with a dot
-/// is a prefix. Every other option is assumed to affect the rows.
-const OPERATIONAL_OPTIONS: &[&str] = &[
-    "$declared-fields",
-    "$hosts",
-    "$row-filter",
-    "$row-groups",
-    "azure.account-key",
-    "azure.sas-token",
-    "connection.",
-    "emit.rate",
-    "gcs.service-account-key",
-    "group",
-    "lookup.",
-    "password",
-    "properties.",
-    "rows-per-second",
-    "s3.access-key",
-    "s3.path-style-access",
-    "s3.secret-key",
-    "s3.session-token",
-    "scan.fetch-size",
-    "scan.parallelism",
-    "scan.topic-partition-discovery.interval",
-    "sink.",
-    "source.monitor-interval",
-];
-/// The exceptions to the prefixes in [`OPERATIONAL_OPTIONS`].
-const SIGNIFICANT_OPTIONS: &[&str] = &["properties.isolation.level"];
+/// The job option in which a stored plan has a hash of the job parameters, because they may contain secrets.
+const PARAMETERS_HASH: &str = "$parameters-hash";
 
 /// Returns the options that can affect a table's rows, with secrets masked.
 pub(crate) fn significant_options(table: &ConnectorSpec) -> BTreeMap<&str, &str> {
-    let covers = |entry: &str, key: &str| entry == key || (entry.ends_with('.') && key.starts_with(entry));
     let mut options = table.shown();
-    options.retain(|key, _| {
-        SIGNIFICANT_OPTIONS.contains(key) || !OPERATIONAL_OPTIONS.iter().any(|entry| covers(entry, key))
-    });
+    options.retain(|key, _| !matches!(table.effect(key), OptionEffect::Address | OptionEffect::Operation));
     options
 }
 
@@ -138,19 +110,24 @@ fn reads_alike(old: &DataType, new: &DataType, depends_on_width: bool) -> bool {
     }
 }
 
-/// A source or sink whose uid occurs in only one version.
-struct UnmatchedTable<'a> {
-    uid: &'a OperatorUid,
-    name: &'a str,
-    connector: &'a ConnectorSpec,
-    is_source: bool,
+/// A source or a sink.
+pub(crate) struct TableOperator<'a> {
+    pub(crate) uid: &'a OperatorUid,
+    pub(crate) name: &'a str,
+    pub(crate) connector: &'a ConnectorSpec,
+    pub(crate) is_source: bool,
 }
 
-impl<'a> UnmatchedTable<'a> {
-    fn all(graph: &'a JobGraph, other: &JobGraph) -> Vec<Self> {
+impl<'a> TableOperator<'a> {
+    /// Returns those whose uids do not occur in `other`.
+    fn unmatched(graph: &'a JobGraph, other: &JobGraph) -> Vec<Self> {
         let known: BTreeSet<_> = other.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
+        Self::all(graph).into_iter().filter(|table| !known.contains(table.uid)).collect()
+    }
+
+    pub(crate) fn all(graph: &'a JobGraph) -> Vec<Self> {
         let table = |operator: &'a Operator| {
-            let uid = operator.uid.as_ref().filter(|uid| !known.contains(uid))?;
+            let uid = operator.uid.as_ref()?;
             match &operator.spec {
                 OperatorSpec::Source(source) => {
                     Some(Self { uid, name: &source.table, connector: &source.connector, is_source: true })
@@ -162,19 +139,6 @@ impl<'a> UnmatchedTable<'a> {
             }
         };
         graph.operators.iter().filter_map(table).collect()
-    }
-
-    /// Returns the canonical name of the external table, which connectors report only for exactly-once output.
-    fn target(&self) -> Option<OutputTarget> {
-        let mut table = self.connector.clone();
-        table.options.insert(DELIVERY_GUARANTEE.to_owned(), EXACTLY_ONCE.to_owned());
-        table.kind.output(&table).ok().flatten()
-    }
-
-    fn has_same_target(&self, new: &Self) -> bool {
-        self.is_source == new.is_source
-            && self.connector.kind == new.connector.kind
-            && self.target().zip(new.target()).is_some_and(|(old, new)| old.is_same(&new))
     }
 
     fn is_renamed_to(&self, new: &Self) -> bool {
@@ -192,9 +156,9 @@ impl<'a> UnmatchedTable<'a> {
 ///
 /// Renames that `old` already knew are always included, and others only if `detects_renames` is set.
 pub fn renamed_tables(old: &JobGraph, new: &JobGraph, detects_renames: bool) -> BTreeMap<OperatorUid, OperatorUid> {
-    let mut candidates = UnmatchedTable::all(old, new);
-    let mut wanted = UnmatchedTable::all(new, old);
-    let known = |table: &UnmatchedTable<'_>| old.options.other.get(&format!("{UID_ALIAS}{}", table.uid));
+    let mut candidates = TableOperator::unmatched(old, new);
+    let mut wanted = TableOperator::unmatched(new, old);
+    let known = |table: &TableOperator<'_>| old.options.other.get(&format!("{UID_ALIAS}{}", table.uid));
     wanted.sort_by_key(|table| known(table).is_none());
     let mut aliases = BTreeMap::new();
     for table in wanted {
@@ -207,20 +171,14 @@ pub fn renamed_tables(old: &JobGraph, new: &JobGraph, detects_renames: bool) -> 
     aliases
 }
 
-/// Returns the aliases for an update: those of [`renamed_tables`], and those of tables whose options spell the same
-/// stream, topic, directory or database table differently. Treating these as new would repeat their rows.
-pub fn continued_tables(old: &JobGraph, new: &JobGraph) -> BTreeMap<OperatorUid, OperatorUid> {
-    let mut aliases = renamed_tables(old, new, true);
-    let candidates = UnmatchedTable::all(old, new);
-    for table in UnmatchedTable::all(new, old) {
-        let free = candidates.iter().filter(|candidate| aliases.values().all(|taken| taken != candidate.uid));
-        // A source with another name and other options counts as new, so it is read from its start.
-        let mut same = free.filter(|candidate| !table.is_source || candidate.name == table.name);
-        if let Some(candidate) = same.find(|candidate| candidate.has_same_target(&table)) {
-            aliases.entry(table.uid.clone()).or_insert_with(|| candidate.uid.clone());
-        }
-    }
-    aliases
+fn parameters_hash(graph: &JobGraph) -> String {
+    let parameters = graph.options.other.get(JOB_PARAMETERS).map_or("", String::as_str);
+    format!("{:016x}", xxh3_64(parameters.as_bytes()))
+}
+
+/// Returns whether the job parameters differ from those of a stored plan. The plans of earlier releases do not tell.
+pub(crate) fn has_other_parameters(stored: &JobGraph, new: &JobGraph) -> bool {
+    stored.options.other.get(PARAMETERS_HASH).is_some_and(|hash| *hash != parameters_hash(new))
 }
 
 /// Returns the graph as a snapshot stores it: without secrets, and without the settings that no comparison reads.
@@ -228,6 +186,9 @@ pub fn without_secrets(graph: &JobGraph) -> JobGraph {
     let mut plan = graph.clone();
     plan.options.state_migrations.clear();
     plan.options.other.retain(|key, _| key.starts_with(UID_ALIAS));
+    if !graph.options.functions.is_empty() {
+        plan.options.other.insert(PARAMETERS_HASH.to_owned(), parameters_hash(graph));
+    }
     plan.options.functions.values_mut().for_each(|function| function.definition.source = None);
     for operator in &mut plan.operators {
         let table = match &mut operator.spec {

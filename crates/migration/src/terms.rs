@@ -1,6 +1,6 @@
 //! Symbolic values. Two expressions get the same term only if they have the same value for every row.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use arrow_schema::{DataType, Field, Schema};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
@@ -53,9 +53,52 @@ pub(crate) type VolatileCalls = BTreeMap<TermId, usize>;
 #[derive(Default)]
 pub(crate) struct Terms {
     ids: HashMap<(Operation, Vec<TermId>), TermId>,
+    /// The number of terms of the old version, once it has been described completely.
+    old_terms: usize,
+    /// Whether a column keeps its term when it passes through a stateful operator.
+    traces_lineage: bool,
 }
 
 impl Terms {
+    /// Creates terms that tell only how a column is computed, and not for which rows.
+    pub(crate) fn for_lineage() -> Self {
+        Self { traces_lineage: true, ..Self::default() }
+    }
+
+    /// Marks the existing terms as those of the old version.
+    pub(crate) fn begin_new_version(&mut self) {
+        self.old_terms = self.ids.len();
+    }
+
+    /// Returns the term of a column of a stateful operator's input, given its term in each operand of the union.
+    pub(crate) fn input_column(&mut self, input: TermId, operands: impl Iterator<Item = TermId>) -> TermId {
+        if !self.traces_lineage {
+            return self.named("input column", operands.chain([input]));
+        }
+        let operands: BTreeSet<TermId> = operands.collect();
+        match operands.first() {
+            Some(only) if operands.len() == 1 => *only,
+            _ => self.named("union", operands),
+        }
+    }
+
+    /// Returns the terms from which a term is directly computed.
+    pub(crate) fn operands(&self, term: TermId) -> &[TermId] {
+        self.ids.iter().find(|(_, id)| **id == term).map_or(&[], |((_, operands), _)| operands)
+    }
+
+    /// Returns the old version's `CAST` that a `TRY_CAST` replaces. They differ only for rows on which the job fails,
+    /// and no snapshot covers such a row.
+    fn replaced_cast(&self, expr: &Expr, types: &[DataType], operands: &[TermId]) -> Option<TermId> {
+        let Expr::ScalarFunction(call) = expr else { return None };
+        let find = |expr: Expr| self.ids.get(&(Operation::Scalar(Box::new(expr), types.to_vec()), operands.to_vec()));
+        if call.func.name() != "$try_cast" || find(expr.clone()).is_some() {
+            return None;
+        }
+        let cast = weir_functions::registry().function("$cast").ok()?.call(call.args.clone());
+        find(cast).copied().filter(|id| id.0 < self.old_terms)
+    }
+
     fn intern(&mut self, operation: Operation, operands: Vec<TermId>) -> TermId {
         budget::check();
         let next = TermId(self.ids.len());
@@ -122,6 +165,9 @@ impl Terms {
         }
         if ignores_width {
             types.clear();
+        }
+        if let Some(cast) = self.replaced_cast(&shallow, &types, &operands) {
+            return Ok((cast, data_type));
         }
         let is_volatile = shallow.is_volatile_node();
         let id = self.intern(Operation::Scalar(Box::new(shallow), types), operands);

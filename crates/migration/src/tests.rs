@@ -1,8 +1,9 @@
 //! Tests of the verdict for each kind of change. In a script, `[old|new]` marks an edit.
 
 use weir_sql::{PlanContext, plan};
+use weir_types::connector::{Dataset, TableIdentities};
 use weir_types::graph::JobGraph;
-use weir_types::migration::{OperatorComparison, StateVerdict};
+use weir_types::migration::{OperatorComparison, StateVerdict, Tolerance};
 
 use super::*;
 
@@ -30,15 +31,20 @@ fn versions(script: &str) -> [JobGraph; 2] {
 /// Summarises the verdicts of the stateful operators, and whether the sink's results change. They must not depend on
 /// the parallelism, which decides whether aggregations have two phases.
 fn verdicts(tables: &str, query: &str) -> String {
+    tolerant_verdicts(tables, query, Tolerance::Exact)
+}
+
+fn tolerant_verdicts(tables: &str, query: &str, tolerance: Tolerance) -> String {
     let describe = |operator: &OperatorComparison| match &operator.state {
         _ if operator.name.starts_with("Source") => None,
         _ if operator.name.starts_with("Sink") => operator.changed_results.as_ref().map(|_| "other results".to_owned()),
         StateVerdict::Kept => Some("kept".to_owned()),
         StateVerdict::Migrated { changes } => Some(changes.join(", ")),
+        StateVerdict::Partial { changes } => Some(format!("partial: {}", changes.join(", "))),
         StateVerdict::Rebuilt { reason } => Some(format!("rebuilt: {reason}")),
     };
     let summary = |old: &JobGraph, new: &JobGraph| {
-        let comparison = compare(&without_secrets(old), new).unwrap();
+        let comparison = compare(&without_secrets(old), new, tolerance).unwrap();
         comparison.operators.iter().filter_map(describe).collect::<Vec<_>>().join("; ")
     };
     let script = script(tables, query);
@@ -176,7 +182,11 @@ fn tables_and_settings_affect_only_the_state_that_depends_on_them() {
 fn an_update_recognises_another_spelling_of_a_stream() {
     for (stream, aliases) in [("'[t|default/t]'", 1), ("'[t|other/t]'", 0)] {
         let [old, new] = versions(&script(&TABLES.replace("'t'", stream), SUMS));
-        assert_eq!(continued_tables(&old, &new).len(), aliases, "{stream}");
+        assert_eq!(
+            continued_tables(&old, &new, &TableIdentities::default(), Tolerance::Exact).len(),
+            aliases,
+            "{stream}"
+        );
     }
 }
 
@@ -187,7 +197,13 @@ fn a_renamed_table_keeps_its_uid_in_later_restores() {
     assert!(renamed_tables(&old, &new, false).is_empty());
     let uid_aliases = renamed_tables(&old, &new, true);
     let renamed = version(&script, 1, &PlanContext { uid_aliases: uid_aliases.clone(), ..PlanContext::default() });
-    assert!(compare(&old, &renamed).unwrap().operators.iter().all(|operator| operator.changed_results.is_none()));
+    assert!(
+        compare(&old, &renamed, Tolerance::Exact)
+            .unwrap()
+            .operators
+            .iter()
+            .all(|operator| operator.changed_results.is_none())
+    );
     assert_eq!(renamed_tables(&without_secrets(&renamed), &new, false), uid_aliases);
 }
 
@@ -220,4 +236,76 @@ fn a_stored_plan_has_no_secrets() {
     let weir_types::graph::OperatorSpec::Source(source) = &plan.operators[0].spec else { panic!("not a source") };
     assert!(source.connector.options.values().all(|value| !value.contains("secret")));
     assert_eq!(verdicts(table, SUMS), "kept");
+}
+
+#[test]
+fn a_cast_may_become_lenient_but_not_strict() {
+    check(&[
+        ("SELECT COUNT(*) n FROM t WHERE [|TRY_]CAST(a AS INT) > 0 GROUP BY [|TRY_]CAST(b AS INT)", "kept"),
+        ("SELECT [TRY_|]CAST(a AS INT) n FROM t", "other results"),
+    ]);
+}
+
+#[test]
+fn an_edit_applies_from_now_on_only_to_append_only_input() {
+    for (query, expected) in [
+        ("SELECT [|MAX(v) m,] SUM(v) s FROM t GROUP BY k", "partial: MAX(v) covers new rows only"),
+        ("SELECT SUM(v [|* 2]) s FROM t GROUP BY k", "partial: SUM(v * 2) continues from SUM(v)"),
+        ("SELECT [SUM(v) x|SUM(k) y] FROM t GROUP BY a", "partial: SUM(k) covers new rows only, SUM(v) is removed"),
+        ("SELECT a [|, b] FROM t JOIN u ON t.k = u.k", "partial: b is NULL in stored rows"),
+        (
+            "SELECT SUM(v) s FROM t [WHERE v > 2|] GROUP BY k",
+            "partial: the condition v > 2 was removed, which applies to new rows only",
+        ),
+        (
+            "SELECT COUNT(*) n FROM t GROUP BY [k|v]",
+            "partial: the state starts empty, because GROUP BY changed from (k) to (v)",
+        ),
+        (
+            "SELECT MIN(s) m [|, SUM(s) n] FROM (SELECT SUM(v) s FROM t GROUP BY k)",
+            "kept; rebuilt: SUM(SUM(v)) is not in the old state",
+        ),
+    ] {
+        assert_eq!(tolerant_verdicts(TABLES, query, Tolerance::FromNow).replace("; other results", ""), expected);
+    }
+}
+
+#[test]
+fn the_timing_of_a_sink_changes_only_with_the_rules_by_which_rows_wait() {
+    let top = "SELECT k FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY window_start, window_end ORDER BY v) n
+        FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR))) WHERE n <= 2";
+    let sessions = "SELECT COUNT(*) n FROM t WHERE v > 0 GROUP BY k, SESSION(ts, INTERVAL '1' HOUR)";
+    let join = "SELECT x.v FROM t x JOIN t y ON x.k = y.v AND x.ts BETWEEN y.ts AND y.ts + INTERVAL '[1|2]' HOUR";
+    for (query, is_changed) in [
+        (WINDOWS.replace("'1'", "'[1|2]'"), true),
+        (WINDOWS.replace('k', "[k|v]"), false),
+        (top.replace("'1'", "'[1|2]'"), true),
+        (top.replace("BY v", "BY [v|a]"), false),
+        (sessions.replace("> 0", "> [0|1]"), true),
+        (sessions.replace('*', "[*|a]"), false),
+        (join.replace("JOIN", "LEFT JOIN"), true),
+        (join.to_owned(), false),
+    ] {
+        let [old, new] = versions(&script(TABLES, &query));
+        assert_eq!(sink_timings(&old, &new).unwrap().pop_first().unwrap().1.is_changed, is_changed, "{query}");
+    }
+}
+
+#[test]
+fn a_sink_keeps_its_uid_only_if_its_server_reports_the_same_table() {
+    let [old, new] = versions(&format!(
+        "{TABLES} CREATE TABLE o (k INT) WITH ('connector' = 'jdbc', 'table-name' = 'o', 'username' = '[a|b]',
+           'url' = 'jdbc:postgresql://127.0.0.1:[1|2]/shop');
+         INSERT INTO o SELECT k FROM t"
+    ));
+    for (id, is_same) in [("old", true), ("other", false)] {
+        let mut identities = TableIdentities::default();
+        for (graph, id) in [(&old, "old"), (&new, id)] {
+            let (_, sink) = graph.operators.last().unwrap().spec.table().unwrap();
+            identities.insert(sink, Dataset { id: Some(id.to_owned()), ..Dataset::new("o".to_owned(), []) }.into());
+        }
+        assert_eq!(continued_tables(&old, &new, &identities, Tolerance::Exact).is_empty(), is_same);
+        let comparison = compare(&relocated(&old, &new, &identities), &new, Tolerance::Exact).unwrap();
+        assert_eq!(comparison.operators[1].changed_results.is_none(), is_same);
+    }
 }

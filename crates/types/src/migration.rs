@@ -7,6 +7,29 @@ use serde::{Deserialize, Serialize};
 use crate::graph::ScalarExpr;
 use crate::ids::OperatorUid;
 
+/// The setting with the parameters that user-defined functions can read.
+pub const JOB_PARAMETERS: &str = "pipeline.global-job-parameters";
+
+/// The differences from a run of the new version from the start that a comparison accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tolerance {
+    /// No difference is accepted.
+    Exact,
+    /// State TTLs and watermarks change only for new rows.
+    Settings,
+    /// Any edit may apply only to new rows, unless retractions would no longer match the rows that they remove.
+    FromNow,
+}
+
+/// The relation between event time and the rows of a sink.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SinkTiming {
+    /// Whether the versions can write the results of an input row at different watermarks.
+    pub is_changed: bool,
+    /// The column that orders the rows by event time.
+    pub time_column: Option<usize>,
+}
+
 /// What a new version of a job can reuse of the old version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlanComparison {
@@ -42,6 +65,11 @@ pub enum StateVerdict {
     /// The counterpart's state is converted without reading any input.
     Migrated {
         /// Descriptions of the conversions.
+        changes: Vec<String>,
+    },
+    /// The state lacks the effect of some edits on past rows, as the [`Tolerance`] permits. It may be empty.
+    Partial {
+        /// Descriptions of these edits, and of any conversions.
         changes: Vec<String>,
     },
     /// The state must be computed from the operator's input.
@@ -93,9 +121,17 @@ pub struct TableMigration {
     /// The table's name in the operator.
     pub to: String,
     /// The ids of columns in the snapshot, by their ids in the operator. Columns that are not listed keep their ids.
+    /// [`Self::NULLS`] and [`Self::ZEROS`] count as columns of every snapshot.
     pub columns: BTreeMap<String, String>,
     /// The conditions that a row must satisfy, in order of evaluation. They refer to stored columns by id.
     pub filters: Vec<ScalarExpr>,
     /// For a table of distinct values: the former position of each bit in the mask of `FILTER` conditions.
     pub seen_bits: Vec<u32>,
+}
+
+impl TableMigration {
+    /// The id of a column that is NULL in every row.
+    pub const NULLS: &str = "$nulls";
+    /// The id of a column that is zero or false in every row.
+    pub const ZEROS: &str = "$zeros";
 }

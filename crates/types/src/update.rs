@@ -5,8 +5,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::connector::TableIdentity;
 use crate::graph::JobGraph;
-use crate::ids::{OperatorId, OperatorUid};
+use crate::ids::{BarrierId, OperatorId, OperatorUid};
+use crate::time::Millis;
 
 /// The role of an operator in a combined graph that is not part of the old version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,6 +70,12 @@ pub struct SinkCorrection {
     pub old: Vec<ResultPath>,
     /// The paths whose union is the new result.
     pub new: Vec<ResultPath>,
+    /// Whether unchanged rows are written too, because the sink may hold them in another form.
+    #[serde(default)]
+    pub rewrites_all: bool,
+    /// The column in whose order an append-only sink is filled.
+    #[serde(default)]
+    pub order: Option<usize>,
 }
 
 /// An operator whose state contains its results, and the stateless operators between it and a sink.
@@ -94,4 +102,41 @@ pub struct UpdateRecipe {
     pub event_times: Vec<[Vec<OperatorUid>; 2]>,
     /// The offsets that the sources of new tables must reach before the switch, as source, split and offset.
     pub goals: Vec<(OperatorUid, String, u64)>,
+    /// The job's history after the switch.
+    #[serde(default)]
+    pub output: OutputHistory,
+    /// How long the savepoint of the old version is kept, or `None` in the plans of releases that kept it for ever.
+    #[serde(default)]
+    pub savepoint_lifetime_ms: Option<u64>,
+}
+
+/// The facts about a job's updates that outlast them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpdateHistory {
+    /// The effects on the job's output.
+    pub output: OutputHistory,
+    /// The lifetime in ms of the savepoints that updates took after each barrier, in the order of the barriers.
+    pub savepoint_lifetimes: Vec<(BarrierId, u64)>,
+}
+
+/// The ways in which a job's output differs from that of its current script alone.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutputHistory {
+    /// The tables that hold rows of statements which an update has removed.
+    pub former_sinks: Vec<TableIdentity>,
+    /// The edits that were applied only to new rows.
+    pub partial: Vec<PartialResult>,
+}
+
+/// An operator whose state, or a sink whose table, lacks the effect of an edit on earlier rows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartialResult {
+    /// The operator's current uid.
+    pub uid: OperatorUid,
+    /// The description of the edit.
+    pub detail: String,
+    /// The number of the update.
+    pub update: u32,
+    /// The time of the switch, or `None` before it.
+    pub since: Option<Millis>,
 }

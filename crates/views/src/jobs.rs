@@ -162,6 +162,8 @@ views! {
         state: String = update.state.clone(),
         /// The savepoint of the old version.
         savepoint: Option<String> = update.savepoint.clone(),
+        /// When that savepoint is deleted, unless it is pinned.
+        savepoint_expires_at_ms: Option<u64> = update.savepoint_expires_at_ms,
         steps: Vec<UpdateStep> = list(&update.steps),
         /// The progress of a running rebuild, as of the newest checkpoint.
         records_read: u64 = update.records_read,
@@ -173,7 +175,7 @@ views! {
     /// The effect of an update on one operator.
     UpdateStep(step: &pb::UpdateStep) {
         operator: String = step.operator.clone(),
-        /// `kept`, `migrated`, `rebuilt`, `replayed`, `added`, `corrected`, `filled`, `continued` or `removed`.
+        /// `kept`, `migrated`, `partial`, `rebuilt`, `replayed`, `added`, `corrected`, `filled`, `continued` or `removed`.
         action: String = step.action.clone(),
         detail: String = step.detail.clone(),
     }

@@ -11,9 +11,10 @@ use weir_types::{Code, Error, Result};
 use super::jobs::request_id;
 use super::{Leader, Then, answer};
 use crate::access::AccessScope;
+use crate::cluster::metadata::now;
 use crate::disconnect::WaitingCalls;
 use crate::event::{Answer, Event, UpdateCaller};
-use crate::planning::updates::UpdateOrder;
+use crate::planning::updates::{UpdateOrder, partial_warnings};
 
 impl Leader {
     pub(super) fn update(&mut self, request: pb::UpdateJobRequest, caller: UpdateCaller, to: Answer<pb::JobUpdate>) {
@@ -100,17 +101,21 @@ impl Leader {
                 .update
                 .as_ref()
                 .ok_or_else(|| Error::new(Code::FailedPrecondition, format!("job {job} has never been updated")))?;
+            let savepoint = update.savepoint.as_ref().and_then(|savepoint| state.snapshots.get(savepoint));
             let (records_read, records_total) = progress(state, record);
             Ok(pb::JobUpdate {
                 job_id: job.to_string(),
                 number: update.number,
                 state: update.state.as_str().to_owned(),
-                savepoint: update.savepoint.as_ref().map(ToString::to_string),
+                savepoint: savepoint.map(|entry| entry.id.to_string()),
+                savepoint_expires_at_ms: savepoint
+                    .and_then(|entry| state.savepoint_expiry(now(), entry))
+                    .map(|at| at.0),
                 steps: update.steps.iter().map(Into::into).collect(),
                 records_read,
                 records_total,
                 failure: update.failure.as_ref().map(Into::into),
-                warnings: Vec::new(),
+                warnings: partial_warnings(&record.graph, &update.history.output),
             })
         })
     }

@@ -3,22 +3,33 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chrono::{DateTime, SecondsFormat};
 use weir_access::Caller;
 use weir_connector_control::Names;
 use weir_coordination::metadata::{JobRecord, JobVersion, NewUpdate, SourceRecord, UpdatePlan, slots_needed};
-use weir_coordination::update::{self, TimeIndex, UpdateDesign, UpdateInput, source_histories};
+use weir_coordination::update::{self, TimeIndex, UpdateDesign, UpdateInput, output_history, source_histories};
 use weir_functions::codec::decode_logical;
 use weir_proto::pb::client::v1 as pb;
+use weir_service::units::TimeSpan;
 use weir_sql::{Joins, Planned};
 use weir_store_client::StoreClient;
-use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
+use weir_types::connector::{OptionEffect, TableIdentities};
+use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::RequestId;
+use weir_types::migration::Tolerance;
 use weir_types::snapshot::OperatorSnapshot;
+use weir_types::update::{OutputHistory, PartialResult};
 use weir_types::{Code, Error, Result};
 
 use super::{Planner, STORE_PATIENCE, script, shown_script};
 use crate::access::AccessScope;
-use crate::tables::{extents, output, sources};
+use crate::tables::{checks, extents, identities, output, sources};
+
+/// The default lifetime of the savepoint that an update takes.
+const SAVEPOINT_LIFETIME_MS: u64 = 60 * 60 * 1000;
+
+const FROM_NOW_HINT: &str = "The job is unchanged. Add --from-now to keep its state and apply the edit to new rows only; \
+    --plan then shows which results are partial. Or run the script as a new job with new sinks.";
 
 /// A request for an update, with the leader's knowledge of the job.
 pub(crate) struct UpdateOrder {
@@ -33,17 +44,25 @@ pub(crate) struct UpdateOrder {
     pub(crate) time_index: TimeIndex,
 }
 
+/// The new script as it is planned for a new job, with the facts that do not depend on the tolerance.
+struct NewScript {
+    request: pb::SubmitRequest,
+    planned: Planned,
+    graph: JobGraph,
+    identities: TableIdentities,
+}
+
 impl Planner {
     /// Plans an update, and returns it with the warnings for the user.
     pub(crate) async fn plan_update(&self, order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
         let UpdateOrder { id, request, job, number, scope, .. } = &order;
-        let (mut planned, graph) = Box::pin(self.for_caller(scope).new_version(&order)).await?;
+        let planner = self.for_caller(scope);
+        let submission = submission(&order);
+        let (_, mut planned, graph) = Box::pin(script(&planner, &submission, scope)).await?;
         // The new script runs in the owner's name.
         if request.owner != job.owner {
             order.caller.check_admin("updating the job of another user")?;
         }
-        check_slots(&order, &graph)?;
-        check_change_capture(&job.graph, &graph)?;
         let mut home = job.store.clone();
         if graph.has_streams() {
             self.store.wait_ready(STORE_PATIENCE).await?;
@@ -51,36 +70,27 @@ impl Planner {
             home = home.or(self.store.identity().await?);
         }
         let store = &self.store.only(home.as_ref())?;
+        let identities = identities::identify(store, &job.graph, &graph).await?;
+        let mut warnings = std::mem::take(&mut planned.warnings);
+        warnings.extend(checks::check_tables(store, &graph).await?);
         output::check_new(store, &graph, true).await?;
-        let sources = enumerate(store, job, &graph).await?;
-        let comparison = self.compare(&request.owner, &job.graph, &graph).await?;
-        let mut extents = extents::extents(store, &job.graph, &job.sources).await?;
-        extents.extend(extents::extents(store, &graph, &sources).await?);
-        let histories = self.node.read(|machine| source_histories(&machine.0, job));
-        let compactions = extents::compactions(store, job).await?;
-        let time_index = order.time_index.clone();
-        let old = job.clone();
-        let number = *number;
-        let design = move || {
-            update::plan(&UpdateInput {
-                job: &old,
-                number,
-                graph: &graph,
-                sources: &sources,
-                comparison: &comparison,
-                histories,
-                extents,
-                compactions,
-                time_index,
-                column_name: |expr| Some(decode_logical(expr).ok()?.try_as_col()?.name.clone()),
-                is_volatile: |expr| decode_logical(expr).is_ok_and(|expr| expr.is_volatile()),
-            })
+        let script = NewScript { request: submission, planned, graph, identities };
+        let design = |tolerance| Box::pin(planner.design(&order, &script, store, tolerance));
+        let designed = match design(if request.from_now { Tolerance::FromNow } else { Tolerance::Exact }).await {
+            Err(error) if !request.from_now && error.code == Code::FailedPrecondition => {
+                Err(if design(Tolerance::FromNow).await.is_ok() { error.with_hint(FROM_NOW_HINT) } else { error })
+            }
+            designed => designed,
         };
-        let UpdateDesign { combined, new, recipe, steps } = self.run(&request.owner, design).await?;
-        planned.warnings.extend(self.sampler.missing_columns(&new.graph).await);
+        let (UpdateDesign { combined, new, mut recipe, steps }, explain) = designed?;
+        let lifetime_ms = request.keep_savepoint_ms.unwrap_or(SAVEPOINT_LIFETIME_MS);
+        recipe.savepoint_lifetime_ms = Some(lifetime_ms);
+        warnings.extend(retention_warning(store, job, lifetime_ms));
+        warnings.extend(partial_warnings(&new.graph, &recipe.output));
+        warnings.extend(self.sampler.missing_columns(&new.graph).await);
         let plan = UpdatePlan {
             sql: shown_script(request.sql.clone(), None),
-            explain: planned.explain,
+            explain,
             store: home,
             old: JobVersion { graph: job.graph.clone(), sources: job.sources.clone() },
             combined,
@@ -88,39 +98,134 @@ impl Planner {
             recipe,
         };
         Ok((
-            NewUpdate { request: id.clone(), job: job.id.clone(), number, plan: Arc::new(plan), steps },
-            planned.warnings,
+            NewUpdate { request: id.clone(), job: job.id.clone(), number: *number, plan: Arc::new(plan), steps },
+            warnings,
         ))
     }
 
-    /// Plans the new script with the job's name, parallelism, table uids and join order.
-    async fn new_version(&self, order: &UpdateOrder) -> Result<(Planned, JobGraph)> {
-        let UpdateOrder { request, job, scope, .. } = order;
-        let mut options = request.options.clone();
-        options.insert("pipeline.name".to_owned(), job.name.clone());
-        options.insert("parallelism.default".to_owned(), job.parallelism_wanted.to_string());
-        options
-            .extend(job.graph.options.parallelism_min.map(|least| ("parallelism.min".to_owned(), least.to_string())));
-        let submit = pb::SubmitRequest {
-            sql: request.sql.clone(),
-            options,
-            owner: request.owner.clone(),
-            namespace: job.namespace.clone(),
-            ..pb::SubmitRequest::default()
-        };
-        let (_, first, graph) = script(self, &submit, scope).await?;
-        let aliases = weir_migration::continued_tables(&job.graph, &graph);
-        let sizes = job.graph.options.table_rows();
-        if aliases.is_empty() && sizes == graph.options.table_rows() {
-            return Ok((first, graph));
+    /// Returns the design of an update, and the `EXPLAIN` text of its new version.
+    async fn design(
+        &self,
+        order: &UpdateOrder,
+        script: &NewScript,
+        store: &StoreClient,
+        tolerance: Tolerance,
+    ) -> Result<(UpdateDesign, String)> {
+        let job = order.job.clone();
+        let (graph, explain) = Box::pin(self.new_version(order, script, tolerance)).await?;
+        check_slots(order, &graph)?;
+        check_change_capture(&job.graph, &graph)?;
+        let sources = enumerate(store, &job, &graph).await?;
+        // A table that continues is asked at its new address and with its new login.
+        let mut reachable = job.clone();
+        for operator in &mut reachable.graph.operators {
+            if let Some(new) = graph.operators.iter().find(|new| new.uid.is_some() && new.uid == operator.uid) {
+                operator.spec = new.spec.clone();
+            }
         }
-        let mut planned = self.plan_with(&submit, Joins::Anew, sizes, aliases, &first.file_schemas).await?;
+        let compactions = extents::compactions(store, &reachable).await?;
+        reachable.sources.retain(|old| sources.iter().all(|source| source.uid != old.uid));
+        let mut extents = extents::extents(store, &job.graph, &reachable.sources).await?;
+        extents.extend(extents::extents(store, &graph, &sources).await?);
+        let (histories, output) =
+            self.node.read(|machine| (source_histories(&machine.0, &job), output_history(&machine.0, &job)));
+        let time_index = order.time_index.clone();
+        let identities = script.identities.clone();
+        let number = order.number;
+        let design = move || {
+            let old = weir_migration::relocated(&job.graph, &graph, &identities);
+            let input = UpdateInput {
+                job: &job,
+                number,
+                graph: &graph,
+                sources: &sources,
+                comparison: &weir_migration::compare(&old, &graph, tolerance)?,
+                tolerance,
+                timings: weir_migration::sink_timings(&old, &graph)?,
+                identities: &identities,
+                output,
+                histories,
+                extents,
+                compactions,
+                time_index,
+                column_name: |expr| Some(decode_logical(expr).ok()?.try_as_col()?.name.clone()),
+                is_volatile: |expr| decode_logical(expr).is_ok_and(|expr| expr.is_volatile()),
+            };
+            match update::plan(&input) {
+                // A TTL or a watermark that cannot be applied to past rows applies to new ones.
+                Err(error) if tolerance == Tolerance::Exact => {
+                    let comparison = &weir_migration::compare(&old, &graph, Tolerance::Settings)?;
+                    update::plan(&UpdateInput { comparison, tolerance: Tolerance::Settings, ..input })
+                        .map_err(|_| error)
+                }
+                planned => planned,
+            }
+        };
+        Ok((self.run(&order.request.owner, design).await?, explain))
+    }
+
+    /// Plans the new script with the job's table uids and join order.
+    async fn new_version(
+        &self,
+        order: &UpdateOrder,
+        script: &NewScript,
+        tolerance: Tolerance,
+    ) -> Result<(JobGraph, String)> {
+        let UpdateOrder { job, scope, .. } = order;
+        let aliases = weir_migration::continued_tables(&job.graph, &script.graph, &script.identities, tolerance);
+        let sizes = job.graph.options.table_rows();
+        if aliases.is_empty() && sizes == script.graph.options.table_rows() {
+            return Ok((script.graph.clone(), script.planned.explain.clone()));
+        }
+        let mut planned =
+            self.plan_with(&script.request, Joins::Anew, sizes, aliases, &script.planned.file_schemas).await?;
         let mut graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
         graph.validate()?;
         self.node.read(|machine| scope.check_owners(&machine.0, &planned.tables))?;
         scope.confine(&mut graph).await?;
-        Ok((planned, graph))
+        Ok((graph, planned.explain))
     }
+}
+
+/// Returns a request that submits the new script with the job's name and parallelism.
+fn submission(order: &UpdateOrder) -> pb::SubmitRequest {
+    let UpdateOrder { request, job, .. } = order;
+    let mut options = request.options.clone();
+    options.insert("pipeline.name".to_owned(), job.name.clone());
+    options.insert("parallelism.default".to_owned(), job.parallelism_wanted.to_string());
+    options.extend(job.graph.options.parallelism_min.map(|least| ("parallelism.min".to_owned(), least.to_string())));
+    pb::SubmitRequest {
+        sql: request.sql.clone(),
+        options,
+        owner: request.owner.clone(),
+        namespace: job.namespace.clone(),
+        ..pb::SubmitRequest::default()
+    }
+}
+
+/// Describes the partial results of a job that runs `graph`.
+pub(crate) fn partial_warnings(graph: &JobGraph, history: &OutputHistory) -> Vec<String> {
+    let describe = |PartialResult { uid, detail, update, since }: &PartialResult| {
+        let name = &graph.operators.iter().find(|operator| operator.uid.as_ref() == Some(uid))?.name;
+        let since = since.and_then(|since| DateTime::from_timestamp_millis(i64::try_from(since.0).ok()?));
+        let time = since.map(|since| format!(" ({})", since.to_rfc3339_opts(SecondsFormat::Secs, true)));
+        Some(format!("{name} is partial from update {update}{} on: {detail}", time.unwrap_or_default()))
+    };
+    history.partial.iter().filter_map(describe).collect()
+}
+
+/// Returns a warning if the savepoint of the old version holds back a replication slot.
+fn retention_warning(store: &StoreClient, job: &JobRecord, lifetime_ms: u64) -> Option<String> {
+    let sources = weir_connector_control::sources(store, &job.graph, &job.sources, |connector| connector.slots);
+    let tables: Vec<_> = sources.iter().flat_map(|(_, reads)| reads).map(|reads| reads.source.table.as_str()).collect();
+    (!tables.is_empty() && lifetime_ms > 0).then(|| {
+        format!(
+            "the database of {} retains its WAL for the savepoint of the old version, which expires after {}; \
+             --keep-savepoint sets this time",
+            tables.join(", "),
+            TimeSpan::ms(lifetime_ms)
+        )
+    })
 }
 
 /// Rejects a version for which the job would give up its slots and then wait for more.
@@ -151,16 +256,21 @@ async fn enumerate(store: &StoreClient, job: &JobRecord, graph: &JobGraph) -> Re
 
 /// Rejects changes to the tables that read a database's log, because their replication slots belong to a job from its submission on.
 fn check_change_capture(old: &JobGraph, new: &JobGraph) -> Result<()> {
-    fn tables(graph: &JobGraph) -> BTreeMap<Option<&str>, &ConnectorSpec> {
+    fn tables(graph: &JobGraph) -> BTreeMap<Option<&str>, BTreeMap<&str, &str>> {
+        use OptionEffect::{Key, Location, Range, Rows};
         let tables = graph.operators.iter().filter_map(|operator| match &operator.spec {
             OperatorSpec::Source(source) => Some((operator.uid.as_deref(), &source.connector)),
             _ => None,
         });
-        tables.filter(|(_, table)| table.kind.as_str().ends_with("-cdc")).collect()
+        let captured = tables.filter(|(_, table)| table.kind.descriptor().captures_changes);
+        captured.map(|(uid, table)| (uid, table.options_affecting(&[Location, Range, Key, Rows]))).collect()
     }
     if tables(old) == tables(new) {
         return Ok(());
     }
-    Err(Error::new(Code::FailedPrecondition, "an update cannot add or remove a CDC table, or change its options")
-        .with_hint("Use `weir stop` and `weir run -s SAVEPOINT`."))
+    Err(Error::new(
+        Code::FailedPrecondition,
+        "an update cannot add or remove a CDC table, or change the data that it reads",
+    )
+    .with_hint("Use `weir stop` and `weir run -s SAVEPOINT`."))
 }

@@ -6,7 +6,6 @@ use weir_proto::convert::graph::{decode_graph, encode_graph};
 use weir_state::manifest::Manifest;
 use weir_types::function;
 use weir_types::graph::JobGraph;
-use weir_types::migration::PlanComparison;
 use weir_types::{Error, Result};
 
 use super::restore::OpenedSnapshot;
@@ -37,12 +36,6 @@ fn changed_functions(old: &JobGraph, new: &JobGraph) -> Option<String> {
 }
 
 impl Planner {
-    /// Runs [`weir_migration::compare`] within the limits of planning for `owner`.
-    pub(crate) async fn compare(&self, owner: &str, old: &JobGraph, new: &JobGraph) -> Result<PlanComparison> {
-        let graphs = Box::new([old.clone(), new.clone()]);
-        self.run(owner, move || weir_migration::compare(&graphs[0], &graphs[1])).await
-    }
-
     /// Compares a job with the plan of the snapshot that it restores. Stores the migrations in `graph`, and the
     /// comparison in `held`. Returns a warning if the restore must proceed without them, or if functions have changed.
     pub(crate) async fn migrate(

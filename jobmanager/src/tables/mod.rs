@@ -3,6 +3,7 @@
 pub(crate) mod checks;
 pub(crate) mod duplicates;
 pub(crate) mod extents;
+pub(crate) mod identities;
 pub(crate) mod output;
 pub(crate) mod schemas;
 pub(crate) mod sources;

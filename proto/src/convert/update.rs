@@ -155,6 +155,7 @@ impl From<&JobUpdate> for pb::Update {
             graph_changes,
             handover_barrier,
             version_barrier,
+            history,
         } = update;
         Self {
             number: *number,
@@ -166,6 +167,7 @@ impl From<&JobUpdate> for pb::Update {
             graph_changes: *graph_changes,
             handover_barrier: handover_barrier.0,
             version_barrier: version_barrier.0,
+            history: serde_json::to_string(history).ok(),
         }
     }
 }
@@ -184,6 +186,7 @@ impl TryFrom<pb::Update> for JobUpdate {
             graph_changes,
             handover_barrier,
             version_barrier,
+            history,
         } = update;
         Ok(Self {
             number,
@@ -196,6 +199,7 @@ impl TryFrom<pb::Update> for JobUpdate {
             graph_changes,
             handover_barrier: BarrierId(handover_barrier),
             version_barrier: BarrierId(version_barrier),
+            history: history.as_deref().map(serde_json::from_str).transpose().map_err(malformed)?.unwrap_or_default(),
         })
     }
 }

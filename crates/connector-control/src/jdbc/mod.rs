@@ -3,6 +3,7 @@
 
 pub mod catalog;
 mod commit;
+mod identity;
 pub mod staging;
 pub mod target;
 
@@ -25,6 +26,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
         splits: Some(Arc::new(Jdbc)),
         tables: Some(Arc::new(Jdbc)),
         output: Some(Arc::new(Jdbc)),
+        identity: Some(Arc::new(Jdbc)),
         ..Capabilities::default()
     },
     discovery_interval: |_| None,

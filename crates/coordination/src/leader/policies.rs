@@ -11,7 +11,7 @@ use super::Core;
 use super::event::Then;
 use super::turn::Turn;
 use crate::checkpoint::Trigger;
-use crate::metadata::{Command, Reply};
+use crate::metadata::{Command, Deleter, Reply};
 
 /// The delay before a scheduled savepoint is requested again if it was never reserved.
 const ASK_AGAIN_MS: u64 = 30_000;
@@ -27,7 +27,8 @@ pub(super) struct Policies {
 }
 
 impl Core {
-    /// Deletes the savepoints that policies no longer retain, and requests the scheduled savepoints that are due.
+    /// Deletes the savepoints that have expired or that policies no longer retain, and requests the scheduled savepoints
+    /// that are due.
     pub(super) fn keep_policies(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now;
         let state = turn.state;
@@ -38,6 +39,14 @@ impl Core {
         if !self.policies.is_enforcing && !state.policy_deletions(now.machine).is_empty() {
             self.policies.is_enforcing = true;
             turn.commit(Command::EnforcePolicies, Then::Enforced);
+        }
+        if !self.policies.is_enforcing
+            && let Some(entry) = state.expired_savepoint(now.machine)
+        {
+            self.policies.is_enforcing = true;
+            let command =
+                Command::MarkDeleted { snapshot: entry.id.clone(), request: None, force: false, by: Deleter::System };
+            turn.commit(command, Then::Enforced);
         }
         self.policies.asked.retain(|_, (_, again_at)| *again_at > now.clock);
         if state.retention.policies.is_empty() {
@@ -61,7 +70,8 @@ impl Core {
     pub(super) fn on_enforced(&mut self, turn: &mut Turn<'_>, reply: Reply) {
         self.policies.is_enforcing = false;
         match reply {
-            Ok(applied) => {
+            Ok(mut applied) => {
+                applied.retired.extend(applied.snapshot.take());
                 for entry in applied.retired.iter().filter_map(|snapshot| turn.entry(snapshot)) {
                     let Some(deletion) = &entry.deletion else { continue };
                     tracing::info!(

@@ -17,7 +17,9 @@ use weir_types::graph::JobGraph;
 use weir_types::ids::{BarrierId, JobId, RequestId, SnapshotId, StoreId};
 use weir_types::job::{JobChange, JobState};
 use weir_types::output::CommittedSink;
-use weir_types::update::UpdateRecipe;
+use weir_types::snapshot::{SnapshotKind, SnapshotState};
+use weir_types::time::Millis;
+use weir_types::update::{UpdateHistory, UpdateRecipe};
 use weir_types::{Code, Error, Result};
 
 use super::{Applied, JobRecord, Reply, SnapshotEntry, SourceRecord, State, next_state, no_job};
@@ -121,6 +123,8 @@ pub struct JobUpdate {
     pub handover_barrier: BarrierId,
     /// The first barrier whose snapshot was taken by the last version that has completed an update, or 0 if there is none.
     pub version_barrier: BarrierId,
+    /// The lasting effects of this update and of earlier ones.
+    pub history: UpdateHistory,
 }
 
 /// A planned update.
@@ -235,7 +239,7 @@ impl JobRecord {
         update.graph_changes += 1;
     }
 
-    fn advance_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate) {
+    fn advance_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, paused_at: Option<Millis>) {
         update.handover_barrier = self.last_barrier;
         if update.state == UpdateState::Saving
             && let Some(combined) = &plan.combined
@@ -252,6 +256,10 @@ impl JobRecord {
         }
         self.sql.clone_from(&plan.sql);
         self.plan.clone_from(&plan.explain);
+        update.history.output.clone_from(&plan.recipe.output);
+        for partial in &mut update.history.output.partial {
+            partial.since = partial.since.or(paused_at);
+        }
         update.state = UpdateState::Switching;
         self.restart_with(&plan.new, update);
     }
@@ -275,6 +283,26 @@ impl State {
         completed.filter_map(|(_, id)| self.snapshots.get(id)).filter(move |entry| entry.barrier >= first)
     }
 
+    /// Returns the time at which a savepoint expires. Only those that updates have taken do, unless they are pinned.
+    pub fn savepoint_expiry(&self, now: Millis, entry: &SnapshotEntry) -> Option<Millis> {
+        let is_automatic = entry.kind == SnapshotKind::Savepoint && entry.trigger == Trigger::Update;
+        if !is_automatic || entry.state != SnapshotState::Completed || entry.annotations.pinned {
+            return None;
+        }
+        let lifetimes = &self.jobs.get(&entry.job)?.update.as_ref()?.history.savepoint_lifetimes;
+        let (_, lifetime_ms) = lifetimes.iter().rfind(|(after, _)| *after < entry.barrier)?;
+        Some(self.clock.time_of(now, entry.ended_at?).plus(*lifetime_ms))
+    }
+
+    /// Returns an expired savepoint that no update or job needs.
+    pub(crate) fn expired_savepoint(&self, now: Millis) -> Option<&SnapshotEntry> {
+        let updated = self.jobs.values().filter(|job| job.update.as_ref().is_some_and(|update| update.plan.is_none()));
+        updated.flat_map(|job| self.snapshots_of(&job.id)).find(|entry| {
+            self.savepoint_expiry(now, entry).is_some_and(|at| at <= now)
+                && self.deletion_refusal(entry, false).is_none()
+        })
+    }
+
     pub(super) fn begin_update(&mut self, new: NewUpdate) -> Reply {
         let NewUpdate { request: _, job, number, plan, steps } = new;
         self.check_update_quota(self.job(&job)?, &plan.new.graph)?;
@@ -290,9 +318,18 @@ impl State {
             .with_hint("Try again."));
         }
         record.store.clone_from(&plan.store);
-        let JobUpdate { graph_changes, version_barrier, .. } = record.update.take().unwrap_or_default();
-        record.update =
-            Some(JobUpdate { number, steps, plan: Some(plan), graph_changes, version_barrier, ..JobUpdate::default() });
+        let JobUpdate { graph_changes, version_barrier, mut history, .. } = record.update.take().unwrap_or_default();
+        history.savepoint_lifetimes.extend(plan.recipe.savepoint_lifetime_ms.map(|ms| (record.last_barrier, ms)));
+        history.savepoint_lifetimes.dedup_by_key(|(_, ms)| *ms);
+        record.update = Some(JobUpdate {
+            number,
+            steps,
+            plan: Some(plan),
+            graph_changes,
+            version_barrier,
+            history,
+            ..JobUpdate::default()
+        });
         Ok(Applied { job: Some(job), ..Applied::default() })
     }
 
@@ -318,7 +355,11 @@ impl State {
                 if !is_paused || record.state != JobState::Running || record.output.pending.is_some() {
                     return Err(Error::fenced(format!("job {job} is no longer paused at checkpoint {checkpoint}")));
                 }
-                record.advance_update(&plan, &mut update);
+                record.advance_update(
+                    &plan,
+                    &mut update,
+                    self.snapshots.get(&checkpoint).map(|entry| entry.triggered_at),
+                );
             }
             UpdateChange::Fail(error) => record.abandon_update(&plan, &mut update, Some(error)),
             UpdateChange::Cancel => record.abandon_update(&plan, &mut update, None),

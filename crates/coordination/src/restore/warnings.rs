@@ -44,7 +44,7 @@ fn of_compared(compared: &OperatorComparison, plan: &OperatorPlan) -> Option<Str
         StateVerdict::Rebuilt { .. } if plan.start == OperatorStart::Empty => Some(empty_state(plan)),
         StateVerdict::Rebuilt { reason } => is_compatible
             .then(|| format!("{name} keeps the state of the old query, although {reason}; {REBUILD_ADVICE}")),
-        StateVerdict::Kept | StateVerdict::Migrated { .. } => compared.changed_results.as_ref().map(|reason| {
+        StateVerdict::Kept | StateVerdict::Migrated { .. } | StateVerdict::Partial { .. } => compared.changed_results.as_ref().map(|reason| {
             format!(
                 "{name} does not correct its earlier results, although {reason}; `weir update` corrects updating sinks"
             )

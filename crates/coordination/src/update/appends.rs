@@ -1,26 +1,21 @@
 //! Rejects the updates after which an append-only sink would receive past rows again, or never receive some.
 
+use std::collections::BTreeMap;
+
 use weir_types::Result;
+use weir_types::connector::TableRelation;
 use weir_types::graph::{JobGraph, JoinKind, Operator, OperatorSpec, OverMode, TimeBounds};
 use weir_types::snapshot::SplitPosition;
+use weir_types::update::{ShadowRole, UpdateRecipe};
 
-use super::operators::{find, is_timed, sinks_of_table, uid, upstream};
+use super::operators::{find, is_timed, uid, upstream};
 use super::{UpdateInput, obstacle};
 use crate::metadata::SourceRecord;
 
-/// Checks a sink that continues the output of `old` without a correction.
+/// Checks a sink that continues the output of `old` with other results.
 pub(super) fn check(input: &UpdateInput<'_>, old: &Operator, new: &Operator) -> Result<()> {
-    if input.comparison.operator(uid(new)).is_some_and(|compared| compared.changed_results.is_none()) {
-        return Ok(());
-    }
     let old_graph = &input.job.graph;
     let name = &new.name;
-    // The statements that write one table are matched by their order, so the last one may not be the new one.
-    if sinks_of_table(input.graph, new).any(|sibling| find(old_graph, uid(sibling)).is_none()) {
-        return Err(obstacle(format!(
-            "{name} could repeat rows, unless its new INSERT follows the existing ones and these are unchanged"
-        )));
-    }
     for before in input.job.sources.iter().filter(|source| reads(old_graph, old, source)) {
         for after in input.sources.iter().filter(|source| reads(input.graph, new, source)) {
             let table = &after.table;
@@ -29,13 +24,61 @@ pub(super) fn check(input: &UpdateInput<'_>, old: &Operator, new: &Operator) -> 
                     "only one version waits for the watermark of table {table}, so {name} would miss or repeat rows"
                 )));
             }
-            let is_replacement = find(input.graph, &before.uid).is_none() && find(old_graph, &after.uid).is_none();
-            if is_replacement && after.splits.iter().any(|split| before.splits.iter().any(|old| is_same(old, split))) {
+            let is_replacement = !reads(input.graph, new, before) && find(old_graph, &after.uid).is_none();
+            if is_replacement && shares_data(input, before, after) {
                 return Err(obstacle(format!("table {table} would be read again, so {name} would repeat rows")));
             }
         }
     }
+    if input.timings.get(uid(new)).is_some_and(|timing| timing.is_changed) {
+        return Err(obstacle(format!(
+            "the versions write their results at different event times, so {name} would miss or repeat rows"
+        )));
+    }
     Ok(())
+}
+
+/// Makes sure that both versions have emitted the same windows to a sink at the switch.
+pub(super) fn align_event_time(
+    input: &UpdateInput<'_>,
+    sink: &Operator,
+    is_corrected: bool,
+    recipe: &mut UpdateRecipe,
+) -> Result<()> {
+    let old_graph = &input.job.graph;
+    let Some(old_sink) = find(old_graph, uid(sink)) else { return Ok(()) };
+    let old = upstream(old_graph, old_sink.id, |_| false);
+    let new = upstream(input.graph, sink.id, |_| false);
+    let old_timed: Vec<_> =
+        old.iter().filter(|operator| is_timed(operator)).map(|operator| uid(operator).to_owned()).collect();
+    let new_timed: Vec<_> =
+        new.iter().filter(|operator| is_timed(operator)).map(|operator| ShadowRole::Next.uid(uid(operator))).collect();
+    if old_timed.is_empty() || new_timed.is_empty() {
+        return Ok(());
+    }
+    let clocks = |operators: &[&Operator]| -> BTreeMap<String, String> {
+        let clock = |operator: &&Operator| match &operator.spec {
+            OperatorSpec::Source(source) => {
+                Some((uid(operator).to_owned(), source.watermark.as_ref()?.expr.text.clone()))
+            }
+            _ => None,
+        };
+        operators.iter().filter_map(clock).collect()
+    };
+    if clocks(&old) == clocks(&new) {
+        recipe.event_times.push([old_timed, new_timed]);
+    } else if !is_corrected {
+        return Err(obstacle(format!("{} depends on other watermarks, so it would miss or repeat rows", sink.name)));
+    }
+    Ok(())
+}
+
+/// Returns whether an old and a new source may read the same records. Different paths can include the same files.
+fn shares_data(input: &UpdateInput<'_>, old: &SourceRecord, new: &SourceRecord) -> bool {
+    let table = |graph, source: &SourceRecord| Some(find(graph, &source.uid)?.spec.table()?.1);
+    let tables = table(&input.job.graph, old).zip(table(input.graph, new));
+    tables.is_some_and(|(old, new)| input.identities.relation(old, new) != TableRelation::Different)
+        || new.splits.iter().any(|split| old.splits.iter().any(|old| is_same(old, split)))
 }
 
 fn reads(graph: &JobGraph, operator: &Operator, source: &SourceRecord) -> bool {
@@ -55,7 +98,7 @@ fn is_delayed(graph: &JobGraph, sink: &Operator, source: &SourceRecord) -> bool 
 }
 
 /// Returns whether the splits of two tables belong to the same log, or to files with the same size and time.
-fn is_same(one: &SplitPosition, other: &SplitPosition) -> bool {
+pub(super) fn is_same(one: &SplitPosition, other: &SplitPosition) -> bool {
     (one.context.log_id.is_some() && one.context.log_id == other.context.log_id)
         || (!one.context.state.is_empty() && one.context.state == other.context.state)
 }

@@ -1,6 +1,6 @@
 //! Interprets the snapshots of a job that is being updated: how far the rebuild is, and how the next graph starts from one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
 use weir_types::deployment::Restore;
@@ -82,6 +82,13 @@ pub(crate) fn lay_out_handover(job: &JobRecord, plan: &UpdatePlan, mut restore: 
         if let Some(combined) = &plan.combined {
             handover.previous = combined.graph.clone();
             restore.operators = promote_shadows(job, &parts);
+        }
+        // The plan has removed the splits of the topics that a table no longer reads.
+        for source in &job.sources {
+            let names: BTreeSet<&String> = source.splits.iter().map(|split| &split.split).collect();
+            for part in restore.operators.iter_mut().filter(|part| part.uid == source.uid) {
+                part.splits.retain(|split| names.contains(&split.split));
+            }
         }
     }
     let mut prepared = lay_out(job, Some(restore), true)?;

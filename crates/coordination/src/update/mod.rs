@@ -1,13 +1,18 @@
 //! Plans an update from the comparison of the old and the new graph: which state is copied, which is rebuilt and from
 //! what, and which sinks must be corrected.
 //!
-//! Invariant: a plan yields the state that the new query would have had from the start, or the update is rejected.
+//! Invariant: a plan yields the state that the new query would have had from the start, or names the state and
+//! the sinks that are partial, or the update is rejected.
 
 mod appends;
+mod continuation;
 mod handover;
+mod history;
 mod open_windows;
 mod operators;
+mod results;
 mod shadow;
+mod sink_table;
 mod sinks;
 mod sources;
 mod steps;
@@ -15,18 +20,22 @@ mod time_index;
 
 use std::collections::BTreeMap;
 
-use weir_types::graph::{JobGraph, OperatorSpec, ScalarExpr};
+use weir_types::connector::{SinkStorage, TableIdentities};
+use weir_types::graph::{JobGraph, ScalarExpr};
 use weir_types::ids::OperatorUid;
-use weir_types::migration::{PlanComparison, StateMigrations, StateVerdict};
+use weir_types::migration::{PlanComparison, SinkTiming, StateMigrations, StateVerdict, Tolerance};
 use weir_types::output::CommittedSink;
-use weir_types::update::{ShadowRole, UpdateRecipe};
+use weir_types::update::{OutputHistory, ShadowRole, UpdateRecipe};
 use weir_types::{Code, Error, Result};
 
 use crate::metadata::{JobRecord, JobVersion, SourceRecord, UpdateStep};
 use crate::restore::Extent;
 pub use handover::progress;
 pub(crate) use handover::{has_equal_event_times, is_caught_up, lay_out_handover};
+pub use history::output_history;
 use shadow::Branch;
+use sink_table::{Sink, SinkTable};
+use sinks::{SinkEffect, SinkPlan};
 pub use sources::{Compaction, SourceHistory, source_histories};
 pub use time_index::TimeIndex;
 
@@ -43,6 +52,14 @@ pub struct UpdateInput<'a> {
     pub sources: &'a [SourceRecord],
     /// The comparison of both graphs.
     pub comparison: &'a PlanComparison,
+    /// The tolerance of that comparison.
+    pub tolerance: Tolerance,
+    /// The timing of each new sink.
+    pub timings: BTreeMap<OperatorUid, SinkTiming>,
+    /// The external data of the tables of both versions.
+    pub identities: &'a TableIdentities,
+    /// The effects of earlier updates.
+    pub output: OutputHistory,
     /// The input that each old source has read.
     pub histories: BTreeMap<OperatorUid, SourceHistory>,
     /// The available offsets of old and new sources, by split.
@@ -55,6 +72,22 @@ pub struct UpdateInput<'a> {
     pub column_name: fn(&ScalarExpr) -> Option<String>,
     /// Returns whether an expression can have another value when it is evaluated again.
     pub is_volatile: fn(&ScalarExpr) -> bool,
+}
+
+impl UpdateInput<'_> {
+    fn is_from_now(&self) -> bool {
+        self.tolerance == Tolerance::FromNow
+    }
+
+    /// Returns whether an operator is added or removed, or its results change.
+    fn has_other_results(&self, uid: &str) -> bool {
+        self.comparison.operator(uid).is_none_or(|compared| compared.changed_results.is_some())
+    }
+
+    /// Returns whether an earlier update has left an old operator partial.
+    fn was_partial(&self, uid: &str) -> bool {
+        self.output.partial.iter().any(|partial| partial.uid == uid)
+    }
 }
 
 /// The result of planning an update.
@@ -100,10 +133,7 @@ pub fn plan(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
 }
 
 fn only_prints(graph: &JobGraph) -> bool {
-    graph.operators.iter().all(|operator| match &operator.spec {
-        OperatorSpec::Sink(sink) => sink.connector.kind.as_str() == "print",
-        _ => true,
-    })
+    Sink::all(graph).all(|sink| sink.storage() == SinkStorage::Displayed)
 }
 
 fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
@@ -116,9 +146,10 @@ fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
         }
     }
     let mut recipe = UpdateRecipe::default();
-    let all_sinks = || input.graph.operators.iter().filter(|operator| matches!(operator.spec, OperatorSpec::Sink(_)));
-    for sink in all_sinks() {
-        recipe.corrections.extend(sinks::correction(input, sink, &mut next, &mut past)?);
+    let tables = SinkTable::all(input);
+    let mut sinks = SinkPlan::default();
+    for table in &tables {
+        sinks.add(input, table, &mut next, &mut past)?;
     }
     let mut graph = input.graph.clone();
     time_index::set_clock_version(input, &mut graph);
@@ -131,21 +162,23 @@ fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
         both.options.set_aligned();
         next.append_to(&mut both, input, &mut recipe)?;
         past.append_to(&mut both, input, &mut recipe)?;
-        for sink in all_sinks() {
-            match recipe.corrections.iter_mut().find(|correction| correction.sink == sink.id) {
-                Some(correction) => {
-                    next.locate_collectors(&mut correction.new);
-                    past.locate_collectors(&mut correction.old);
-                }
-                None => sinks::keep_consistent(input, sink, &mut recipe),
-            }
-            sinks::align_event_time(input, sink, &mut recipe)?;
+        for correction in &mut sinks.corrections {
+            next.locate_collectors(&mut correction.new);
+            past.locate_collectors(&mut correction.old);
+        }
+        for table in &tables {
+            sinks.keep_consistent(input, table);
+        }
+        for Sink { operator, .. } in Sink::all(input.graph) {
+            let is_corrected = matches!(sinks.effect(operator.id), SinkEffect::Corrected | SinkEffect::Rewritten);
+            appends::align_event_time(input, operator, is_corrected, &mut recipe)?;
         }
         combined = Some(sources::combine(input, both, &mut recipe)?);
     }
-    let new = sources::carry_over(input, graph)?;
-    let steps = steps::describe(input, &next, combined.as_ref(), &recipe);
-    recipe.corrections = sinks::merge_by_table(input.graph, recipe.corrections);
+    let new = continuation::carry_over(input, graph)?;
+    let steps = steps::describe(input, &next, combined.as_ref(), &recipe, &sinks);
+    recipe.output = history::extend(input, &tables, &next, &sinks);
+    recipe.corrections = sinks.corrections;
     Ok(UpdateDesign { combined, new, recipe, steps })
 }
 

@@ -116,14 +116,3 @@ pub(super) fn downstream(graph: &JobGraph, start: OperatorId) -> Vec<&Operator> 
     }
     found
 }
-
-/// Returns the sinks that write the same table as `sink`. Each `INSERT` has its own.
-pub(super) fn sinks_of_table<'g>(graph: &'g JobGraph, sink: &'g Operator) -> impl Iterator<Item = &'g Operator> {
-    graph.operators.iter().filter(move |other| match (&sink.spec, &other.spec) {
-        (OperatorSpec::Sink(one), OperatorSpec::Sink(other)) => {
-            let is_equal = |key: &&str| one.connector.text(key) == other.connector.text(key);
-            one.table == other.table && one.connector.kind.descriptor().identity.iter().all(is_equal)
-        }
-        _ => false,
-    })
-}

@@ -14,8 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Result;
 use weir_types::function::FunctionId;
-use weir_types::graph::{AggregateFunction, Edge, Frame, JobGraph, Operator, OperatorSpec, OverMode, join_side};
+use weir_types::graph::{
+    AggregateFunction, Edge, Frame, JobGraph, Operator, OperatorSpec, OverMode, RowChanges, join_side,
+};
 use weir_types::ids::OperatorId;
+use weir_types::migration::JOB_PARAMETERS;
 use weir_types::update::{ResultPath, ShadowRole, UpdateRecipe};
 
 use super::operators::{expressions, has_ttl, holds_results, is_stateful, needs_history, uid, upstream};
@@ -65,7 +68,10 @@ impl Branch {
                 if !self.rebuilt.contains(&operator.id) {
                     continue;
                 }
-                let is_ordered = needs_history(operator) && !self.collectors.contains(&operator.id);
+                // A collector of upserts receives one row per key, whereas one of inserts must find the last.
+                let has_inserts =
+                    matches!(&operator.spec, OperatorSpec::Rank(rank) if rank.input == RowChanges::Inserts);
+                let is_ordered = needs_history(operator) && (has_inserts || !self.collectors.contains(&operator.id));
                 let feeders = if is_ordered { upstream(&self.graph, operator.id, |_| false) } else { feeders };
                 for feeder in feeders.into_iter().filter(|feeder| is_stateful(feeder)) {
                     if is_ordered || !holds_results(&self.graph, feeder) {
@@ -207,6 +213,10 @@ impl Branch {
         };
         if uses_clock {
             return Err(obstacle(format!("{name} depends on processing time")));
+        }
+        let [old, new] = [&input.job.graph, &self.graph].map(|graph| graph.options.other.get(JOB_PARAMETERS));
+        if old != new && !operator.spec.user_functions().is_empty() {
+            return Err(obstacle(format!("{name} would run with the old job parameters during the rebuild")));
         }
         if demand == Demand::Changes {
             return Ok(());

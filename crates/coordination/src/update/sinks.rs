@@ -1,223 +1,282 @@
-//! Decides which sinks receive a correction at the switch, and where their old and new results come from.
-//!
-//! Results usually come from the state of the last stateful operator. If that state does not contain them, as for windows, a
-//! collector takes the sink's place during the rebuild and stores them.
+//! Decides which rows each table receives at the switch. The statements that write one table are planned together,
+//! because a row can move from one to another, and several can produce the same key.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use arrow_schema::{DataType, Field, Schema};
 use weir_types::Result;
 use weir_types::changelog::Takes;
-use weir_types::graph::{
-    AggregateFunction, AggregateSpec, Exchange, GroupAggregateSpec, JobGraph, Operator, OperatorSpec, RankFunction,
-    RankSpec, RowChanges,
-};
-use weir_types::update::{ResultPath, ShadowRole, SinkCorrection, UpdateRecipe};
+use weir_types::connector::{SinkStorage, TableRelation};
+use weir_types::ids::OperatorId;
+use weir_types::migration::StateVerdict;
+use weir_types::update::{ResultPath, SinkCorrection};
 
-use super::operators::{expressions, find, holds_results, is_timed, sinks_of_table, uid, upstream};
+use super::operators::{uid, upstream};
+use super::results::{collect, is_correctable, is_volatile, new_paths, old_paths, paths};
 use super::shadow::Branch;
+use super::sink_table::{Sink, SinkTable};
 use super::{UpdateInput, appends, obstacle};
 
-/// The maximum number of paths to one sink. Nested unions can have exponentially many.
-const PATHS_MAX: usize = 64;
-
-/// Returns whether rows that a sink has received can be replaced or deleted.
-fn is_correctable(graph: &JobGraph, sink: &Operator) -> bool {
-    let OperatorSpec::Sink(spec) = &sink.spec else { return false };
-    match spec.connector.takes() {
-        Takes::Inserts => false,
-        Takes::AllButUpdateBefore => !spec.primary_key.is_empty(),
-        Takes::All => spec.connector.has_change_format() || !graph.changelog(sink.id).is_inserts(),
-    }
+/// The effect of an update on a sink.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SinkEffect {
+    Kept,
+    Corrected,
+    /// The sink is corrected, and receives its unchanged rows too.
+    Rewritten,
+    /// The statement is new, and writes its past results in the order of this column.
+    Filled(Option<usize>),
+    /// The sink is append-only, and its results change.
+    Continued,
+    /// The sink should be corrected or filled, but receives only the results of new rows.
+    Partial,
 }
 
-fn primary_key(sink: &Operator) -> &[usize] {
-    match &sink.spec {
-        OperatorSpec::Sink(spec) => &spec.primary_key,
-        _ => &[],
-    }
+/// The decisions about all sinks.
+#[derive(Default)]
+pub(super) struct SinkPlan {
+    pub(super) corrections: Vec<SinkCorrection>,
+    effects: BTreeMap<OperatorId, SinkEffect>,
 }
 
-/// Plans the correction of a sink whose results change, or the first contents of a new one.
-pub(super) fn correction(
-    input: &UpdateInput<'_>,
-    sink: &Operator,
-    next: &mut Branch,
-    past: &mut Branch,
-) -> Result<Option<SinkCorrection>> {
-    if matches!(&sink.spec, OperatorSpec::Sink(spec) if spec.connector.kind.as_str() == "blackhole") {
-        return Ok(None);
+impl SinkPlan {
+    pub(super) fn effect(&self, sink: OperatorId) -> SinkEffect {
+        self.effects.get(&sink).copied().unwrap_or(SinkEffect::Kept)
     }
-    let old_graph = &input.job.graph;
-    let mut correction = SinkCorrection { sink: sink.id, old_columns: Vec::new(), old: Vec::new(), new: Vec::new() };
-    if let Some(old) = find(old_graph, uid(sink)) {
-        correction.old_columns = old_columns(old, sink);
-        if !is_correctable(old_graph, old) && !is_correctable(input.graph, sink) {
-            return appends::check(input, old, sink).map(|()| None);
+
+    fn set_effect(&mut self, sinks: &[Sink<'_>], effect: SinkEffect) {
+        self.effects.extend(sinks.iter().map(|sink| (sink.operator.id, effect)));
+    }
+
+    /// Plans one table, and adds the collectors that it needs to the branches.
+    pub(super) fn add(
+        &mut self,
+        input: &UpdateInput<'_>,
+        table: &SinkTable<'_>,
+        next: &mut Branch,
+        past: &mut Branch,
+    ) -> Result<()> {
+        let (mut changed, added): (Vec<Sink<'_>>, Vec<_>) =
+            table.new.iter().partition(|sink| sink.is_among(&table.old));
+        changed.retain(|sink| input.has_other_results(sink.uid()));
+        if table.new[0].storage() == SinkStorage::Discarded {
+            self.set_effect(&[changed, added].concat(), SinkEffect::Continued);
+            return Ok(());
         }
-        let key = primary_key(sink).iter().map(|column| correction.old_columns[*column]);
-        let takes_inserts = matches!(&sink.spec, OperatorSpec::Sink(spec) if spec.connector.takes() == Takes::Inserts);
-        if takes_inserts || !key.eq(primary_key(old).iter().copied().map(Some)) {
+        let is_updating = table.old.iter().any(|sink| is_correctable(&input.job.graph, sink.operator))
+            || table.new.iter().any(|sink| is_correctable(input.graph, sink.operator));
+        if !is_updating {
+            match check_appends(input, table, &changed) {
+                Ok(()) => self.set_effect(&changed, SinkEffect::Continued),
+                Err(_) if input.is_from_now() => self.set_effect(&table.new, SinkEffect::Partial),
+                Err(error) => return Err(error),
+            }
+            return self.fill(input, &added, next);
+        }
+        table.check_key()?;
+        let loses_statement = table.old.iter().any(|old| !old.is_among(&table.new));
+        if changed.is_empty() && !loses_statement && !table.may_have_moved(input) {
+            return self.fill(input, &added, next);
+        }
+        self.correct(input, table, next, past)
+    }
+
+    /// Plans the past results of new statements of one table.
+    fn fill(&mut self, input: &UpdateInput<'_>, sinks: &[Sink<'_>], next: &mut Branch) -> Result<()> {
+        let Some(first) = sinks.first() else { return Ok(()) };
+        let identity = input.identities.of(&first.spec.connector);
+        let is_former = input.output.former_sinks.iter().any(|old| old.relation(&identity) != TableRelation::Different);
+        let is_updating = sinks.iter().any(|sink| is_correctable(input.graph, sink.operator));
+        if input.is_from_now() {
+            let would_repeat = is_former && first.spec.connector.takes() == Takes::All;
+            if !is_updating || would_repeat || sinks.iter().any(|sink| new_paths(input.graph, sink.operator).is_none())
+            {
+                return self.leave_partial(input, sinks);
+            }
+        } else if is_former {
             return Err(obstacle(format!(
-                "{} has another primary key or changelog mode, so its old rows cannot be replaced",
-                sink.name
+                "{} already has rows from an earlier version of the job, which would be repeated or left behind",
+                first.operator.name
             )));
         }
-        // The first remaining statement of a table retracts the results of the removed ones.
-        let (remaining, mut replaced): (Vec<_>, Vec<_>) =
-            sinks_of_table(old_graph, old).partition(|sibling| find(input.graph, uid(sibling)).is_some());
-        if remaining.first().is_some_and(|first| first.id != old.id) {
-            replaced.clear();
-        }
-        let compared = input.comparison.operator(uid(sink));
-        if replaced.is_empty() && compared.is_some_and(|compared| compared.changed_results.is_none()) {
-            return Ok(None);
-        }
-        for old in replaced.into_iter().chain([old]) {
-            correction.old.extend(old_paths(input, old).unwrap_or_else(|| collect(past, old)));
-        }
+        let is_ordered = sinks.iter().all(|sink| input.graph.changelog(sink.operator.id).is_inserts());
+        let order =
+            if is_ordered { input.timings.get(first.uid()).and_then(|timing| timing.time_column) } else { None };
+        self.corrections.push(SinkCorrection {
+            order,
+            new: new_results(input, sinks, next),
+            ..correction(*first, *first)
+        });
+        self.set_effect(sinks, if is_former { SinkEffect::Partial } else { SinkEffect::Filled(order) });
+        Ok(())
     }
-    correction.new = paths(input.graph, sink).unwrap_or_else(|| collect(next, sink));
-    Ok(Some(correction))
-}
 
-/// Merges the corrections of the statements that write one table, because a row can move from one statement to another.
-pub(super) fn merge_by_table(graph: &JobGraph, corrections: Vec<SinkCorrection>) -> Vec<SinkCorrection> {
-    let mut merged: Vec<SinkCorrection> = Vec::new();
-    for correction in corrections {
-        let Some(sink) = graph.operator(correction.sink) else { continue };
-        let is_sibling = |id| sinks_of_table(graph, sink).any(|other| other.id == id && other.spec == sink.spec);
-        match merged.iter_mut().find(|first| !first.old.is_empty() && is_sibling(first.sink)) {
-            Some(first) => {
-                first.old.extend(correction.old);
-                first.new.extend(correction.new);
-            }
-            None => merged.push(correction),
-        }
-    }
-    merged
-}
-
-/// Handles a sink without a correction when shadows replace the operators that have fed it.
-pub(super) fn keep_consistent(input: &UpdateInput<'_>, sink: &Operator, recipe: &mut UpdateRecipe) {
-    let old_graph = &input.job.graph;
-    let Some(old_sink) = find(old_graph, uid(sink)) else { return };
-    // The shadows may have broken ties differently.
-    if is_correctable(input.graph, sink)
-        && let Some(old) = old_paths(input, old_sink)
-        && let Some(new) = paths(input.graph, sink)
-    {
-        recipe.corrections.push(SinkCorrection { sink: sink.id, old_columns: old_columns(old_sink, sink), old, new });
-    }
-}
-
-/// Makes sure that both versions have emitted the same windows to a sink at the switch.
-pub(super) fn align_event_time(input: &UpdateInput<'_>, sink: &Operator, recipe: &mut UpdateRecipe) -> Result<()> {
-    let old_graph = &input.job.graph;
-    let Some(old_sink) = find(old_graph, uid(sink)) else { return Ok(()) };
-    let old = upstream(old_graph, old_sink.id, |_| false);
-    let new = upstream(input.graph, sink.id, |_| false);
-    let old_timed: Vec<_> =
-        old.iter().filter(|operator| is_timed(operator)).map(|operator| uid(operator).to_owned()).collect();
-    let new_timed: Vec<_> =
-        new.iter().filter(|operator| is_timed(operator)).map(|operator| ShadowRole::Next.uid(uid(operator))).collect();
-    if old_timed.is_empty() || new_timed.is_empty() {
-        return Ok(());
-    }
-    let clocks = |operators: &[&Operator]| -> BTreeMap<String, String> {
-        let clock = |operator: &&Operator| match &operator.spec {
-            OperatorSpec::Source(source) => {
-                Some((uid(operator).to_owned(), source.watermark.as_ref()?.expr.text.clone()))
-            }
+    fn correct(
+        &mut self,
+        input: &UpdateInput<'_>,
+        table: &SinkTable<'_>,
+        next: &mut Branch,
+        past: &mut Branch,
+    ) -> Result<()> {
+        let first = table.new[0];
+        let name = &first.operator.name;
+        // Without a key, each statement has its own rows, so the unchanged ones need not be compared.
+        let is_involved = |sink: &Sink<'_>| !sink.spec.primary_key.is_empty() || input.has_other_results(sink.uid());
+        let old: Vec<_> = table.old.iter().copied().filter(is_involved).collect();
+        let new: Vec<_> = table.new.iter().copied().filter(is_involved).collect();
+        check_no_reset(input, &old)?;
+        let doubt = doubt(input, table);
+        let problem = match &doubt {
+            _ if table.has_other_writers(input) => Some("the script declares its table in several ways"),
+            Some(doubt) if needs_old_rows(first) => Some(doubt.as_str()),
             _ => None,
         };
-        operators.iter().filter_map(clock).collect()
+        if input.is_from_now() {
+            let is_in_state = old.iter().all(|sink| old_paths(input, sink.operator).is_some())
+                && new.iter().all(|sink| new_paths(input.graph, sink.operator).is_some());
+            if !is_in_state || table.has_other_writers(input) {
+                return self.leave_partial(input, &table.new);
+            }
+        } else if let Some(problem) = problem {
+            return Err(obstacle(format!("the old rows of {name} cannot be replaced, because {problem}")));
+        }
+        let writer = new.first().copied().unwrap_or(first);
+        self.corrections.push(SinkCorrection {
+            old: old_results(input, &old, past)?,
+            new: new_results(input, &new, next),
+            rewrites_all: doubt.is_some(),
+            ..correction(table.old[0], writer)
+        });
+        let effect = match (problem, &doubt) {
+            (Some(_), _) => SinkEffect::Partial,
+            (None, Some(_)) => SinkEffect::Rewritten,
+            (None, None) => SinkEffect::Corrected,
+        };
+        self.set_effect(&[new, vec![writer]].concat(), effect);
+        Ok(())
+    }
+
+    /// Lets sinks continue without their past results.
+    fn leave_partial(&mut self, input: &UpdateInput<'_>, sinks: &[Sink<'_>]) -> Result<()> {
+        let retracts =
+            |sink: &&Sink<'_>| needs_old_rows(**sink) && !input.graph.changelog(sink.operator.id).is_inserts();
+        if let Some(sink) = sinks.iter().find(retracts) {
+            return Err(obstacle(format!("{} would retract rows that it has never written", sink.operator.name)));
+        }
+        self.set_effect(sinks, SinkEffect::Partial);
+        Ok(())
+    }
+
+    /// Compares the results of a table's unchanged statements after a rebuild, because shadows replace the operators
+    /// that have fed them, and may have broken ties differently.
+    pub(super) fn keep_consistent(&mut self, input: &UpdateInput<'_>, table: &SinkTable<'_>) {
+        let is_kept = |sink: &Sink<'_>| self.effect(sink.operator.id) == SinkEffect::Kept;
+        let kept: Vec<_> = table.new.iter().copied().filter(is_kept).collect();
+        let compare = |sinks: &[Sink<'_>]| {
+            let mut both = correction(sinks[0], sinks[0]);
+            for sink in sinks {
+                both.old.extend(old_paths(input, table.old.iter().find(|old| old.uid() == sink.uid())?.operator)?);
+                both.new.extend(paths(input.graph, sink.operator)?);
+            }
+            (is_correctable(input.graph, sinks[0].operator) && !is_volatile(input, &both.old)).then_some(both)
+        };
+        if table.new[0].storage() != SinkStorage::Discarded {
+            self.corrections.extend(kept.chunk_by(|sink, _| !sink.spec.primary_key.is_empty()).filter_map(compare));
+        }
+    }
+}
+
+/// Returns a correction without any results.
+fn correction(old: Sink<'_>, new: Sink<'_>) -> SinkCorrection {
+    let columns = new.operator.schema.fields().iter();
+    SinkCorrection {
+        sink: new.operator.id,
+        old_columns: columns.map(|field| old.operator.schema.index_of(field.name()).ok()).collect(),
+        old: Vec::new(),
+        new: Vec::new(),
+        rewrites_all: false,
+        order: None,
+    }
+}
+
+/// Returns whether a change must repeat the row that it replaces.
+fn needs_old_rows(sink: Sink<'_>) -> bool {
+    sink.spec.connector.takes() == Takes::All && sink.storage() == SinkStorage::Stored
+}
+
+/// Returns why a table may not hold the old results as the new version would write them.
+fn doubt(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> Option<String> {
+    if table.new[0].storage() != SinkStorage::Stored {
+        None
+    } else if table.may_have_moved(input) {
+        Some("it is not known to be the same table as before".to_owned())
+    } else if table.old.iter().any(|old| input.was_partial(old.uid())) {
+        Some("an earlier update has left them partial".to_owned())
+    } else {
+        table.changed_form()
+    }
+}
+
+fn new_results(input: &UpdateInput<'_>, sinks: &[Sink<'_>], next: &mut Branch) -> Vec<ResultPath> {
+    let results =
+        |sink: &Sink<'_>| new_paths(input.graph, sink.operator).unwrap_or_else(|| collect(next, sink.operator));
+    sinks.iter().flat_map(results).collect()
+}
+
+fn old_results(input: &UpdateInput<'_>, sinks: &[Sink<'_>], past: &mut Branch) -> Result<Vec<ResultPath>> {
+    let mut results = Vec::new();
+    for &Sink { operator, .. } in sinks {
+        let mut feeders = upstream(&input.job.graph, operator.id, |_| false).into_iter().chain([operator]);
+        results.extend(match old_paths(input, operator) {
+            Some(paths) => paths,
+            None if feeders.any(|feeder| input.was_partial(uid(feeder))) => {
+                return Err(obstacle(format!(
+                    "the old rows of {} are partial, so a replay cannot find them",
+                    operator.name
+                )));
+            }
+            None => collect(past, operator),
+        });
+    }
+    Ok(results)
+}
+
+/// Rejects empty state before a table whose accumulated results it would delete or overwrite.
+fn check_no_reset(input: &UpdateInput<'_>, old_sinks: &[Sink<'_>]) -> Result<()> {
+    let old_graph = &input.job.graph;
+    let accumulates = |old: &&Sink<'_>| {
+        paths(old_graph, old.operator).is_some() || !old_graph.changelog(old.operator.id).is_inserts()
     };
-    if clocks(&old) == clocks(&new) {
-        recipe.event_times.push([old_timed, new_timed]);
-    } else if recipe.corrections.iter().all(|correction| correction.sink != sink.id) {
-        return Err(obstacle(format!("{} depends on other watermarks, so it would miss or repeat rows", sink.name)));
+    let accumulated: Vec<_> = old_sinks.iter().filter(accumulates).copied().collect();
+    for sink in Sink::all(input.graph).filter(|sink| sink.is_among(&accumulated)) {
+        for feeder in upstream(input.graph, sink.operator.id, |_| false) {
+            let Some(compared) = input.comparison.operator(uid(feeder)) else { continue };
+            if compared.from.is_none() && matches!(compared.state, StateVerdict::Partial { .. }) {
+                return Err(obstacle(format!(
+                    "{} would start empty, so {} would lose its results",
+                    feeder.name, sink.operator.name
+                )));
+            }
+        }
     }
     Ok(())
 }
 
-fn old_columns(old: &Operator, new: &Operator) -> Vec<Option<usize>> {
-    new.schema.fields().iter().map(|field| old.schema.index_of(field.name()).ok()).collect()
-}
-
-fn old_paths(input: &UpdateInput<'_>, sink: &Operator) -> Option<Vec<ResultPath>> {
-    let graph = &input.job.graph;
-    let paths = paths(graph, sink)?;
-    let steps = paths.iter().flat_map(|path| &path.steps).filter_map(|step| graph.operator(*step));
-    // Without a key, a retraction must equal its row.
-    if primary_key(sink).is_empty() && steps.flat_map(expressions).any(input.is_volatile) {
-        return None;
+/// Checks that an append-only table receives the results of every input row once.
+fn check_appends(input: &UpdateInput<'_>, table: &SinkTable<'_>, changed: &[Sink<'_>]) -> Result<()> {
+    let name = &table.new[0].operator.name;
+    if table.may_have_moved(input) {
+        return Err(obstacle(format!("{name} may or may not be the table that has the earlier rows")));
     }
-    Some(paths.into_iter().map(|path| ResultPath { is_previous: true, ..path }).collect())
-}
-
-/// Returns the paths from state to a sink, or `None` if some of its rows are in no operator's state.
-fn paths(graph: &JobGraph, sink: &Operator) -> Option<Vec<ResultPath>> {
-    let mut paths = Vec::new();
-    let mut pending: Vec<_> = graph.inputs(sink.id).map(|edge| (edge.from, Vec::new())).collect();
-    while let Some((id, mut steps)) = pending.pop() {
-        let operator = graph.operator(id)?;
-        if matches!(operator.spec, OperatorSpec::Calc(_) | OperatorSpec::Unnest(_)) {
-            steps.insert(0, id);
-            pending.extend(graph.inputs(id).map(|edge| (edge.from, steps.clone())));
-        } else if holds_results(graph, operator) && paths.len() < PATHS_MAX {
-            paths.push(ResultPath { is_previous: false, origin: id, steps, is_counted: false });
-        } else {
-            return None;
+    // The statements that write one table are matched by their order, so the last one may not be the new one.
+    if !changed.is_empty() && table.new.iter().any(|sink| !sink.is_among(&table.old)) {
+        return Err(obstacle(format!(
+            "{name} could repeat rows, unless its new INSERT follows the existing ones and these are unchanged"
+        )));
+    }
+    for old in &table.old {
+        if let Some(new) = changed.iter().find(|new| new.uid() == old.uid()) {
+            appends::check(input, old.operator, new.operator)?;
         }
     }
-    Some(paths)
-}
-
-/// Replaces a sink with an operator that keeps the last row of each key, or counts equal rows if there is no key.
-fn collect(branch: &mut Branch, sink: &Operator) -> Vec<ResultPath> {
-    let retracting = !branch.graph.changelog(sink.id).is_inserts();
-    let is_counted = primary_key(sink).is_empty() || !is_correctable(&branch.graph, sink);
-    let input = Arc::clone(branch.graph.input_schema(sink.id, 0).unwrap_or(&sink.schema));
-    let keys: Vec<usize> = if is_counted { (0..input.fields().len()).collect() } else { primary_key(sink).to_vec() };
-    for edge in branch.graph.edges.iter_mut().filter(|edge| edge.to == sink.id) {
-        edge.exchange = Exchange::Hash { keys: keys.clone() };
-    }
-    let mut fields: Vec<Field> = input.fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect();
-    let spec = if is_counted {
-        fields.push(Field::new("$count", DataType::Int64, false));
-        let count = AggregateSpec { function: AggregateFunction::Count, argument: None, distinct: false, filter: None };
-        OperatorSpec::GroupAggregate(GroupAggregateSpec {
-            keys,
-            aggregates: vec![count],
-            retracting,
-            update_before: false,
-            window_end: None,
-            combined: false,
-        })
-    } else {
-        OperatorSpec::Rank(RankSpec {
-            function: RankFunction::RowNumber,
-            input: if retracting { RowChanges::Upserts(keys.clone()) } else { RowChanges::Inserts },
-            keys,
-            order: Vec::new(),
-            newest_first: true,
-            from: 1,
-            to: Some(1),
-            rank_column: false,
-            window_end: None,
-            update_before: false,
-            at_end: false,
-        })
-    };
-    if let Some(operator) = branch.graph.operators.iter_mut().find(|operator| operator.id == sink.id) {
-        operator.name = format!("Results for {}", sink.name);
-        operator.spec = spec;
-        operator.schema = Arc::new(Schema::new(fields));
-    }
-    branch.graph.options.state_ttls.insert(uid(sink).to_owned(), 0);
-    branch.rebuilt.insert(sink.id);
-    branch.collectors.insert(sink.id);
-    vec![ResultPath { is_previous: true, origin: sink.id, steps: Vec::new(), is_counted }]
+    Ok(())
 }

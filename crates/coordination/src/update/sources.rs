@@ -1,7 +1,8 @@
-//! Determines the splits and reader groups of the shadow sources and of the new version, and checks that past input exists.
+//! Determines the splits and reader groups of the shadow sources, and checks that past input exists.
 
 use std::collections::BTreeMap;
 
+use weir_types::connector::Replay;
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::{GroupName, OperatorUid};
 use weir_types::snapshot::{OffsetContext, SplitPosition};
@@ -13,9 +14,6 @@ use super::operators::{downstream, find, is_timed, needs_history, uid};
 use super::{UpdateInput, obstacle};
 use crate::checkpoint::short;
 use crate::metadata::{JobRecord, JobVersion, SourceRecord, State};
-
-/// The connectors that return the same rows to a second reader, and that can stop at the position of the first.
-const REPLAYABLE: [&str; 6] = ["stream-store", "kafka", "upsert-kafka", "filesystem", "nexmark", "single-row"];
 
 /// Whether a log deletes the records that a later one with the same key has replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,15 +28,20 @@ pub enum Compaction {
 #[derive(Clone, Debug, Default)]
 pub struct SourceHistory {
     /// The start offsets by split, before any restore, or `None` if the job that started there is unknown.
-    starts: Option<BTreeMap<String, u64>>,
+    pub(super) starts: Option<BTreeMap<String, u64>>,
     /// The offsets in the job's newest snapshot, by split.
     offsets: BTreeMap<String, u64>,
 }
 
+/// Returns a job, followed by the jobs from whose snapshots it descends.
+pub(super) fn lineage<'a>(state: &'a State, job: &'a JobRecord) -> impl Iterator<Item = &'a JobRecord> {
+    let jobs = std::iter::successors(Some(job), |job| state.jobs.get(&job.restore.as_ref()?.taken.as_ref()?.job));
+    jobs.take(state.jobs.len())
+}
+
 /// Returns the history of each source of a job.
 pub fn source_histories(state: &State, job: &JobRecord) -> BTreeMap<OperatorUid, SourceHistory> {
-    let ancestors = std::iter::successors(Some(job), |job| state.jobs.get(&job.restore.as_ref()?.taken.as_ref()?.job));
-    let first = ancestors.take(state.jobs.len()).find(|job| job.restore.is_none());
+    let first = lineage(state, job).find(|job| job.restore.is_none());
     let offsets = |splits: &[SplitPosition]| splits.iter().map(|split| (split.split.clone(), split.offset)).collect();
     let history = |source: &SourceRecord| {
         let start = first.and_then(|first| first.sources.iter().find(|other| other.uid == source.uid));
@@ -53,50 +56,23 @@ pub fn source_histories(state: &State, job: &JobRecord) -> BTreeMap<OperatorUid,
     job.sources.iter().map(history).collect()
 }
 
-fn record<'a>(records: &'a [SourceRecord], uid: &str) -> Option<&'a SourceRecord> {
+pub(super) fn record<'a>(records: &'a [SourceRecord], uid: &str) -> Option<&'a SourceRecord> {
     records.iter().find(|record| record.uid == uid)
 }
 
 /// Gives a source a reader group that no other graph of the job uses.
-fn rename_group(input: &UpdateInput<'_>, source: &mut SourceRecord) -> Result<()> {
+pub(super) fn rename_group(input: &UpdateInput<'_>, source: &mut SourceRecord) -> Result<()> {
     if let Some(group) = &mut source.group {
         group.name = GroupName::new(format!("job-{}-u{}-{}", short(&input.job.id), input.number, source.uid))?;
     }
     Ok(())
 }
 
-/// Returns the new version. A table that the job reads already keeps its splits and its reader group.
-pub(super) fn carry_over(input: &UpdateInput<'_>, graph: JobGraph) -> Result<JobVersion> {
-    let mut sources = input.sources.to_vec();
-    for source in &mut sources {
-        let new = find(&graph, &source.uid).and_then(scan);
-        if let Some(old) = record(&input.job.sources, &source.uid) {
-            if find(&input.job.graph, &old.uid).and_then(scan).map(range_options) != new.map(range_options) {
-                return Err(obstacle(format!("table {} starts or ends at another position", source.table)));
-            }
-            source.splits.clone_from(&old.splits);
-            source.group.clone_from(&old.group);
-        } else if source.group.as_ref().map(|group| group.name.as_str())
-            != new.and_then(|new| new.connector.text("group"))
-        {
-            rename_group(input, source)?;
-        }
-    }
-    Ok(JobVersion { graph, sources })
-}
-
-fn scan(operator: &Operator) -> Option<&SourceSpec> {
+pub(super) fn scan(operator: &Operator) -> Option<&SourceSpec> {
     match &operator.spec {
         OperatorSpec::Source(spec) => Some(spec),
         _ => None,
     }
-}
-
-fn range_options(spec: &SourceSpec) -> Vec<(&String, &String)> {
-    let is_range = |key: &str| {
-        ["scan.startup.", "scan.bounded.", "number-of-rows", "events.num"].iter().any(|start| key.starts_with(start))
-    };
-    spec.connector.options.iter().filter(|(key, _)| is_range(key)).collect()
 }
 
 /// Completes the combined graph with the records of its shadow sources.
@@ -108,7 +84,7 @@ pub(super) fn combine(input: &UpdateInput<'_>, mut graph: JobGraph, recipe: &mut
         let shadow = graph.operators[index].clone();
         let Some((spec, (role, original))) = scan(&shadow).zip(ShadowRole::parse(uid(&shadow))) else { continue };
         let table = &spec.table;
-        if !REPLAYABLE.contains(&spec.connector.kind.as_str()) {
+        if spec.connector.kind.descriptor().replay == Replay::Unsupported {
             return Err(obstacle(format!(
                 "table {table} must be read again, which connector {} cannot do",
                 spec.connector.kind
@@ -162,9 +138,7 @@ fn check_compaction(input: &UpdateInput<'_>, graph: &JobGraph, shadow: &Operator
         OperatorSpec::Rank(rank) if rank.newest_first => is_timed(operator),
         _ => needs_history(operator),
     };
-    let is_upsert = scan(shadow).is_some_and(|spec| {
-        spec.connector.kind.as_str() == "upsert-kafka" || spec.connector.text("changelog.mode") == Some("upsert")
-    });
+    let is_upsert = scan(shadow).is_some_and(|spec| spec.connector.is_upsert());
     if is_upsert && !downstream(graph, shadow.id).into_iter().any(needs_versions) {
         return Ok(());
     }

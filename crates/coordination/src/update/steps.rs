@@ -5,10 +5,14 @@ use weir_types::migration::StateVerdict;
 use weir_types::update::{ShadowRole, UpdateRecipe};
 
 use super::UpdateInput;
-use super::operators::{find, is_stateful, sinks_of_table, uid, upstream};
+use super::operators::{find, is_stateful, uid, upstream};
 use super::shadow::Branch;
+use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::{Compaction, records_to_read};
 use crate::metadata::{JobVersion, UpdateStep};
+
+/// The description of a sink that is neither corrected nor filled exactly.
+pub(super) const PARTIAL_SINK: &str = "the results of earlier rows may be missing or outdated";
 
 /// Lists the differences between the versions that require past input.
 pub(super) fn changes(input: &UpdateInput<'_>) -> String {
@@ -19,6 +23,7 @@ pub(super) fn changes(input: &UpdateInput<'_>) -> String {
             (OperatorSpec::Sink(_), _) if compared.from.is_none() => Some("the sink is new"),
             (OperatorSpec::Sink(_), _) => compared.changed_results.as_deref(),
             (_, StateVerdict::Rebuilt { reason }) => Some(reason.as_str()),
+            (_, StateVerdict::Partial { changes }) => changes.first().map(String::as_str),
             _ => None,
         };
         changes.extend(reason.map(|reason| format!("{}: {reason}", operator.name)));
@@ -32,6 +37,7 @@ pub(super) fn describe(
     next: &Branch,
     combined: Option<&JobVersion>,
     recipe: &UpdateRecipe,
+    sinks: &SinkPlan,
 ) -> Vec<UpdateStep> {
     let step = |operator: &Operator, (action, detail): (&str, String)| UpdateStep {
         operator: operator.name.clone(),
@@ -41,27 +47,16 @@ pub(super) fn describe(
     let mut steps = Vec::new();
     for operator in &input.graph.operators {
         let Some(compared) = input.comparison.operator(uid(operator)) else { continue };
-        let is_new = find(&input.job.graph, uid(operator)).is_none();
         let effect = match (&operator.spec, &compared.state) {
             (OperatorSpec::Source(_), _) => source_effect(input, operator, combined, recipe),
-            (OperatorSpec::Sink(_), _) if is_new => ("filled", "receives all results so far".to_owned()),
-            (OperatorSpec::Sink(_), _) if compared.changed_results.is_none() && !loses_statement(input, operator) => {
-                ("kept", String::new())
-            }
-            (OperatorSpec::Sink(_), _)
-                if recipe.corrections.iter().any(|correction| correction.sink == operator.id) =>
-            {
-                ("corrected", "receives the difference between the old and the new results".to_owned())
-            }
-            (OperatorSpec::Sink(_), _) => {
-                ("continued", "append-only: the rows written before the switch stay as they are".to_owned())
-            }
+            (OperatorSpec::Sink(_), _) => sink_effect(operator, sinks.effect(operator.id)),
             (_, StateVerdict::Rebuilt { reason }) => ("rebuilt", format!("from {}: {reason}", origins(next, operator))),
             _ if next.rebuilt.contains(&operator.id) => (
                 "rebuilt",
                 format!("from {}: it is connected to an operator that needs past rows", origins(next, operator)),
             ),
             (_, StateVerdict::Migrated { changes }) => ("migrated", changes.join("; ")),
+            (_, StateVerdict::Partial { changes }) => ("partial", changes.join("; ")),
             (_, StateVerdict::Kept) => ("kept", String::new()),
         };
         steps.push(step(operator, effect));
@@ -80,9 +75,19 @@ pub(super) fn describe(
     steps
 }
 
-fn loses_statement(input: &UpdateInput<'_>, sink: &Operator) -> bool {
-    sinks_of_table(input.graph, sink).next().is_some_and(|first| first.id == sink.id)
-        && sinks_of_table(&input.job.graph, sink).any(|old| find(input.graph, uid(old)).is_none())
+fn sink_effect(sink: &Operator, effect: SinkEffect) -> (&'static str, String) {
+    let (action, detail) = match effect {
+        SinkEffect::Kept => ("kept", ""),
+        SinkEffect::Corrected => ("corrected", "receives the difference between the old and the new results"),
+        SinkEffect::Rewritten => ("corrected", "receives all new results, and deletes for the remaining old ones"),
+        SinkEffect::Filled(None) => ("filled", "receives all results so far, in no particular order"),
+        SinkEffect::Filled(Some(column)) => {
+            return ("filled", format!("receives all results so far, ordered by {}", sink.schema.field(column).name()));
+        }
+        SinkEffect::Continued => ("continued", "append-only: the rows written before the switch stay as they are"),
+        SinkEffect::Partial => ("partial", PARTIAL_SINK),
+    };
+    (action, detail.to_owned())
 }
 
 fn source_effect(

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt64Array};
+use arrow::array::{ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, UInt64Array, new_null_array};
 use arrow::compute::{cast, filter_record_batch};
 use arrow::datatypes::UInt64Type;
 use arrow_schema::{ArrowError, Field, Schema};
@@ -83,8 +83,11 @@ fn projected(rows: &RecordBatch, table: &TableMigration, target: &Schema) -> Res
         let from = table.columns.get(id).map_or(id, String::as_str);
         let (old, mut values) = match position(stored, from) {
             Some(index) => unchanged(index),
+            None if from == TableMigration::NULLS => {
+                (Field::clone(field), new_null_array(field.data_type(), rows.num_rows()))
+            }
             // A deduplication has one row per key, and does not number it.
-            None if id == NUMBER => {
+            None if id == NUMBER || from == TableMigration::ZEROS => {
                 (Field::clone(field), Arc::new(Int64Array::from_value(0, rows.num_rows())) as ArrayRef)
             }
             None => return Err(ArrowError::SchemaError(format!("table {} has no column {from}", table.from))),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::graph::ConnectorSpec;
+use crate::graph::{ConnectorSpec, OperatorSpec};
 
 /// One topic, stream, directory, index or database table. It contains no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +104,18 @@ impl TableIdentities {
     /// Returns the relation of the data of `new` to that of `old`.
     pub fn relation(&self, old: &ConnectorSpec, new: &ConnectorSpec) -> TableRelation {
         self.of(old).relation(&self.of(new))
+    }
+}
+
+impl OperatorSpec {
+    /// Returns the name and the definition of the table that a source, a lookup join or a sink accesses.
+    pub fn table(&self) -> Option<(&str, &ConnectorSpec)> {
+        match self {
+            Self::Source(source) => Some((&source.table, &source.connector)),
+            Self::LookupJoin(join) => Some((&join.table.table, &join.table.connector)),
+            Self::Sink(sink) => Some((&sink.table, &sink.connector)),
+            _ => None,
+        }
     }
 }
 

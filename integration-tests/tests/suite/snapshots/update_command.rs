@@ -1,5 +1,8 @@
 //! Tests `weir update`: the exact rows that sinks receive, rejections, cancellation, and crashes between its steps.
 
+mod partial;
+mod tables;
+
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -62,7 +65,11 @@ impl UpdatedJob {
 
     /// Updates the job, and returns the actions of the plan.
     fn update(&self, inserts: &str) -> Vec<String> {
-        let update = self.cluster.weir_json(&["update", &self.id, &self.file(inserts)]);
+        self.update_with(inserts, &[])
+    }
+
+    fn update_with(&self, inserts: &str, flags: &[&str]) -> Vec<String> {
+        let update = self.cluster.weir_json(&[&["update", &self.id, &self.file(inserts)], flags].concat());
         assert_eq!(update["state"], "COMPLETED");
         let steps = update["steps"].as_array().expect("steps").iter();
         steps
@@ -76,12 +83,17 @@ impl UpdatedJob {
         assert!(ran.code != 0 && ran.stderr.contains(reason), "{}{}", ran.stdout, ran.stderr);
     }
 
-    /// Returns the changes that were committed since the last call, sorted, as `+k=v` and `-k=v`.
-    async fn new_output(&mut self) -> Vec<String> {
+    /// Returns the records of a stream, once the results of all input are committed.
+    async fn committed(&self, stream: &str) -> Vec<Value> {
         covering(&self.cluster, &self.id, self.rows_appended).await;
         // A savepoint is reported only when its output is committed.
         self.cluster.weir_json(&["savepoint", &self.id]);
-        let records = read(&self.cluster, "test/out");
+        read(&self.cluster, stream)
+    }
+
+    /// Returns the changes that were committed since the last call, sorted, as `+k=v` and `-k=v`.
+    async fn new_output(&mut self) -> Vec<String> {
+        let records = self.committed("test/out").await;
         let mut changes = Vec::new();
         for record in &records[self.records_seen..] {
             let rows = [('-', &record["before"]), ('+', &record["after"]), ('+', record)];
@@ -157,7 +169,7 @@ async fn without_past_input_only_updates_that_use_state_are_accepted() {
     let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 2), (2, 5), (3, 6)]).await;
     job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=4", "--force"]);
     let rejected = job.cluster.weir(&["update", &job.id, &job.file(MAXIMA)]);
-    for part in ["table input no longer has the records from offset 0 to 3 of p-0", "MAX(", "weir run -s"] {
+    for part in ["table input no longer has the records from offset 0 to 3 of p-0", "MAX(", "--from-now"] {
         assert!(rejected.stderr.contains(part), "{}", rejected.stderr);
     }
 
@@ -184,7 +196,7 @@ async fn closed_windows_are_corrected_in_a_changelog_and_not_repeated_in_an_appe
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_is_replayed_up_to_the_offsets_of_the_old_version() {
-    let Some(topics) = Topics::start(&[("in", 3)]).await else { return };
+    let Some(topics) = Topics::start(&[("in", 3), ("more", 1)]).await else { return };
     let options =
         format!("{}, 'topic' = 'in', 'format' = 'json', 'scan.startup.mode' = 'earliest-offset'", topics.connector());
     let from_topic = |inserts: &str| {
@@ -197,6 +209,13 @@ async fn a_topic_is_replayed_up_to_the_offsets_of_the_old_version() {
     job.new_output().await;
     assert_eq!(job.update(&from_topic(MAXIMA)), ["replayed", "rebuilt", "corrected"]);
     assert_eq!(job.new_output().await, ["+1=4", "-1=10"]);
+
+    topics.append("more", None, &[json!({ "k": 2, "v": 9 })]).await;
+    job.rows_appended += 1;
+    let extended = from_topic(MAXIMA).replace("'in'", "'more;in'").replace("127.0.0.1", "localhost");
+    assert_eq!(job.update(&extended), ["kept", "kept", "kept"]);
+    assert_eq!(job.new_output().await, ["+2=9"]);
+    assert_eq!(job.update_with(&from_topic(MAXIMA), &["--from-now"]), ["kept", "partial", "kept"]);
 
     let compacted = NewTopic { settings: &[("cleanup.policy", "compact")], ..NewTopic::new("compacted", 1) };
     topics.client.create_topic(&compacted).await.expect("a topic");
@@ -213,7 +232,7 @@ async fn windows_need_only_the_input_of_those_that_are_open() {
     job.assert_rejects(&sums, "try again when the open windows have closed");
     job.append(&[(1, 3), (1, 10), (1, 11)]);
     assert_eq!(job.new_output().await, ["+1=3"]);
-    job.assert_rejects(&sums.replace("'10'", "'20'"), "no longer has the records");
+    job.assert_rejects(&sums.replace("'10'", "'20'"), "at different event times");
     job.assert_rejects("INSERT INTO appended SELECT k, v FROM input;", "only one version waits for the watermark");
     assert_eq!(job.update(&sums), ["replayed", "rebuilt", "continued"]);
     job.append(&[(1, 12), (1, 25)]);

@@ -236,10 +236,15 @@ struct UpdateRequest {
     /// Return the plan and change nothing.
     #[serde(default)]
     plan_only: bool,
+    /// Keep all compatible state, and apply the edit to new rows only.
+    #[serde(default)]
+    from_now: bool,
+    /// The lifetime of the savepoint of the old version; one hour by default.
+    keep_savepoint_ms: Option<u64>,
 }
 
 async fn update_job(call: ApiCall, scope: NameScope, body: UpdateRequest) -> Result<Json<JobUpdate>> {
-    let UpdateRequest { sql, options, plan_only } = body;
+    let UpdateRequest { sql, options, plan_only, from_now, keep_savepoint_ms } = body;
     let request = pb::UpdateJobRequest {
         request_id: call.request_id(),
         job: call.path("job"),
@@ -247,6 +252,8 @@ async fn update_job(call: ApiCall, scope: NameScope, body: UpdateRequest) -> Res
         sql,
         options,
         plan_only,
+        from_now,
+        keep_savepoint_ms,
         owner: String::new(),
     };
     Ok(Json(JobUpdate::from(&rpc!(call.update_job(request))?)))

@@ -19,9 +19,10 @@ use weir_types::update::{ResultPath, SinkCorrection};
 use weir_types::{Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::difference::{difference, encode};
+use super::difference::{UpdateForm, difference, encode};
 use super::failed;
 use super::results::{ResultScan, graph_of};
+use super::sorted_pass::SortedPass;
 use crate::element::Batch;
 use crate::runtime::plan::SubtaskPlan;
 
@@ -36,7 +37,7 @@ pub(super) struct Correction {
     /// The sink's schema with nullable columns, because old rows lack the new columns.
     schema: SchemaRef,
     primary_key: Vec<usize>,
-    update_before: bool,
+    form: UpdateForm,
     method: Method,
     /// The scans of the old and of the new results.
     scans: [Vec<ResultScan>; 2],
@@ -47,6 +48,8 @@ pub(super) struct Correction {
 enum Method {
     /// There are no old results.
     Copy,
+    /// There are no old results, and the first subtask writes all new ones in order. `None` if no pass remains.
+    Sort(Option<SortedPass>),
     /// All scans are ordered by the hash of these columns.
     Merge(Vec<usize>),
     Passes {
@@ -105,10 +108,12 @@ pub(crate) fn must_hold_sources(plan: &SubtaskPlan) -> bool {
     plan.handover.iter().flat_map(|handover| &handover.corrections).any(|correction| {
         let Some(chain) = plan.graph.chain_of(correction.sink) else { return true };
         let is_chained = correction.new.iter().all(|path| !path.is_previous && chain.operators.contains(&path.origin));
-        let is_local = is_chained && (correction.old.is_empty() || merge_key(plan, correction).is_some());
+        let is_local = is_chained
+            && correction.order.is_none()
+            && (correction.old.is_empty() || merge_key(plan, correction).is_some());
         let name = plan.graph.operator(correction.sink).map(|sink| &sink.name);
         let writers = plan.graph.operators.iter().filter(|operator| Some(&operator.name) == name);
-        writers.count() > 1 || (chain.parallelism > Parallelism::ONE && !is_local)
+        writers.count() > 1 || correction.new.len() > 1 || (chain.parallelism > Parallelism::ONE && !is_local)
     })
 }
 
@@ -117,10 +122,13 @@ impl Correction {
         let OperatorSpec::Sink(table) = &sink.spec else { return Err(Error::internal("only sinks are corrected")) };
         let fields: Vec<Field> =
             sink.schema.fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect();
-        let method = match merge_key(plan, spec) {
-            Some(key) => Method::Merge(key),
-            None if spec.old.is_empty() => Method::Copy,
-            None => {
+        let method = match (spec.order, merge_key(plan, spec)) {
+            (Some(column), _) => {
+                Method::Sort(plan.key_range.contains(0).then(|| SortedPass::new(column, PASS_ROWS as usize)))
+            }
+            (None, Some(key)) => Method::Merge(key),
+            (None, None) if spec.old.is_empty() => Method::Copy,
+            (None, None) => {
                 let rows: u64 = open(plan, spec, KeyRange::FULL)?.iter().flatten().map(ResultScan::stored_rows).sum();
                 Method::Passes { done: 0, total: rows.div_ceil(PASS_ROWS * u64::from(plan.chain.parallelism.get())) }
             }
@@ -131,9 +139,13 @@ impl Correction {
             sink_schema: Arc::clone(&sink.schema),
             schema: Arc::new(Schema::new(fields)),
             primary_key: table.primary_key.clone(),
-            update_before: table.connector.takes() == Takes::All,
+            form: match table.connector.takes() {
+                Takes::All => UpdateForm::Retract,
+                _ if spec.rewrites_all => UpdateForm::Rewrite,
+                _ => UpdateForm::Upsert,
+            },
             method,
-            scans: open(plan, spec, plan.key_range)?,
+            scans: open(plan, spec, if spec.order.is_some() { KeyRange::FULL } else { plan.key_range })?,
             pending: Default::default(),
         })
     }
@@ -152,17 +164,31 @@ impl Correction {
                 self.pending[side].push(filter_record_batch(&rows, &mask).map_err(failed)?);
             }
             self.method = Method::Passes { done: done + 1, total };
+        } else if let Method::Sort(pass) = &mut self.method {
+            let Some(pass) = pass.take() else { return Ok(None) };
+            let (rows, next) = self.read_sorted(pass).await?;
+            self.pending[1].push(rows);
+            self.method = Method::Sort(next);
         } else {
             let Some((side, rows)) = self.read().await? else { return Ok(None) };
             self.pending[side].push(rows);
         }
         let old = self.take_complete(0)?;
         let new = self.take_complete(1)?;
-        let mut batch = difference(&old, &new, &self.primary_key, self.update_before)?;
+        let mut batch = difference(&old, &new, &self.primary_key, self.form)?;
         if let Ok(rows) = RecordBatch::try_new(Arc::clone(&self.sink_schema), batch.rows.columns().to_vec()) {
             batch.rows = rows;
         }
         Ok(Some(batch))
+    }
+
+    /// Returns the next rows in order, and the pass that continues after them.
+    async fn read_sorted(&mut self, mut pass: SortedPass) -> Result<(RecordBatch, Option<SortedPass>)> {
+        if let Some((_, rows)) = self.read().await? {
+            return Ok((pass.push(&rows)?, Some(pass)));
+        }
+        self.scans = open(&self.plan, &self.spec, KeyRange::FULL)?;
+        pass.finish(&self.schema)
     }
 
     /// Advances the scan that is furthest behind, and returns its side and its rows in the sink's columns.

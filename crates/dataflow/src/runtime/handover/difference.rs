@@ -6,7 +6,7 @@ use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use arrow::compute::interleave_record_batch;
 use arrow::row::{RowConverter, Rows, SortField};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use weir_types::Result;
 
 use super::failed;
@@ -14,6 +14,17 @@ use crate::element::{Batch, RowOp};
 
 const OLD: usize = 0;
 const NEW: usize = 1;
+
+/// The changes that are written for a key which has both an old and a new row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UpdateForm {
+    /// The new row, if it differs.
+    Upsert,
+    /// The old and the new row, if they differ.
+    Retract,
+    /// The new row, even if it is equal.
+    Rewrite,
+}
 
 /// Encodes the given columns of each row, or all columns if `key` is empty. Equal values have equal encodings.
 pub(super) fn encode(rows: &RecordBatch, key: &[usize]) -> Result<Rows> {
@@ -33,9 +44,9 @@ pub(super) fn encode(rows: &RecordBatch, key: &[usize]) -> Result<Rows> {
         .map_err(failed)
 }
 
-/// Returns the changes from `old` to `new`, with the deletes first. With a `key`, a changed row becomes an update, which is
-/// preceded by its old version if `update_before` is set. Without one, equal rows cancel each other in pairs.
-pub(super) fn difference(old: &RecordBatch, new: &RecordBatch, key: &[usize], update_before: bool) -> Result<Batch> {
+/// Returns the changes from `old` to `new`, with the deletes first. With a `key`, a changed row becomes an update.
+/// Without one, equal rows cancel each other in pairs.
+pub(super) fn difference(old: &RecordBatch, new: &RecordBatch, key: &[usize], form: UpdateForm) -> Result<Batch> {
     if old.num_rows() == 0 {
         return Ok(Batch::inserts(new.clone()));
     }
@@ -50,14 +61,24 @@ pub(super) fn difference(old: &RecordBatch, new: &RecordBatch, key: &[usize], up
     for (row, identity) in identities[OLD].iter().enumerate() {
         unmatched.entry(identity.data()).or_insert((row, 0)).1 += 1;
     }
+    // The sink holds the last of a key's rows, and state does not tell which that is. Equal sets must leave it alone.
+    let has_shared_keys = !key.is_empty() && unmatched.len() < old.num_rows();
+    let changed = (has_shared_keys && form != UpdateForm::Rewrite).then(|| changed_keys(&whole, identities));
     let mut additions = Vec::new();
     for (row, identity) in identities[NEW].iter().enumerate() {
+        if changed.as_ref().is_some_and(|changed| !changed.contains(identity.data())) {
+            unmatched.remove(identity.data());
+            continue;
+        }
         match unmatched.get_mut(identity.data()) {
             None | Some((_, 0)) => additions.push((RowOp::Insert, (NEW, row))),
             Some((_, count)) if key.is_empty() => *count -= 1,
             Some((before, count)) => {
-                if std::mem::take(count) > 1 || whole[OLD].row(*before).data() != whole[NEW].row(row).data() {
-                    additions.extend(update_before.then_some((RowOp::UpdateBefore, (OLD, *before))));
+                if std::mem::take(count) > 1
+                    || form == UpdateForm::Rewrite
+                    || whole[OLD].row(*before).data() != whole[NEW].row(row).data()
+                {
+                    additions.extend((form == UpdateForm::Retract).then_some((RowOp::UpdateBefore, (OLD, *before))));
                     additions.push((RowOp::UpdateAfter, (NEW, row)));
                 }
             }
@@ -67,4 +88,15 @@ pub(super) fn difference(old: &RecordBatch, new: &RecordBatch, key: &[usize], up
         unmatched.into_values().flat_map(|(row, count)| std::iter::repeat_n((RowOp::Delete, (OLD, row)), count));
     let (ops, picks): (Vec<u8>, Vec<_>) = deletes.chain(additions).map(|(op, pick)| (op as u8, pick)).unzip();
     Ok(Batch { rows: interleave_record_batch(&[old, new], &picks).map_err(failed)?, ops: Some(ops.into()) })
+}
+
+/// Returns the keys of the rows that occur more often on one side than on the other.
+fn changed_keys<'a>(whole: &[Rows; 2], keys: &'a [Rows; 2]) -> HashSet<&'a [u8]> {
+    let mut counts: HashMap<&[u8], (&[u8], [usize; 2])> = HashMap::new();
+    for side in [OLD, NEW] {
+        for (row, key) in whole[side].iter().zip(&keys[side]) {
+            counts.entry(row.data()).or_insert((key.data(), [0, 0])).1[side] += 1;
+        }
+    }
+    counts.into_values().filter(|(_, [old, new])| old != new).map(|(key, _)| key).collect()
 }

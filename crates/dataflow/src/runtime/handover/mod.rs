@@ -5,6 +5,7 @@
 mod correction;
 mod difference;
 mod results;
+mod sorted_pass;
 
 use arrow_schema::ArrowError;
 use futures::StreamExt;

@@ -19,7 +19,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::update::{ResultPath, previous_uid};
 use weir_types::{Error, Result};
 
-use super::difference::difference;
+use super::difference::{UpdateForm, difference};
 use super::failed;
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp};
@@ -75,6 +75,9 @@ impl ResultScan {
         let migration = restore.migrations.get(&own);
         let uid = migration.and_then(|migration| migration.from.clone()).unwrap_or(own);
         let mut parts: Vec<_> = restore.operators.iter().filter(|part| part.uid == uid).cloned().collect();
+        if migration.is_some_and(|migration| migration.from.is_none()) {
+            parts.clear();
+        }
         let converter = migration.and_then(|migration| StateConverter::new(graph, origin, migration));
         if let Some(converter) = &converter {
             converter.select_files(&mut parts);
@@ -240,7 +243,7 @@ impl Outputs {
     fn net(self, schema: &SchemaRef) -> Result<RecordBatch> {
         let added = concat_batches(schema, &self.added).map_err(failed)?;
         let retracted = concat_batches(schema, &self.retracted).map_err(failed)?;
-        Ok(difference(&retracted, &added, &[], false)?.rows)
+        Ok(difference(&retracted, &added, &[], UpdateForm::Upsert)?.rows)
     }
 }
 

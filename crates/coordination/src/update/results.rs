@@ -1,0 +1,130 @@
+//! Finds the rows that a sink has received or should have received.
+//!
+//! Results usually come from the state of the last stateful operator. If that state does not contain them, as for windows, a
+//! collector takes the sink's place during the rebuild and stores them.
+
+use std::sync::Arc;
+
+use arrow_schema::{DataType, Field, Schema};
+use weir_types::changelog::Takes;
+use weir_types::graph::{
+    AggregateFunction, AggregateSpec, Exchange, GroupAggregateSpec, JobGraph, Operator, OperatorSpec, RankFunction,
+    RankSpec, RowChanges,
+};
+use weir_types::update::ResultPath;
+
+use super::UpdateInput;
+use super::operators::{expressions, holds_results, uid};
+use super::shadow::Branch;
+
+/// The maximum number of paths to one sink. Nested unions can have exponentially many.
+const PATHS_MAX: usize = 64;
+
+/// Returns whether rows that a sink has received can be replaced or deleted.
+pub(super) fn is_correctable(graph: &JobGraph, sink: &Operator) -> bool {
+    let OperatorSpec::Sink(spec) = &sink.spec else { return false };
+    match spec.connector.takes() {
+        Takes::Inserts => false,
+        Takes::AllButUpdateBefore => !spec.primary_key.is_empty(),
+        Takes::All => spec.connector.has_change_format() || !graph.changelog(sink.id).is_inserts(),
+    }
+}
+
+pub(super) fn primary_key(sink: &Operator) -> &[usize] {
+    match &sink.spec {
+        OperatorSpec::Sink(spec) => &spec.primary_key,
+        _ => &[],
+    }
+}
+
+/// Returns the paths to the rows that the old version has sent to a sink.
+pub(super) fn old_paths(input: &UpdateInput<'_>, sink: &Operator) -> Option<Vec<ResultPath>> {
+    let paths = paths(&input.job.graph, sink)?;
+    // Without a key, a retraction must equal its row.
+    if primary_key(sink).is_empty() && is_volatile(input, &paths) {
+        return None;
+    }
+    Some(paths.into_iter().map(|path| ResultPath { is_previous: true, ..path }).collect())
+}
+
+/// Returns whether paths of the old version can give other values than the sink has received.
+pub(super) fn is_volatile(input: &UpdateInput<'_>, paths: &[ResultPath]) -> bool {
+    let steps = paths.iter().flat_map(|path| &path.steps).filter_map(|step| input.job.graph.operator(*step));
+    steps.flat_map(expressions).any(input.is_volatile)
+}
+
+/// Returns the paths to the rows that a sink must hold under the new version.
+pub(super) fn new_paths(graph: &JobGraph, sink: &Operator) -> Option<Vec<ResultPath>> {
+    // Of several inserts with one key, the sink keeps the last, and state does not tell which that is. For updating
+    // results, the planner has added an operator that stores this order.
+    let has_values = (1..sink.schema.fields().len()).contains(&primary_key(sink).len());
+    if has_values && is_correctable(graph, sink) && graph.changelog(sink.id).is_inserts() {
+        return None;
+    }
+    paths(graph, sink)
+}
+
+/// Returns the paths from state to a sink, or `None` if some of its rows are in no operator's state.
+pub(super) fn paths(graph: &JobGraph, sink: &Operator) -> Option<Vec<ResultPath>> {
+    let mut paths = Vec::new();
+    let mut pending: Vec<_> = graph.inputs(sink.id).map(|edge| (edge.from, Vec::new())).collect();
+    while let Some((id, mut steps)) = pending.pop() {
+        let operator = graph.operator(id)?;
+        if matches!(operator.spec, OperatorSpec::Calc(_) | OperatorSpec::Unnest(_)) {
+            steps.insert(0, id);
+            pending.extend(graph.inputs(id).map(|edge| (edge.from, steps.clone())));
+        } else if holds_results(graph, operator) && paths.len() < PATHS_MAX {
+            paths.push(ResultPath { is_previous: false, origin: id, steps, is_counted: false });
+        } else {
+            return None;
+        }
+    }
+    Some(paths)
+}
+
+/// Replaces a sink with an operator that keeps the last row of each key, or counts equal rows if there is no key.
+pub(super) fn collect(branch: &mut Branch, sink: &Operator) -> Vec<ResultPath> {
+    let retracting = !branch.graph.changelog(sink.id).is_inserts();
+    let is_counted = primary_key(sink).is_empty() || !is_correctable(&branch.graph, sink);
+    let input = Arc::clone(branch.graph.input_schema(sink.id, 0).unwrap_or(&sink.schema));
+    let keys: Vec<usize> = if is_counted { (0..input.fields().len()).collect() } else { primary_key(sink).to_vec() };
+    for edge in branch.graph.edges.iter_mut().filter(|edge| edge.to == sink.id) {
+        edge.exchange = Exchange::Hash { keys: keys.clone() };
+    }
+    let mut fields: Vec<Field> = input.fields().iter().map(|field| Field::clone(field).with_nullable(true)).collect();
+    let spec = if is_counted {
+        fields.push(Field::new("$count", DataType::Int64, false));
+        let count = AggregateSpec { function: AggregateFunction::Count, argument: None, distinct: false, filter: None };
+        OperatorSpec::GroupAggregate(GroupAggregateSpec {
+            keys,
+            aggregates: vec![count],
+            retracting,
+            update_before: false,
+            window_end: None,
+            combined: false,
+        })
+    } else {
+        OperatorSpec::Rank(RankSpec {
+            function: RankFunction::RowNumber,
+            input: if retracting { RowChanges::Upserts(keys.clone()) } else { RowChanges::Inserts },
+            keys,
+            order: Vec::new(),
+            newest_first: true,
+            from: 1,
+            to: Some(1),
+            rank_column: false,
+            window_end: None,
+            update_before: false,
+            at_end: false,
+        })
+    };
+    if let Some(operator) = branch.graph.operators.iter_mut().find(|operator| operator.id == sink.id) {
+        operator.name = format!("Results for {}", sink.name);
+        operator.spec = spec;
+        operator.schema = Arc::new(Schema::new(fields));
+    }
+    branch.graph.options.state_ttls.insert(uid(sink).to_owned(), 0);
+    branch.rebuilt.insert(sink.id);
+    branch.collectors.insert(sink.id);
+    vec![ResultPath { is_previous: true, origin: sink.id, steps: Vec::new(), is_counted }]
+}

@@ -1,0 +1,169 @@
+//! Groups sinks by the external table that they write, and decides whether its old rows can be replaced.
+
+use arrow_schema::DataType;
+use weir_types::Result;
+use weir_types::changelog::Takes;
+use weir_types::connector::{OptionEffect, SinkStorage, TableRelation};
+use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec};
+
+use super::operators::{find, uid};
+use super::{UpdateInput, obstacle};
+
+/// The sink of one `INSERT` statement.
+#[derive(Clone, Copy)]
+pub(super) struct Sink<'a> {
+    pub(super) operator: &'a Operator,
+    pub(super) spec: &'a SinkSpec,
+}
+
+impl<'a> Sink<'a> {
+    pub(super) fn all(graph: &'a JobGraph) -> impl Iterator<Item = Self> {
+        graph.operators.iter().filter_map(|operator| match &operator.spec {
+            OperatorSpec::Sink(spec) => Some(Self { operator, spec }),
+            _ => None,
+        })
+    }
+
+    pub(super) fn uid(self) -> &'a str {
+        uid(self.operator)
+    }
+
+    pub(super) fn storage(self) -> SinkStorage {
+        self.spec.connector.kind.descriptor().storage
+    }
+
+    pub(super) fn is_among(self, sinks: &[Self]) -> bool {
+        sinks.iter().any(|sink| sink.uid() == self.uid())
+    }
+
+    fn columns(self) -> Vec<(&'a String, &'a DataType)> {
+        self.operator.schema.fields().iter().map(|field| (field.name(), field.data_type())).collect()
+    }
+
+    fn key(self) -> Vec<(&'a String, &'a DataType)> {
+        let columns = self.columns();
+        self.spec.primary_key.iter().map(|column| columns[*column]).collect()
+    }
+
+    fn relation(self, input: &UpdateInput<'_>, new: Self) -> TableRelation {
+        input.identities.relation(&self.spec.connector, &new.spec.connector)
+    }
+
+    fn changed_option(self, new: Self, effect: OptionEffect) -> Option<&'a str> {
+        self.spec.connector.changed_option(&new.spec.connector, effect)
+    }
+
+    /// Returns whether both sinks write rows of the same form to the same table.
+    fn is_sibling(self, input: &UpdateInput<'_>, other: Self) -> bool {
+        (self.spec == other.spec || self.relation(input, other) == TableRelation::Same)
+            && (self.columns(), self.key(), &self.spec.metadata) == (other.columns(), other.key(), &other.spec.metadata)
+            && self.changed_option(other, OptionEffect::Key).is_none()
+            && self.changed_option(other, OptionEffect::Rows).is_none()
+    }
+}
+
+/// The statements of both versions that write one table.
+pub(super) struct SinkTable<'a> {
+    pub(super) old: Vec<Sink<'a>>,
+    /// Never empty.
+    pub(super) new: Vec<Sink<'a>>,
+}
+
+impl<'a> SinkTable<'a> {
+    /// Returns the tables that the new version writes.
+    pub(super) fn all(input: &UpdateInput<'a>) -> Vec<Self> {
+        let mut tables: Vec<Self> = Vec::new();
+        for sink in Sink::all(input.graph) {
+            match tables.iter_mut().find(|table| table.new[0].is_sibling(input, sink)) {
+                Some(table) => table.new.push(sink),
+                None => tables.push(Self { old: Vec::new(), new: vec![sink] }),
+            }
+        }
+        let mut old_sinks: Vec<_> = Sink::all(&input.job.graph).collect();
+        // A removed statement belongs to the table of its remaining siblings.
+        old_sinks.sort_by_key(|old| find(input.graph, old.uid()).is_none());
+        for old in old_sinks {
+            let continued = tables.iter().position(|table| old.is_among(&table.new));
+            let is_shared = |table: &Self| table.old.iter().any(|other| other.is_sibling(input, old));
+            if let Some(index) = continued.or_else(|| tables.iter().position(is_shared)) {
+                tables[index].old.push(old);
+            }
+        }
+        tables
+    }
+
+    /// Returns whether the table is not known to be the one that has the old rows.
+    pub(super) fn may_have_moved(&self, input: &UpdateInput<'_>) -> bool {
+        let new = self.new[0];
+        new.storage() == SinkStorage::Stored
+            && self.old.iter().any(|old| old.relation(input, new) != TableRelation::Same)
+    }
+
+    /// Returns whether a correction could overwrite or misread the rows of a statement that declares the table differently.
+    pub(super) fn has_other_writers(&self, input: &UpdateInput<'_>) -> bool {
+        let own = self.new[0];
+        let is_other =
+            |sink: Sink<'_>| !sink.is_among(&self.new) && sink.relation(input, own) != TableRelation::Different;
+        self.old.iter().any(|old| !old.is_sibling(input, self.old[0]))
+            || (!own.spec.primary_key.is_empty() && Sink::all(input.graph).any(is_other))
+    }
+
+    /// Checks that the new version stores a row under the same key as the old one.
+    pub(super) fn check_key(&self) -> Result<()> {
+        let new = self.new[0];
+        let table = &new.spec.connector;
+        for old in &self.old {
+            // Without a format of its own, a key is encoded with the options of the values.
+            let has_other_format = table.format().is_some()
+                && table.text("key.format").is_none()
+                && old.changed_option(new, OptionEffect::Rows).is_some();
+            let is_same = |((old_name, from), (name, to)): ((&String, &DataType), (&String, &DataType))| {
+                let is_plain = to.is_integer() || *to == DataType::Utf8;
+                old_name == name && (from == to || is_widened_text(table, from, to)) && (is_plain || !has_other_format)
+            };
+            if table.takes() == Takes::Inserts
+                || old.key().len() != new.key().len()
+                || !old.key().into_iter().zip(new.key()).all(is_same)
+                || old.changed_option(new, OptionEffect::Key).is_some()
+            {
+                return Err(obstacle(format!(
+                    "{} has another primary key or changelog mode, so its old rows cannot be replaced",
+                    new.operator.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns why the old rows, once converted to the new columns, may differ from those that the table holds.
+    pub(super) fn changed_form(&self) -> Option<String> {
+        let old = *self.old.first()?;
+        let new = self.new[0];
+        if let Some(key) = old.changed_option(new, OptionEffect::Rows) {
+            return Some(format!("its option '{}' has changed", key.trim_start_matches('$')));
+        }
+        // A retraction only has to match in the columns that remain, whereas a stored row keeps those that are gone.
+        let is_changed = if new.spec.connector.takes() == Takes::All {
+            let is_retyped = |(name, to): (&String, &DataType)| {
+                old.operator.schema.field_with_name(name).is_ok_and(|field| !is_lossless(field.data_type(), to))
+            };
+            new.columns().into_iter().any(is_retyped)
+        } else {
+            old.columns() != new.columns() || old.spec.metadata != new.spec.metadata
+        };
+        is_changed.then(|| "its columns have changed".to_owned())
+    }
+}
+
+fn is_lossless(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::Decimal128(digits, scale), DataType::Decimal128(wider, same)) => digits <= wider && scale == same,
+        _ if from.is_signed_integer() && to.is_signed_integer() => from.primitive_width() <= to.primitive_width(),
+        _ => from == to,
+    }
+}
+
+/// Returns whether a key column only becomes wider, in an encoding that does not show its width.
+fn is_widened_text(table: &ConnectorSpec, from: &DataType, to: &DataType) -> bool {
+    is_lossless(from, to) && matches!(table.text("key.format"), None | Some("json" | "csv"))
+}

@@ -1,0 +1,65 @@
+//! Tests the edits that apply only to new rows, and the expiry of an update's savepoint.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_calls_and_filters_apply_from_now_on_beside_the_old_totals() {
+    let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 8), (2, 5)]).await;
+    job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=3", "--force"]);
+    let regrouped = job.file("INSERT INTO changes SELECT v, SUM(k) FROM input GROUP BY v;");
+    let rejected = job.cluster.weir(&["update", &job.id, &regrouped]).stderr;
+    assert!(rejected.contains("weir run -s") && !rejected.contains("--from-now"), "{rejected}");
+    assert!(job.cluster.weir(&["update", &job.id, &regrouped, "--from-now"]).stderr.contains("would lose its results"));
+
+    let extended = "INSERT INTO changes
+        SELECT k, 10000 * COUNT(DISTINCT v) + 1000 * COALESCE(MAX(v), 0) + 100 * COALESCE(AVG(v), 0) + SUM(v)
+        FROM input WHERE v <> 8 GROUP BY k;";
+    assert_eq!(job.update_with(extended, &["--from-now"]), ["kept", "partial", "corrected"]);
+    job.append(&[(1, 8), (1, 2)]);
+    assert_eq!(job.new_output().await, ["+1=12211", "-1=9"]);
+
+    assert_eq!(job.update(extended), ["kept", "kept", "kept"]);
+    let history = job.cluster.weir_json(&["update", &job.id, "--status"])["warnings"].to_string();
+    assert!(
+        history.contains("partial from update 1 (") && history.contains("MAX(v) covers new rows only"),
+        "{history}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_windows_survive_another_watermark_delay_and_a_new_call() {
+    let query = |delay: u32, call: &str| {
+        format!(
+            "CREATE TABLE late (k BIGINT, v BIGINT, t AS TO_TIMESTAMP_LTZ(v, 0), WATERMARK FOR t AS t - INTERVAL '{delay}' SECOND)
+               WITH ('connector' = 'stream-store', 'stream' = 'test/in'); {}",
+            windows("appended", call).replace("input", "late")
+        )
+    };
+    let mut job = UpdatedJob::start(&query(1, "SUM(v)"), &[(1, 1), (1, 12)]).await;
+    assert_eq!(job.update(&query(8, "SUM(v)")), ["kept", "partial", "kept"]);
+    job.append(&[(1, 25)]);
+    assert_eq!(job.new_output().await, [""; 0]);
+    job.update_with(&query(8, "100 * COUNT(*) + SUM(v)"), &["--from-now"]);
+    job.append(&[(1, 2), (1, 13), (1, 29)]);
+    assert_eq!(job.new_output().await, ["+1=125"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_ttl_keeps_the_totals_and_only_an_expired_savepoint_is_deleted() {
+    let with_ttl = |days: u32| format!("SET 'table.exec.state.ttl' = '{days} d'; {SUMS}");
+    let mut job = UpdatedJob::start(&with_ttl(7), &[(1, 3)]).await;
+    assert_eq!(job.update(&with_ttl(30)), ["kept", "partial", "kept"]);
+    let savepoint = |job: &UpdatedJob| job.cluster.weir_json(&["update", &job.id, "--status"])["savepoint"].take();
+    let young = savepoint(&job);
+    job.update_with(SUMS, &["--from-now", "--keep-savepoint", "1ms"]);
+    let own = job.cluster.weir_json(&["savepoint", &job.id])["id"].take();
+    job.append(&[(1, 4)]);
+    assert_eq!(job.new_output().await, ["+1=7", "-1=3"]);
+    let deadline = Instant::now() + DEADLINE;
+    while !savepoint(&job).is_null() {
+        assert!(Instant::now() < deadline, "the savepoint does not expire");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let listed = job.cluster.weir_json(&["snapshots", "list"]).to_string();
+    assert!([young, own].iter().all(|id| listed.contains(id.as_str().expect("an id"))), "{listed}");
+}

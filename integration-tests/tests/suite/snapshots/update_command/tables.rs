@@ -1,0 +1,64 @@
+//! Tests that an update takes account of the rows that a table really holds.
+
+use weir_testkit::database::{DatabaseServer, Options, Product};
+
+use super::*;
+use crate::support::capture::sink_options;
+
+fn upserts(columns: &str, selects: &[&str]) -> String {
+    let inserts: String = selects.iter().map(|select| format!("INSERT INTO latest {select};")).collect();
+    format!(
+        "CREATE TABLE latest ({columns}, PRIMARY KEY (k) NOT ENFORCED)
+           WITH ('connector' = 'stream-store', 'stream' = 'test/out', 'changelog.mode' = 'upsert'); {inserts}"
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_another_statement_writes_is_not_deleted_and_a_retyped_column_is_rewritten() {
+    let sums = "SELECT k, SUM(v) FROM input GROUP BY k";
+    let both = |least: u32| upserts("k BIGINT, v DOUBLE", &[sums, &format!("{sums} HAVING SUM(v) > {least}")]);
+    let mut job = UpdatedJob::start(&both(1), &[(1, 2), (2, 9)]).await;
+    job.update(&both(5));
+    assert_eq!(job.new_output().await, ["+1=2.0"]);
+    job.update(&upserts("k BIGINT, v BIGINT", &[sums]));
+    assert_eq!(job.new_output().await, ["+1=2", "+2=9"]);
+    job.assert_rejects(&upserts("k DOUBLE, v BIGINT", &[sums]), "another primary key");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_sink_is_filled_once_and_in_order_while_a_kept_one_receives_nothing() {
+    let joined = upserts("k BIGINT, v BIGINT", &["SELECT a.k, b.v FROM input a JOIN input b ON a.v = b.v"]);
+    let rows: Vec<_> = (0..50).map(|v| (v % 3, v)).collect();
+    let mut job = UpdatedJob::start(&joined, &rows).await;
+    let copied = format!(
+        "CREATE TABLE copies (k BIGINT, v BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'test/copies');
+         {joined} INSERT INTO copies SELECT k, v FROM input;"
+    );
+    job.update(&copied);
+    assert_eq!(job.new_output().await, [""; 0]);
+
+    job.update(&joined);
+    job.assert_rejects(&copied, "already has rows from an earlier version");
+    job.update_with(&copied, &["--from-now"]);
+    job.append(&[(0, 50)]);
+    let copies: Vec<_> = job.committed("test/copies").await.iter().filter_map(|row| row["v"].as_i64()).collect();
+    assert_eq!(copies, Vec::from_iter(0..=50));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_table_is_identified_by_its_server() {
+    for product in [Product::Postgres, Product::MariaDb] {
+        let Some(server) = DatabaseServer::start_with(product, Options::default()) else { continue };
+        server.execute("CREATE TABLE copies (v BIGINT)");
+        let copied = format!(
+            "CREATE TABLE copies (v BIGINT) WITH ({}); {SUMS} INSERT INTO copies SELECT v FROM input;",
+            sink_options(&server, "copies")
+        );
+        let mut job = UpdatedJob::start(&copied, &[(1, 1)]).await;
+        job.assert_rejects(&copied.replace("'copies'", "'missing'"), "table copies cannot be used");
+        assert_eq!(job.update(&copied.replace("127.0.0.1", "localhost")), ["kept"; 4]);
+        job.append(&[(1, 2)]);
+        job.new_output().await;
+        assert_eq!(server.execute("SELECT v FROM copies ORDER BY v"), ["1", "2"]);
+    }
+}
