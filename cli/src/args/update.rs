@@ -32,7 +32,7 @@ pub(crate) struct UpdateArgs {
     /// Show the job's latest update
     #[arg(long, conflicts_with_all = ["script", "plan", "cancel"])]
     pub status: bool,
-    /// Cancel an update that has not switched yet
+    /// Cancel an update that has not completed, and return to the old version
     #[arg(long, conflicts_with_all = ["script", "plan"])]
     pub cancel: bool,
     /// Idempotency key: repeating the command with the same key updates the job only once

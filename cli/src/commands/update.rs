@@ -23,7 +23,11 @@ pub(crate) async fn run(global: &Global, args: UpdateArgs) -> Result<()> {
         let request = pb::JobRequest { job: args.job, namespace, ..pb::JobRequest::default() };
         if args.cancel {
             let cancel = |mut jobmanager: JobManager, request| async move { jobmanager.cancel_update(request).await };
-            return print_state(global, &connect::ask(global, request, cancel).await?);
+            let update = connect::ask(global, request, cancel).await?;
+            if !global.json {
+                output::warn(&update.warnings);
+            }
+            return print_state(global, &update);
         }
         let update = connect::ask(global, request, describe).await?;
         print_steps(global, &update)?;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::connector::TableIdentity;
 use crate::graph::JobGraph;
-use crate::ids::{BarrierId, OperatorId, OperatorUid};
+use crate::ids::{Attempt, BarrierId, OperatorId, OperatorUid};
 use crate::time::Millis;
 
 /// The role of an operator in a combined graph that is not part of the old version.
@@ -108,6 +108,22 @@ pub struct UpdateRecipe {
     /// How long the savepoint of the old version is kept, or `None` in the plans of releases that kept it for ever.
     #[serde(default)]
     pub savepoint_lifetime_ms: Option<u64>,
+    /// The way back after the switch, or `None` in the plans of releases that had none.
+    #[serde(default)]
+    pub reversal: Option<Reversal>,
+}
+
+/// The facts with which a job returns to its old version before the new one has completed a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reversal {
+    /// The old script, with its secrets masked.
+    pub sql: String,
+    /// The old plan as `EXPLAIN` shows it.
+    pub explain: String,
+    /// The job's history after the return.
+    pub output: OutputHistory,
+    /// Whether no sink of the old version can show results of the new one before its first snapshot.
+    pub is_exact: bool,
 }
 
 /// The facts about a job's updates that outlast them.
@@ -117,6 +133,8 @@ pub struct UpdateHistory {
     pub output: OutputHistory,
     /// The lifetime in ms of the savepoints that updates took after each barrier, in the order of the barriers.
     pub savepoint_lifetimes: Vec<(BarrierId, u64)>,
+    /// The last attempt that ran a version which was abandoned after its switch.
+    pub abandoned_attempt: Option<Attempt>,
 }
 
 /// The ways in which a job's output differs from that of its current script alone.

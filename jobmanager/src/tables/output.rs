@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use weir_connector_control::{OutputCommitter, of};
-use weir_coordination::metadata::JobRecord;
+use weir_coordination::metadata::{JobRecord, UpdateState};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::OperatorUid;
@@ -169,6 +169,13 @@ pub(crate) async fn put_markers(store: &StoreClient, record: &JobRecord) -> Resu
 pub(crate) async fn remove_markers(store: &StoreClient, record: JobRecord, is_abandoned: bool) {
     for sink in record.committed_sinks() {
         if let Some(connector) = of(store, sink.table.kind).output {
+            // The sink of a version that was abandoned after its switch can still have open transactions.
+            if record.update_state() == Some(UpdateState::Switching) {
+                let abort = Settlement { commit: None, below: Some(record.attempt.next().into()) };
+                if let Err(error) = connector.resolve_output(&record, &sink, &abort, &[]).await {
+                    tracing::warn!(job = %record.id, %error, "could not abort the output of an abandoned update");
+                }
+            }
             connector.close(&record, &sink, is_abandoned).await;
         }
     }

@@ -38,6 +38,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
             pins: Some(streams.clone()),
             slots: None,
             tables: None,
+            identity: None,
             positions: Some(streams.clone()),
             output: Some(streams),
         }

@@ -6,6 +6,7 @@
 
 use weir_types::control::SubtaskStatus;
 use weir_types::deployment::SubtaskState;
+use weir_types::graph::OperatorSpec;
 use weir_types::ids::{Attempt, JobId, RequestId, SnapshotId};
 use weir_types::snapshot::SnapshotKind;
 use weir_types::time::Millis;
@@ -259,17 +260,17 @@ impl Core {
         }
     }
 
-    /// Fails a rebuild instead of its job, unless the error is transient. Returns whether it has done so.
+    /// Fails an update instead of its job, unless the error is transient or sinks may show results of the new version.
+    /// Returns whether it has done so.
     ///
     /// The shadows share the old version's memory, so they can cause the failure of any subtask. An error of the old
     /// version itself occurs again after the restart.
     pub(super) fn fail_rebuild(&mut self, turn: &mut Turn<'_>, job: &JobId, attempt: Attempt, error: &Error) -> bool {
         let Some(driver) = self.updates.get_mut(job) else { return false };
         let is_transient = error.code.is_retryable() || matches!(error.code, Code::Cancelled | Code::Fenced);
-        if is_transient
-            || driver.known.update_state() != Some(UpdateState::Rebuilding)
-            || self.scheduler.attempt(job) != Some(attempt)
-        {
+        let can_go_back = driver.known.update_state() == Some(UpdateState::Rebuilding)
+            || driver.known.reversal().is_some_and(|reversal| reversal.is_exact);
+        if is_transient || !can_go_back || self.scheduler.attempt(job) != Some(attempt) {
             return false;
         }
         driver.next = NextStep::Propose(UpdateChange::Fail(error.clone()));
@@ -290,7 +291,11 @@ impl Core {
 /// Releases the reader groups and markers of the tables that a job's new graph does not have.
 fn release_removed_tables(turn: &mut Turn<'_>, mut removed: JobRecord, current: &JobRecord) {
     removed.sources.retain(|old| current.sources.iter().all(|source| source.uid != old.uid));
-    removed.graph.operators.retain(|old| current.graph.operators.iter().all(|operator| operator.uid != old.uid));
+    let committed = current.committed_sinks();
+    removed.graph.operators.retain(|old| match old.spec {
+        OperatorSpec::Sink(_) => committed.iter().all(|sink| Some(&sink.uid) != old.uid.as_ref()),
+        _ => current.graph.operators.iter().all(|operator| operator.uid != old.uid),
+    });
     removed.attempt = current.attempt;
     if !removed.committed_sinks().is_empty() {
         turn.act(Effect::ForgetOutput { record: Box::new(removed.clone()), is_abandoned: false });

@@ -116,6 +116,7 @@ impl State {
             }
             SnapshotState::Failed => return Err(Error::fenced(format!("snapshot {snapshot} was aborted"))),
         }
+        self.check_version(entry)?;
         let barrier = entry.barrier;
         if contents.has_output {
             self.check_output(entry)?;

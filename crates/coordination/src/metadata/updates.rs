@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! SAVING ──▶ REBUILDING ──▶ SWITCHING ──▶ COMPLETED      REBUILDING is skipped if no state must be rebuilt
-//!    └───────────┴──▶ FAILED or CANCELLED                the old version runs on
+//!    └───────────┴─────────────┴──▶ FAILED or CANCELLED  the old version runs on
 //! ```
 //!
 //! Invariants:
@@ -19,7 +19,7 @@ use weir_types::job::{JobChange, JobState};
 use weir_types::output::CommittedSink;
 use weir_types::snapshot::{SnapshotKind, SnapshotState};
 use weir_types::time::Millis;
-use weir_types::update::{UpdateHistory, UpdateRecipe};
+use weir_types::update::{Reversal, UpdateHistory, UpdateRecipe};
 use weir_types::{Code, Error, Result};
 
 use super::{Applied, JobRecord, Reply, SnapshotEntry, SourceRecord, State, next_state, no_job};
@@ -142,7 +142,7 @@ pub struct NewUpdate {
     pub steps: Vec<UpdateStep>,
 }
 
-/// A transition of an update that has not switched yet.
+/// A transition of an update that has not ended.
 #[derive(Clone, Debug, PartialEq)]
 pub enum UpdateChange {
     /// The savepoint of the old version is complete.
@@ -239,6 +239,24 @@ impl JobRecord {
         update.graph_changes += 1;
     }
 
+    fn prepare_sinks(&mut self, next: &JobGraph) {
+        let old_sinks = self.committed_sinks();
+        let is_new = |sink: &CommittedSink| old_sinks.iter().all(|old| old.uid != sink.uid);
+        if CommittedSink::of(next).iter().any(is_new) {
+            // All output so far is confirmed, and earlier attempts have left no markers in the new destinations.
+            self.output.committed = None;
+            self.output.markers_since = None;
+        }
+    }
+
+    /// Returns the way back, if an update has switched but the new version has committed nothing.
+    pub(crate) fn reversal(&self) -> Option<&Reversal> {
+        if self.update_state() != Some(UpdateState::Switching) || self.output.ending.is_some() {
+            return None;
+        }
+        self.update.as_ref()?.plan.as_ref()?.recipe.reversal.as_ref()
+    }
+
     fn advance_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, paused_at: Option<Millis>) {
         update.handover_barrier = self.last_barrier;
         if update.state == UpdateState::Saving
@@ -247,13 +265,7 @@ impl JobRecord {
             update.state = UpdateState::Rebuilding;
             return self.restart_with(combined, update);
         }
-        let old_sinks = self.committed_sinks();
-        let is_new = |sink: &CommittedSink| old_sinks.iter().all(|old| old.uid != sink.uid);
-        if CommittedSink::of(&plan.new.graph).iter().any(is_new) {
-            // All output so far is confirmed, and earlier attempts have left no markers in the new destinations.
-            self.output.committed = None;
-            self.output.markers_since = None;
-        }
+        self.prepare_sinks(&plan.new.graph);
         self.sql.clone_from(&plan.sql);
         self.plan.clone_from(&plan.explain);
         update.history.output.clone_from(&plan.recipe.output);
@@ -265,6 +277,13 @@ impl JobRecord {
     }
 
     fn abandon_update(&mut self, plan: &UpdatePlan, update: &mut JobUpdate, failure: Option<Error>) {
+        if let Some(Reversal { sql, explain, output, .. }) = self.reversal().cloned() {
+            self.prepare_sinks(&plan.old.graph);
+            self.sql = sql;
+            self.plan = explain;
+            update.history.output = output;
+            update.history.abandoned_attempt = Some(self.attempt);
+        }
         // Once the savepoint exists, the sources may be paused, so the job restarts even if its graph is unchanged.
         if update.savepoint.is_some() {
             self.restart_with(&plan.old, update);
@@ -303,6 +322,15 @@ impl State {
         })
     }
 
+    /// Rejects the completion of a snapshot whose version the job has abandoned.
+    pub(super) fn check_version(&self, entry: &SnapshotEntry) -> Result<()> {
+        let abandoned = self.jobs.get(&entry.job).and_then(|job| job.update.as_ref()?.history.abandoned_attempt);
+        if abandoned.is_some_and(|attempt| entry.attempt <= attempt) {
+            return Err(Error::fenced(format!("snapshot {} belongs to an abandoned update", entry.id)));
+        }
+        Ok(())
+    }
+
     pub(super) fn begin_update(&mut self, new: NewUpdate) -> Reply {
         let NewUpdate { request: _, job, number, plan, steps } = new;
         self.check_update_quota(self.job(&job)?, &plan.new.graph)?;
@@ -335,7 +363,9 @@ impl State {
 
     pub(super) fn change_update(&mut self, job: JobId, number: u32, change: UpdateChange) -> Reply {
         let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
-        let current = record.update.clone().filter(|update| update.number == number && record.awaits_switch());
+        let goes_back = matches!(change, UpdateChange::Fail(_) | UpdateChange::Cancel) && record.reversal().is_some();
+        let current =
+            record.update.clone().filter(|update| update.number == number && (record.awaits_switch() || goes_back));
         let Some((plan, mut update)) = current.and_then(|update| Some((update.plan.clone()?, update))) else {
             return Err(Error::new(
                 Code::FailedPrecondition,

@@ -34,7 +34,20 @@ pub(super) fn of_job(held: &SnapshotContents, graph: &JobGraph, plans: &[Operato
             _ => {}
         }
     }
+    // A warning about an operator already implies that its sinks differ.
+    if warnings.is_empty() {
+        let operators = graph.operators.iter().filter(|operator| resumed.contains(&operator.id));
+        warnings.extend(operators.filter_map(|operator| uncorrected_sink(held, graph, operator)));
+    }
     warnings
+}
+
+fn uncorrected_sink(held: &SnapshotContents, graph: &JobGraph, sink: &Operator) -> Option<String> {
+    let compared = held.comparison.as_ref()?.operator(sink.uid.as_ref()?)?;
+    let reason = compared.changed_results.as_ref()?;
+    let is_continued = matches!(sink.spec, OperatorSpec::Sink(_)) && compared.from.is_some();
+    (is_continued && !graph.changelog(sink.id).is_inserts())
+        .then(|| format!("{} keeps its earlier rows, although {reason}; `weir update` corrects them", sink.name))
 }
 
 fn of_compared(compared: &OperatorComparison, plan: &OperatorPlan) -> Option<String> {

@@ -3,10 +3,11 @@
 use weir_types::connector::SinkStorage;
 use weir_types::ids::BarrierId;
 use weir_types::migration::StateVerdict;
-use weir_types::update::{OutputHistory, PartialResult};
+use weir_types::output::CommittedSink;
+use weir_types::update::{OutputHistory, PartialResult, Reversal};
 
 use super::UpdateInput;
-use super::operators::{find, uid};
+use super::operators::{find, uid, upstream};
 use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
 use super::sinks::{SinkEffect, SinkPlan};
@@ -61,4 +62,22 @@ pub(super) fn extend(
         }));
     }
     OutputHistory { former_sinks, partial }
+}
+
+/// Returns the way back after the switch. A sink without transactions keeps the rows that the new version has written.
+pub(super) fn reversal(input: &UpdateInput<'_>, tables: &[SinkTable<'_>], sinks: &SinkPlan) -> Reversal {
+    let committed = CommittedSink::of(input.graph);
+    let shows_new_results = |sink: &Sink<'_>| {
+        let feeders = upstream(input.graph, sink.operator.id, |_| false);
+        let mut compared = feeders.iter().filter_map(|feeder| input.comparison.operator(uid(feeder)));
+        let is_changed = sinks.effect(sink.operator.id) != SinkEffect::Kept
+            || compared.any(|compared| matches!(compared.state, StateVerdict::Partial { .. }));
+        is_changed && sink.storage() == SinkStorage::Stored && committed.iter().all(|other| other.uid != sink.uid())
+    };
+    let mut output = input.output.clone();
+    for old in tables.iter().filter(|table| table.new.iter().any(shows_new_results)).flat_map(|table| &table.old) {
+        let detail = "the table may hold rows of the abandoned version".to_owned();
+        output.partial.push(PartialResult { uid: old.uid().to_owned(), detail, update: input.number, since: None });
+    }
+    Reversal { sql: input.job.sql.clone(), explain: input.job.plan.clone(), is_exact: output == input.output, output }
 }

@@ -178,6 +178,7 @@ fn design(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
     let new = continuation::carry_over(input, graph)?;
     let steps = steps::describe(input, &next, combined.as_ref(), &recipe, &sinks);
     recipe.output = history::extend(input, &tables, &next, &sinks);
+    recipe.reversal = Some(history::reversal(input, &tables, &sinks));
     recipe.corrections = sinks.corrections;
     Ok(UpdateDesign { combined, new, recipe, steps })
 }

@@ -165,6 +165,32 @@ async fn the_old_version_runs_on_after_a_cancelled_or_failed_update() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_old_version_returns_until_the_new_one_has_a_checkpoint() {
+    let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 2)]).await;
+    let moved = format!(
+        "CREATE TABLE moved WITH ('stream' = 'test/moved') LIKE changes; {}",
+        MAXIMA.replace("changes", "moved")
+    );
+    job.crash_at("update.switched", &moved);
+    job.cluster.kill("tm-1");
+    job.cluster.restart("jobmanager");
+    job.update_reaches("SWITCHING").await;
+    assert_eq!(job.cluster.weir_json(&["update", &job.id, "--cancel"])["state"], "CANCELLED");
+    job.cluster.restart("tm-1");
+
+    // Only the correction evaluates this expression.
+    let failing = job.file(&SUMS.replace("SUM(v)", "10 / (SUM(v) - 3)"));
+    let failed = job.cluster.weir(&["update", &job.id, &failing]);
+    assert!(failed.stderr.contains("has failed") && failed.stderr.contains("zero"), "{}", failed.stderr);
+    job.append(&[(1, 4)]);
+    assert_eq!(job.new_output().await, ["+1=7", "-1=3"]);
+
+    let stopped = job.cluster.weir_json(&["stop", &job.id]);
+    let plan = job.cluster.weir_json(&["run", &failing, "--plan", "-s", stopped["id"].as_str().expect("an id")]);
+    assert!(plan["warnings"].to_string().contains("keeps its earlier rows"), "{plan:#}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn without_past_input_only_updates_that_use_state_are_accepted() {
     let mut job = UpdatedJob::start(SUMS, &[(1, 1), (1, 2), (2, 5), (3, 6)]).await;
     job.cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=4", "--force"]);

@@ -1,6 +1,6 @@
 //! Tests that an update takes account of the rows that a table really holds.
 
-use weir_testkit::database::{DatabaseServer, Options, Product};
+use weir_testkit::database::{DatabaseServer, Product};
 
 use super::*;
 use crate::support::capture::sink_options;
@@ -48,8 +48,8 @@ async fn a_new_sink_is_filled_once_and_in_order_while_a_kept_one_receives_nothin
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_table_is_identified_by_its_server() {
     for product in [Product::Postgres, Product::MariaDb] {
-        let Some(server) = DatabaseServer::start_with(product, Options::default()) else { continue };
-        server.execute("CREATE TABLE copies (v BIGINT)");
+        let Some(server) = DatabaseServer::start(product) else { continue };
+        server.sql("CREATE TABLE copies (v BIGINT)");
         let copied = format!(
             "CREATE TABLE copies (v BIGINT) WITH ({}); {SUMS} INSERT INTO copies SELECT v FROM input;",
             sink_options(&server, "copies")
@@ -59,6 +59,6 @@ async fn a_database_table_is_identified_by_its_server() {
         assert_eq!(job.update(&copied.replace("127.0.0.1", "localhost")), ["kept"; 4]);
         job.append(&[(1, 2)]);
         job.new_output().await;
-        assert_eq!(server.execute("SELECT v FROM copies ORDER BY v"), ["1", "2"]);
+        assert_eq!(server.sql("SELECT v FROM copies ORDER BY v"), ["1", "2"]);
     }
 }
