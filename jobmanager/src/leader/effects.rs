@@ -2,6 +2,9 @@
 //!
 //! Slow operations run in background tasks and report their results as events.
 
+mod snapshot_io;
+mod table_io;
+
 use weir_coordination::checkpoint::{Contents, Event as Step};
 use weir_coordination::leader::{Draft, Effect, Event as Decide};
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
@@ -9,16 +12,14 @@ use weir_service::failpoint;
 use weir_state::manifest::Manifest;
 use weir_types::deployment::Placement;
 use weir_types::ids::{JobId, SnapshotId};
-use weir_types::job::JobChange;
 use weir_types::{Code, Result};
 
-use super::{Leader, Then, prepare};
+use super::{Leader, Then};
 use crate::event::Event;
 use crate::snapshots::storage;
-use crate::tables::{output, sources};
-
-/// The reason in the abort marker of a snapshot that a previous leader left unfinished.
-const LEFT: &str = "its JobManager ended";
+use crate::tables::sources;
+use snapshot_io::SnapshotIo;
+use table_io::TableIo;
 
 impl Leader {
     pub(super) fn carry_out(&mut self, effect: Effect) {
@@ -54,145 +55,46 @@ impl Leader {
                 self.publish(job, snapshot, directory, placements);
             }
             Effect::DropDraft(snapshot) => drop(self.drafts.remove(&snapshot)),
-            Effect::ReleaseGroups(..)
-            | Effect::DeleteGroups(_)
-            | Effect::NoteRefusal(..)
-            | Effect::ForgetOutput { .. } => {
-                self.let_go(effect);
+            Effect::ReadSnapshot { record, attempt, placements, point } => {
+                self.decide(self.snapshot_io().read(record, attempt, placements, point));
             }
-            effect => self.begin(effect),
-        }
-    }
-
-    /// Starts an effect on the stream store or on a job's external systems.
-    fn begin(&self, effect: Effect) {
-        let store = self.store.clone();
-        match effect {
-            Effect::Prepare { record, attempt, placements, prepared, pins_start, retained } => {
-                self.decide(async move {
-                    let ready =
-                        prepare::ready_sources(&store, &record, attempt, &prepared, pins_start, &retained).await;
-                    Decide::Prepared { job: record.id, attempt, placements, prepared: ready.map(|()| prepared) }
-                })
+            Effect::StartGroups { record, snapshot, directory, deadline, superseded } => {
+                self.decide(self.snapshot_io().start_groups(record, snapshot, directory, deadline, superseded));
             }
-            Effect::RollBack { record, restored, placements, prepared } => self.decide(async move {
-                let ready = async {
-                    output::commit_restored(&store, &record, &restored).await?;
-                    output::resolve_output(&store, &record, &record.rollback()).await?;
-                    output::put_markers(&store, &record).await
-                };
-                let prepared = ready.await.map(|()| prepared);
-                Decide::RolledBack { job: record.id, attempt: record.attempt, placements, prepared }
-            }),
-            Effect::LookForSplits { record, sources: wanted } => self.decide(async move {
-                let found = sources::look_again(&store, &record, &wanted).await;
-                Decide::SplitsFound { job: record.id, attempt: record.attempt, found }
-            }),
-            Effect::SettleOutput(record, settlement) => self.decide(async move {
-                let settled = output::resolve_output(&store, &record, &settlement).await;
-                // Until the settlement is recorded, a new leader repeats this step. Otherwise the next run of the job could
-                // start from old offsets and repeat its exactly-once output.
-                if settled.is_ok() && record.output.ending == Some(JobChange::Finish) {
-                    sources::finish(&store, &record).await;
-                }
-                Decide::OutputSettled { job: record.id, settlement, settled }
-            }),
-            Effect::KeepPositions(record, entry) => self.decide(async move {
-                sources::keep_positions(&store, &record, &entry).await;
-                Decide::Kept(entry.id)
-            }),
-            Effect::Sweep { entry, .. } => self.decide(async move {
-                // If the storage is not mounted, the garbage collector removes the files later. Failed snapshots must
-                // not accumulate in the meantime.
-                let result = storage::remove(&entry).await;
-                Decide::Swept { snapshot: entry.id, result }
-            }),
-            effect => self.begin_below_roots(effect),
-        }
-    }
-
-    /// Starts an effect on snapshot directories. Its result is valid only if the snapshot root is available.
-    fn begin_below_roots(&self, effect: Effect) {
-        let store = self.store.clone();
-        let roots = self.roots();
-        match effect {
-            Effect::ReadSnapshot { record, attempt, placements, point } => self.decide(async move {
-                let read = prepare::read_snapshot(&store, &roots, &record, *point).await;
-                Decide::SnapshotRead { job: record.id, attempt, placements, read }
-            }),
-            Effect::StartGroups { record, snapshot, directory, deadline, superseded } => self.decide(async move {
-                let started = async {
-                    // Check before any subtask writes, because a snapshot that cannot be published would only waste
-                    // disk space.
-                    roots.check_usable(&directory).await?;
-                    sources::start_groups(&store, &record, &snapshot, deadline, &superseded).await
-                };
-                let started = started.await;
-                Decide::Step(record.id, Step::GroupsStarted(snapshot, started))
-            }),
-            Effect::Settle(entry) => self.decide(async move {
-                let found = roots.within(&entry.directory, storage::mark_aborted(&entry, LEFT)).await;
-                Decide::Step(entry.job, Step::Settled(entry.id, found.map(|found| found.map(Box::new))))
-            }),
-            Effect::MarkAborted(entry) => self.decide(async move {
-                let marking = storage::mark_aborted(&entry, "aborted by its JobManager");
-                let marked = roots.within(&entry.directory, marking).await.map(storage::marked);
-                Decide::Step(entry.job, Step::Marked(entry.id, marked))
-            }),
-            Effect::Remove(entry, record) => self.decide(async move {
-                let removed = async {
-                    // A failed snapshot does not own its directory, which may belong to another snapshot.
-                    if entry.failure.is_none() {
-                        roots.within(&entry.directory, storage::remove(&entry)).await?;
-                    }
-                    match &record {
-                        Some(record) => sources::drop_pins(&store, record, &entry.id).await,
-                        None => Ok(()),
-                    }
-                };
-                let result = removed.await;
-                Decide::Removed { snapshot: entry.id, result }
-            }),
+            Effect::Settle(entry) => self.decide(self.snapshot_io().settle(entry)),
+            Effect::MarkAborted(entry) => self.decide(self.snapshot_io().mark_aborted(entry)),
+            Effect::Remove(entry, record) => self.decide(self.snapshot_io().remove(entry, record)),
             Effect::DeleteShared(job, names) => {
-                let root = self.checkpoint_root.clone();
-                self.decide(async move {
-                    let deleted = roots.within(&root, storage::delete_shared(&root, &job, names.clone())).await;
-                    Decide::SharedDeleted { job, names, deleted }
-                });
+                self.decide(self.snapshot_io().delete_shared(self.checkpoint_root.clone(), job, names))
             }
-            Effect::Examine { job, entry, operator } => self.decide(async move {
-                let snapshot = entry.id.clone();
-                let directory = entry.directory.clone();
-                let found = roots.within(&directory, storage::look_for_damage(*entry, operator)).await;
-                Decide::Examined { job, snapshot, found }
-            }),
-            effect => tracing::error!(?effect, "no handler for this effect"),
+            Effect::Examine { job, entry, operator } => self.decide(self.snapshot_io().examine(job, entry, operator)),
+            Effect::Sweep { entry, .. } => self.decide(SnapshotIo::sweep(entry)),
+            Effect::Prepare { record, attempt, placements, prepared, pins_start, retained } => {
+                self.decide(self.table_io().prepare(record, attempt, placements, prepared, pins_start, retained));
+            }
+            Effect::RollBack { record, restored, placements, prepared } => {
+                self.decide(self.table_io().roll_back(record, restored, placements, prepared))
+            }
+            Effect::LookForSplits { record, sources } => self.decide(self.table_io().find_splits(record, sources)),
+            Effect::SettleOutput(record, settlement) => self.decide(self.table_io().settle_output(record, settlement)),
+            Effect::KeepPositions(record, entry) => self.decide(self.table_io().keep_positions(record, entry)),
+            Effect::ReleaseGroups(record, snapshot) => spawn_cleanup(self.table_io().release_groups(record, snapshot)),
+            Effect::DeleteGroups(record) => spawn_cleanup(self.table_io().delete_groups(record)),
+            Effect::NoteRefusal(record, snapshot, error) => {
+                spawn_cleanup(self.table_io().note_refusal(record, snapshot, error))
+            }
+            Effect::ForgetOutput { record, is_abandoned } => {
+                spawn_cleanup(self.table_io().remove_markers(record, is_abandoned))
+            }
         }
     }
 
-    /// Starts a fire-and-forget effect. The garbage collector cleans up anything that it leaves.
-    fn let_go(&self, effect: Effect) {
-        let store = self.store.clone();
-        let garbage = self.garbage.clone();
-        tokio::spawn(async move {
-            match effect {
-                Effect::ReleaseGroups(record, snapshot) => {
-                    sources::release_groups(&store, &record, &snapshot).await;
-                    garbage.notify_one();
-                }
-                Effect::DeleteGroups(record) => {
-                    sources::delete_groups(&store, &record).await;
-                    garbage.notify_one();
-                }
-                Effect::NoteRefusal(record, snapshot, error) => {
-                    sources::note_refusal(&store, &record, &snapshot, &error).await;
-                }
-                Effect::ForgetOutput { record, is_abandoned } => {
-                    output::remove_markers(&store, *record, is_abandoned).await
-                }
-                _ => {}
-            }
-        });
+    fn snapshot_io(&self) -> SnapshotIo {
+        SnapshotIo::new(self.store.clone(), self.roots())
+    }
+
+    fn table_io(&self) -> TableIo {
+        TableIo::new(self.store.clone(), self.garbage.clone())
     }
 
     /// Runs `work` in a background task and passes the resulting event to the core.
@@ -247,4 +149,9 @@ impl Leader {
             Decide::Step(job, step)
         });
     }
+}
+
+/// Starts an effect without a result. The garbage collector removes anything that it leaves.
+fn spawn_cleanup(cleanup: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(cleanup);
 }

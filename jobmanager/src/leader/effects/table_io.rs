@@ -1,0 +1,99 @@
+//! The effects on the stream store and on the external systems of a job's tables.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+use weir_coordination::checkpoint::SubtaskKey;
+use weir_coordination::leader::{Event, Prepared};
+use weir_coordination::metadata::{JobRecord, SnapshotEntry};
+use weir_store_client::StoreClient;
+use weir_types::Error;
+use weir_types::deployment::Placement;
+use weir_types::ids::{Attempt, OperatorUid, SnapshotId};
+use weir_types::job::JobChange;
+use weir_types::output::Settlement;
+use weir_types::transaction::SinkTransaction;
+
+use crate::leader::prepare;
+use crate::tables::{output, sources};
+
+/// Executes one effect on a job's tables, and returns the event that reports its result, if it has one.
+pub(super) struct TableIo {
+    store: StoreClient,
+    /// Wakes the garbage collector.
+    garbage: Arc<Notify>,
+}
+
+impl TableIo {
+    pub(super) fn new(store: StoreClient, garbage: Arc<Notify>) -> Self {
+        Self { store, garbage }
+    }
+
+    pub(super) async fn prepare(
+        self,
+        record: Box<JobRecord>,
+        attempt: Attempt,
+        placements: Vec<Placement>,
+        prepared: Box<Prepared>,
+        pins_start: bool,
+        retained: BTreeSet<SubtaskKey>,
+    ) -> Event {
+        let ready = prepare::ready_sources(&self.store, &record, attempt, &prepared, pins_start, &retained).await;
+        Event::Prepared { job: record.id, attempt, placements, prepared: ready.map(|()| prepared) }
+    }
+
+    pub(super) async fn roll_back(
+        self,
+        record: Box<JobRecord>,
+        restored: Vec<SinkTransaction>,
+        placements: Vec<Placement>,
+        prepared: Box<Prepared>,
+    ) -> Event {
+        let ready = async {
+            output::commit_restored(&self.store, &record, &restored).await?;
+            output::resolve_output(&self.store, &record, &record.rollback()).await?;
+            output::put_markers(&self.store, &record).await
+        };
+        let prepared = ready.await.map(|()| prepared);
+        Event::RolledBack { job: record.id, attempt: record.attempt, placements, prepared }
+    }
+
+    pub(super) async fn find_splits(self, record: Box<JobRecord>, wanted: Vec<OperatorUid>) -> Event {
+        let found = sources::look_again(&self.store, &record, &wanted).await;
+        Event::SplitsFound { job: record.id, attempt: record.attempt, found }
+    }
+
+    pub(super) async fn settle_output(self, record: Box<JobRecord>, settlement: Settlement) -> Event {
+        let settled = output::resolve_output(&self.store, &record, &settlement).await;
+        // Until the settlement is recorded, a new leader repeats this step. Otherwise the next run of the job could
+        // start from old offsets and repeat its exactly-once output.
+        if settled.is_ok() && record.output.ending == Some(JobChange::Finish) {
+            sources::finish(&self.store, &record).await;
+        }
+        Event::OutputSettled { job: record.id, settlement, settled }
+    }
+
+    pub(super) async fn keep_positions(self, record: Box<JobRecord>, entry: Box<SnapshotEntry>) -> Event {
+        sources::keep_positions(&self.store, &record, &entry).await;
+        Event::Kept(entry.id)
+    }
+
+    pub(super) async fn release_groups(self, record: Box<JobRecord>, snapshot: SnapshotId) {
+        sources::release_groups(&self.store, &record, &snapshot).await;
+        self.garbage.notify_one();
+    }
+
+    pub(super) async fn delete_groups(self, record: Box<JobRecord>) {
+        sources::delete_groups(&self.store, &record).await;
+        self.garbage.notify_one();
+    }
+
+    pub(super) async fn note_refusal(self, record: Box<JobRecord>, snapshot: SnapshotId, error: Error) {
+        sources::note_refusal(&self.store, &record, &snapshot, &error).await;
+    }
+
+    pub(super) async fn remove_markers(self, record: Box<JobRecord>, is_abandoned: bool) {
+        output::remove_markers(&self.store, *record, is_abandoned).await;
+    }
+}
