@@ -403,7 +403,8 @@ fn refuse(nodes: &[Node], input: &Produced, sink: &SinkNode) -> Result<()> {
     } else if search::KINDS.contains(&sink.table.kind()) {
         "Declare a PRIMARY KEY for the table, and do not use the current time in its index name."
     } else {
-        "Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole."
+        "Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = \
+         'upsert' on a stream), or use 'format' = 'debezium-json'."
     };
     let error = invalid(sink.at, message).with_hint(hint);
     let is_stream =

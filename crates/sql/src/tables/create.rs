@@ -314,7 +314,9 @@ fn set_watermark(
             at,
             format!("a watermark requires a TIMESTAMP column, but {} is {}", name.value, types::name(&data_type)),
         )
-        .with_hint("Add a computed column: ts AS TO_TIMESTAMP(text)."));
+        .with_hint(
+            "Add a computed column: TO_TIMESTAMP(s) for a string, or TO_TIMESTAMP_LTZ(ms, 3) for epoch milliseconds.",
+        ));
     }
     let relations = [Relation::new(Some(table.name.clone()), 0..table.columns.len())];
     let scope = Scope { columns: &table.columns, relations: &relations };

@@ -209,23 +209,23 @@ fn changelogs() {
 CREATE TABLE files (a INT, n BIGINT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');
 INSERT INTO files SELECT a, COUNT(*) FROM t GROUP BY a;
     INVALID_SQL: line 4, column 13: table sink files doesn't support consuming update changes which is produced by node GroupAggregate(groupBy=[a])
-    hint: Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 CREATE TABLE files (a INT, n BIGINT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');
 INSERT INTO files SELECT 1, COUNT(*) FROM t;
     INVALID_SQL: line 4, column 13: table sink files doesn't support consuming update changes which is produced by node GroupAggregate(groupBy=[])
-    hint: Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 CREATE TABLE files (a INT, n BIGINT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');CREATE VIEW totals AS SELECT a, COUNT(*) AS n, MAX(ts) AS ts FROM t GROUP BY a;
 INSERT INTO files SELECT 1, n FROM totals WHERE a > 5 UNION ALL SELECT a, 7 FROM t;
     INVALID_SQL: line 4, column 13: table sink files doesn't support consuming update changes which is produced by node GroupAggregate(groupBy=[a])
-    hint: Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 CREATE TABLE files (a INT, n BIGINT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');CREATE VIEW totals AS SELECT a, COUNT(*) AS n, MAX(ts) AS ts FROM t GROUP BY a;
 INSERT INTO files SELECT CAST(n AS INT), COUNT(a) FROM totals GROUP BY n;
     INVALID_SQL: line 4, column 13: table sink files doesn't support consuming update and delete changes which is produced by node GroupAggregate(groupBy=[n])
-    hint: Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 CREATE TABLE stream (a INT, PRIMARY KEY (a) NOT ENFORCED) WITH ('connector' = 'stream-store', 'stream' = 's/t');CREATE VIEW totals AS SELECT a, COUNT(*) AS n, MAX(ts) AS ts FROM t GROUP BY a;
 INSERT INTO stream SELECT DISTINCT CAST(n AS INT) FROM totals;
     INVALID_SQL: line 4, column 13: table sink stream doesn't support consuming delete changes which is produced by node GroupAggregate(groupBy=[EXPR$0])
-    hint: Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 CREATE VIEW totals AS SELECT a, COUNT(*) AS n, MAX(ts) AS ts FROM t GROUP BY a;
 INSERT INTO out SELECT a, 'x' FROM TABLE(TUMBLE(TABLE totals, DESCRIPTOR(ts), INTERVAL '1' SECOND));
     INVALID_SQL: line 4, column 74: column ts is not a time attribute (It is TIMESTAMP(3), but has no watermark.)
@@ -347,7 +347,7 @@ CREATE TABLE u (a ROW<x INT, y) WITH ('connector' = 'print');
     INVALID_SQL: line 3, column 31: expected a type, found )
 CREATE TABLE u (a INT, WATERMARK FOR a AS a) WITH ('connector' = 'print');
     INVALID_SQL: line 3, column 38: a watermark requires a TIMESTAMP column, but a is INT
-    hint: Add a computed column: ts AS TO_TIMESTAMP(text).
+    hint: Add a computed column: TO_TIMESTAMP(s) for a string, or TO_TIMESTAMP_LTZ(ms, 3) for epoch milliseconds.
 CREATE TABLE u (a INT, b AS c + 1) WITH ('connector' = 'print');
     INVALID_SQL: line 3, column 29: column c does not exist
     hint: Did you mean a? Names are case-sensitive.
