@@ -13,7 +13,7 @@ use weir_types::output::CommittedSink;
 use weir_types::snapshot::{OperatorSnapshot, SourcePositions};
 
 use crate::snapshots::roots::Roots;
-use crate::snapshots::storage;
+use crate::snapshots::{in_flight, storage};
 use crate::tables::{extents, sources};
 
 /// Reads the operator snapshots from the manifest of the attempt's recovery point.
@@ -26,7 +26,12 @@ pub(super) async fn read_snapshot(
     // Check the store first. A job that is waiting for it retries every second, and the manifest can be large.
     own_store(store, record).await?;
     let directory = point.directory.clone();
-    Ok(roots.within(&directory, storage::read_named(point)).await?.operators)
+    let is_own = point.own;
+    let mut manifest = roots.within(&directory, storage::read_named(point)).await?;
+    if !is_own {
+        in_flight::reassign(&mut manifest, &record.graph)?;
+    }
+    Ok(manifest.operators)
 }
 
 /// Checks that the sources still contain the restored positions, and assigns their splits to the attempt's readers.

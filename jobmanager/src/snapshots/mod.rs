@@ -4,7 +4,7 @@ pub(crate) mod aliases;
 pub(crate) mod fit;
 pub(crate) mod gc;
 pub(crate) mod import;
-mod in_flight;
+pub(crate) mod in_flight;
 pub(crate) mod migrations;
 pub(crate) mod moved;
 pub(crate) mod pins;

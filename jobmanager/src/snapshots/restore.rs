@@ -178,7 +178,7 @@ pub(crate) async fn planned(
     let OpenedSnapshot { manifest, tables, comparison, .. } = held;
     let extents = extents::extents(store, graph, &sources).await?;
     let mut terms = restoring.terms.clone();
-    terms.refused.extend(super::in_flight::refusal(&manifest, graph));
+    terms.refused.extend(super::in_flight::refusal(&manifest, graph, comparison.as_ref()));
     let held = restore::SnapshotContents {
         entry: restoring.record.snapshot.clone(),
         directory: restoring.record.directory.clone(),

@@ -40,7 +40,7 @@ async fn a_join_with_many_matches_is_checkpointed_rescaled_and_stopped_with_exac
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_flight_rows_survive_a_kill_a_rescale_and_a_restore_into_the_same_plan_only() {
+async fn in_flight_rows_survive_a_kill_a_rescale_and_a_restore_that_keeps_their_receivers() {
     let script = format!(
         "SET 'execution.checkpointing.unaligned.enabled' = 'true';
          SET 'execution.checkpointing.externalized-checkpoint-retention' = 'RETAIN_ON_CANCELLATION'; {}",
@@ -65,7 +65,12 @@ async fn in_flight_rows_survive_a_kill_a_rescale_and_a_restore_into_the_same_pla
     let changed = cluster.write("changed.sql", &script.replace("b.id > 0", "b.id > 1"));
     let refused = cluster.weir(&["run", "-d", "-s", &checkpoint, "--allow-non-restored-state", &changed]);
     assert!(refused.stderr.contains("cannot be restored into a different plan"), "{}", refused.stderr);
-    let job = submit(&cluster, &script, &["-p", "1", "-s", &checkpoint]);
+    // The additional statement changes the number of every edge.
+    let other = "CREATE TABLE c (id INT) WITH ('connector' = 'datagen', 'rows-per-second' = '1');
+        CREATE TABLE d (id INT) WITH ('connector' = 'blackhole');
+        INSERT INTO d SELECT id FROM c;";
+    let extended = script.replace("INSERT INTO counts", &format!("{other} INSERT INTO counts"));
+    let job = submit(&cluster, &extended, &["-p", "1", "-s", &checkpoint]);
     let savepoint = cluster.weir_json(&["stop", &job]);
     assert!(!has_in_flight_rows(&cluster, savepoint["id"].as_str().unwrap()));
     assert_exact(&cluster);
