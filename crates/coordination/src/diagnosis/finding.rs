@@ -41,6 +41,8 @@ pub enum FindingKind {
     FutureWatermark,
     /// A partition without records holds back event time.
     SilentPartition,
+    /// A source has skipped records, or has read values as NULL or in a way that may be unintended.
+    MalformedRecords,
     /// A sink does not accept rows fast enough.
     SlowSink,
     /// An operator waits for the disk or for a lookup table.
@@ -96,6 +98,7 @@ impl FindingKind {
             Self::SourceUnavailable => "SOURCE_UNAVAILABLE",
             Self::FutureWatermark => "FUTURE_WATERMARK",
             Self::SilentPartition => "SILENT_PARTITION",
+            Self::MalformedRecords => "MALFORMED_RECORDS",
             Self::SlowSink => "SLOW_SINK",
             Self::SlowState => "SLOW_STATE",
             Self::Skew => "SKEW",

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use weir_types::Code;
 use weir_types::event_time::IMPLAUSIBLE_LEAD_MS;
 use weir_types::ids::OperatorId;
 use weir_types::time::Millis;
@@ -32,6 +33,7 @@ pub(super) fn findings(evidence: &Evidence<'_>, now: Millis) -> Vec<Finding> {
             finding = finding.or_else(|| no_output(operator)).or_else(|| no_input(evidence, operator));
         }
         findings.extend(finding);
+        findings.extend(malformed_records(evidence, operator));
     }
     findings
 }
@@ -103,8 +105,23 @@ fn silent_partition(evidence: &Evidence<'_>, source: &OperatorDiagnosis) -> Opti
         duration(silent_ms)
     );
     let advice =
-        "To advance without silent partitions, start again after `SET 'table.exec.source.idle-timeout' = '10 s'`.";
+        "To advance without silent partitions, run `weir update` with `SET 'table.exec.source.idle-timeout' = '10 s'`.";
     Some(Finding::new(FindingKind::SilentPartition, message, advice).at(source.node.id, Some(index)))
+}
+
+fn malformed_records(evidence: &Evidence<'_>, OperatorDiagnosis { node, .. }: &OperatorDiagnosis) -> Option<Finding> {
+    if node.kind != OperatorKind::Source {
+        return None;
+    }
+    let warnings = evidence.subtasks_of(node.chain).flat_map(|subtask| &subtask.progress.warnings);
+    let malformed = warnings.filter(|warning| warning.code == Code::MalformedRecord);
+    let messages: BTreeSet<String> = malformed.map(|warning| warning.clone().without_record_data().message).collect();
+    if messages.is_empty() {
+        return None;
+    }
+    let message = format!("{} has malformed input ({}).", node.name, Vec::from_iter(messages).join("; "));
+    let advice = "Compare the table's format and columns with its records. The subtask's warning has the details.";
+    Some(Finding::new(FindingKind::MalformedRecords, message, advice).at(node.id, None))
 }
 
 fn late_rows(OperatorDiagnosis { node, measurements, .. }: &OperatorDiagnosis) -> Option<Finding> {
@@ -150,13 +167,12 @@ fn no_output(OperatorDiagnosis { node, measurements, totals }: &OperatorDiagnosi
     Some(Finding::new(FindingKind::NoOutput, message, advice).at(node.id, None))
 }
 
-fn no_input(
-    evidence: &Evidence<'_>,
-    OperatorDiagnosis { node, measurements, totals }: &OperatorDiagnosis,
-) -> Option<Finding> {
+fn no_input(evidence: &Evidence<'_>, source: &OperatorDiagnosis) -> Option<Finding> {
+    let OperatorDiagnosis { node, measurements, totals } = source;
     let has_input = measurements.rows_in_per_second > 0.0 || measurements.lag.is_some_and(|lag| lag > 0);
     if node.kind != OperatorKind::Source
         || has_input
+        || (totals.rows_in == 0 && malformed_records(evidence, source).is_some())
         || evidence.subtasks_of(node.chain).any(|subtask| subtask.rates.busy >= BLOCKED)
     {
         return None;
